@@ -38,7 +38,7 @@ struct Cache {
     upstream: Upstream,
     cluster: Cluster,
     balancer: Haproxy,
-    _store: Option<Garage>,
+    store: Option<Garage>,
 }
 
 impl Cache {
@@ -60,7 +60,7 @@ impl Cache {
             skip(test, "haproxy is not installed");
             return None;
         };
-        Some(Self { upstream, cluster, balancer, _store: store })
+        Some(Self { upstream, cluster, balancer, store })
     }
 
     /// A client of the balancer.
@@ -82,17 +82,12 @@ fn registry(addresses: &[String]) -> Registry {
 /// Pulls an image like a client that has none of its blobs, and checks all bytes. Broken downloads are not continued. Returns
 /// the number of bytes.
 async fn pull(registry: &Registry, repository: &str, reference: &str) -> Result<u64> {
-    pull_without(registry, repository, reference, 0).await
-}
-
-/// The same for a client that has the first `known` layers.
-async fn pull_without(registry: &Registry, repository: &str, reference: &str, known: usize) -> Result<u64> {
     let name: RepositoryName = repository.parse()?;
     let manifest = registry.get_manifest(&name, &reference.parse()?).await?;
     let document: Value = serde_json::from_slice(&manifest.body)?;
     let layers = document["layers"].as_array().into_iter().flatten();
     let mut size = 0;
-    for blob in layers.skip(known).chain([&document["config"]]) {
+    for blob in layers.chain([&document["config"]]) {
         let digest: Digest = blob["digest"].as_str().context("a descriptor has a digest")?.parse()?;
         size += download(registry, &name, &digest).await.with_context(|| digest.to_string())?;
     }
@@ -111,11 +106,11 @@ async fn download(registry: &Registry, repository: &RepositoryName, digest: &Dig
 }
 
 /// Pulls a tag of `library/app` `count` times at once. Returns the errors.
-async fn pull_many(registry: &Registry, tag: &'static str, known: usize, count: u64) -> Vec<String> {
+async fn pull_many(registry: &Registry, tag: &'static str, count: u64) -> Vec<String> {
     let mut pulls = JoinSet::new();
     for _ in 0..count {
         let registry = registry.clone();
-        pulls.spawn(async move { pull_without(&registry, "library/app", tag, known).await });
+        pulls.spawn(async move { pull(&registry, "library/app", tag).await });
     }
     let results = pulls.join_all().await;
     results.into_iter().filter_map(|result| Some(format!("{:#}", result.err()?))).collect()
@@ -144,41 +139,47 @@ async fn a_new_image_is_fetched_once_for_all_clients_on_s3() {
 }
 
 async fn fetched_once(test: &str, store: Option<Garage>) {
-    let is_bucket = store.is_some();
     let Some(cache) = Cache::start_on(store, test, 3, "").await else { return };
     let (upstream, clients) = (&cache.upstream, cache.registry());
     raise_open_files();
     let (dir, pulls) = (TempDir::new().unwrap(), number("FLOTILLA_PULLS").unwrap_or(100));
-    let layout = Layout::image(&dir.path().join("image"), 160, &[50_000; 10]).unwrap();
+    let layout = Layout::image(&dir.path().join("image"), 160, &[5_000; 10]).unwrap();
     for tag in ["v1", "compared"] {
         upstream.push("library/app", tag, &layout).await.unwrap();
     }
-    assert_eq!(pull_many(&clients, "v1", 0, pulls).await, [] as [&str; 0]);
+    assert_eq!(pull_many(&clients, "v1", pulls).await, [] as [&str; 0]);
     let seen = upstream.seen();
     let ours = transfers(&seen);
     // Ten layers, a config and a manifest.
     assert!(ours.len() == 12 && ours.values().all(|count| *count == 1), "{ours:?}");
 
-    // Later pulls only check the tag. On two cores, Garage serves about 500 objects a second, so there most clients have the nine
-    // base layers.
-    let (began, known) = (Instant::now(), if is_bucket { 9 } else { 0 });
-    assert_eq!(pull_many(&clients, "v1", 0, 30).await, [] as [&str; 0]);
+    // Later pulls only check the tag.
+    let reads = async || match &cache.store {
+        Some(store) => store.requests().await.unwrap().get,
+        None => 0,
+    };
+    let (reads_before, began) = (reads().await, Instant::now());
     for _ in 0..10 {
-        assert_eq!(pull_many(&clients, "v1", known, pulls).await, [] as [&str; 0]);
+        assert_eq!(pull_many(&clients, "v1", pulls).await, [] as [&str; 0]);
     }
     let (seen, periods) = (upstream.seen(), began.elapsed().as_secs() / RECHECK.as_secs() + 2);
     println!("{} further pulls in {:?}: {} checks of the tag", pulls * 10, began.elapsed(), seen.len());
+    assert!(began.elapsed() < Duration::from_secs(60));
     let is_check = |request: &Seen| request.method == Method::HEAD && request.path == "/v2/library/app/manifests/v1";
     assert!(seen.iter().all(is_check), "{seen:?}");
     assert!(seen.len() as u64 <= 3 * periods, "{} checks in {periods} periods", seen.len());
 
-    if is_bucket {
+    if cache.store.is_some() {
+        // Each node reads the eleven blobs at most once in a second, and now and then the marker of the store.
+        let reads = reads().await - reads_before;
+        println!("{reads} reads from the bucket");
+        assert!(reads <= 3 * 12 * (began.elapsed().as_secs() + 2));
         return;
     }
     // The figures in docs/pull-through.md.
     let other = Debian::start(&format!("proxy: {{remoteurl: '{}'}}\n", upstream.url())).await.unwrap().unwrap();
     upstream.seen();
-    let failed = pull_many(&registry(std::slice::from_ref(&other.listen)), "compared", 0, pulls).await;
+    let failed = pull_many(&registry(std::slice::from_ref(&other.listen)), "compared", pulls).await;
     let theirs: u32 = transfers(&upstream.seen()).values().sum();
     println!("{pulls} pulls of a new image: 12 transfers; through docker-registry {theirs}, {} failed", failed.len());
     assert!(theirs >= 12, "the upstream does not count");

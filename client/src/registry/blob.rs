@@ -43,6 +43,12 @@ struct Opened {
 }
 
 impl Blob {
+    /// Skips the check of the digest, for a caller that hashes the bytes itself.
+    #[must_use]
+    pub fn unverified(self) -> Self {
+        Self { hasher: None, ..self }
+    }
+
     /// Next bytes; `None` at the end. For a whole blob, the last bytes are only returned if all of them have the requested
     /// digest.
     ///

@@ -1,4 +1,4 @@
-use super::{Error, Hasher, Metrics};
+use super::{Error, FastHasher, Metrics};
 use bytes::Bytes;
 use flotilla_proto::oci::Algorithm;
 use rustix::{
@@ -54,7 +54,7 @@ impl Budget {
     pub(super) fn buffer(&self) -> Buffer {
         Buffer {
             budget: self.clone(),
-            hasher: Hasher::new(Algorithm::Sha256),
+            hasher: FastHasher::new(Algorithm::Sha256),
             length: 0,
             segments: Vec::new(),
             page: None,
@@ -130,7 +130,7 @@ impl Drop for Page {
 /// exhausted.
 pub(super) struct Buffer {
     budget: Budget,
-    hasher: Hasher,
+    hasher: FastHasher,
     length: usize,
     segments: Vec<Segment>,
     page: Option<Page>,
@@ -373,7 +373,7 @@ mod tests {
         assert_eq!(buffer.len(), bytes.len());
         let payload = buffer.freeze().await.unwrap();
         assert!(content(&payload) == bytes);
-        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut hasher = FastHasher::new(Algorithm::Sha256);
         hasher.update(&bytes);
         assert_eq!(payload.sha256(), hasher.finish().hex());
     }

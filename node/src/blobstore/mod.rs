@@ -19,7 +19,7 @@ pub use budget::Budget;
 pub use key::{Key, KeyError};
 pub use metrics::{Metrics, Operation};
 pub use open::open;
-pub use verify::{Hasher, StateError};
+pub use verify::{FastHasher, Hasher, StateError};
 
 use async_trait::async_trait;
 use bytes::Bytes;

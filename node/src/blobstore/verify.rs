@@ -21,6 +21,31 @@ const HEAD: usize = 10;
 /// Longest block, that of SHA-512.
 const BLOCK_MAX: usize = 128;
 
+/// Incremental digest whose state cannot be stored. It is faster than [`Hasher`] on processors without SHA instructions.
+#[derive(Clone)]
+pub struct FastHasher(Algorithm, ring::digest::Context);
+
+impl FastHasher {
+    /// An empty hasher.
+    pub fn new(algorithm: Algorithm) -> Self {
+        let function = match algorithm {
+            Algorithm::Sha256 => &ring::digest::SHA256,
+            Algorithm::Sha512 => &ring::digest::SHA512,
+        };
+        Self(algorithm, ring::digest::Context::new(function))
+    }
+
+    /// Hashes the next bytes.
+    pub fn update(&mut self, data: &[u8]) {
+        self.1.update(data);
+    }
+
+    /// Digest of all bytes.
+    pub fn finish(self) -> Digest {
+        Digest::new(self.0, self.1.finish().as_ref()).expect("the length fits the algorithm")
+    }
+}
+
 /// Incremental digest of a stream. Its state can be stored between requests and restored on another node.
 ///
 /// Layout of the stored state: version (1 byte), algorithm (1 byte), number of bytes hashed so far (8 bytes, big endian),
@@ -194,6 +219,15 @@ mod tests {
 
     fn sample(length: usize) -> Vec<u8> {
         (0..length).map(|i| (i * 31 % 251) as u8).collect()
+    }
+
+    #[test]
+    fn the_fast_hasher_gives_the_same_digests() {
+        for algorithm in BOTH {
+            let mut hasher = FastHasher::new(algorithm);
+            sample(700).chunks(99).for_each(|piece| hasher.update(piece));
+            assert_eq!(hasher.finish(), plain(algorithm, &sample(700)));
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use super::{Error, Image, Kind, Proxy};
 use crate::{
     blobstore::{
-        Hasher,
+        FastHasher,
         fs::spool::{Spool, Writer},
     },
     registry::{self, BodyError, Committed},
@@ -114,7 +114,7 @@ struct Download<'a> {
 /// The part that has arrived.
 struct Begun {
     size: u64,
-    hasher: Hasher,
+    hasher: FastHasher,
     writer: Writer,
 }
 
@@ -145,7 +145,8 @@ impl Download<'_> {
             return Ok(());
         }
         let part = self.begun.as_ref().map(|begun| begun.writer.end()..begun.size).filter(|part| part.start > 0);
-        let blob = upstream.blob(image, &digest, part).await?;
+        // `receive` checks the digest, over the bytes of all sources.
+        let blob = upstream.blob(image, &digest, part).await?.unverified();
         let size = match (&self.begun, blob.size) {
             (Some(begun), _) => begun.size,
             (None, Some(size)) => size,
@@ -196,13 +197,13 @@ impl Download<'_> {
     async fn begin(&mut self, size: u64) -> Result<&mut Begun, Error> {
         let upstream = self.proxy.upstream(self.image);
         // The head of the response would be all of it.
-        if size == 0 && Hasher::new(self.digest.algorithm()).finish() != self.digest {
+        if size == 0 && FastHasher::new(self.digest.algorithm()).finish() != self.digest {
             return Err(Error::Wrong(upstream.name.clone()));
         }
         if self.begun.is_none() {
             let writer = self.proxy.0.spools.open(size).await?;
             self.phase.send_replace(Phase::Arriving(size, writer.spool().clone()));
-            self.begun = Some(Begun { size, hasher: Hasher::new(self.digest.algorithm()), writer });
+            self.begun = Some(Begun { size, hasher: FastHasher::new(self.digest.algorithm()), writer });
         }
         self.begun.as_mut().filter(|begun| begun.size == size).ok_or_else(|| Error::Wrong(upstream.name.clone()))
     }
@@ -223,6 +224,7 @@ impl Download<'_> {
             if begun.writer.end() >= size {
                 let is_right = begun.writer.end() == size && begun.hasher.clone().finish() == digest;
                 if !is_right {
+                    warn!("received wrong bytes for blob {digest} of {}", upstream.name);
                     return Err(Error::Wrong(upstream.name.clone()));
                 }
             }

@@ -4,6 +4,7 @@ use super::{Cache, LIMIT, RECHECK, pull, registry, transfers};
 use flotilla_client::{Error, Registry};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_tests::{
+    http::empty,
     images::Layout,
     missing,
     process::run,
@@ -47,18 +48,33 @@ async fn a_transfer_that_breaks_off_continues_unnoticed() {
 }
 
 #[tokio::test]
+async fn a_range_is_served_while_the_blob_arrives_and_the_fetch_goes_on_without_clients() {
+    let test = "a_range_is_served_while_the_blob_arrives_and_the_fetch_goes_on_without_clients";
+    let Some(cache) = Cache::start(test, 3, "").await else { return };
+    let layout = image(&cache.upstream, "library/app", 173).await;
+    // The whole layer takes ten seconds.
+    cache.upstream.behave(Behavior { speed: Some(300_000), ..Behavior::default() });
+    let (client, path) = (cache.cluster.client(), format!("/v2/library/app/blobs/{}", layout.blobs[0].0));
+    let part = client.send_body(http::Method::GET, &path, &[("range", "bytes=1000-1099")], empty()).await;
+    assert_eq!(stored_blobs(&cache).await, 0);
+    wait_for("the blob", LIMIT, || async { (stored_blobs(&cache).await == 1).then_some(()) }).await;
+    assert_eq!(part.unwrap().expect(206).unwrap().body, client.get(&path).await.unwrap().body[1000..1100]);
+    assert_eq!(transfers(&cache.upstream.seen()), [(path.as_str(), 1)].into());
+}
+
+#[tokio::test]
 async fn wrong_bytes_never_arrive_completely_and_are_not_stored() {
     let test = "wrong_bytes_never_arrive_completely_and_are_not_stored";
     let Some(cache) = Cache::start(test, 3, "").await else { return };
     let layout = image(&cache.upstream, "library/app", 164).await;
-    cache.upstream.behave(Behavior { damages: true, ..Behavior::default() });
+    cache.upstream.behave(Behavior { damages: true, speed: Some(1_000_000), ..Behavior::default() });
     let (name, clients): (RepositoryName, _) = ("library/app".parse().unwrap(), cache.registry());
     clients.get_manifest(&name, &"v1".parse().unwrap()).await.unwrap();
     for (digest, size) in &layout.blobs {
         let downloads = (0..6).map(|_| received(&clients, &name, digest));
-        for received in futures_util::future::join_all(downloads).await {
-            assert!(received < *size, "{digest}: a client got all {size} bytes");
-        }
+        let most = futures_util::future::join_all(downloads).await.into_iter().max().unwrap();
+        assert!(most < *size, "{digest}: a client got all {size} bytes");
+        assert!(most > 0 || *size < 1 << 20, "{digest}: no transfer began");
     }
     assert_eq!(stored_blobs(&cache).await, 0);
     cache.upstream.behave(Behavior::default());
@@ -141,7 +157,8 @@ async fn cached_images_are_pulled_while_the_upstream_refuses_or_is_away() {
     // An image that is not cached is refused only after a while, because some clients would then go to the upstream themselves.
     let began = Instant::now();
     let other = async { (pull(&clients, "library/other", "v1").await.expect_err("it is not cached"), began.elapsed()) };
-    let (_, (error, waited)) = tokio::join!(pull_for(&clients, RECHECK * 4), other);
+    let cached = futures_util::future::join_all((0..6).map(|_| pull_for(&clients, RECHECK * 4)));
+    let (_, (error, waited)) = tokio::join!(cached, other);
     let refusal = error.downcast_ref::<Error>().and_then(Error::refusal).expect("a response");
     assert!([StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&refusal.status), "{error:#}");
     assert!(refusal.retry_after.is_some(), "{refusal:?}");

@@ -1,6 +1,7 @@
 //! Names and permissions: which upstream is asked, and that no content or password goes where it does not belong.
 
 use super::{LIMIT, pull, registry, section};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_tests::{
     cluster::Cluster,
@@ -70,16 +71,23 @@ async fn credentials_only_go_to_their_upstream() {
     let test = "credentials_only_go_to_their_upstream";
     let ann = User::new("ann", PASSWORD).may("repository:library/*", &["pull"]);
     let Some((hub, _)) = upstream(test, Some(vec![ann]), "library/app", 171).await else { return };
+    // This one would accept the same password.
+    let ann = User::new("ann", PASSWORD).may("repository:org/*", &["pull"]);
+    let Some((curious, _)) = upstream(test, Some(vec![ann]), "org/app", 174).await else { return };
     let Some((other, _)) = upstream(test, None, "org/app", 172).await else { return };
     hub.behave(Behavior { redirects: true, ..Behavior::default() });
     let keys = format!(
-        "  username: ann\n  password: {PASSWORD}\n  upstreams: [{{name: ghcr.test, remoteurl: '{}'}}]\n",
-        other.url()
+        "  username: ann\n  password: {PASSWORD}\n  upstreams: [{{name: ghcr.test, remoteurl: '{}'}}, \
+         {{name: curious.test, remoteurl: '{}'}}]\n",
+        other.url(),
+        curious.url()
     );
     let cluster = Cluster::builder().sections(&section(&hub, &keys)).start().await.unwrap();
     let clients = registry(&cluster.addresses());
     pull(&clients, "library/app", "v1").await.unwrap();
     pull(&clients, "ghcr.test/org/app", "v1").await.unwrap();
+    pull(&clients, "curious.test/org/app", "v1").await.expect_err("it got the password");
+    assert!(curious.seen().iter().any(|request| request.status == 401));
     let seen = hub.seen();
     let redirected: Vec<_> = seen.iter().filter(|request| request.is_store).collect();
     assert!(redirected.len() == 3 && redirected.iter().all(|request| request.authorization.is_none()), "{seen:?}");
@@ -87,7 +95,9 @@ async fn credentials_only_go_to_their_upstream() {
     let issued = hub.tokens.as_ref().map(|tokens| tokens.issued()).unwrap();
     assert!((1..=6).contains(&issued), "{issued} tokens for one repository on three nodes");
     for node in &cluster.nodes {
-        assert!(!node.log_text().contains(PASSWORD));
+        let (log, basic) = (node.log_text(), STANDARD.encode(format!("ann:{PASSWORD}")));
+        let tokens = seen.iter().filter_map(|request| request.authorization.as_ref()?.strip_prefix("Bearer "));
+        assert!(tokens.chain([PASSWORD, &basic]).all(|secret| !log.contains(secret)));
     }
 }
 

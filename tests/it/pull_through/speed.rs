@@ -58,6 +58,7 @@ async fn two_hundred_clients_of_a_new_layer_stay_under_200_mib() {
     // All clients together receive 200 times this.
     let size = if layer_mib() < 1024 { 32 << 20 } else { layer_mib() << 20 };
     let layer = upstream.push_noise("library/large", "v1", 162, size).await.unwrap();
+    upstream.behave(Behavior { speed: Some(50_000_000), ..Behavior::default() });
     let mut pulls = JoinSet::new();
     for _ in 0..CLIENTS {
         let (registry, layer) = (clients.clone(), layer.clone());

@@ -3,20 +3,13 @@
 use super::*;
 use crate::{
     config,
-    proxy::{self, Eviction, Nodes, Parts, Proxy, Uses},
+    proxy::{self, Eviction, Limits, Nodes, Parts, Proxy, Uses},
     raft::transfer::{Content, Handler},
     workers::Worker,
 };
 use flotilla_proto::{metadata::CACHE_LEVEL, oci::RepositoryName};
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream};
-use std::{
-    io,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::{io, sync::Mutex, time::Duration};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -27,8 +20,10 @@ struct World {
     prefix: String,
     /// Requests to the upstream.
     seen: Arc<Mutex<Vec<String>>>,
-    /// True if the upstream refuses all requests, because there are too many.
-    refuses: Arc<AtomicBool>,
+    /// Response of the upstream to all requests, instead of the usual ones. With status 102, it never responds.
+    forced: Arc<Mutex<Option<http::Response<Bytes>>>>,
+    figures: prometheus_client::registry::Registry,
+    metrics: proxy::Metrics,
     /// The nodes with the cache.
     cache: Cluster,
     config: config::Proxy,
@@ -60,20 +55,20 @@ impl World {
     /// Starts the upstream, and nodes whose plain names belong to it, except for `own/**`. `keys` are further keys of `proxy`.
     async fn start(nodes: u64, keys: &str) -> Self {
         let (upstream, cache) = (Cluster::of(1).await, Cluster::of(0).await);
-        let (seen, refuses) = (Arc::<Mutex<Vec<String>>>::default(), Arc::<AtomicBool>::default());
-        let recording = (seen.clone(), refuses.clone());
+        let (seen, forced) = (Arc::<Mutex<Vec<String>>>::default(), Arc::new(Mutex::new(None)));
+        let recording = (seen.clone(), forced.clone());
         let address = serve(&upstream, None, move |front, request| {
-            let (seen, refuses) = recording.clone();
+            let (seen, forced) = recording.clone();
             async move {
                 let range = request.headers().get(header::RANGE).map_or("", |range| range.to_str().unwrap());
                 let line = format!("{} {} {range}", request.method(), request.uri().path());
                 seen.lock().unwrap().push(line.trim_end().to_owned());
-                if refuses.load(Ordering::Relaxed) {
-                    let mut refusal = http::Response::new(Body::Empty);
-                    *refusal.status_mut() = StatusCode::TOO_MANY_REQUESTS;
-                    return refusal;
+                let forced: Option<http::Response<Bytes>> = forced.lock().unwrap().clone();
+                match forced {
+                    Some(response) if response.status() == 102 => std::future::pending().await,
+                    Some(response) => response.map(|body| Body::Full(Some(body))),
+                    None => front.handle(request).await,
                 }
-                front.handle(request).await
             }
         })
         .await;
@@ -82,11 +77,14 @@ impl World {
         let config = config.config.proxy.unwrap();
         let level = wire::RaiseFeatureLevel { level: CACHE_LEVEL };
         cache.metadata.apply(Command::RaiseFeatureLevel(level)).unwrap();
+        let mut figures = prometheus_client::registry::Registry::default();
         let mut world = Self {
             upstream,
             prefix: address.to_string().replace(':', "_"),
             seen,
-            refuses,
+            forced,
+            metrics: proxy::Metrics::register(&mut figures),
+            figures,
             cache,
             config,
             proxies: Vec::new(),
@@ -110,9 +108,23 @@ impl World {
             nodes: Arc::new(Wires { me, handlers: self.handlers.clone() }),
             lifecycle: self.cache.lifecycle.clone(),
             folder: self.folder.path().to_owned(),
-            metrics: proxy::Metrics::default(),
+            metrics: self.metrics.clone(),
         };
         Proxy::open(self.config.clone(), parts).unwrap()
+    }
+
+    fn force(&self, status: u16, fields: &[(&str, &str)], body: &'static str) {
+        let response =
+            fields.iter().fold(http::Response::builder(), |response, (name, value)| response.header(*name, *value));
+        *self.forced.lock().unwrap() = Some(response.status(status).body(body.into()).unwrap());
+    }
+
+    /// Lets time pass, with the work of the first node before and after it.
+    async fn pass(&self, seconds: u64) {
+        let stop = CancellationToken::new();
+        Uses::new(self.proxies[0].clone()).pass(&stop).await.unwrap();
+        self.cache.metadata.advance(Duration::from_secs(seconds)).unwrap();
+        while Eviction::new(self.cache.metadata.clone(), Some(&self.config)).pass(&stop).await.unwrap().more {}
     }
 
     /// Transfers of content from the upstream since the last call.
@@ -224,7 +236,7 @@ async fn a_tag_follows_the_upstream_and_is_served_while_this_refuses_requests() 
         let found = world.cache.get(path).await.expect(200);
         assert_eq!((found.field("docker-content-digest"), found.field("warning")), (last.as_str(), ""));
     }
-    world.refuses.store(true, Ordering::Relaxed);
+    world.force(429, &[], "");
     world.transfers();
     for _ in 0..3 {
         let found = world.cache.get(path).await.expect(200);
@@ -243,7 +255,7 @@ async fn a_tag_is_cached_even_if_its_manifest_was_requested_by_digest() {
     world.cache.send_to(0, Method::HEAD, tag, &[], "").await.expect(200);
     world.cache.send_to(1, Method::GET, &manifest, &[], "").await.expect(200);
     Uses::new(world.proxies[0].clone()).pass(&CancellationToken::new()).await.unwrap();
-    world.refuses.store(true, Ordering::Relaxed);
+    world.force(429, &[], "");
     let found = world.cache.send_to(1, Method::GET, tag, &[], "").await.expect(200);
     assert_eq!(found.field("docker-content-digest"), digest);
 }
@@ -322,4 +334,125 @@ async fn images_that_nobody_pulls_make_room_for_others() {
     world.cache.metadata.advance(Duration::from_secs(2 * 3_600)).unwrap();
     while eviction.pass(&stop).await.unwrap().more {}
     assert_eq!(["team/a", "team/c"].map(|name| world.manifests(name)), [0, 0]);
+}
+
+#[tokio::test]
+async fn the_size_holds_while_ten_times_as_much_passes_through() {
+    let (world, popular) = (World::start(1, ", size: 450KiB").await, vec![0; 100 << 10]);
+    world.upstream.push_image("team/popular", "v1", &popular).await;
+    for round in 1..=45 {
+        let (name, layer) = (format!("team/r{round}"), vec![round; 100 << 10]);
+        if round % 2 == 1 {
+            world.pull("team/popular", &popular).await;
+        }
+        world.upstream.push_image(&name, "v1", &layer).await;
+        world.pull(&name, &layer).await;
+        world.pass(30).await;
+        assert!(world.cache.metadata.view().unwrap().cluster().unwrap().blob_bytes <= 450 << 10, "round {round}");
+    }
+    assert_eq!(world.transfers().iter().filter(|line| line.contains("/popular/")).count(), 2);
+}
+
+#[tokio::test]
+async fn only_the_wanted_platform_is_fetched_and_it_stays_while_its_index_is_pulled() {
+    let (world, mut children) = (World::start(1, ", ttl: 1h").await, Vec::new());
+    for platform in ["amd64", "arm64"] {
+        let (digest, body) = world.upstream.push_image("team/app", platform, platform.as_bytes()).await;
+        children.push(serde_json::json!({"mediaType": MANIFEST, "digest": digest.to_string(), "size": body.len()}));
+    }
+    let (tag, child) = ("/v2/team/app/manifests/v1", children[0]["digest"].as_str().unwrap().to_owned());
+    let index = serde_json::json!({"schemaVersion": 2, "mediaType": INDEX, "manifests": children}).to_string();
+    world.upstream.send(Method::PUT, tag, &[("content-type", INDEX)], index).await.expect(201);
+    let pull = async || {
+        world.cache.get(&format!("/v2/team/app/manifests/{child}")).await.expect(200);
+        world.pull("team/app", b"amd64").await;
+    };
+    pull().await;
+    for _ in 0..4 {
+        world.pass(40 * 60).await;
+        assert_eq!(world.cache.get(tag).await.expect(200).field("content-type"), INDEX);
+    }
+    assert_eq!((world.transfers().len(), world.manifests("team/app")), (3, 2));
+    world.force(503, &[], "");
+    pull().await;
+}
+
+#[tokio::test]
+async fn cached_tags_lists_and_referrers_are_served_whatever_fails() {
+    for status in [102, 401, 429, 500] {
+        let world = World::start(1, "").await;
+        let (digest, body) = world.upstream.push_image("team/app", "v1", b"layer").await;
+        let mut signature: serde_json::Value = serde_json::from_str(&body).unwrap();
+        signature["subject"] =
+            serde_json::json!({"mediaType": MANIFEST, "digest": digest.to_string(), "size": body.len()});
+        let paths = ["manifests/sig", "manifests/v1", "tags/list", &format!("referrers/{digest}")];
+        let (paths, mut usual) = (paths.map(|path| format!("/v2/team/app/{path}")), Vec::new());
+        world
+            .upstream
+            .send(Method::PUT, &paths[0], &[("content-type", MANIFEST)], signature.to_string())
+            .await
+            .expect(201);
+        for path in &paths {
+            usual.push(world.cache.get(path).await.expect(200).json());
+        }
+        assert_eq!(usual[3]["manifests"].as_array().unwrap().len(), 1);
+        world.force(status, &[], "");
+        for (answer, usual) in join_all(paths.iter().map(|path| world.cache.get(path))).await.into_iter().zip(usual) {
+            assert!(answer.field("warning").starts_with("110 "), "{status}: {:?}", answer.fields);
+            assert_eq!(answer.expect(200).json(), usual, "{status}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_manifest_of_schema_1_is_passed_on_and_not_stored() {
+    let (world, body) = (World::start(1, "").await, r#"{"schemaVersion":1,"fsLayers":[]}"#);
+    world.force(200, &[("content-type", "application/vnd.docker.distribution.manifest.v1+json")], body);
+    assert_eq!(world.cache.get("/v2/team/app/manifests/v1").await.expect(200).body, body);
+    assert_eq!(world.manifests("team/app"), 0);
+}
+
+#[tokio::test]
+async fn a_pause_doubles_until_the_upstream_permits_pulls_again() {
+    let world = World::start(1, "").await;
+    world.upstream.push_image("team/app", "v1", b"layer").await;
+    world.pull("team/app", b"layer").await;
+    world.force(429, &[], "");
+    world.pull("team/app", b"layer").await;
+    let pause = || world.cache.metadata.view().unwrap().pause(&world.config.upstreams[0].name).unwrap();
+    for (status, remaining) in [(429, "0"), (200, "0;w=21600"), (200, "7;w=21600")] {
+        world.force(status, &[("ratelimit-remaining", remaining), ("content-type", MANIFEST)], "{}");
+        let before = pause().unwrap().pause_ms;
+        world.transfers();
+        world.pass(before / 1_000).await;
+        for _ in 0..2 {
+            Limits::new(world.proxies[0].clone()).pass(&CancellationToken::new()).await.unwrap();
+        }
+        assert_eq!(*world.seen.lock().unwrap(), ["HEAD /v2/team/app/manifests/v1"]);
+        assert_eq!(pause().map(|pause| pause.pause_ms >= 2 * before), remaining.starts_with('0').then_some(true));
+    }
+}
+
+#[tokio::test]
+async fn further_pulls_are_counted_and_do_not_change_the_state() {
+    let world = World::start(1, "").await;
+    world.upstream.push_image("team/app", "v1", b"layer").await;
+    world.pull("team/app", b"layer").await;
+    world.pass(60).await;
+    let before = world.cache.metadata.snapshot();
+    for _ in 0..3 {
+        world.pull("team/app", b"layer").await;
+        Uses::new(world.proxies[0].clone()).pass(&CancellationToken::new()).await.unwrap();
+    }
+    assert!(Arc::ptr_eq(&before, &world.cache.metadata.snapshot()));
+    let mut page = String::new();
+    prometheus_client::encoding::text::encode(&mut page, &world.figures).unwrap();
+    for figure in [
+        r#"hits_total{type="manifest"} 3"#,
+        r#"misses_total{type="manifest"} 1"#,
+        r#"pulled_bytes_total{type="blob"} 5"#,
+        r#"pushed_bytes_total{type="blob"} 20"#,
+    ] {
+        assert!(page.contains(&format!("registry_proxy_{figure}\n")), "{figure}: {page}");
+    }
 }

@@ -66,12 +66,12 @@ async fn get_cached(
     }
     let (size, source, degraded) = match proxy.blob(grant, image, digest).await.map_err(unknown)? {
         proxy::Blob::Stored(Served { value, degraded }) => {
-            (value.size, Source::Store(registry.clone(), value), degraded)
+            (value.size, Source::Cache(registry.clone(), proxy.clone(), value), degraded)
         }
         proxy::Blob::Arriving(arriving) => (arriving.size(), Source::Upstream(arriving), None),
     };
     add_event(request, grant.repository(), digest, size);
-    let is_hit = matches!(source, Source::Store(..));
+    let is_hit = matches!(source, Source::Cache(..));
     let mut response = respond(asked, &digest, size, Some(source)).await?;
     let bytes = match response.body() {
         Body::Stream { left, .. } => *left,
@@ -94,6 +94,8 @@ fn add_event(request: &Context<'_>, name: &RepositoryName, digest: Digest, size:
 enum Source {
     /// The blob store.
     Store(Registry, Blob),
+    /// The blob store, for an image of an upstream.
+    Cache(Registry, Proxy, Blob),
     /// An upstream, while the blob is arriving.
     Upstream(Arriving),
 }
@@ -101,7 +103,7 @@ enum Source {
 impl Source {
     async fn url(&self) -> Result<Option<String>, registry::Error> {
         match self {
-            Self::Store(registry, blob) => registry.blob_url(blob).await,
+            Self::Store(registry, blob) | Self::Cache(registry, _, blob) => registry.blob_url(blob).await,
             Self::Upstream(_) => Ok(None),
         }
     }
@@ -109,6 +111,7 @@ impl Source {
     async fn read(self, range: Range<u64>) -> Result<ByteStream, registry::Error> {
         match self {
             Self::Store(registry, blob) => registry.read_blob(blob, range).await,
+            Self::Cache(_, proxy, blob) => proxy.read_blob(blob, range).await,
             Self::Upstream(arriving) => Ok(arriving.read(range)),
         }
     }

@@ -1,6 +1,6 @@
 use super::{Setup, pace::Pace};
 use crate::{
-    blobstore::{Error, Hasher, read_objects},
+    blobstore::{Error, FastHasher, read_objects},
     metadata::query::Blob,
 };
 use anyhow::Context;
@@ -31,7 +31,7 @@ impl Reading {
         stop: &CancellationToken,
     ) -> anyhow::Result<Option<bool>> {
         let segments = self.setup.metadata.view()?.segments(&blob.segment_list, blob.segments)?;
-        let (mut hasher, mut read, mut unpaid) = (Hasher::new(digest.algorithm()), 0, 0);
+        let (mut hasher, mut read, mut unpaid) = (FastHasher::new(digest.algorithm()), 0, 0);
         let objects = segments.iter().map(|segment| anyhow::Ok((segment.key.parse()?, segment.length)));
         let objects = objects.collect::<anyhow::Result<Vec<_>>>().context("invalid object key in the metadata")?;
         let mut pieces = read_objects(self.setup.blobs.clone(), objects);

@@ -281,6 +281,21 @@ async fn read_pages(client: &Client, pages: &[(&str, String)], requests: usize) 
     times
 }
 
+/// Measures while pages are read. The readers stand for browsers on other machines, so they only get the CPU time that is left.
+fn beside_readers(client: &Client, pages: &[(&str, String)], measure: impl Future<Output = f64> + Send) -> f64 {
+    const REQUESTS: usize = 60;
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
+            assert!(Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status().unwrap().success());
+            let took = runtime().block_on(seconds(read_pages(client, pages, REQUESTS)));
+            assert!(REQUESTS as f64 / took > 18.0, "the readers fell behind: {took} s");
+        });
+        scope.spawn(|| runtime().block_on(measure)).join().unwrap()
+    })
+}
+
 #[tokio::test]
 async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     // bob may see ten of the seeded repositories.
@@ -294,7 +309,7 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     run(seed.arg(&site.cluster.nodes[0].config), LIMIT).await.unwrap();
     site.cluster.restart(0).await.unwrap();
     let (client, address) = (site.cluster.client(), site.cluster.nodes[0].http.clone());
-    let p99 = || load(&address, "--scenario manifest-tag --rate 2000 --seconds 3", "/latency_us/p99");
+    let p99 = || load(&address, "--scenario manifest-tag --rate 2000 --warmup 0.2 --seconds 2", "/latency_us/p99");
     p99().await;
     let (ann, bob, before) = (site.sign_in("ann").await, site.sign_in("bob").await, mib(&mut site.cluster.nodes[0]));
     let for_both = |paths: &[String]| -> Vec<(&str, String)> {
@@ -309,7 +324,7 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
             path =
                 html.split("rel=\"next\" href=\"/ui/").nth(1).unwrap().split('"').next().unwrap().replace("&amp;", "&");
         }
-        println!("{} rows in {} bytes before {path}", html.matches("<tr><td").count(), html.len());
+        assert_eq!(html.matches("<tr><td").count(), if path.starts_with("-/untagged") { 0 } else { 100 }, "{path}");
     }
     let mut searches = for_both(&["?q=r99999", "?q=absent", "?q=r777&order=name"].map(str::to_owned));
     searches.push((&ann, "seed/large?q=t199999".to_owned()));
@@ -318,7 +333,10 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     assert_eq!(page(&client, &bob, "seed/").await.1.matches("<tr><td").count(), 10);
 
     let mut figures = Figures::default();
-    figures.add("ms for a list, p99", quantile(read_pages(&client, &lists, 400).await, 99), 50.0);
+    let times = read_pages(&client, &lists, lists.len() * 101).await;
+    let each =
+        (0..lists.len()).map(|list| quantile(times.iter().copied().skip(list).step_by(lists.len()).collect(), 99));
+    figures.add("ms for the slowest list, p99", each.fold(0.0, f64::max), 50.0);
     figures.add("ms to search for a name, p99", quantile(read_pages(&client, &searches, 200).await, 99), 100.0);
     figures.add(
         "ms to search for a digest, at most",
@@ -326,12 +344,9 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
         1000.0,
     );
     let (pages, mut ratios) = ([lists, searches].concat(), Vec::new());
-    for _ in 0..7 {
+    for _ in 0..21 {
         let usual = p99().await;
-        tokio::select! {
-            beside = p99() => ratios.push(beside / usual),
-            _ = read_pages(&client, &pages, usize::MAX) => {}
-        }
+        ratios.push(beside_readers(&client, &pages, p99()) / usual);
     }
     println!("{ratios:.2?}");
     figures.add("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.1);

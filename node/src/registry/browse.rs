@@ -9,6 +9,7 @@ mod deletion;
 mod documents;
 mod image;
 mod lists;
+mod threads;
 
 pub use crate::metadata::query::Order;
 pub use lists::Selection;
@@ -22,13 +23,13 @@ use answers::Named;
 use configs::Configs;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use std::{sync::Arc, time::Duration};
+use threads::Threads;
 use tokio::{
-    runtime::{Builder, Runtime},
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout},
 };
 
-/// Number of reads that run at the same time.
+/// Number of reads that run at the same time, beside one on an idle core.
 const READS_MAX: usize = 2;
 /// Longest wait for a turn to read.
 const TURN_MAX: Duration = Duration::from_secs(5);
@@ -80,13 +81,28 @@ impl Browser {
             let _until_done = turn; // the request may be cancelled first
             work()
         };
-        self.threads
-            .0
-            .as_ref()
-            .expect("only a drop takes it")
-            .spawn_blocking(work)
-            .await
-            .map_err(|error| Error::Internal(error.to_string()))
+        self.threads.run(work).await
+    }
+
+    /// Runs the short last step of a read, which needs no turn. It may run twice.
+    pub async fn finish<T: Send + 'static>(&self, work: Arc<dyn Fn() -> T + Send + Sync>) -> Result<T, Error> {
+        let again = work.clone();
+        match self.threads.try_idle(move || work()).await {
+            Some(done) => Ok(done),
+            None => self.threads.run(move || again()).await,
+        }
+    }
+
+    /// Like [`Browser::read`], but on an idle core if there is one. The read must be short, and may run twice.
+    async fn list<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&View) -> Result<T, Error> + Clone + Send + 'static,
+    ) -> Result<T, Error> {
+        let (metadata, again) = (self.registry.0.metadata.clone(), read.clone());
+        match self.threads.try_idle(move || read(&metadata.view()?)).await {
+            Some(done) => done,
+            None => self.read(again).await,
+        }
     }
 
     async fn read<T: Send + 'static>(
@@ -95,27 +111,6 @@ impl Browser {
     ) -> Result<T, Error> {
         let metadata = self.registry.0.metadata.clone();
         self.in_turn(move || read(&metadata.view()?)).await?
-    }
-}
-
-/// Threads for reads, with a lower priority than pulls and pushes. In the shared pool, each of many threads would keep the memory of
-/// a scan.
-struct Threads(Option<Runtime>);
-
-impl Threads {
-    fn new() -> Self {
-        let mut builder = Builder::new_current_thread();
-        // On Linux, this concerns only the calling thread. If it fails, the priority stays.
-        builder.max_blocking_threads(READS_MAX).thread_name("browse").on_thread_start(|| _ = rustix::process::nice(10));
-        Self(Some(builder.build().expect("a runtime without drivers opens nothing")))
-    }
-}
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 

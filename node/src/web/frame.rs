@@ -10,7 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{sync::Arc, time::Duration};
 
 /// The reader of a page, and the address under which it is read.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Frame {
     /// Start of all paths, without a slash at its end.
     pub prefix: String,

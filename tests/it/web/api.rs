@@ -173,6 +173,43 @@ async fn page_and_api_can_be_switched_off_or_made_read_only() {
     );
 }
 
+#[tokio::test]
+async fn attachments_are_named_by_their_type_and_pages_have_strict_headers() {
+    let site = Site::of(1).await;
+    let subject = site.image("app", "v1", "amd64", 1).await;
+    let empty = site.blob("app", "application/vnd.oci.empty.v1+json", "{}").await;
+    let by_cosign = format!("{}.sig", subject["digest"].as_str().unwrap().replace(':', "-"));
+    site.manifest("app", &by_cosign, json!({"config": empty, "layers": [empty]})).await;
+    for kind in ["application/spdx+json", "application/vnd.slsa.provenance+json", "application/x.other"] {
+        site.manifest("app", "", json!({"artifactType": kind, "config": empty, "layers": [], "subject": subject}))
+            .await;
+    }
+    let config = site.blob("app", "application/vnd.buildkit.cacheconfig.v0", "{}").await;
+    site.manifest("app", "cache", json!({"config": config, "layers": [empty]})).await;
+    assert_eq!(site.api("tags/app?q=cache").await["images"][0]["kind"], "build cache");
+    let attached = column(&site.api("images/app:v1").await["attached"], "kind");
+    let mut kinds: Vec<_> = attached.as_array().unwrap().iter().map(|kind| kind.as_str().unwrap()).collect();
+    kinds.sort_unstable();
+    assert_eq!(kinds, ["SBOM", "artifact", "provenance", "signature"]);
+
+    let (fields, form) = ([OURS, ("origin", "https://registry.test")], full("user=ann&password=secret".into()));
+    let answer = site.cluster.client().send_body(Method::POST, "/ui/-/sign-in", &fields, form).await.unwrap();
+    assert!(answer.header("set-cookie").ends_with("; HttpOnly; SameSite=Lax; Secure"));
+    let policy = answer.header("content-security-policy");
+    assert!(policy.starts_with("default-src 'none';") && !policy.contains("unsafe"), "{policy}");
+}
+
+#[tokio::test]
+async fn the_page_is_off_if_only_a_token_server_knows_the_users() {
+    let authority = flotilla_tests::authority::Authority::new().unwrap();
+    let token =
+        format!("realm: 'https://auth.test', service: s, issuer: i, rootcertbundle: {}", authority.file("tls.crt"));
+    let cluster =
+        Cluster::builder().nodes(1).sections(&format!("auth: {{token: {{{token}}}}}\n")).start().await.unwrap();
+    assert_eq!(page(&cluster.client(), "", "").await.0, 404);
+    wait_for("the reason", LIMIT, || async { cluster.nodes[0].log_text().find("the web page is off") }).await;
+}
+
 /// `FLOTILLA_PREVIOUS_BIN` is a server with a feature level below 3.
 #[tokio::test]
 async fn images_from_before_an_upgrade_are_sorted_and_their_user_is_unknown() {

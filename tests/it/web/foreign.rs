@@ -21,11 +21,21 @@ struct Watched {
     address: String,
     seen: Cell<usize>,
     _tap: Nginx,
+    _bridge: Option<Nginx>,
 }
 
 impl Watched {
     async fn start(http: &str, prefix: &'static str) -> Self {
-        let site = Site { prefix, ..Site::prepare(Cluster::builder().nodes(1).http_section(http), "") }.start().await;
+        let mut site = Site { prefix, ..Site::prepare(Cluster::builder().nodes(1).http_section(http), "") };
+        let mut bridge = None;
+        if http.contains("net: unix") {
+            // The clients of the tests use TCP, so a proxy takes the node's port.
+            let (socket, node) = (site.dir.path().join("socket").display().to_string(), &mut site.cluster.nodes[0]);
+            let pass = format!("location / {{ proxy_pass http://unix:{socket}; proxy_set_header Host $http_host; }}");
+            bridge = Some(Nginx::start(node.http.rsplit_once(':').unwrap().1.parse().unwrap(), &pass).await.unwrap());
+            node.environment.push(("REGISTRY_HTTP_ADDR".to_owned(), socket));
+        }
+        let site = site.start().await;
         site.image("app", "v1", "amd64", 1).await;
         let (port, node, log) = (ports::free(), &site.cluster.nodes[0].http, site.dir.path().join("posts"));
         let configuration = format!(
@@ -38,7 +48,7 @@ impl Watched {
             log.display()
         );
         let tap = Nginx::run(port, &configuration).await.unwrap();
-        Self { site, address: format!("127.0.0.1:{port}"), seen: Cell::new(0), _tap: tap }
+        Self { site, address: format!("127.0.0.1:{port}"), seen: Cell::new(0), _tap: tap, _bridge: bridge }
     }
 
     /// Waits for the next delete, and checks its status and its effect.
@@ -57,6 +67,8 @@ impl Watched {
         browser.devtools("Network.clearBrowserCookies", json!({})).await;
         sign_in(browser, base).await;
         browser.open(&format!("{base}/ui/app:v1")).await;
+        let host = base.split('/').nth(2).unwrap();
+        browser.see("main", &format!("docker pull {host}/")).await;
         browser.press("button", "Delete").await;
         browser.press("dialog .danger", "Delete").await;
         self.expect(&format!("our page, {what}"), 303).await;
@@ -146,6 +158,7 @@ async fn only_our_own_page_can_make_changes() {
     for (key, tls, outer, inner, pass) in [
         ("host: BASE", &*secure, "", "", ";"),
         ("trustedproxies: [127.0.0.1]", "", "", "", forwarded),
+        ("net: unix", "", "", "", forwarded),
         ("prefix: /registry/", "", "/registry", "/registry", &format!("; {host}")),
         ("host: BASE/", "", "/registry", "", "/;"),
     ] {

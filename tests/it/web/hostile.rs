@@ -48,7 +48,7 @@ async fn hostile_images_are_shown_as_text_or_cut() {
         site.manifest(&long, &format!("{n:0128}"), json!({"config": config, "layers": []})).await;
     }
     let (cookie, client, before) =
-        (site.sign_in("ann").await, site.cluster.client(), site.cluster.nodes[0].process().rss());
+        (site.sign_in("ann").await, site.cluster.client(), site.cluster.nodes[0].process().peak_rss());
     let tags = ["markup", "attached", "large", "index", "layers", "text", "deep", "huge"];
     let images =
         tags.iter().flat_map(|tag| [format!("images/hostile:{tag}"), format!("deletion/hostile?reference={tag}")]);
@@ -62,7 +62,7 @@ async fn hostile_images_are_shown_as_text_or_cut() {
         }
         site.api(&path).await;
     }
-    let grown = site.cluster.nodes[0].process().rss().saturating_sub(before) >> 20;
+    let grown = site.cluster.nodes[0].process().peak_rss().saturating_sub(before) >> 20;
     assert!(grown < 50, "{grown} MiB");
     until_page_has(&client, &cookie, "hostile:markup", "&lt;script&gt;alert(1)").await;
     until_page_has(&client, &cookie, "hostile:layers", "9,935 more layers").await;

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use flotilla_proto::oci::{Reference, RepositoryName};
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};
 use serde::Serialize;
+use std::sync::Arc;
 
 /// Number of items in a page, and of references in a request.
 const ITEMS_MAX: usize = 100;
@@ -93,48 +94,50 @@ impl<'a> Call<'a> {
             listing => listing.ok_or(Error::Unauthenticated),
         };
         let everything = listing.as_ref().ok().and_then(|listing| listing.everything());
-        Ok(match read {
+        let write = match read.clone() {
             Read::Repositories(folder) => {
                 selection.text.make_ascii_lowercase();
                 let list = browser.repositories(&listing?, folder.clone(), selection.clone()).await?;
-                show(frame, &list, |frame| lists::repositories(frame, folder, &selection, &list))
+                show(frame, list, move |frame, list| lists::repositories(frame, &folder, &selection, list))
             }
             Read::Digest(digest) => {
-                let list = browser.holders(&listing?, *digest).await?;
-                show(frame, &list, |frame| lists::holders(frame, &digest.to_string(), &list))
+                let list = browser.holders(&listing?, digest).await?;
+                show(frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
             }
             Read::Tags(name) => {
-                let list = browser.tags(&self.grant(caller, name)?, selection.clone()).await?;
-                show(frame, &list, |frame| lists::tags(frame, &selection, &list))
+                let list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;
+                show(frame, list, move |frame, list| lists::tags(frame, &selection, list))
             }
             Read::Untagged(name) => {
-                let list = browser.untagged(&self.grant(caller, name)?, selection.clone()).await?;
-                show(frame, &list, |frame| lists::untagged(frame, &selection, &list))
+                let list = browser.untagged(&self.grant(caller, &name)?, selection.clone()).await?;
+                show(frame, list, move |frame, list| lists::untagged(frame, &selection, list))
             }
             Read::Deleted(name) => {
-                let list = browser.trash(&self.grant(caller, name)?, selection.clone()).await?;
-                show(frame, &list, |frame| lists::trash(frame, &selection, &list))
+                let list = browser.trash(&self.grant(caller, &name)?, selection.clone()).await?;
+                show(frame, list, move |frame, list| lists::trash(frame, &selection, list))
             }
             Read::Image(name, reference) => {
                 let platform = query.get("platform").map(|digest| digest.parse()).transpose()?;
-                let found = browser.image(&self.grant(caller, name)?, reference, platform, everything).await?;
-                show(frame, &found, |frame| image::page(frame, &found))
+                let found = browser.image(&self.grant(caller, &name)?, &reference, platform, everything).await?;
+                show(frame, found, image::page)
             }
             Read::Deletion(name) => {
-                let grant = self.grant(caller, name)?;
+                let grant = self.grant(caller, &name)?;
                 let selected = selected(&query.all("reference").collect::<Vec<_>>())?;
                 let references = selected.into_iter().map(|selected| selected.reference).collect();
                 let deletion = browser.deletion(&grant, references, everything).await?;
-                show(frame, &deletion, |frame| forms::deletion(frame, name.as_str(), &deletion))
+                show(frame, deletion, move |frame, deletion| forms::deletion(frame, name.as_str(), deletion))
             }
             Read::Cluster if !self.observes(caller) => return Err(Error::NoObserver),
             Read::Cluster => {
                 let (desk, failed) = (self.web.desk.clone(), |error| registry::Error::Internal(format!("{error:#}")));
                 let collection = browser.in_turn(move || desk.collection()).await?.map_err(failed)?;
                 let state = Cluster::new((self.web.status)().await.map_err(failed)?, collection);
-                show(frame, &state, |frame| cluster::page(frame, &state))
+                show(frame, state, cluster::page)
             }
-        })
+        };
+        // Writing a page is slow, so it does not run on the threads that serve pulls.
+        Ok(browser.finish(write).await?)
     }
 
     /// Deletes or undeletes one reference after the other. `auth` is for the audit log.
@@ -259,8 +262,14 @@ fn selected(references: &[String]) -> Result<Vec<Selected>, Error> {
     references.iter().map(|text| Ok(text.parse().map_err(PathError::Reference)?)).collect()
 }
 
-fn show(frame: Option<&Frame>, answer: &impl Serialize, page: impl FnOnce(&Frame) -> Markup) -> Response<Body> {
-    frame.map_or_else(|| json(answer), |frame| html(StatusCode::OK, page(frame)))
+/// Returns the function that writes an answer as HTML or JSON.
+fn show<T: Serialize + Send + Sync + 'static>(
+    frame: Option<&Frame>,
+    answer: T,
+    page: impl Fn(&Frame, &T) -> Markup + Send + Sync + 'static,
+) -> Arc<dyn Fn() -> Response<Body> + Send + Sync> {
+    let frame = frame.cloned();
+    Arc::new(move || frame.as_ref().map_or_else(|| json(&answer), |frame| html(StatusCode::OK, page(frame, &answer))))
 }
 
 pub(super) fn json(answer: &impl Serialize) -> Response<Body> {

@@ -11,6 +11,7 @@ pub(super) enum Target {
 }
 
 /// Content to show.
+#[derive(Clone)]
 pub(super) enum Read {
     /// With the folder, which is empty or ends with a slash.
     Repositories(String),

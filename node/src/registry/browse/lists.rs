@@ -12,7 +12,7 @@ use crate::metadata::{
     query::{Deleted, Listed, Repository, RepositoryId},
 };
 use flotilla_proto::oci::{Digest, RepositoryName};
-use std::cmp::Reverse;
+use std::{cmp::Reverse, sync::Arc};
 
 /// Number of folders that are shown, and of repositories that are counted in each.
 const FOLDERS_MAX: usize = 24;
@@ -72,12 +72,13 @@ impl Browser {
         folder: String,
         selection: Selection,
     ) -> Result<Repositories, Error> {
-        let (scope, sees_all) = (listing.scope(), listing.everything().is_some());
-        self.read(move |view| {
+        let (scope, sees_all) = (Arc::new(listing.scope()), listing.everything().is_some());
+        self.list(move |view| {
             let (names, order) = (Names { view, scope: &scope }, selection.order(view)?);
             let mut listed = match order {
-                Order::Name => names
-                    .by_name(&folder, &selection.cursor, selection.limit + 1, &|name| name.contains(&selection.text))?,
+                Order::Name => names.by_name(&folder, &selection.cursor, selection.limit + 1, &|name| {
+                    contains(name, &selection.text)
+                })?,
                 Order::Pushed => names.by_time(&folder, &selection)?,
             };
             let (next, mut repositories) = (selection.cut(&mut listed, |name| 2 * name), Vec::new());
@@ -98,7 +99,7 @@ impl Browser {
         let name_bytes = grant.repository().as_str().len();
         self.images(grant, move |view, id| {
             let (order, mut rows) = (selection.order(view)?, Vec::new());
-            let wanted = |tag: &str| tag.contains(&selection.text);
+            let wanted = |tag: &str| contains(tag, &selection.text);
             let mut listed = view.list_tags(order, id, &selection.cursor, selection.limit + 1, &wanted)?;
             let next = selection.cut(&mut listed, |tag| name_bytes + 6 * tag);
             for tag in listed.iter().flat_map(|listed| listed.name.parse()) {
@@ -141,11 +142,12 @@ impl Browser {
     async fn images<F>(&self, grant: &Grant<Pull>, list: F) -> Result<Images, Error>
     where
         F: FnOnce(&View, RepositoryId) -> Result<(Vec<(Option<String>, Digest, Stamp)>, Order, Option<String>), Error>
+            + Clone
             + Send
             + 'static,
     {
         let name = grant.repository().clone();
-        let read = self.read(move |view| {
+        let read = self.list(move |view| {
             let found = repository(view, &name)?;
             let (rows, order, next) = list(view, found.id)?;
             let (mut manifests, mut images, mut configs) =
@@ -251,11 +253,11 @@ impl Names<'_> {
     fn by_time(&self, folder: &str, Selection { text, cursor, limit, .. }: &Selection) -> Result<Vec<Listed>, Error> {
         let few = self.by_name(folder, &[], SORTED_MAX + 1, &|_| true)?;
         if few.len() > SORTED_MAX {
-            let wanted = |name: &str| name.contains(text) && self.scope.contains(name);
+            let wanted = |name: &str| contains(name, text) && self.scope.contains(name);
             return Ok(self.view.list_repositories(Order::Pushed, folder, cursor, limit + 1, &wanted)?);
         }
         let mut timed = Vec::new();
-        for name in few.iter().filter(|listed| listed.name.contains(text)).flat_map(|listed| listed.name.parse()) {
+        for name in few.iter().filter(|listed| contains(&listed.name, text)).flat_map(|listed| listed.name.parse()) {
             timed.push((Reverse(repository(self.view, &name)?.pushed_wall), name));
         }
         timed.sort();
@@ -278,6 +280,12 @@ impl Names<'_> {
         }
         Ok((folders, false))
     }
+}
+
+/// Faster than `str::contains`, which calls `memcmp` at every position of a short name.
+fn contains(name: &str, text: &str) -> bool {
+    let text = text.as_bytes();
+    text.is_empty() || name.as_bytes().windows(text.len()).any(|part| part[0] == text[0] && part == text)
 }
 
 fn describe(name: &RepositoryName, found: Repository) -> answers::Repository {

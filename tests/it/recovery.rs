@@ -10,7 +10,7 @@ use flotilla_tests::{
 use http::Method;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Delays with which a deleted blob is gone within seconds.
@@ -29,8 +29,10 @@ async fn recover_from_one_disk(mut cluster: Cluster) {
     for lost in [1, 2] {
         cluster.wipe(lost).unwrap();
     }
+    let began = Instant::now();
     let (code, page) = cluster.nodes[0].command("recover", &[]).await;
     assert!(code == 0 && page.contains("last entry: term") && page.contains("Nothing was changed"), "{page}");
+    assert!(page.contains("If 2 of the 3 voters can start"), "{page}");
     if let Storage::Directory(dir) = &cluster.storage {
         let away = dir.with_extension("away");
         std::fs::rename(dir, &away).unwrap();
@@ -46,6 +48,8 @@ async fn recover_from_one_disk(mut cluster: Cluster) {
     for (tag, digest) in images {
         assert_eq!(check_tag("team/app", tag, &cluster.addresses()).await.unwrap(), digest);
     }
+    println!("all nodes serve all images after {:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(60));
     wait_for("the status to say what is left to do", LIMIT, || async {
         let status: Value = serde_json::from_str(&cluster.nodes[1].ask(&["status", "--json"]).await).ok()?;
         status["problem"].as_str()?.contains("flotillactl gc resume").then_some(())
@@ -100,12 +104,12 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
         cluster.nodes[old].process().signal(Signal::CONT);
     }
     cluster.nodes[0].start().unwrap();
-    for old in [1, 2] {
-        let node = &cluster.nodes[old];
-        wait_for("the fence", Duration::from_secs(10), || async {
-            node.log_text().contains("refusing all changes").then_some(())
-        })
-        .await;
+    let resumed = tokio::time::Instant::now();
+    wait_for("the fence", Duration::from_secs(10), || async {
+        cluster.nodes[1..].iter().all(|node| node.log_text().contains("refusing all changes")).then_some(())
+    })
+    .await;
+    for node in &cluster.nodes[1..] {
         let answer = node.client().send(Method::POST, "/v2/team/app/blobs/uploads/").await.unwrap();
         assert_eq!(answer.status, 503);
         wait_for("the node to be unready", LIMIT, || async { (!node.is_ready().await).then_some(()) }).await;
@@ -116,6 +120,8 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
     let new = &cluster.nodes[0];
     wait_for("the recovered node", LIMIT, || async { new.is_ready().await.then_some(()) }).await;
     new.client().push_image("team/app", "v2", "v2").await.unwrap();
+    // Nothing must happen, so there is no condition to wait for. Without the fence, all delays would be over by then.
+    tokio::time::sleep_until(resumed + Duration::from_secs(45)).await;
     assert_eq!(new.client().get(&layer).await.unwrap().body, "layer");
     assert_eq!(new.client().send(Method::GET, &upload).await.unwrap().status, 404, "its data may be gone");
     new.ask(&["verify", "--hash"]).await;

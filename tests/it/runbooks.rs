@@ -61,6 +61,16 @@ async fn a_node_moves_to_another_address() {
 }
 
 #[tokio::test]
+async fn all_nodes_move_at_once() {
+    let mut machines = three().await;
+    for number in 1..=3 {
+        machines.stands_for(&format!("new-{number}.example:5100"), &flotilla_tests::ports::address());
+    }
+    machines.follow("move-all").await;
+    machines.check().await;
+}
+
+#[tokio::test]
 async fn a_cluster_grows_from_one_node_to_five() {
     let mut machines = Machines::new(Cluster::builder().nodes(1).start().await.unwrap()).await;
     for _ in 0..4 {

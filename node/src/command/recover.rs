@@ -143,7 +143,7 @@ fn describe(survivor: &Survivor, marker: anyhow::Result<Marker>) -> String {
         clock::rfc3339(*changed_ms)
     );
     for (id, address) in members {
-        let role = if voters.contains(id) { "voter" } else { "learner" };
+        let role = if voters.iter().any(|set| set.contains(id)) { "voter" } else { "learner" };
         // Writing to a string cannot fail.
         let _ = writeln!(page, "  {id} at {address}, {role}");
     }
@@ -157,9 +157,12 @@ fn describe(survivor: &Survivor, marker: anyhow::Result<Marker>) -> String {
         Ok(_) => {}
         Err(error) => _ = writeln!(page, "Note: {error:#}."),
     }
-    let (all, quorum) = (voters.len(), voters.len() / 2 + 1);
+    let quorum = match voters.as_slice() {
+        [all] => format!("{} of the {} voters", all.len() / 2 + 1, all.len()),
+        sets => format!("a majority of each of the sets of voters {sets:?}"),
+    };
     format!(
-        "{page}Nothing was changed. If {quorum} of the {all} voters can start with their disks, start them: then nothing is \
+        "{page}Nothing was changed. If {quorum} can start with their disks, start them: then nothing is \
          lost. Otherwise run this command on every node that is left. Choose the node with the highest term, and among those \
          the highest index. Copy its data directory, then run this again there with --accept-loss. Changes after its last entry \
          are lost. docs/damage.md describes all steps.\n"

@@ -25,8 +25,10 @@ pub struct Options {
     pub log: log::Config,
     /// Longest time until applied entries are durable in the state.
     pub checkpoint_every: Duration,
-    /// Size of the state's page cache, in bytes. The kernel caches the file, too, and a single scan fills any size.
+    /// Size of the state's page cache, in bytes.
     pub state_cache_bytes_max: usize,
+    /// True if a new cluster takes the highest feature level by itself. Simulations raise it later, during their faults.
+    pub upgrade_new: bool,
     /// True if clients get the answer to a change only when the archive has it (`backup.sync`).
     pub await_archive: bool,
     /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.
@@ -50,7 +52,8 @@ impl Default for Options {
             lag_max: 1000,
             log: log::Config::default(),
             checkpoint_every: Duration::from_secs(5),
-            state_cache_bytes_max: 8 << 20,
+            state_cache_bytes_max: state_machine::CACHE_BYTES_MAX,
+            upgrade_new: true,
             await_archive: false,
             origin: None,
             link: Link::default(),

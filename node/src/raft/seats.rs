@@ -59,10 +59,10 @@ impl Facts {
         !self.silent.contains_key(&id) && !self.unfit.contains(&id)
     }
 
-    /// The other voter that has been silent for the longest time. If all answer, the one with the highest id.
+    /// The other voter that has been silent for the longest time. If all answer, one whose disk fails, or that with the highest id.
     fn weakest(&self) -> Option<u64> {
         let others = self.voters.iter().copied().filter(|id| *id != self.me);
-        others.max_by_key(|id| (self.silent.get(id).copied(), *id))
+        others.max_by_key(|id| (self.silent.get(id).copied(), self.unfit.contains(id), *id))
     }
 
     fn is_dead(&self, id: u64) -> bool {
@@ -73,7 +73,7 @@ impl Facts {
         self.voters.iter().copied().filter(|id| Some(*id) != loses).chain(gains).collect()
     }
 
-    /// Fails unless a majority of the voters answers, before and after the change.
+    /// Fails unless a majority of the voters answers, before and after the change. Also fails if the change would stop all writes.
     fn check(&self, after: &BTreeSet<u64>) -> Result<(), String> {
         for voters in [&self.voters, after] {
             let answering = voters.iter().copied().filter(|id| !self.silent.contains_key(id)).count();
@@ -83,6 +83,12 @@ impl Facts {
                     voters.len()
                 ));
             }
+        }
+        // If writes have stopped already, replacing the voters one by one is a way out.
+        let can_write =
+            |voters: &BTreeSet<u64>| voters.iter().filter(|id| self.is_fit(**id)).count() * 2 > voters.len();
+        if can_write(&self.voters) && !can_write(after) {
+            return Err("writes would depend on a voter whose disk is full or hangs: repair it first".to_owned());
         }
         Ok(())
     }
@@ -273,6 +279,7 @@ mod tests {
         assert_eq!(next_step(&Facts { wanted: 5, ..facts(&[4, 5], &[]) }), vote([1, 2, 3, 4], true));
         assert_eq!(next_step(&Facts { wanted: 1, ..facts(&[], &[]) }), vote([1, 2], true));
         assert_eq!(next_step(&Facts { wanted: 1, ..facts(&[], &[(2, SECOND)]) }), vote([1, 3], true));
+        assert_eq!(next_step(&Facts { wanted: 1, unfit: [2].into(), ..facts(&[], &[]) }), vote([1, 3], true));
         assert_eq!(next_step(&Facts { wanted: 1, me: 3, ..facts(&[], &[]) }), vote([1, 3], true));
     }
 
@@ -296,6 +303,7 @@ mod tests {
             (&spare, Remove(4), Some(Step::Remove(4))),
             (&spare, replace(3, Some(5)), vote([1, 2, 5], false)),
             (&spare, replace(3, None), vote([1, 2, 4], false)),
+            (&Facts { unfit: [1, 2, 3].into(), ..spare.clone() }, replace(3, None), vote([1, 2, 4], false)),
             (&spare, Promote(2), None),
             (&facts(&[4], &[(3, SECOND)]), Promote(4), vote([1, 2, 4], true)),
             (&Facts { wanted: 5, ..spare.clone() }, Promote(5), vote([1, 2, 3, 5], true)),
@@ -310,6 +318,7 @@ mod tests {
             (&all, replace(3, None), "no other node has caught up"),
             (&spare, replace(3, Some(2)), "node 2 is not a learner"),
             (&spare, Promote(4), "all 3 voters answer"),
+            (&Facts { unfit: [2].into(), ..all.clone() }, Remove(3), "whose disk is full"),
             (&all, Promote(9), "node 9 is not a learner"),
             (&facts(&[], &[(3, SECOND)]), Remove(2), "only 1 of 2 voters would answer"),
             (&facts(&[], &[(3, SECOND)]), Transfer(Some(3)), "node 3 is not a voter that answers"),

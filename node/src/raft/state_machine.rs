@@ -36,6 +36,8 @@ use writer::{Task, Writer};
 const ENTRIES_PER_COMMIT_MAX: usize = 512;
 /// Largest number of tasks that wait for the thread. openraft submits one at a time.
 const TASKS_MAX: usize = 16;
+/// Default size of the page cache. The kernel caches the file, too, and a single scan fills any size.
+pub(super) const CACHE_BYTES_MAX: usize = 8 << 20;
 
 /// Options of the state store.
 #[derive(Clone, Debug)]
@@ -57,14 +59,14 @@ pub struct Options {
 }
 
 impl Options {
-    /// The defaults: a checkpoint every 5 s or 32 MiB, 64 MiB of cache.
+    /// The defaults: a checkpoint every 5 s or 32 MiB.
     pub fn new(dir: impl Into<PathBuf>, cluster_id: impl Into<String>) -> Self {
         Self {
             dir: dir.into(),
             cluster_id: cluster_id.into(),
             checkpoint_every: Duration::from_secs(5),
             checkpoint_bytes: 32 << 20,
-            cache_bytes_max: 64 << 20,
+            cache_bytes_max: CACHE_BYTES_MAX,
             skip: None,
             threads: Threads::default(),
         }

@@ -64,7 +64,7 @@ pub(super) async fn damage(replica: &Replica) -> String {
 pub(super) async fn raise_feature_level(replica: &Replica, auto: bool) {
     // True if this process has taken part in forming the cluster.
     let is_new = !replica.me.log_seen && replica.me.node_id < NODE_ID_BASE;
-    let Some(known) = common_level(replica).filter(|_| auto || is_new) else { return };
+    let Some(known) = common_level(replica).filter(|_| auto || is_new && replica.options.upgrade_new) else { return };
     let now = replica.state.view().ok().and_then(|view| view.cluster().ok()).map(|cluster| cluster.feature_level);
     if now.is_none_or(|now| now.max(1) >= known) {
         return;

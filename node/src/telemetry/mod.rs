@@ -19,10 +19,10 @@ use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::time::Duration;
 use tracing_subscriber::{Layer as _, filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
-/// Log levels of libraries whose `info` lines are only useful to their authors.
+/// Log levels of libraries whose `info` lines are only useful to their authors. Failed heartbeats would warn ten times a second.
 const QUIET: &str = "openraft=warn,raft_log=warn,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,rustls=warn,\
                      aws_config=warn,aws_smithy_runtime=warn,aws_runtime=warn,aws_sdk_s3=warn,opentelemetry=warn,\
-                     opentelemetry_sdk=warn,opentelemetry-otlp=warn,chunked_wal=warn";
+                     opentelemetry_sdk=warn,opentelemetry-otlp=warn,chunked_wal=warn,openraft::core::heartbeat=error";
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Flushes logs and spans when dropped; keep it until the process ends. Drop it outside of asynchronous code: it blocks

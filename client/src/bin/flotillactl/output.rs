@@ -37,7 +37,10 @@ pub(crate) fn status(status: &Status) -> anyhow::Result<()> {
     let id = status.node_id.map_or_else(|| "without ID".to_owned(), |id| id.to_string());
     let cluster = status.cluster_id.as_deref().unwrap_or("none yet");
     line(&format!("node {id} ({}) · {} · {}", status.name, status.role, status.readiness))?;
-    line(&format!("cluster {cluster} · leader {leader} · term {}", status.term))?;
+    line(&format!(
+        "cluster {cluster} · leader {leader} · term {} · feature level {}",
+        status.term, status.feature_level
+    ))?;
     line(&format!(
         "log: last {} · committed {} · applied {} · purged {}",
         status.last_log, status.committed, status.applied_index, status.purged
@@ -57,12 +60,14 @@ pub(crate) fn status(status: &Status) -> anyhow::Result<()> {
     members(&status.members)
 }
 
-/// Prints the members of the cluster as a table that fits a narrow terminal.
+/// Prints the members of the cluster as a table.
 pub(crate) fn members(members: &[Member]) -> anyhow::Result<()> {
-    let row = |[id, role, address, answered, lag, version, free]: [&str; 7]| {
-        line(&format!("{id:>8}  {role:<9}  {address:<24}  {answered:<10}  {lag:>6}  {version:<7}  {free:>4}"))
+    let row = |[id, role, address, answered, lag, version, level, free, certificate]: [&str; 9]| {
+        let node = format!("{id:>8}  {role:<9}  {address:<24}  {answered:<10}  {lag:>6}");
+        line(format!("{node}  {version:<7}  {level:>5}  {free:>4}  {certificate}").trim_end())
     };
-    row(["ID", "ROLE", "ADDRESS", "ANSWERED", "LAG", "VERSION", "FREE"])?;
+    let certificate = if members.iter().any(|member| member.certificate_expiry.is_some()) { "CERTIFICATE" } else { "" };
+    row(["ID", "ROLE", "ADDRESS", "ANSWERED", "LAG", "VERSION", "LEVEL", "FREE", certificate])?;
     for member in members {
         let seat = if member.voter { "voter" } else { "learner" };
         let answered = match member.silent_ms {
@@ -80,7 +85,9 @@ pub(crate) fn members(members: &[Member]) -> anyhow::Result<()> {
             &answered,
             &lag,
             member.version.as_deref().unwrap_or("-"),
+            &member.feature_level.map_or_else(|| "-".to_owned(), |level| level.to_string()),
             &free,
+            &member.certificate_expiry.map(expires).unwrap_or_default(),
         ])?;
     }
     Ok(())

@@ -41,8 +41,8 @@ pub struct Found {
     pub node_id: u64,
     /// Node ids and addresses of the members.
     pub members: BTreeMap<u64, String>,
-    /// Node ids of the voters.
-    pub voters: BTreeSet<u64>,
+    /// Node ids of the voters. During a change there are two sets, and a quorum needs a majority of each.
+    pub voters: Vec<BTreeSet<u64>>,
     /// Term of the last entry.
     pub term: u64,
     /// Index of the last entry.
@@ -122,7 +122,7 @@ impl Survivor {
         let skip = options.state(state_dir.clone(), owner).skip;
         let found = files::guarded(|| convert::look(&state, &entries, skip, &member))
             .map_err(|error| Error::of_store(&state_dir, error))?;
-        if plan.is_none() && found.voters == BTreeSet::from([member.node_id]) {
+        if plan.is_none() && found.voters == [BTreeSet::from([member.node_id])] {
             return Err(refused("this node is the only voter of its cluster, so it needs no other node: start it"));
         }
         Ok(Self { found, identity, dir, cluster, member, plan, log, state, entries, skip, is_changed })

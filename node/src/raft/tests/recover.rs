@@ -58,7 +58,7 @@ async fn a_recovery_continues_after_a_crash_between_any_two_steps() {
         replace(&cluster.data_dir(0), image.path());
         let config = cluster.config(0);
         let mut survivor = Survivor::open(&config).await.unwrap();
-        assert_eq!((survivor.found.members.len(), survivor.found.voters.len()), (3, 3));
+        assert_eq!((survivor.found.members.len(), survivor.found.voters[0].len()), (3, 3));
         let store = survivor.begin(Some(("r".into(), "i".into()))).unwrap();
         if steps > 0 {
             survivor.change_state().unwrap();

@@ -57,7 +57,7 @@ pub(super) fn look(state: &Database, entries: &[Entry], skip: Option<u64>, membe
         cluster_id: member.cluster_id.clone(),
         node_id: member.node_id,
         members: members.nodes().map(|(id, info)| (*id, info.address.clone())).collect(),
-        voters: members.voter_ids().collect(),
+        voters: members.get_joint_config().clone(),
         term: position.applied.map_or(0, |id| id.leader_id.term),
         index: position.applied.map_or(0, |id| id.index),
         changed_ms: cluster.wall,

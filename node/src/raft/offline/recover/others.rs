@@ -39,17 +39,27 @@ impl Survivor {
             }
             if answers.is_empty() || Instant::now() >= deadline {
                 let running = answers.iter().filter(|(_, answer)| answer.initialized).map(|(_, answer)| answer.node_id);
-                return Ok(self.quorum_with(running));
+                return Ok(quorum(&self.found.voters, &running.chain([self.found.node_id]).collect()));
             }
             tokio::time::sleep(POLL).await;
         }
     }
+}
 
-    /// Reason to start this node again, if it would complete a quorum with the `running` nodes.
-    fn quorum_with(&self, running: impl Iterator<Item = u64>) -> Option<String> {
-        let (all, me) = (&self.found.voters, self.found.node_id);
-        let voters: BTreeSet<u64> = running.chain([me]).filter(|id| all.contains(id)).collect();
-        let is_quorum = voters.len() * 2 > all.len();
-        is_quorum.then(|| format!("with this node, {} of {} voters run: start it again", voters.len(), all.len()))
+/// Reason to start this node again, if the `running` nodes, which include it, are a quorum.
+fn quorum(voters: &[BTreeSet<u64>], running: &BTreeSet<u64>) -> Option<String> {
+    let (count, last) = (|set: &BTreeSet<u64>| set.intersection(running).count(), voters.last()?);
+    let is_quorum = voters.iter().all(|set| count(set) * 2 > set.len());
+    is_quorum.then(|| format!("with this node, {} of {} voters run: start it again", count(last), last.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::quorum;
+
+    #[test]
+    fn during_a_change_a_quorum_needs_a_majority_of_both_sets() {
+        assert!(quorum(&[[1, 2].into(), [1, 2, 3].into()], &[1, 3].into()).is_none());
+        assert!(quorum(&[[1, 2, 3].into(), [1, 2, 4].into()], &[1, 2].into()).is_some());
     }
 }

@@ -4,21 +4,22 @@
 # deep      the long forms, before a release: half an hour of churn, layers of 1 GiB, and the stages fuzz (ten minutes for each
 #           target), compare, gc and costs (speeds: they need the machine for themselves). Takes hours.
 #
-# On a Debian machine as root it installs what it lacks: Debian packages, the tools of `cargo_install` below, oras and axe-core
+# On a Debian machine as root it installs what it lacks: Debian packages, the tools of `install_tool` below, oras and axe-core
 # into ~/.cache/flotilla. Elsewhere it runs what it can. What was left out is listed at the end, never counted as passed.
 #
 # Environment: FLOTILLA_CACHE (~/.cache/flotilla), FLOTILLA_NO_INSTALL=1 (install nothing), FLOTILLA_LAYER_MIB (layer size of
 # the memory tests; 256), FLOTILLA_CHURN_SECONDS (length of the churn; 120), FLOTILLA_CHURN_FAULTS (its smallest number of faults;
-# 0), FLOTILLA_CRASHES (number of power failures; 10), FLOTILLA_FAILOVERS (number of killed leaders; 5),
+# 0), FLOTILLA_CRASHES (number of power failures; 50), FLOTILLA_FAILOVERS (number of killed leaders; 5),
 # FLOTILLA_EVENT_KILLS (number of leaders that are killed while webhooks are sent; 3),
-# FLOTILLA_SIM_SEEDS (number of simulated clusters; 20), FLOTILLA_PULLS (number of simultaneous pulls of a new image through the
+# FLOTILLA_SIM_SEEDS (number of simulated clusters; 200), FLOTILLA_PULLS (number of simultaneous pulls of a new image through the
 # cache; 100) and FLOTILLA_CHURN_SEED (the seed of a run that is to be repeated).
 # Job control: each stage is a process group of its own, so that all of it can be stopped.
 set -muo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
 
-GARAGE_VERSION=2.5.0
-DENY_VERSION=0.20.2
+# The first two are versions that both crates.io and conda-forge have.
+GARAGE_VERSION=2.2.0
+DENY_VERSION=0.19.0
 NEXTEST_VERSION=0.9.143
 ORAS_VERSION=0.2.43
 AXE_VERSION=4.11.0
@@ -32,6 +33,7 @@ if [ "${1:-}" = deep ]; then
     STAGES+=(fuzz compare gc costs)
     export FLOTILLA_LAYER_MIB=${FLOTILLA_LAYER_MIB:-1024} FLOTILLA_CHURN_SECONDS=${FLOTILLA_CHURN_SECONDS:-1800}
     export FLOTILLA_PULLS=${FLOTILLA_PULLS:-1000} FLOTILLA_EVENT_KILLS=${FLOTILLA_EVENT_KILLS:-20}
+    export FLOTILLA_FAILOVERS=${FLOTILLA_FAILOVERS:-100}
     export FLOTILLA_CHURN_REST_MS=${FLOTILLA_CHURN_REST_MS:-0} FLOTILLA_CACHE_ON_S3=${FLOTILLA_CACHE_ON_S3:-1}
 fi
 
@@ -78,10 +80,14 @@ stage() {
     echo "<== $name: $result in $((SECONDS - start)) s"
 }
 
-# cargo_install CRATE VERSION: a tool built once per version into the cache.
-cargo_install() {
+# install_tool CRATE VERSION: puts a tool into the cache. With micromamba, conda-forge's build saves minutes of compiling.
+install_tool() {
     local root=$FLOTILLA_CACHE/$1-$2
     [ -x "$root/bin/$1" ] && return 0
+    if command -v micromamba >/dev/null; then
+        micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge "$1==$2" && return 0
+        rm -rf "$root"
+    fi
     echo "building $1 $2 into $root"
     # From a folder outside the workspace, and with a build that favours compile time: these are tools, not products.
     (cd "$scratch" && CARGO_TARGET_DIR=$scratch/target CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=0 \
@@ -132,11 +138,11 @@ stage_install() {
     else
         skip packages "not root on a Debian machine: tests whose programs are missing are skipped"
     fi
-    cargo_install garage "$GARAGE_VERSION" || skip garage "it could not be built: tests on S3 are skipped"
+    install_tool garage "$GARAGE_VERSION" || skip garage "it could not be built: tests on S3 are skipped"
     pip_install oras "$ORAS_VERSION" || skip oras "it could not be installed: its test is skipped"
     npm_unpack axe-core "$AXE_VERSION" || skip axe-core "it could not be installed: its test is skipped"
-    cargo_install cargo-deny "$DENY_VERSION" || skip cargo-deny "it could not be built"
-    command -v cargo-nextest >/dev/null || cargo_install cargo-nextest "$NEXTEST_VERSION"
+    install_tool cargo-deny "$DENY_VERSION" || skip cargo-deny "it could not be built"
+    command -v cargo-nextest >/dev/null || install_tool cargo-nextest "$NEXTEST_VERSION"
 }
 
 stage_fmt() { cargo fmt --all --check && cargo fmt --manifest-path tests/fuzz/Cargo.toml --check; }
@@ -148,7 +154,7 @@ stage_clippy() {
 }
 
 # check_advisories CONFIG: fetches the advisory database, a git repository, and checks the dependencies against it.
-check_advisories() { "$cargo_deny" --locked --config "$1" check advisories; }
+check_advisories() { "$cargo_deny" --locked check --config "$1" advisories; }
 
 # check_with_advisory ID PACKAGE: the same check with a database of our own, which gets one more advisory first.
 check_with_advisory() {

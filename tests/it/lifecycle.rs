@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use flotilla_tests::{
     cluster::{Cluster, server},
     haproxy::Haproxy,
-    http::{Client, Noise, digest_of, empty, full},
+    http::{Client, Noise, digest_of, empty},
     skip, wait_for,
 };
 use http::{Method, Request, header};
@@ -28,9 +28,9 @@ use tokio::{
 
 const LIMIT: Duration = Duration::from_secs(30);
 /// Number of clients that push and pull, and the time in which each sends [`ROUND`] requests: 200 requests per second in total.
-const CLIENTS: u64 = 4;
-const ROUND: u64 = 4;
-const PACE: Duration = Duration::from_millis(80);
+const CLIENTS: u64 = 10;
+const ROUND: u64 = 5;
+const PACE: Duration = Duration::from_millis(250);
 /// Duration and size of the long pull.
 const LONG: Duration = Duration::from_secs(60);
 const LAYER: u64 = 60 << 20;
@@ -54,14 +54,15 @@ impl Load {
         Self { done, requests, tasks, began: Instant::now() }
     }
 
-    /// Stops the clients and prints the number of their requests.
-    async fn end(mut self) {
+    /// Stops the clients and prints the number of their requests. Returns their rate per second.
+    async fn end(mut self) -> u64 {
         self.done.store(true, Ordering::SeqCst);
         while let Some(ended) = self.tasks.join_next().await {
             ended.unwrap();
         }
         let (requests, took) = (self.requests.load(Ordering::Relaxed), self.began.elapsed().as_secs());
         println!("{requests} requests in {took} s, none failed");
+        requests / took.max(1)
     }
 }
 
@@ -74,8 +75,7 @@ async fn push_and_pull(number: u64, address: String, done: Arc<AtomicBool>, requ
             break;
         }
         client.get("/v2/team/app/manifests/v1").await.unwrap();
-        let bytes = format!("{number} {round}").into_bytes();
-        client.push_blob("team/app", &digest_of(&bytes), full(bytes.into())).await.unwrap();
+        client.push_image("team/app", &format!("client{number}"), &format!("{number} {round}")).await.unwrap();
         requests.fetch_add(ROUND, Ordering::Relaxed);
     }
 }
@@ -207,7 +207,7 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
         }
         None => skip(&format!("{test}: upgrade"), "there is no next version (FLOTILLA_NEXT_BIN)"),
     }
-    load.end().await;
+    assert!(load.end().await >= 180, "the clients fell more than a tenth behind their pace");
     cluster.wait_equal_hash().await;
 }
 

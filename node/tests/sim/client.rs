@@ -7,7 +7,10 @@ use flotilla_node::{
     raft::RaftStore,
 };
 use flotilla_proto::{
-    metadata::changes::{CommitOutcome, DeleteTagOutcome, PutOutcome},
+    metadata::{
+        FEATURE_LEVEL,
+        changes::{CommitOutcome, DeleteTagOutcome, PutOutcome},
+    },
     oci::{Algorithm, Digest},
     wire::metadata as wire,
 };
@@ -56,6 +59,14 @@ pub async fn examine(world: &World, raft: &Arc<RaftStore>) {
     assert!(lost.is_empty(), "acknowledged pushes are lost: {lost:?}");
     let violations = violations(view.tables()).unwrap();
     assert!(violations.is_empty(), "the state is not consistent: {violations:#?}");
+}
+
+/// Raises the feature level by one, unless it is the highest. Returns the new level if the node answered in time.
+pub async fn upgrade(raft: &Arc<RaftStore>) -> Option<u32> {
+    let store: Arc<dyn MetadataStore> = raft.clone();
+    let level = (store.view().ok()?.cluster().ok()?.feature_level.max(1) + 1).min(FEATURE_LEVEL);
+    store.change_by(wire::RaiseFeatureLevel { level }, Instant::now() + Duration::from_secs(1)).await.ok()?;
+    Some(level)
 }
 
 /// Pushes an image with one layer. `None` if the node did not answer in time.

@@ -10,7 +10,7 @@ use std::{panic, path::PathBuf, sync::Arc, time::Duration};
 use turmoil::{Builder, Sim};
 
 /// Simulated time of a step. In a step, the nodes run one after the other.
-const STEP: Duration = Duration::from_millis(2);
+const STEP: Duration = Duration::from_millis(4);
 const LATENCY_MAX: Duration = Duration::from_millis(30);
 /// Duration of the faults.
 const FAULTS: Duration = Duration::from_secs(15);
@@ -149,6 +149,9 @@ impl Cluster {
 
     fn cause_fault(&mut self) {
         let number = rand::random_range(0..self.nodes.len());
+        if rand::random_ratio(1, 3) {
+            self.nodes[rand::random_range(0..self.nodes.len())].order(Order::Upgrade);
+        }
         match rand::random_range(0..100) {
             0..30 => self.cut_power(number),
             30..35 => (0..self.nodes.len()).for_each(|number| self.cut_power(number)),

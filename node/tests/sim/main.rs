@@ -20,8 +20,11 @@ mod world;
 use bug::Bug;
 use process::{COMMAND, Simulator, number};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Number of simulations, unless `FLOTILLA_SIM_SEEDS` is set.
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 200;
 /// Largest number of simulations until a planted bug is found.
 const SEARCH_MAX: u64 = 100;
 
@@ -56,12 +59,12 @@ fn a_seed_always_gives_the_same_run() {
 }
 
 #[test]
-#[ignore = "takes minutes: run it by hand, see docs/testing.md"]
 fn planted_bugs_are_found() {
     let Some(simulator) = Simulator::find() else { return };
     for bug in Bug::ALL {
         let found = simulator.run_all(1..=SEARCH_MAX, Some(bug), 1);
-        assert!(!found.is_empty(), "{bug:?} was not found with {SEARCH_MAX} seeds");
-        println!("{bug:?} is found: {found:#?}");
+        let Some((seed, failure)) = found.first_key_value() else { panic!("{SEARCH_MAX} seeds do not find {bug:?}") };
+        println!("{bug:?} is found by seed {seed}: {failure:.300}");
+        assert_eq!(simulator.run(*seed, None).failure, None, "seed {seed} also fails without the bug");
     }
 }

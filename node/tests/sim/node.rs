@@ -36,6 +36,8 @@ const DEAD_AFTER: Duration = Duration::from_secs(3);
 pub enum Order {
     /// Stops in order, as for an upgrade.
     Stop,
+    /// Raises the feature level by one.
+    Upgrade,
     /// Changes the members.
     Change(NodeChange),
     /// Checks that it serves clients and has lost nothing.
@@ -124,6 +126,7 @@ impl Node {
             log,
             link: network::link(world),
             threads: Threads::Caller,
+            upgrade_new: false,
             ..Options::default()
         }
     }
@@ -156,6 +159,7 @@ impl Node {
         while let Some(order) = orders.recv().await {
             match order {
                 Order::Stop => return raft.shutdown().await,
+                Order::Upgrade => world.note(&format!("{} upgrades: {:?}", self.name, client::upgrade(raft).await)),
                 Order::Change(change) => {
                     let changed = raft.change_nodes(change, Instant::now() + Duration::from_secs(3)).await;
                     world.note(&format!("{}: {change:?}: {changed:?}", self.name));

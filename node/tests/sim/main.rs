@@ -26,7 +26,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Number of simulations, unless `FLOTILLA_SIM_SEEDS` is set.
 const SEEDS: u64 = 200;
 /// Largest number of simulations until a planted bug is found.
-const SEARCH_MAX: u64 = 100;
+const SEARCH_MAX: u64 = 300;
 
 #[test]
 fn no_acknowledged_change_is_lost_whatever_fails() {

@@ -3,7 +3,7 @@
 use crate::garage;
 use flotilla_tests::{
     bucket::Store,
-    churn::{self, Ended, GC_SECTION, Plan, faults, site::Site, worker::GIVEN_UP},
+    churn::{self, Ended, GC_SECTION, Plan, faults, metrics::Watch, report::Report, site::Site, worker::GIVEN_UP},
     cluster::{Cluster, Storage},
     crashfs,
     faulty_s3::{Fault, FaultyS3, Rates, operation::Operation},
@@ -20,7 +20,7 @@ use std::time::Duration;
 const SHARE_MAX: u64 = 5;
 /// Minimum duration of the run with a faulty store. Many of its blobs are multipart uploads, since most faults concern those.
 const FAULTS: Duration = Duration::from_secs(90);
-/// Minimum number of pushes per second.
+/// Minimum number of pushes for each planned second.
 const PUSHES_A_SECOND: u64 = 2;
 /// Longest average time for a fault with the pause before it, in seconds.
 const FAULT_SECONDS_MAX: u64 = 30;
@@ -71,12 +71,19 @@ pub async fn start(site: &mut Site) {
 }
 
 /// Runs the plan on a started site and checks the result. Returns `None` if HAProxy is not installed.
-pub async fn churn(test: &str, plan: Plan, mut site: Site, store: Store, at_the_end: impl FnOnce()) -> Option<Ended> {
+pub async fn churn(
+    test: &str,
+    plan: Plan,
+    mut site: Site,
+    store: Store,
+    lacks: impl Fn(&Report, &Watch) -> Option<String>,
+    at_the_end: impl FnOnce(),
+) -> Option<Ended> {
     let Some(balancer) = Haproxy::start(&site.cluster.addresses()).await.unwrap() else {
         skip(test, "haproxy is not installed");
         return None;
     };
-    let ended = churn::run(plan, &mut site, &balancer.listen).await.unwrap();
+    let ended = churn::run(plan, &mut site, &balancer.listen, lacks).await.unwrap();
     at_the_end();
     let report = &ended.world.report;
     println!("{report}");
@@ -118,11 +125,16 @@ fn summary(ended: &Ended) -> String {
     )
 }
 
-/// Checks that the run had enough activity to be meaningful.
-fn is_churn(ended: &Ended, is_disturbed: bool) {
-    let report = &ended.world.report;
-    for what in [
-        "pushes done",
+/// Activity that a run needs to be meaningful, and has not had yet.
+fn lacks_activity(plan: &Plan, report: &Report, collection: &Watch) -> Option<String> {
+    let seconds = plan.length.as_secs();
+    if report.of("pushes done") < PUSHES_A_SECOND * seconds {
+        return Some("pushes".to_owned());
+    }
+    if collection.of("blobs_collected") < seconds {
+        return Some("collected blobs".to_owned());
+    }
+    let steps = [
         "images pushed again",
         "indexes pushed",
         "referrers pushed",
@@ -138,9 +150,24 @@ fn is_churn(ended: &Ended, is_disturbed: bool) {
         "manifests undeleted",
         "verifications under load",
         "collection paused by the operator",
-    ] {
-        assert!(report.of(what) > 0, "no {what}\n{report}");
+    ];
+    steps.into_iter().find(|step| report.of(step) == 0).map(str::to_owned)
+}
+
+/// A fault that the store has not had yet.
+fn lacks_fault(proxy: &FaultyS3) -> Option<String> {
+    let counters = proxy.counters();
+    if let Some(fault) = Fault::ALL.into_iter().find(|fault| counters.of_fault(*fault) == 0) {
+        return Some(format!("the fault {fault:?}"));
     }
+    // Uploads that the server does not know about: one created before the upload that it completes, and one after it.
+    let is_missing = |fault: &Fault| !counters.faults.contains_key(&(Operation::CreateMultipartUpload, *fault));
+    [Fault::LostAnswer, Fault::Twice].into_iter().find(is_missing).map(|fault| format!("an upload with {fault:?}"))
+}
+
+/// Checks that the faults did not hide too much of the run.
+fn is_churn(ended: &Ended, is_disturbed: bool) {
+    let report = &ended.world.report;
     let (begun, late) = (report.of("pushes begun"), report.of("pushes over the deadline"));
     assert!(late * SHARE_MAX <= begun, "{late} of {begun} pushes took longer than the promise allows for");
     let (pulls, silent) = (report.of("images pulled and verified"), report.of("reads without an answer"));
@@ -148,12 +175,10 @@ fn is_churn(ended: &Ended, is_disturbed: bool) {
     let (done, given_up) = (report.of("pushes done"), report.of(GIVEN_UP));
     assert!(given_up * SHARE_MAX <= done, "{given_up} things were given up, and only {done} pushes done");
     let seconds = ended.length.as_secs();
-    assert!(done >= PUSHES_A_SECOND * seconds, "only {done} pushes in {seconds} s");
     let happened = report.of(faults::HAPPENED);
     assert!(!is_disturbed || happened * FAULT_SECONDS_MAX >= seconds, "only {happened} faults in {seconds} s");
-    // Objects deleted in the first half must have been collected by the end.
     let (blobs, objects) = (ended.collection.of("blobs_collected"), ended.collection.of("objects_deleted"));
-    assert!(blobs >= seconds && objects >= blobs, "only {blobs} blobs were collected and {objects} objects deleted");
+    assert!(objects >= blobs, "{blobs} blobs were collected, but only {objects} objects deleted");
 }
 
 /// A site of four nodes, with every fault that this machine allows.
@@ -204,7 +229,8 @@ async fn nothing_promised_is_lost_while_a_site_suffers_faults_and_collection_run
         huge_in: 120,
     };
     let (site, store) = fragile(test, &garage).await;
-    let Some(ended) = churn(test, plan, site, store, || {}).await else { return };
+    let lacks = |report: &Report, collection: &Watch| lacks_activity(&plan, report, collection);
+    let Some(ended) = churn(test, plan, site, store, lacks, || {}).await else { return };
     is_churn(&ended, true);
     assert!(garage.requests().await.unwrap().create > 0, "the store saw no upload in parts");
 }
@@ -229,21 +255,14 @@ async fn nothing_promised_is_lost_on_a_store_that_fails() {
     let mut site = Site::from(Cluster::builder().storage(storage).sections(GC_SECTION).prepare().unwrap());
     start(&mut site).await;
     proxy.set(Rates::some());
-    let ended = churn(test, plan, site, store, || {
+    let lacks = |report: &Report, collection: &Watch| lacks_activity(&plan, report, collection).or(lacks_fault(&proxy));
+    let ended = churn(test, plan, site, store, lacks, || {
         proxy.set(Rates::none());
         println!("{}", proxy.counters());
     })
     .await;
     let Some(ended) = ended else { return };
     is_churn(&ended, false);
-    for fault in Fault::ALL {
-        assert!(proxy.counters().of_fault(fault) > 0, "{fault:?} was not injected");
-    }
-    // Uploads that the server does not know about: one created before the upload that it completes, and one after it.
-    for fault in [Fault::LostAnswer, Fault::Twice] {
-        let unknown = (Operation::CreateMultipartUpload, fault);
-        assert!(proxy.counters().faults.contains_key(&unknown), "no upload began unknown: {fault:?}");
-    }
 }
 
 async fn behind_faults(garage: &Garage, seed: u64) -> (FaultyS3, Storage) {

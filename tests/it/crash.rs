@@ -4,11 +4,7 @@
 use crate::churn::{churn, number, rest_max, seed, start};
 use flotilla_tests::{
     bucket::Store,
-    churn::{
-        GC_SECTION, Plan,
-        faults::{Fault, HAPPENED},
-        site::Site,
-    },
+    churn::{GC_SECTION, Plan, faults::Fault, metrics::Watch, report::Report, site::Site},
     cluster::Cluster,
     crashfs, skip,
 };
@@ -39,9 +35,9 @@ async fn nothing_promised_is_lost_wherever_the_power_fails() {
     site.add_disks().unwrap();
     start(&mut site).await;
     let store = Store::of(&site.cluster.storage, None);
-    let Some(ended) = churn(test, plan, site, store, || {}).await else { return };
-    let report = &ended.world.report;
-    for what in ["pushes done", "images pulled and verified"] {
-        assert!(report.of(what) >= report.of(HAPPENED), "too few {what}\n{report}");
-    }
+    let lacks = |report: &Report, _: &Watch| {
+        let steps = ["pushes done", "images pulled and verified"];
+        steps.into_iter().find(|step| report.of(step) < plan.faults_min).map(str::to_owned)
+    };
+    churn(test, plan, site, store, lacks, || {}).await;
 }

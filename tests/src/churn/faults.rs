@@ -2,7 +2,7 @@
 
 use super::{Plan, report::Report, site::Site};
 use crate::{cluster::Status, crashfs::disk::Trouble, wait_for};
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use rand::{
     Rng, SeedableRng,
     rngs::StdRng,
@@ -13,6 +13,8 @@ use std::{ops::Range, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const LIMIT: Duration = Duration::from_secs(60);
+/// Longest time that a run continues after its plan, because it has not done enough yet.
+const OVERTIME_MAX: Duration = Duration::from_secs(240);
 /// Longest time until a node that is cut off is no longer ready.
 const NOTICED: Duration = Duration::from_secs(10);
 /// Duration of most faults, in milliseconds.
@@ -83,12 +85,18 @@ impl Fault {
     ];
 }
 
-/// Disturbs the site as planned. All nodes are running and ready when it returns.
-pub async fn disturb(site: &mut Site, plan: &Plan, report: &Report) -> Result<()> {
+/// Disturbs the site as planned, and then until `lacks` returns nothing. All nodes are running and ready when it returns.
+pub async fn disturb(site: &mut Site, plan: &Plan, report: &Report, lacks: impl Fn() -> Option<String>) -> Result<()> {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let possible: Vec<_> = plan.faults.iter().copied().filter(|fault| site.allows(*fault)).collect();
     let (begun, mut next, mut number) = (Instant::now(), Vec::new(), 0);
-    while begun.elapsed() < plan.length || number < plan.faults_min {
+    let mut deadline = None;
+    loop {
+        if begun.elapsed() >= plan.length && number >= plan.faults_min {
+            let Some(lacking) = lacks() else { return Ok(()) };
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + OVERTIME_MAX);
+            ensure!(Instant::now() < deadline, "after {:?}, the run still lacks {lacking}\n{report}", begun.elapsed());
+        }
         // A fixed schedule; it does not wait for a condition.
         sleep(random.random_range(Duration::ZERO..=plan.pause_max)).await;
         if next.is_empty() {
@@ -107,7 +115,6 @@ pub async fn disturb(site: &mut Site, plan: &Plan, report: &Report) -> Result<()
         site.cluster.wait_ready().await;
         report.count(HAPPENED);
     }
-    Ok(())
 }
 
 async fn suffer(site: &mut Site, fault: Fault, victim: usize, random: &mut StdRng) -> Result<()> {

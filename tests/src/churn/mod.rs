@@ -28,6 +28,7 @@ use faults::Fault;
 use metrics::Watch;
 use model::Repository;
 use registry::Registry;
+use report::Report;
 use site::Site;
 use std::{sync::Arc, time::Duration};
 use tags::Tags;
@@ -79,8 +80,14 @@ pub struct Ended {
     pub collection: Watch,
 }
 
-/// Runs the workers against `address`.
-pub async fn run(plan: Plan, site: &mut Site, address: &str) -> Result<Ended> {
+/// Runs the workers against `address`. A slow machine does less in the planned time, and rare steps may not have happened by then.
+/// So the run continues for some minutes while `lacks` names something that it has not done yet.
+pub async fn run(
+    plan: Plan,
+    site: &mut Site,
+    address: &str,
+    lacks: impl Fn(&Report, &Watch) -> Option<String>,
+) -> Result<Ended> {
     let nodes = &site.cluster.nodes;
     let collection = Watch::start(nodes.iter().map(|node| node.ops.clone()).collect());
     let data = nodes.iter().map(|node| node.data.clone()).collect();
@@ -93,7 +100,7 @@ pub async fn run(plan: Plan, site: &mut Site, address: &str) -> Result<Ended> {
     for number in 0..plan.workers {
         workers.spawn(Worker::new(world.clone(), number, plan.seed).run(plan.rest_max));
     }
-    faults::disturb(site, &plan, &world.report).await?;
+    faults::disturb(site, &plan, &world.report, || lacks(&world.report, &collection)).await?;
     let length = begun.elapsed();
     world.stop();
     drop(writers);

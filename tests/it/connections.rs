@@ -3,6 +3,7 @@
 use flotilla_tests::{
     cluster::Cluster,
     http::{Noise, digest_of, full},
+    wait_for,
 };
 use http::Method;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -76,6 +77,20 @@ async fn slow_and_idle_connections_do_not_slow_the_others_nor_eat_the_memory() {
     // The idle connections must still be open.
     let mut stream = held.swap_remove(0);
     request(&mut stream, &paths[0]).await;
+}
+
+#[tokio::test]
+async fn probes_are_answered_if_clients_open_more_connections_than_the_node_may_have_files() {
+    let mut cluster = Cluster::builder().nodes(1).prepare().unwrap();
+    cluster.nodes[0].runner = ["prlimit", "--nofile=256"].map(str::to_owned).into();
+    cluster.restart(0).await.unwrap();
+    let (node, mut held) = (&cluster.nodes[0], Vec::new());
+    for _ in 0..400 {
+        held.push(sent(&node.http, "GET /v2/ HTTP/1.1\r\nhost: tests\r\nx-slow: ").await);
+        assert!(node.is_ready().await, "beside {} connections", held.len());
+    }
+    drop(held);
+    wait_for("a push", MEASURED, || async { node.client().push_image(REPOSITORY, "v1", "after").await.ok() }).await;
 }
 
 #[tokio::test]

@@ -1,7 +1,15 @@
 //! Single faults that leave a node running: its disk is frozen or full, or the other nodes cannot reach it. Clients that respect
 //! `/readyz` are still served, and writes continue on other nodes.
 
-use flotilla_tests::{cluster::Cluster, http::Client, is_root, missing, process::run, skip, wait_for};
+use flotilla_tests::{
+    churn::site::Site,
+    cluster::Cluster,
+    http::{Client, digest_of},
+    is_root, missing,
+    netns::{self, Network},
+    process::run,
+    skip, wait_for,
+};
 use rustix::process::Signal;
 use std::{
     path::{Path, PathBuf},
@@ -78,12 +86,28 @@ pub fn can(test: &str, programs: &[&str]) -> bool {
     true
 }
 
+/// Starts all nodes, and pushes `team/app:v1`.
+async fn start_with_image(cluster: &mut Cluster) {
+    for node in &mut cluster.nodes {
+        node.start().unwrap();
+    }
+    cluster.wait_ready().await;
+    cluster.client().push_image("team/app", "v1", "first").await.unwrap();
+}
+
+/// A cluster with an image, whose nodes have small file systems of their own.
+async fn on_own_disks() -> (Cluster, Disks) {
+    let mut cluster = Cluster::builder().prepare().unwrap();
+    let disks = Disks::mount(&cluster, 400).await;
+    start_with_image(&mut cluster).await;
+    (cluster, disks)
+}
+
 /// Pushes and pulls like clients behind a load balancer: only through nodes that were ready at the last check, four times a
-/// second. Requests that start later than [`NOTICED`] after the call must succeed. Returns the time until the first successful
-/// write.
-async fn follow(cluster: &Cluster) -> Duration {
+/// second. Requests that start later than [`NOTICED`] after the call must succeed, and there must be pushes among them.
+async fn follow(cluster: &Cluster) {
     let (fault, failures) = (Instant::now(), Arc::new(AtomicU64::new(0)));
-    let first_write = Arc::new(AtomicU64::new(u64::MAX));
+    let pushes = Arc::new(AtomicU64::new(0));
     let mut tasks = tokio::task::JoinSet::new();
     for (number, node) in cluster.nodes.iter().enumerate() {
         let ready = Arc::new(AtomicBool::new(true));
@@ -98,7 +122,7 @@ async fn follow(cluster: &Cluster) -> Duration {
         });
         for worker in 0..2 {
             let (http, ready) = (node.http.clone(), ready.clone());
-            let (failures, first_write) = (failures.clone(), first_write.clone());
+            let (failures, pushes) = (failures.clone(), pushes.clone());
             tasks.spawn(async move {
                 let mut client = Client::new([http]);
                 client.limit = Duration::from_secs(5);
@@ -117,10 +141,7 @@ async fn follow(cluster: &Cluster) -> Duration {
                         _ => client.get("/v2/team/app/manifests/v1").await.map(drop),
                     };
                     match result {
-                        Ok(()) if round % 2 == 0 => {
-                            let at = u64::try_from(fault.elapsed().as_millis()).unwrap();
-                            first_write.fetch_min(at, Ordering::Relaxed);
-                        }
+                        Ok(()) if began >= NOTICED && round % 2 == 0 => _ = pushes.fetch_add(1, Ordering::Relaxed),
                         Err(error) if began >= NOTICED => {
                             println!("node {number}, {began:?} after the fault: {error:#}");
                             failures.fetch_add(1, Ordering::Relaxed);
@@ -136,7 +157,7 @@ async fn follow(cluster: &Cluster) -> Duration {
         task.unwrap();
     }
     assert_eq!(failures.load(Ordering::Relaxed), 0, "requests failed though `/readyz` was followed");
-    Duration::from_millis(first_write.load(Ordering::Relaxed))
+    assert!(pushes.load(Ordering::Relaxed) > 0, "no node was ready");
 }
 
 /// Pushes through another node immediately after the fault.
@@ -153,13 +174,7 @@ async fn writes_go_on_elsewhere_when_the_leaders_file_system_is_frozen() {
     if !can("writes_go_on_elsewhere_when_the_leaders_file_system_is_frozen", &["mkfs.ext4", "fsfreeze", "mount"]) {
         return;
     }
-    let mut cluster = Cluster::builder().prepare().unwrap();
-    let _disks = Disks::mount(&cluster, 400).await;
-    for node in &mut cluster.nodes {
-        node.start().unwrap();
-    }
-    cluster.wait_ready().await;
-    cluster.client().push_image("team/app", "v1", "first").await.unwrap();
+    let (mut cluster, _disks) = on_own_disks().await;
     let leader = cluster.leader().await;
     let data = cluster.nodes[leader].data.display().to_string();
     sh("fsfreeze", &["-f", &data]).await;
@@ -202,18 +217,47 @@ async fn who_follows_readyz_is_served_after_a_node_was_paused_or_killed() {
 }
 
 #[tokio::test]
+async fn who_follows_readyz_is_served_after_the_leaders_disk_has_filled_up() {
+    if !can("who_follows_readyz_is_served_after_the_leaders_disk_has_filled_up", &["mkfs.ext4", "mount"]) {
+        return;
+    }
+    let (cluster, _disks) = on_own_disks().await;
+    let ballast = cluster.nodes[cluster.leader().await].data.join("ballast");
+    fill(&ballast);
+    follow(&cluster).await;
+    std::fs::remove_file(ballast).unwrap();
+    cluster.wait_equal_hash().await;
+}
+
+#[tokio::test]
+async fn who_follows_readyz_is_served_after_the_leader_was_cut_off_from_all_others() {
+    if let Some(why) = netns::obstacle() {
+        return skip("who_follows_readyz_is_served_after_the_leader_was_cut_off_from_all_others", &why);
+    }
+    let network = Network::new(3).unwrap();
+    let builder = Cluster::builder().hosts(network.addresses()).cluster_section(&network.section().unwrap());
+    let mut site = Site::from(builder.prepare().unwrap());
+    site.join(network);
+    let (cluster, network) = (&mut site.cluster, site.network.as_ref().unwrap());
+    start_with_image(cluster).await;
+    let leader = cluster.leader().await;
+    for other in (0..3).filter(|other| *other != leader) {
+        network.lose(leader, other, 1.0).unwrap();
+        network.lose(other, leader, 1.0).unwrap();
+    }
+    tokio::join!(follow(cluster), write_elsewhere(cluster, leader));
+    network.heal().unwrap();
+    cluster.wait_equal_hash().await;
+}
+
+#[tokio::test]
 async fn pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room() {
     if !can("pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room", &["mkfs.ext4", "mount"]) {
         return;
     }
-    let mut cluster = Cluster::builder().prepare().unwrap();
-    let _disks = Disks::mount(&cluster, 400).await;
-    for node in &mut cluster.nodes {
-        node.start().unwrap();
-    }
-    cluster.wait_ready().await;
+    let (mut cluster, _disks) = on_own_disks().await;
     let client = cluster.client();
-    let digest = client.push_image("team/app", "v1", "first").await.unwrap();
+    let digest = digest_of(&client.get("/v2/team/app/manifests/v1").await.unwrap().body);
     for node in &cluster.nodes {
         fill(&node.data.join("ballast"));
     }
@@ -221,11 +265,16 @@ async fn pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room() 
         client.push_image("team/app", "v2", "second").await.err()
     })
     .await;
+    let config = digest_of(br#"{"label":"first"}"#);
     for round in 0..60 {
+        if round == 30 {
+            cluster.nodes[0].kill();
+            cluster.restart(0).await.unwrap();
+        }
         for node in &mut cluster.nodes {
             assert!(node.is_running(), "{}", node.log_text());
-            for reference in ["v1", &digest] {
-                let answer = node.client().get(&format!("/v2/team/app/manifests/{reference}")).await;
+            for path in ["manifests/v1".to_owned(), format!("manifests/{digest}"), format!("blobs/{config}")] {
+                let answer = node.client().get(&format!("/v2/team/app/{path}")).await;
                 assert!(answer.is_ok(), "round {round}: {answer:?}");
             }
         }

@@ -26,6 +26,7 @@ use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
+use tokio::time::Instant;
 
 const DISCOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Longer than for other calls, because a join waits for a change of the membership.
@@ -57,10 +58,15 @@ pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
     );
     let damage = Arc::new(damage);
     host.damage.store(Some(damage.clone()));
-    let mut rounds = 0_u32;
+    let (mut rounds, mut led_since) = (0_u32, None::<Instant>);
     loop {
+        let asked = Instant::now();
         let answers = join_all(cluster.peers.iter().map(|peer| ask(&host, peer))).await;
-        if answers.iter().flatten().any(|answer| answer.leader.is_some()) {
+        let answers: Vec<_> = answers.into_iter().flatten().collect();
+        led_since = has_leader(&answers).then(|| led_since.unwrap_or_else(Instant::now));
+        // Nodes name their last leader for a while after the quorum was lost, and after a start. Without a quorum, this node could
+        // not join, and its data would be needed for a repair.
+        if led_since.is_some_and(|since| asked.saturating_duration_since(since) > host.options.leader_memory()) {
             break;
         }
         rounds = rounds.saturating_add(1);
@@ -78,6 +84,12 @@ pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
     host.damage.store(None);
     tracing::warn!("moved the damaged data to the folder `damaged` of the data directory; joining as a new node");
     discover(&host).await
+}
+
+/// True if a node names a leader. If that leader has answered, it must agree: only it knows if it has a quorum.
+fn has_leader(answers: &[wire::DiscoverResponse]) -> bool {
+    let agrees = |leader| answers.iter().all(|answer| answer.node_id != leader || answer.leader == Some(leader));
+    answers.iter().filter_map(|answer| answer.leader).any(agrees)
 }
 
 /// Moves the old data aside and creates a new disk id. The caller holds `turn`.

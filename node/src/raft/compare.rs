@@ -18,7 +18,7 @@ use super::{
     membership,
     peers::{Lane, Peers},
     replica::{Member, Replica},
-    state_machine::StateHandle,
+    state_machine::{StateHandle, files},
     types::{LogId, NodeInfo, StoredMembership, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire},
 };
 use flotilla_proto::{metadata::FEATURE_LEVEL, wire::cluster as wire};
@@ -27,7 +27,7 @@ use openraft::{RaftLogReader as _, async_runtime::watch::WatchReceiver as _, sto
 use std::{
     collections::BTreeMap,
     io,
-    path::PathBuf,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -48,6 +48,9 @@ const REFUSALS: u32 = 6;
 /// Time after which a node that no other node reaches counts as cut off. After a pause of its process, the other nodes need a
 /// moment to reach it again.
 const CUT_OFF: Duration = Duration::from_secs(1);
+
+/// Reason why the state of a node must not be used.
+pub const DIVERGED: &str = "a majority of the nodes has a different history";
 
 /// The open log and state of a node. As soon as they are open, the node answers comparisons, but it does not vote yet.
 pub struct Opened {
@@ -257,8 +260,12 @@ pub async fn before_voting(opened: &Opened, peers: &Peers) -> Result<Agreement, 
     if ahead * 2 > heard.len() {
         return Err(Error::Newer("the cluster".to_owned()));
     }
+    let dir = opened.dir.join("state");
     if verdict(&opened.me, &position.membership, &position.history, &heard) == Some(false) {
-        return Err(Error::damaged("state", "a majority of the nodes has a different history"));
+        files::mark_diverged(&dir).map_err(|error| Error::Unusable(dir.clone(), error))?;
+    }
+    if files::has_diverged(&dir) {
+        return Err(Error::damaged(dir, DIVERGED));
     }
     let mut log = opened.log.clone();
     let mine = log.read_vote().await.map_err(failed)?;
@@ -298,8 +305,9 @@ fn verdict(me: &Member, membership: &StoredMembership, mine: &History, heard: &B
     judge(voters.len(), voters.contains(&me.node_id), opinions.map(|(_, heard)| mine.agrees_with(&heard.history)))
 }
 
-/// Compares this node with all members until it stops. Returns the failure if this node must not continue.
-pub async fn watch(replica: &Replica) -> Option<Failure> {
+/// Compares this node with all members until it stops. Returns the failure if this node must not continue. `dir` is the data
+/// directory.
+pub async fn watch(replica: &Replica, dir: &Path) -> Option<Failure> {
     let failed = |reason: String| Some(Failure { reason, lasts: false });
     let mut timer = tokio::time::interval(INTERVAL);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -323,7 +331,12 @@ pub async fn watch(replica: &Replica) -> Option<Failure> {
         };
         match verdict(&replica.me, &membership, &history, &heard) {
             Some(true) => *lock(&agreement.at) = Some(Instant::now()),
-            Some(false) => return failed("a majority of the nodes has a different history".to_owned()),
+            Some(false) => {
+                let dir = dir.join("state");
+                // If this fails, the comparison at the next start can still find the difference.
+                _ = replica.options.threads.block(move || files::mark_diverged(&dir)).await;
+                return failed(DIVERGED.to_owned());
+            }
             None => {}
         }
         // A removed node must not campaign: it would ask for votes forever and fill the logs of all nodes.

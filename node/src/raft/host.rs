@@ -200,7 +200,7 @@ async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>) {
     let failure = tokio::select! {
         failure = replica.failure() => failure.map(passing),
         damage = upkeep::damage(&replica) => Some(passing(format!("the state is damaged: {damage}"))),
-        difference = compare::watch(&replica) => difference,
+        difference = compare::watch(&replica, &host.dir) => difference,
         () = host.stopping.cancelled() => None,
     };
     if let Some(Failure { reason, lasts }) = failure {

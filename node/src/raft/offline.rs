@@ -10,6 +10,7 @@ pub use restore::{Origin, Restored, Vacant};
 pub(super) use restore::{clear, discard};
 
 use super::{
+    compare::DIVERGED,
     error::{Error, is_damage},
     identity::IdentityFile,
     log::{LogStore, tail, tail::Loss},
@@ -68,6 +69,9 @@ pub async fn repair(config: &Config, accept: bool) -> Result<Damage, Error> {
     let (log_dir, state_dir) = (config.data_dir.join("log"), config.data_dir.join("state"));
     let log = tail::loss(&log_dir, accept).map_err(failed)?;
     let Some(member) = identity.get().member else { return Ok(Damage { log, state: None }) };
+    if files::has_diverged(&state_dir) {
+        return Ok(Damage { log, state: Some(DIVERGED.to_owned()) });
+    }
     let options = Options::default();
     let open = || files::open(&state_dir, &member.cluster_id, options.state_cache_bytes_max);
     let state = match files::guarded(open) {

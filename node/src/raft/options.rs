@@ -69,6 +69,11 @@ impl Options {
         Self { tick: config.gc.tick(), await_archive, ..Self::default() }
     }
 
+    /// Time for which a node still names a leader that it no longer hears.
+    pub(super) fn leader_memory(&self) -> Duration {
+        self.election_max * 2
+    }
+
     /// Options of the state store.
     pub(super) fn state(&self, dir: std::path::PathBuf, cluster_id: &str) -> state_machine::Options {
         let skip = dir.parent().and_then(|dir| std::fs::read_to_string(dir.join("skip-entry")).ok());

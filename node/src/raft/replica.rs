@@ -277,7 +277,7 @@ impl Replica {
     /// The leader, if this node has recently heard of it.
     pub fn live_leader(&self) -> Option<u64> {
         let leader = self.raft.server_metrics().borrow_watched().current_leader?;
-        (self.leaderless() < self.options.election_max * 2).then_some(leader)
+        (self.leaderless() < self.options.leader_memory()).then_some(leader)
     }
 
     /// Waits until this node knows a leader other than `leader`.

@@ -11,6 +11,7 @@ use std::{
 };
 
 const CURRENT: &str = "CURRENT";
+const DIVERGED: &str = "DIVERGED";
 
 /// Name of a file that was created with the state at `log_id`.
 pub(in crate::raft) fn file_name(log_id: Option<LogId>) -> String {
@@ -33,11 +34,11 @@ pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize
     }
     let current = private::if_exists(fs::read(dir.join(CURRENT)))?;
     let mut current = current.map(|name| String::from_utf8_lossy(&name).into_owned());
-    // If `CURRENT` does not name an existing file, no file is deleted. A single state file is then the current one.
+    // If `CURRENT` is missing or names no existing file, no file is deleted. A single state file is then the current one.
     let whole: Vec<_> = names.iter().filter(|name| name.ends_with(".redb")).collect();
-    if current.as_ref().is_some_and(|name| !whole.contains(&name)) {
+    if current.as_ref().map_or(!whole.is_empty(), |name| !whole.contains(&name)) {
         let [only] = whole.as_slice() else {
-            let reason = format!("{CURRENT} names {current:?}, which does not exist");
+            let reason = format!("{CURRENT} names none of the {} state files", whole.len());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         };
         tracing::warn!("{CURRENT} in {} was damaged: using {only}, the only state file there", dir.display());
@@ -50,11 +51,21 @@ pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize
     if let Some(name) = current {
         return Database::open(&dir.join(name), cluster_id, cache_bytes_max);
     }
-    let name = file_name(None);
-    let database = Database::create(&dir.join(&name), cluster_id, cache_bytes_max)?;
-    private::sync_dir(dir)?;
-    private::replace_file(dir, CURRENT, name.as_bytes())?;
+    // Only a complete file gets the name of a state file.
+    let staged = dir.join(file_name(None)).with_extension("tmp");
+    let mut database = Database::create(&staged, cluster_id, cache_bytes_max)?;
+    database.keep_at(install(dir, &staged, None)?);
     Ok(database)
+}
+
+/// Records that a majority has another history than the state in `dir`. Later, the histories may be too far apart to compare.
+pub(in crate::raft) fn mark_diverged(dir: &Path) -> io::Result<()> {
+    private::replace_file(dir, DIVERGED, b"")
+}
+
+/// True after [`mark_diverged`].
+pub(in crate::raft) fn has_diverged(dir: &Path) -> bool {
+    dir.join(DIVERGED).exists()
 }
 
 /// Makes the complete, durable file at `staged` the current one, named after `log_id`. Returns its new path.

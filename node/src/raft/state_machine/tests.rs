@@ -245,6 +245,33 @@ async fn an_entry_not_understood_stops_the_state_machine() {
 }
 
 #[tokio::test]
+async fn the_file_skip_entry_leads_past_this_entry_only() {
+    let dir = TempDir::new().unwrap();
+    fs::write(dir.path().join("skip-entry"), "1\n").unwrap();
+    let options = crate::raft::Options::default().state(dir.path().join("state"), "cluster");
+    let (mut machine, handle) = StateMachine::open(options).unwrap();
+    apply(&mut machine, [tick(0), normal(1, vec![0xff; 3]), tick(2)]).await.unwrap();
+    assert_eq!(handle.applied_index(), 2);
+    assert!(apply(&mut machine, [normal(3, vec![0xff; 3])]).await.is_err());
+}
+
+#[tokio::test]
+async fn no_state_file_is_deleted_if_current_is_missing() {
+    let dir = TempDir::new().unwrap();
+    let state = dir.path().join("state");
+    state_with(dir.path(), 50, 10).await;
+    fs::remove_file(state.join("CURRENT")).unwrap();
+    let (machine, handle) = open(dir.path());
+    assert_eq!(handle.applied_index(), 50);
+    close(machine, handle).await;
+
+    fs::remove_file(state.join("CURRENT")).unwrap();
+    fs::copy(state.join("state.0-0-0.redb"), state.join("state.1-1-9.redb")).unwrap();
+    assert!(files::open(&state, "cluster", 1 << 20).is_err());
+    assert_eq!(state_files(dir.path()), ["state.0-0-0.redb", "state.1-1-9.redb"]);
+}
+
+#[tokio::test]
 async fn a_snapshot_arrives_as_the_same_state_and_old_views_stay_readable() {
     let (from, to) = (TempDir::new().unwrap(), TempDir::new().unwrap());
     state_with(from.path(), 50, 2000).await;

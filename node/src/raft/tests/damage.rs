@@ -103,6 +103,12 @@ async fn a_node_with_another_history_than_the_majority_stops_and_joins_anew() {
     let reason = tokio::time::timeout_at(soon(), cluster.store(odd).failed()).await.unwrap();
     assert!(reason.reason.contains("a different history"), "{reason}");
     cluster.kill(odd).await;
+    assert!(offline::repair(&cluster.config(odd), false).await.unwrap().state.is_some());
+    // The others go on until they have no mark in common with it.
+    let other = cluster.store((odd + 1) % 3).clone();
+    let (ticks, mono) = (cluster.options.tick * 12, || other.view().unwrap().mono().unwrap());
+    let later = mono() + u64::try_from(ticks.as_millis()).unwrap();
+    until("twelve ticks", || (mono() > later).then_some(())).await;
     cluster.start(odd).await;
     write(cluster.store(odd), 1).await;
     assert_whole(&cluster, 1).await;
@@ -120,24 +126,62 @@ async fn a_sole_node_goes_on_after_a_repair_that_names_the_loss() {
     cut(&store).await;
     drop(store);
     assert_eq!(offline::repair(&config, false).await.unwrap(), Damage { log: None, state: None });
-    let log = files(dir.path(), "log").pop().unwrap();
-    let mut bytes = fs::read(&log).unwrap();
-    let (middle, length) = (bytes.len() / 2, bytes.len());
-    bytes[middle] ^= 1;
-    fs::write(&log, bytes).unwrap();
+    let (log, length) = damage_log(dir.path());
     let store = start(&config, Options::default()).await;
     let failure = store.failed().await;
     assert!(failure.lasts && failure.reason.contains("is damaged at byte"), "{failure}");
     store.end_runtime().await;
     drop(store);
     let loss = offline::repair(&config, false).await.unwrap().log.unwrap();
-    assert!(loss.path == log && loss.at + loss.bytes == length as u64, "{loss:?}");
+    assert!(loss.path == log && loss.at + loss.bytes == length, "{loss:?}");
     assert_eq!(offline::repair(&config, true).await.unwrap().log, Some(loss));
     // The state already contained the entries in the damaged part.
     let store = start(&config, Options::default()).await;
     write(&store, 10).await;
     assert!((0..=10).all(|id| holds(&store, id)));
     store.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_majority_keeps_its_data_while_the_last_node_still_names_a_leader() {
+    for third_restarts in [false, true] {
+        let mut cluster = Cluster::started(3).await;
+        let well = cluster.leader().await;
+        let victims = [(well + 1) % 3, (well + 2) % 3];
+        for id in 0..10 {
+            write(cluster.store(well), id).await;
+        }
+        for node in victims {
+            cluster.kill(node).await;
+            damage_log(&cluster.data_dir(node));
+        }
+        if third_restarts {
+            cluster.kill(well).await;
+            cluster.start(well).await;
+        }
+        for node in victims {
+            cluster.start(node).await;
+        }
+        let long = cluster.options.leader_memory() * 2;
+        until("the leader is forgotten", || {
+            (long..Duration::MAX).contains(&cluster.store(well).leaderless()).then_some(())
+        })
+        .await;
+        assert!(victims.iter().all(|node| !cluster.data_dir(*node).join("damaged").exists()));
+        repair_with_help(&mut cluster, victims[0], well).await;
+        write(cluster.store(well), 10).await;
+        assert_whole(&cluster, 10).await;
+    }
+}
+
+/// Flips a bit in the middle of the log. Returns the file and its length.
+fn damage_log(dir: &Path) -> (PathBuf, u64) {
+    let log = files(dir, "log").pop().unwrap();
+    let mut bytes = fs::read(&log).unwrap();
+    let length = bytes.len();
+    bytes[length / 2] ^= 1;
+    fs::write(&log, bytes).unwrap();
+    (log, length as u64)
 }
 
 /// Kinds of damage to a file.
@@ -239,9 +283,9 @@ async fn two_damaged_disks_of_three_are_repaired_or_name_the_way_on() {
         }
         // Otherwise only the two damaged nodes may have the last write.
         cluster.store(well).barrier(soon()).await.unwrap();
-        for (number, node) in victims.into_iter().enumerate() {
+        for (node, kind) in victims.into_iter().zip([case as usize, case as usize / 3]) {
             cluster.kill(node).await;
-            let (part, kind) = (PARTS[random.random_range(0..3)], HARMS[(case as usize + number) % 3]);
+            let (part, kind) = (PARTS[random.random_range(0..3)], HARMS[kind % 3]);
             let what = harm(&cluster.data_dir(node), &old.path().join(node.to_string()), part, kind, &mut random);
             eprintln!("case {case}: node {node}, {what}");
         }
@@ -249,7 +293,9 @@ async fn two_damaged_disks_of_three_are_repaired_or_name_the_way_on() {
             cluster.start(node).await;
         }
         // Either enough data is intact to elect a leader, or both nodes report their damage.
+        let deadline = soon();
         let is_served = loop {
+            assert!(Instant::now() < deadline, "case {case}: no leader, and no damage is reported");
             if cluster.store(well).barrier(Instant::now() + Duration::from_millis(200)).await.is_ok() {
                 break true;
             }

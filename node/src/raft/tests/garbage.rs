@@ -86,6 +86,8 @@ async fn a_thousand_kinds_of_garbage_stop_no_node() {
         let mut client = peers.raft(&info.address, &seal, Lane::Append).unwrap();
         if let Ok(answers) = client.append(futures_util::stream::iter([request])).await {
             let answer = answers.into_inner().message().await.ok().flatten();
+            // openraft would answer with its higher vote.
+            assert!(kind % 4 != 1 || answer.is_none(), "kind {kind} was passed on to openraft");
             let accepted =
                 answer.is_some_and(|answer| matches!(answer.result, Some(wire::append_response::Result::Matching(_))));
             assert!(!accepted, "kind {kind}");

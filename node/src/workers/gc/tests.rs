@@ -351,9 +351,8 @@ async fn nothing_is_marked_while_the_store_is_another_one() {
     assert!(world.is_suspect(&lost));
 }
 
-#[tokio::test]
-async fn nothing_is_deleted_while_the_store_belongs_to_another_cluster() {
-    let mut world = World::new().await;
+/// Creates garbage for each worker that deletes objects. Returns the keys of the live objects.
+async fn garbage_of_all_kinds(world: &mut World) -> Vec<Key> {
     let live = world.push("live").await;
     world.put_manifest("v1", &[live]);
     let live = world.keys();
@@ -365,6 +364,32 @@ async fn nothing_is_deleted_while_the_store_belongs_to_another_cluster() {
         std::mem::forget(world.store.writer(late(hour, 2)).await.unwrap());
     }
     world.advance(60 * HOUR);
+    live
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_until_a_majority_confirms_the_history() {
+    let mut world = World::new().await;
+    let live = garbage_of_all_kinds(&mut world).await;
+    let (before, stop) = (world.keys(), CancellationToken::new());
+    world.log.is_doubted.store(true, Relaxed);
+    assert_eq!(world.workers.delete.pass(&stop).await.unwrap().done, 0);
+    assert!(world.workers.sweep.pass(&stop).await.is_err());
+    for _ in 0..2 {
+        assert!(world.workers.scrub.pass(&stop).await.is_err());
+    }
+    assert_eq!((world.keys(), world.store.uploads("c/i/").await.unwrap().len()), (before, 2));
+
+    world.log.is_doubted.store(false, Relaxed);
+    world.collect().await;
+    passes(&mut world.workers.scrub).await;
+    assert_eq!((world.keys(), world.store.uploads("c/i/").await.unwrap().len()), (live, 0));
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_the_store_belongs_to_another_cluster() {
+    let mut world = World::new().await;
+    let live = garbage_of_all_kinds(&mut world).await;
     let (before, stop) = (world.keys(), CancellationToken::new());
     world.store.memory.write_marker(r#"{"cluster_id":"b","incarnation":"i","token":"b"}"#.into()).await.unwrap();
     assert!(world.workers.delete.pass(&stop).await.is_err());

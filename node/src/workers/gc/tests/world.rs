@@ -34,6 +34,8 @@ pub(super) struct Log {
     pub(super) store: LocalStore,
     entries: AtomicU64,
     pub(super) lose_next: AtomicBool,
+    /// True while no majority confirms the history of this node.
+    pub(super) is_doubted: AtomicBool,
 }
 
 #[async_trait]
@@ -60,7 +62,7 @@ impl MetadataStore for Log {
     }
 
     fn is_agreed(&self) -> bool {
-        true
+        !self.is_doubted.load(Relaxed)
     }
 
     fn view(&self) -> Result<View, metadata::Error> {

@@ -194,6 +194,11 @@ impl Error {
         }
     }
 
+    /// The response, if the registry or its token server refused the request because there were too many (429).
+    pub fn limit(&self) -> Option<&Refusal> {
+        self.refusal().filter(|refusal| refusal.status == StatusCode::TOO_MANY_REQUESTS)
+    }
+
     /// Status of the response, if the registry rejected the request. `None` if the login failed.
     pub fn status(&self) -> Option<StatusCode> {
         match self {

@@ -101,7 +101,8 @@ impl Blob {
         self.hasher.take().map_or(Ok(()), |hasher| hasher.verify(&self.digest))
     }
 
-    /// Continues after `error`. Returns it if nothing has arrived on the last connections.
+    /// Continues after `error`. Returns it if nothing has arrived on the last connections. A 429 is not retried: the limit also
+    /// concerns the caller's other requests.
     async fn resume(&mut self, error: Error) -> Result<(), Error> {
         self.breaks += 1;
         if self.breaks > BREAKS_MAX {
@@ -109,7 +110,13 @@ impl Blob {
         }
         let (registry, repository, digest, at, end) =
             (&self.registry, &self.repository, &self.digest, self.at, self.end);
-        let opened = retry::Policy::default().run(|| registry.open_part(repository, digest, at, end)).await?;
+        let open = || async move {
+            match registry.open_part(repository, digest, at, end).await {
+                Err(error) if error.limit().is_none() => Err(error),
+                opened_or_limited => Ok(opened_or_limited),
+            }
+        };
+        let opened = retry::Policy::default().run(open).await??;
         (self.reply, self.skip) = (opened.reply, opened.skip);
         Ok(())
     }

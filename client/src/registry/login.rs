@@ -177,7 +177,8 @@ impl Login {
     /// True if the token server would issue tokens for other repositories.
     fn is_denial(&self, error: &Error) -> bool {
         let is_anonymous = matches!(self.credentials, Credentials::Anonymous);
-        error.status() == Some(StatusCode::FORBIDDEN) || is_anonymous && is_unauthorized(error)
+        matches!(error.status(), Some(StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::NOT_FOUND))
+            || is_anonymous && is_unauthorized(error)
     }
 
     /// Password for `host`, if there are credentials.

@@ -154,7 +154,10 @@ impl Download<'_> {
         };
         let metrics = &self.proxy.0.parts.metrics;
         let mut source: Source<'_> = stream::try_unfold(blob, |mut blob| async move {
-            let bytes = blob.chunk().await.map_err(|error| upstream.failed(&error))?;
+            let bytes = match blob.chunk().await {
+                Ok(bytes) => bytes,
+                Err(error) => return Err(upstream.broke_off(image, &digest, &error).await),
+            };
             metrics.pulled(Kind::Blob, bytes.as_ref().map_or(0, Bytes::len) as u64);
             Ok::<_, Error>(bytes.map(|bytes| (bytes, blob)))
         })

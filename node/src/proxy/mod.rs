@@ -41,6 +41,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use downloads::Downloads;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
+use lists::{List, Room};
 use manifests::Fetched;
 use memo::Memo;
 use resolved::Resolved;
@@ -87,8 +88,9 @@ struct Inner {
     sizes: Memo<(RepositoryName, Digest), u64>,
     /// Content of small blobs.
     small_blobs: Memo<Digest, Bytes>,
-    tags: Memo<RepositoryName, Arc<Vec<String>>>,
-    referrers: Memo<(RepositoryName, Digest), Arc<Vec<Referrer>>>,
+    tags: Memo<RepositoryName, Arc<List<String>>>,
+    referrers: Memo<(RepositoryName, Digest), Arc<List<Referrer>>>,
+    list_room: Room,
 }
 
 /// Parts of the node that the cache uses.
@@ -130,6 +132,7 @@ impl Proxy {
             small_blobs: Memo::new(lifecycle.clone(), SMALL_BLOBS_MAX),
             tags: Memo::new(lifecycle.clone(), LISTS_MAX),
             referrers: Memo::new(lifecycle.clone(), LISTS_MAX),
+            list_room: Room::default(),
             config,
             parts,
         })))

@@ -4,7 +4,7 @@
 //! limit is over. After other errors, only this node pauses, because the cause may be its own network: a single request then finds out
 //! if the registry is back.
 
-use super::{Error, metrics::Metrics, names::Image};
+use super::{Error, RETRY, metrics::Metrics, names::Image};
 use crate::{
     config::{self, Login},
     metadata::MetadataStore,
@@ -12,6 +12,7 @@ use crate::{
 use anyhow::Context as _;
 use flotilla_client::{
     self as client,
+    error::Refusal,
     http::Settings,
     registry::{Blob, Credentials, Manifest, Referrer, digest_of},
 };
@@ -22,6 +23,7 @@ use flotilla_proto::{
 };
 use http::{HeaderMap, StatusCode};
 use std::{
+    collections::HashSet,
     error::Error as _,
     fs,
     ops::Range,
@@ -40,6 +42,8 @@ const REQUEST_MAX: Duration = Duration::from_secs(60);
 /// First pause after an error, and the longest one. It doubles in between. Clients wait longer, so each gets an attempt.
 const OUTAGE: Duration = Duration::from_secs(1);
 const OUTAGE_MAX: Duration = Duration::from_secs(10);
+/// Maximum number of repositories whose errors are remembered during an outage.
+const SUSPECTS_MAX: usize = 1_000;
 /// Time after a pause during which requests for cached tags do not wait for the registry.
 const DOUBT: Duration = Duration::from_secs(60);
 /// First pause after a limit without `Retry-After`, and the longest one. It doubles in between. Clients wait longer than the
@@ -68,6 +72,10 @@ struct State {
     until: Option<Instant>,
     /// Length of the last pause.
     pause: Duration,
+    /// Repositories whose requests have failed during this outage. The error may concern only them.
+    suspects: HashSet<RepositoryName>,
+    /// Length and end of the last pause after a limit, until the registry sends content again.
+    limit: Option<(Duration, Instant)>,
     /// Requests that the registry still permits, if it has said so.
     remaining: Option<u64>,
 }
@@ -124,6 +132,7 @@ impl Upstream {
         let request = self.client.get_manifest(&image.remote, reference);
         let manifest = self.request(image, &reference.to_string(), request).await?;
         self.note_quota(&manifest.headers);
+        self.state().limit = None;
         Ok(manifest)
     }
 
@@ -139,7 +148,17 @@ impl Upstream {
 
     /// Starts the download of a blob, or of a part of it.
     pub(super) async fn blob(&self, image: &Image, digest: &Digest, part: Option<Range<u64>>) -> Result<Blob, Error> {
-        self.request(image, &digest.to_string(), self.client.get_blob(&image.remote, digest, part)).await
+        let blob = self.request(image, &digest.to_string(), self.client.get_blob(&image.remote, digest, part)).await?;
+        self.state().limit = None;
+        Ok(blob)
+    }
+
+    /// Error for a download that could not be continued.
+    pub(super) async fn broke_off(&self, image: &Image, digest: &Digest, error: &client::Error) -> Error {
+        match error.limit() {
+            Some(refusal) => self.limit(image, &digest.to_string(), refusal).await,
+            None => self.failed(image, error),
+        }
     }
 
     /// All tags of an image.
@@ -174,7 +193,7 @@ impl Upstream {
         reference: &str,
         request: impl Future<Output = Result<T, client::Error>>,
     ) -> Result<T, Error> {
-        self.check()?;
+        self.check(image)?;
         let late = |late: Elapsed| Err(client::Error::Exchange { address: self.name.to_string(), source: late.into() });
         let error = match timeout(REQUEST_MAX, request).await.unwrap_or_else(late) {
             Ok(value) => {
@@ -184,10 +203,8 @@ impl Upstream {
             }
             Err(error) => error,
         };
-        if let Some(refusal) = error.refusal().filter(|refusal| refusal.status == StatusCode::TOO_MANY_REQUESTS) {
-            self.metrics.asked("limited");
-            self.note_quota(&refusal.headers);
-            return Err(self.limit(image, reference, refusal.retry_after).await);
+        if let Some(refusal) = error.limit() {
+            return Err(self.limit(image, reference, refusal).await);
         }
         Err(match error.status() {
             Some(status) if status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT => {
@@ -200,18 +217,20 @@ impl Upstream {
             }
             _ => {
                 self.metrics.asked("failed");
-                self.failed(&error)
+                self.failed(image, &error)
             }
         })
     }
 
     /// Fails during a pause.
-    fn check(&self) -> Result<(), Error> {
+    fn check(&self, image: &Image) -> Result<(), Error> {
         if let Some(left) = self.limited()? {
             return Err(self.away(true, left));
         }
         let (mut state, now) = (self.state(), Instant::now());
-        match state.until {
+        // Clients of other repositories get the first attempt, so that a single broken one does not keep them waiting.
+        let delay = if state.suspects.contains(&image.remote) { RETRY * 2 } else { Duration::ZERO };
+        match state.until.map(|until| until + delay) {
             Some(until) if now < until => Err(self.away(false, until - now)),
             // This request finds out if the registry is back. The others go on waiting.
             Some(_) => {
@@ -233,8 +252,10 @@ impl Upstream {
     }
 
     /// Pauses all nodes after a refusal.
-    async fn limit(&self, image: &Image, reference: &str, asked: Option<Duration>) -> Error {
-        let pause = asked.unwrap_or(LIMIT).min(LIMIT_MAX);
+    async fn limit(&self, image: &Image, reference: &str, refusal: &Refusal) -> Error {
+        self.metrics.asked("limited");
+        self.note_quota(&refusal.headers);
+        let pause = refusal.retry_after.unwrap_or_else(|| self.next_limit()).min(LIMIT_MAX);
         // Takes effect at once, and also if the pause cannot be replicated.
         self.pause(pause);
         let command = wire::PauseUpstream {
@@ -253,6 +274,19 @@ impl Upstream {
         self.away(true, pause)
     }
 
+    /// Length of a pause without `Retry-After`. It doubles here, too: the leader's `HEAD` may succeed while `GET` is refused.
+    fn next_limit(&self) -> Duration {
+        let (mut state, now) = (self.state(), Instant::now());
+        let pause = match state.limit {
+            None => LIMIT,
+            // This request was sent before the pause began.
+            Some((pause, end)) if now < end => return pause,
+            Some((pause, _)) => (pause * 2).min(LIMIT_MAX),
+        };
+        state.limit = Some((pause, now + pause));
+        pause
+    }
+
     /// Pauses this node, unless it already does. Returns false in this case.
     fn pause(&self, pause: Duration) -> bool {
         let (mut state, until) = (self.state(), Instant::now() + pause);
@@ -268,10 +302,11 @@ impl Upstream {
     fn end_pause(&self) {
         let mut state = self.state();
         (state.until, state.pause) = (None, Duration::ZERO);
+        state.suspects.clear();
     }
 
     /// Error for a request that failed. Pauses this node if others would fail, too.
-    pub(super) fn failed(&self, error: &client::Error) -> Error {
+    fn failed(&self, image: &Image, error: &client::Error) -> Error {
         let causes = std::iter::successors(error.source(), |cause| (**cause).source());
         let text = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
         match error {
@@ -285,6 +320,10 @@ impl Upstream {
             | client::Error::Refused(_) => {
                 if self.pause(OUTAGE) {
                     warn!("requests to {} fail; cached images are still served: {text}", self.name);
+                }
+                let suspects = &mut self.state().suspects;
+                if suspects.len() < SUSPECTS_MAX {
+                    suspects.insert(image.remote.clone());
                 }
             }
             _ => warn!("a request to {} failed: {text}", self.name),
@@ -319,10 +358,7 @@ impl Upstream {
                     let remaining = found.and_then(|found| self.note_quota(&found.headers));
                     refused = (remaining == Some(0)).then_some(None);
                 }
-                Err(error) => {
-                    let refusal = error.refusal().filter(|refusal| refusal.status == StatusCode::TOO_MANY_REQUESTS);
-                    refused = refusal.map(|refusal| refusal.retry_after);
-                }
+                Err(error) => refused = error.limit().map(|refusal| refusal.retry_after),
             }
             self.metrics.asked(if refused.is_some() { "limited" } else { "ok" });
         }

@@ -45,6 +45,21 @@ pub struct Referrers {
     pub next_after: Option<Digest>,
 }
 
+impl Referrers {
+    /// The first page of a list in digest order. It has at most `limit` referrers, and fewer if they are large.
+    pub fn first_of<'a>(referrers: impl Iterator<Item = &'a Referrer>, limit: usize) -> Self {
+        let (mut page, mut bytes) = (Vec::<Referrer>::new(), 0);
+        for referrer in referrers {
+            bytes += cost(referrer);
+            if page.len() >= limit || bytes > PAGE_BYTES_MAX && !page.is_empty() {
+                return Self { next_after: page.last().map(|last| last.digest), page };
+            }
+            page.push(referrer.clone());
+        }
+        Self { page, next_after: None }
+    }
+}
+
 impl Registry {
     /// At most `limit` referrers of `subject` after the digest `after`, optionally of one artifact type. The page is empty if the
     /// repository does not exist.

@@ -67,6 +67,32 @@ async fn one_image_of_an_upstream_has_several_names_and_is_fetched_once() {
 }
 
 #[tokio::test]
+async fn rules_hold_for_every_name_of_an_image() {
+    let Some((hub, layout)) = upstream("rules_hold_for_every_name_of_an_image", None, "library/app", 175).await else {
+        return;
+    };
+    // The second rule has the short name, which rules never mean.
+    let keys = format!(
+        "  upstreams: [{{name: docker.io, remoteurl: '{}'}}]\naccess:\n  rules:\n    \
+         - {{repositories: ['docker.io/open/**'], users: [$all], rights: [pull]}}\n    \
+         - {{repositories: ['library/**'], users: [$all], rights: [pull]}}\n",
+        hub.url()
+    );
+    let cluster = Cluster::builder().nodes(1).sections(&section(&hub, &keys)).start().await.unwrap();
+    let (client, blob) = (cluster.client(), &layout.blobs[0].0);
+    hub.seen();
+    for (name, query) in [("library/app", ""), ("docker.io/library/app", ""), ("library/app", "?ns=docker.io")] {
+        for part in ["manifests/v1", "tags/list", &format!("blobs/{blob}"), &format!("referrers/{blob}")] {
+            let status = client.send(Method::GET, &format!("/v2/{name}/{part}{query}")).await.unwrap().status;
+            assert!([401, 403].contains(&status.as_u16()), "{name}/{part}{query}: {status}");
+        }
+    }
+    assert!(hub.seen().is_empty());
+    client.send(Method::GET, "/v2/open/absent/manifests/v1").await.unwrap().expect(404).unwrap();
+    assert!(!hub.seen().is_empty());
+}
+
+#[tokio::test]
 async fn credentials_only_go_to_their_upstream() {
     let test = "credentials_only_go_to_their_upstream";
     let ann = User::new("ann", PASSWORD).may("repository:library/*", &["pull"]);
@@ -90,7 +116,9 @@ async fn credentials_only_go_to_their_upstream() {
     assert!(curious.seen().iter().any(|request| request.status == 401));
     let seen = hub.seen();
     let redirected: Vec<_> = seen.iter().filter(|request| request.is_store).collect();
-    assert!(redirected.len() == 3 && redirected.iter().all(|request| request.authorization.is_none()), "{seen:?}");
+    // A manifest, a config and two layers.
+    assert_eq!(redirected.iter().filter(|request| request.is_fetch()).count(), 4, "{seen:?}");
+    assert!(redirected.iter().all(|request| request.authorization.is_none()), "{seen:?}");
     assert!(other.seen().iter().all(|request| request.authorization.is_none()));
     let issued = hub.tokens.as_ref().map(|tokens| tokens.issued()).unwrap();
     assert!((1..=6).contains(&issued), "{issued} tokens for one repository on three nodes");

@@ -26,7 +26,7 @@ pub struct Behavior {
     pub off: bool,
     /// Status of all responses, and the seconds in their `Retry-After`.
     pub refusal: Option<(u16, Option<u64>)>,
-    /// Redirects blobs to another port. Like S3, that port refuses requests with credentials.
+    /// Redirects blobs and manifests to another port. Like S3, that port refuses requests with credentials.
     pub redirects: bool,
     /// Speed of a blob in bytes per second.
     pub speed: Option<u64>,
@@ -47,7 +47,7 @@ pub struct Seen {
     pub path: String,
     /// Its `Authorization`.
     pub authorization: Option<String>,
-    /// True if it went to the port to which blobs are redirected.
+    /// True if it went to the port to which requests are redirected.
     pub is_store: bool,
     /// Status of the response; 0 if there was none.
     pub status: u16,
@@ -65,7 +65,7 @@ impl Seen {
 pub(super) struct Front {
     client: Client,
     registry: String,
-    /// Address to which blobs are redirected.
+    /// Address to which requests are redirected.
     store: String,
     /// URL of the token server; `None` if everybody may pull.
     realm: Option<String>,
@@ -134,7 +134,7 @@ impl Front {
         if is_blob && behavior.refuses_head && head.method == Method::HEAD {
             return plain(401, None);
         }
-        if is_blob && behavior.redirects && !is_store {
+        if (is_blob || path.contains("/manifests/")) && behavior.redirects && !is_store {
             return plain(307, Some((header::LOCATION, format!("http://{}{path}?signature=1", self.store))));
         }
         self.forward(head, if is_blob { behavior } else { Behavior::default() }).await

@@ -13,11 +13,13 @@ use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{
     convert::Infallible,
-    io,
+    fs, io,
+    os::unix::fs::PermissionsExt as _,
     sync::{
         Arc, Mutex,
         atomic::{AtomicU16, AtomicU32, Ordering},
     },
+    time::Duration,
 };
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -132,7 +134,7 @@ async fn a_refused_login_keeps_the_headers_of_the_token_server() {
 
 #[tokio::test]
 async fn without_a_token_for_the_repository_the_challenge_is_the_response() {
-    for status in [401, 403] {
+    for status in [400, 401, 403, 404] {
         let server = Server::start(move |request| match request.uri().path() {
             "/token" => respond(status, &[], ()),
             _ => {
@@ -216,6 +218,51 @@ async fn a_download_continues_where_it_broke_off() {
     let part = registry.get_blob(&repository(), &digest, Some(1000..3500)).await.expect("a part");
     assert_eq!(part.size, Some(4000));
     assert_eq!(rest(part).await, content[1000..3500]);
+}
+
+#[tokio::test]
+async fn a_limit_ends_a_download_that_broke_off() {
+    let server = Server::start(|request| match text(request, header::RANGE) {
+        "none" => {
+            let start = stream::iter([Ok(Bytes::from_static(b"ab"))]);
+            respond(200, &[], Body::stream(start.chain(stream::once(broken())), Some(4)))
+        }
+        _ => respond(429, &[], ()),
+    })
+    .await;
+    let registry = Registry::new(&server.url).expect("an address");
+    let error = registry.pull_blob(&repository(), &digest_of(b"abcd"), &mut Vec::new()).await.expect_err("refused");
+    assert!(error.limit().is_some(), "{error:?}");
+    assert_eq!(server.seen().len(), 2);
+}
+
+#[tokio::test]
+async fn a_credential_helper_runs_again_when_its_password_is_refused_or_has_ended() {
+    // Its password is the number of its runs. The first one, `a:1`, expires after one request.
+    let program = std::env::temp_dir().join(format!("flotilla-counting-helper-{}", std::process::id()));
+    let script =
+        "#!/bin/sh\necho >>\"$0.runs\"\nprintf '{\"Username\":\"a\",\"Secret\":\"%s\"}' $(wc -l <\"$0.runs\")\n";
+    fs::write(&program, script).expect("written");
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("executable");
+    let uses = AtomicU32::new(0);
+    let server = Server::start(move |request| match text(request, header::AUTHORIZATION) {
+        "Basic YTox" if uses.fetch_add(1, Ordering::Relaxed) == 0 => json("{}"),
+        "none" | "Basic YTox" => respond(401, &[(header::WWW_AUTHENTICATE, "Basic")], ()),
+        _ => json("{}"),
+    })
+    .await;
+    let runs = program.with_extension("runs");
+    for (lifetime, expected) in [(None, 2), (Some(Duration::ZERO), 2 + 3)] {
+        let credentials = Credentials::Helper { command: program.display().to_string(), lifetime };
+        let registry = Registry::with(&server.url, credentials, Settings::default()).expect("an address");
+        for _ in 0..3 {
+            registry.tags(&repository()).await.expect("a list");
+        }
+        assert_eq!(fs::read(&runs).expect("it has run").len(), expected, "{lifetime:?}");
+    }
+    for file in [program, runs] {
+        fs::remove_file(file).expect("removed");
+    }
 }
 
 #[tokio::test]

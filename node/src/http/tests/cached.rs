@@ -455,4 +455,12 @@ async fn further_pulls_are_counted_and_do_not_change_the_state() {
     ] {
         assert!(page.contains(&format!("registry_proxy_{figure}\n")), "{figure}: {page}");
     }
+    let manifest = world.upstream.get("/v2/team/app/manifests/v1").await.expect(200).body.len();
+    let asked = world.seen.lock().unwrap().len();
+    for figure in [
+        format!("saved_bytes_total {}", 3 * (manifest + 5)),
+        format!(r#"upstream_requests_total{{result="ok"}} {asked}"#),
+    ] {
+        assert!(page.contains(&format!("flotilla_proxy_{figure}\n")), "{figure}: {page}");
+    }
 }

@@ -3,9 +3,8 @@
 use super::*;
 use crate::{
     metadata::local::LocalStore,
-    proxy::{Names, PATIENCE, Place, RETRY},
+    proxy::{Names, PATIENCE, Place},
 };
-use flotilla_client::error::Refusal;
 use http::Method;
 use std::future::{pending, ready};
 use tokio::time::sleep;
@@ -44,7 +43,7 @@ async fn any_response_ends_an_outage() {
         upstream.request(&image, "v1", ready(refused(StatusCode::BAD_GATEWAY))).await.unwrap_err();
         let paused = upstream.request(&image, "v1", ready(Ok(()))).await;
         assert!(matches!(paused, Err(Error::Away { .. })), "{paused:?}");
-        sleep(OUTAGE * 2).await;
+        sleep(OUTAGE + RETRY * 2).await;
         let answered = upstream.request(&image, "v1", ready(refused(status))).await;
         assert!(matches!(answered, Err(Error::Absent(_) | Error::Denied(_))), "{answered:?}");
         upstream.request(&image, "v1", ready(Ok(()))).await.unwrap();
@@ -64,6 +63,40 @@ async fn a_client_that_waits_is_served_if_a_long_outage_ends() {
         }
     };
     timeout(PATIENCE, served).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_broken_repository_does_not_keep_others_waiting() {
+    let (upstream, broken) = upstream();
+    let mut other = broken.clone();
+    other.remote = "team/other".parse().unwrap();
+    let mut waited = Duration::ZERO;
+    for _ in 0..100 {
+        // Many clients want the broken one, so one of them always comes first.
+        upstream.request(&broken, "v1", ready(refused(StatusCode::INTERNAL_SERVER_ERROR))).await.unwrap_err();
+        let is_served = upstream.request(&other, "v1", ready(Ok(()))).await.is_ok();
+        waited = if is_served { Duration::ZERO } else { waited + RETRY };
+        assert!(waited <= OUTAGE + RETRY);
+        sleep(RETRY).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_doubles_with_each_refusal_even_if_other_requests_succeed() {
+    let (upstream, image) = upstream();
+    for expected in [LIMIT, LIMIT * 2, LIMIT * 4] {
+        let send = || {
+            upstream.request(&image, "v1", async {
+                sleep(RETRY).await;
+                refused(StatusCode::TOO_MANY_REQUESTS)
+            })
+        };
+        for error in <[_; 2]>::from(tokio::join!(send(), send())).map(Result::unwrap_err) {
+            assert!(matches!(error, Error::Away { retry_after, .. } if retry_after == expected), "{error:?}");
+        }
+        sleep(expected).await;
+        upstream.request(&image, "v1", ready(Ok(()))).await.unwrap();
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -204,18 +204,33 @@ async fn manifests_are_pushed_while_the_store_is_away_for_ten_minutes() {
     figures.check();
 }
 
-#[tokio::test]
-async fn a_million_manifests_are_archived_restored_and_sent_to_a_new_node() {
-    let mut figures = Figures::default();
+/// A stopped node with a million manifests.
+async fn million() -> Cluster {
     // Most objects of the seeded blobs do not exist, so they must not be read.
     let mut cluster = single("gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n").await;
-    let address = cluster.nodes[0].http.clone();
-    let p99 = || load(&address, "--scenario mixed --rate 400 --seconds 20", "/latency_us/p99");
     cluster.nodes[0].stop().await.unwrap();
     let mut seed = Command::new(server().with_file_name("seed"));
     seed.args(["metadata", "--live", "1000000", "--per-manifest", "1", "--config"]).arg(&cluster.nodes[0].config);
     println!("{}", run(&mut seed, LIMIT).await.unwrap());
+    cluster
+}
 
+/// Starts a node, and waits until it serves the last of the million manifests.
+async fn start_with_million(node: &mut Node) {
+    node.start().unwrap();
+    wait_for("the node", LIMIT, || async { node.is_ready().await.then_some(()) }).await;
+    node.client().get("/v2/seed/r9999/manifests/t999999").await.unwrap();
+}
+
+/// p99 of pushes and pulls during 20 seconds, in microseconds.
+async fn mixed_p99(address: &str) -> f64 {
+    load(address, "--scenario mixed --rate 400 --seconds 20", "/latency_us/p99").await
+}
+
+#[tokio::test]
+async fn a_million_manifests_are_archived_and_restored() {
+    let (mut figures, mut cluster) = (Figures::default(), million().await);
+    let address = cluster.nodes[0].http.clone();
     // With such a short window, the second snapshot follows soon. Unlike the first one, it is written at the usual rate.
     let restart = async |cluster: &mut Cluster, window: &str| {
         let keys = [("REGISTRY_BACKUP_ENABLED", "true"), ("REGISTRY_BACKUP_WINDOW", window)];
@@ -230,9 +245,9 @@ async fn a_million_manifests_are_archived_restored_and_sent_to_a_new_node() {
     .await;
     let mut ratios = Vec::new();
     for _ in 0..3 {
-        let usual = p99().await;
+        let usual = mixed_p99(&address).await;
         restart(&mut cluster, "10s").await;
-        ratios.push(p99().await / usual);
+        ratios.push(mixed_p99(&address).await / usual);
         restart(&mut cluster, "1h").await;
         println!("p99 without a snapshot: {usual} µs; ratios so far: {ratios:.2?}");
     }
@@ -240,20 +255,34 @@ async fn a_million_manifests_are_archived_restored_and_sent_to_a_new_node() {
 
     cluster.nodes[0].stop().await.unwrap();
     cluster.wipe(0).unwrap();
-    let start = async |node: &mut Node| {
-        node.start().unwrap();
-        wait_for("the node", LIMIT, || async { node.is_ready().await.then_some(()) }).await;
-        node.client().get("/v2/seed/r9999/manifests/t999999").await.unwrap();
-    };
-    figures.add("seconds to restore", seconds(start(&mut cluster.nodes[0])).await, 300.0);
-    let (usual, new) = (p99().await, cluster.add().unwrap());
-    // It stands for a node on another machine, so it has another disk, and only gets the CPU time that is left.
-    let (disk, node) = (tempfile::tempdir_in("/dev/shm").unwrap(), &mut cluster.nodes[new]);
-    node.environment.push(("REGISTRY_CLUSTER_DATADIR".to_owned(), disk.path().display().to_string()));
-    node.runner = ["chrt", "--idle", "0"].map(str::to_owned).into();
-    let (joined, during) = tokio::join!(seconds(start(&mut cluster.nodes[new])), p99());
-    figures.add("seconds until a new node is ready", joined, 60.0);
-    figures.add("p99 while a node joins", during / usual, 1.2);
+    figures.add("seconds to restore", seconds(start_with_million(&mut cluster.nodes[0])).await, 300.0);
+    figures.check();
+}
+
+/// A single p99 depends on a few slow writes to the disk, so this is the median of five joins.
+#[tokio::test]
+async fn a_node_joins_beside_a_million_manifests() {
+    let (mut figures, mut cluster) = (Figures::default(), million().await);
+    start_with_million(&mut cluster.nodes[0]).await;
+    let (address, mut ratios, mut slowest) = (cluster.nodes[0].http.clone(), Vec::new(), 0.0_f64);
+    for _ in 0..5 {
+        let (usual, new) = (mixed_p99(&address).await, cluster.add().unwrap());
+        // It stands for a node on another machine, so it has another disk, and only gets the CPU time that is left.
+        let (disk, mut node) = (tempfile::tempdir_in("/dev/shm").unwrap(), cluster.nodes.remove(new));
+        node.data = disk.path().to_owned();
+        node.environment.push(("REGISTRY_CLUSTER_DATADIR".to_owned(), node.data.display().to_string()));
+        node.runner = ["chrt", "--idle", "0"].map(str::to_owned).into();
+        let (joined, during) = tokio::join!(seconds(start_with_million(&mut node)), mixed_p99(&address));
+        println!("ready after {joined:.1} s; p99 {during} µs, usually {usual} µs");
+        ratios.push(during / usual);
+        slowest = slowest.max(joined);
+        let members = cluster.nodes[0].status().await.unwrap().members;
+        let learner = members.iter().find(|member| member["voter"] == false).unwrap();
+        node.kill();
+        cluster.nodes[0].ask(&["node", "remove", &learner["id"].to_string()]).await;
+    }
+    figures.add("seconds until a new node is ready, at most", slowest, 60.0);
+    figures.add("p99 while a node joins", quantile(ratios, 50), 1.2);
     figures.check();
 }
 
@@ -298,8 +327,9 @@ fn beside_readers(client: &Client, pages: &[(&str, String)], measure: impl Futur
 
 #[tokio::test]
 async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
-    // bob may see ten of the seeded repositories.
+    // bob may see ten of the seeded repositories. kim may see 1,110, which are the last ones in the index by time.
     let rules = "    - {repositories: ['seed/f7/**'], users: [bob], rights: [pull]}\n    \
+                 - {repositories: ['seed/f99*/**'], users: [kim], rights: [pull]}\n    \
                  - {repositories: ['bench/**'], users: [$all], rights: [push]}\n  tokens: {enabled: false}\n";
     let quiet = "gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n";
     let mut site = Site::prepare(Cluster::builder().nodes(1), &format!("{rules}{quiet}")).start().await;
@@ -326,6 +356,9 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
         }
         assert_eq!(html.matches("<tr><td").count(), if path.starts_with("-/untagged") { 0 } else { 100 }, "{path}");
     }
+    let kim = site.sign_in("kim").await;
+    assert_eq!(page(&client, &kim, "").await.1.matches("<tr><td").count(), 100);
+    lists.extend([(&*kim, String::new()), (&*ann, "-/deleted/seed/large".to_owned())]);
     let mut searches = for_both(&["?q=r99999", "?q=absent", "?q=r777&order=name"].map(str::to_owned));
     searches.push((&ann, "seed/large?q=t199999".to_owned()));
     let digests = [77_u64, 150_000, 199_999].map(|blob| format!("?q={}", digest_of(&blob.to_be_bytes())));

@@ -144,7 +144,7 @@ async fn a_list_remembers_platforms_and_does_not_wait_for_a_store_that_hangs() {
     let began = std::time::Instant::now();
     assert_eq!(platforms().await, json!([["linux/amd64"], []]));
     println!("the list took {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_millis(400));
+    assert!(began.elapsed() < Duration::from_millis(300));
 }
 
 #[tokio::test]

@@ -204,7 +204,7 @@ async fn manifests_are_pushed_while_the_store_is_away_for_ten_minutes() {
     figures.check();
 }
 
-/// A stopped node with a million manifests.
+/// A node with a million manifests, which are also in its archive.
 async fn million() -> Cluster {
     // Most objects of the seeded blobs do not exist, so they must not be read.
     let mut cluster = single("gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n").await;
@@ -212,7 +212,20 @@ async fn million() -> Cluster {
     let mut seed = Command::new(server().with_file_name("seed"));
     seed.args(["metadata", "--live", "1000000", "--per-manifest", "1", "--config"]).arg(&cluster.nodes[0].config);
     println!("{}", run(&mut seed, LIMIT).await.unwrap());
+    restart(&mut cluster, "1h").await;
+    wait_for("the first snapshot", LIMIT, || async {
+        cluster.nodes[0].ask(&["backup", "status", "--json"]).await.contains("\"snapshot\"").then_some(())
+    })
+    .await;
     cluster
+}
+
+/// Restarts the only node with this `backup.window`.
+async fn restart(cluster: &mut Cluster, window: &str) {
+    let keys = [("REGISTRY_BACKUP_ENABLED", "true"), ("REGISTRY_BACKUP_WINDOW", window)];
+    cluster.nodes[0].environment = keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.restart(0).await.unwrap();
 }
 
 /// Starts a node, and waits until it serves the last of the million manifests.
@@ -231,21 +244,10 @@ async fn mixed_p99(address: &str) -> f64 {
 async fn a_million_manifests_are_archived_and_restored() {
     let (mut figures, mut cluster) = (Figures::default(), million().await);
     let address = cluster.nodes[0].http.clone();
-    // With such a short window, the second snapshot follows soon. Unlike the first one, it is written at the usual rate.
-    let restart = async |cluster: &mut Cluster, window: &str| {
-        let keys = [("REGISTRY_BACKUP_ENABLED", "true"), ("REGISTRY_BACKUP_WINDOW", window)];
-        cluster.nodes[0].environment = keys.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        cluster.nodes[0].stop().await.unwrap();
-        cluster.restart(0).await.unwrap();
-    };
-    restart(&mut cluster, "1h").await;
-    wait_for("the first snapshot", LIMIT, || async {
-        cluster.nodes[0].ask(&["backup", "status", "--json"]).await.contains("\"snapshot\"").then_some(())
-    })
-    .await;
     let mut ratios = Vec::new();
     for _ in 0..3 {
         let usual = mixed_p99(&address).await;
+        // With such a short window, the next snapshot follows soon. Unlike the first one, it is written at the usual rate.
         restart(&mut cluster, "10s").await;
         ratios.push(mixed_p99(&address).await / usual);
         restart(&mut cluster, "1h").await;
@@ -263,6 +265,9 @@ async fn a_million_manifests_are_archived_and_restored() {
 #[tokio::test]
 async fn a_node_joins_beside_a_million_manifests() {
     let (mut figures, mut cluster) = (Figures::default(), million().await);
+    // The seeded manifests are not in the log. After a restore, a new node gets a snapshot instead.
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.wipe(0).unwrap();
     start_with_million(&mut cluster.nodes[0]).await;
     let (address, mut ratios, mut slowest) = (cluster.nodes[0].http.clone(), Vec::new(), 0.0_f64);
     for _ in 0..5 {
@@ -376,10 +381,12 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
         quantile(read_pages(&client, &for_both(&digests), 12).await, 99),
         1000.0,
     );
-    let (pages, mut ratios) = ([lists, searches].concat(), Vec::new());
-    for _ in 0..21 {
+    let (mut pages, mut ratios) = ([lists, searches].concat(), Vec::new());
+    // On a shared machine, single turns differ by a factor of two. Each begins with other pages, so that all of them count.
+    for _ in 0..61 {
         let usual = p99().await;
         ratios.push(beside_readers(&client, &pages, p99()) / usual);
+        pages.rotate_left(1);
     }
     println!("{ratios:.2?}");
     figures.add("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.1);

@@ -253,8 +253,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if Some(&committed) > state.last() || Some(&committed) <= state.committed() {
             return Ok(());
         }
+        let is_last = Some(&committed) == state.last();
         log.commit(committed)?;
-        self.flush(&mut log, None)
+        // Otherwise the commit of a later entry follows, which saves waking the flush thread twice.
+        if is_last { self.flush(&mut log, None) } else { Ok(()) }
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {

@@ -333,16 +333,12 @@ impl Replica {
 
     /// Waits until openraft has stopped. Returns the error, or `None` after a regular shutdown.
     pub async fn failure(&self) -> Option<String> {
-        let mut metrics = self.raft.metrics();
-        let mut ended = false;
-        loop {
-            let state = metrics.borrow_watched().running_state.clone();
-            match state {
-                Ok(()) if ended => return None,
-                Ok(()) => ended = metrics.changed().await.is_err(),
-                Err(Fatal::Stopped) => return None,
-                Err(fatal) => return Some(fatal.to_string()),
-            }
+        // This channel closes when openraft has stopped. Unlike the one with the error, it does not change with every entry.
+        let mut server = self.raft.server_metrics();
+        while server.changed().await.is_ok() {}
+        match &self.raft.metrics().borrow_watched().running_state {
+            Ok(()) | Err(Fatal::Stopped) => None,
+            Err(fatal) => Some(fatal.to_string()),
         }
     }
 }

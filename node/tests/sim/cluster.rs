@@ -207,7 +207,9 @@ impl Cluster {
 
     /// Empties the disk of a node, at most once, and only while all others have theirs and take part.
     fn lose_disk(&mut self, number: usize) {
-        if self.has_lost_disk || !self.is_whole() {
+        // Without a leader, a change to fewer voters may be stuck halfway. It needs this disk, although all seats look taken.
+        let all_serve = self.nodes.iter().all(|node| node.report().is_some_and(|report| report.serves));
+        if self.has_lost_disk || !self.is_whole() || !all_serve {
             return;
         }
         self.has_lost_disk = true;

@@ -49,7 +49,9 @@ pub enum Order {
 pub struct Report {
     /// True for voters, by node id.
     pub members: BTreeMap<u64, bool>,
-    /// Last applied entry and hash of the state, once the faults are over.
+    /// True if a leader has confirmed a read within the last second.
+    pub serves: bool,
+    /// Last applied entry and hash of the state, once the faults are over and all orders were carried out.
     pub state: Option<(u64, String)>,
     /// True after [`Order::Examine`].
     pub is_examined: bool,
@@ -66,6 +68,8 @@ pub struct Node {
     report: Mutex<Option<Report>>,
     is_removed: AtomicBool,
     is_examined: AtomicBool,
+    /// True while it carries out an order.
+    is_busy: AtomicBool,
 }
 
 impl Node {
@@ -92,6 +96,7 @@ impl Node {
             report: Mutex::default(),
             is_removed: AtomicBool::new(false),
             is_examined: AtomicBool::new(false),
+            is_busy: AtomicBool::new(false),
         }
     }
 
@@ -156,7 +161,9 @@ impl Node {
 
     /// Carries out orders. Returns when the node has stopped.
     async fn obey(&self, world: &World, raft: &Arc<RaftStore>, mut orders: mpsc::Receiver<Order>) {
+        self.is_busy.store(false, Ordering::Relaxed);
         while let Some(order) = orders.recv().await {
+            self.is_busy.store(true, Ordering::Relaxed);
             match order {
                 Order::Stop => return raft.shutdown().await,
                 Order::Upgrade => world.note(&format!("{} upgrades: {:?}", self.name, client::upgrade(raft).await)),
@@ -169,6 +176,7 @@ impl Node {
                     self.is_examined.store(true, Ordering::Relaxed);
                 }
             }
+            self.is_busy.store(false, Ordering::Relaxed);
         }
     }
 
@@ -181,9 +189,10 @@ impl Node {
                 let (applied, hash) = raft.state_hash().await.ok()?;
                 Some((applied, hex::encode(hash)))
             };
-            let state = if world.is_healing() { state.await } else { None };
+            let state = if world.is_healing() && !self.is_busy.load(Ordering::Relaxed) { state.await } else { None };
+            let serves = raft.fresh_age().is_some_and(|age| age < Duration::from_secs(1));
             let is_examined = self.is_examined.load(Ordering::Relaxed);
-            *self.report.lock().unwrap() = Some(Report { members, state, is_examined });
+            *self.report.lock().unwrap() = Some(Report { members, serves, state, is_examined });
         }
     }
 }

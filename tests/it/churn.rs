@@ -3,7 +3,7 @@
 use crate::garage;
 use flotilla_tests::{
     bucket::Store,
-    churn::{self, Ended, GC_SECTION, Plan, faults, metrics::Watch, report::Report, site::Site, worker::GIVEN_UP},
+    churn::{self, Ended, GC_SECTION, Plan, faults, report::Report, site::Site, worker::GIVEN_UP},
     cluster::{Cluster, Storage},
     crashfs,
     faulty_s3::{Fault, FaultyS3, Rates, operation::Operation},
@@ -20,8 +20,8 @@ use std::time::Duration;
 const SHARE_MAX: u64 = 5;
 /// Minimum duration of the run with a faulty store. Many of its blobs are multipart uploads, since most faults concern those.
 const FAULTS: Duration = Duration::from_secs(90);
-/// Minimum number of pushes for each planned second.
-const PUSHES_A_SECOND: u64 = 2;
+/// Minimum number of pushes for each planned second. They leave about twice as much garbage as a run must collect.
+const PUSHES_A_SECOND: u64 = 5;
 /// Longest average time for a fault with the pause before it, in seconds.
 const FAULT_SECONDS_MAX: u64 = 30;
 
@@ -76,7 +76,7 @@ pub async fn churn(
     plan: Plan,
     mut site: Site,
     store: Store,
-    lacks: impl Fn(&Report, &Watch) -> Option<String>,
+    lacks: impl Fn(&Report) -> Option<String>,
     at_the_end: impl FnOnce(),
 ) -> Option<Ended> {
     let Some(balancer) = Haproxy::start(&site.cluster.addresses()).await.unwrap() else {
@@ -126,13 +126,9 @@ fn summary(ended: &Ended) -> String {
 }
 
 /// Activity that a run needs to be meaningful, and has not had yet.
-fn lacks_activity(plan: &Plan, report: &Report, collection: &Watch) -> Option<String> {
-    let seconds = plan.length.as_secs();
-    if report.of("pushes done") < PUSHES_A_SECOND * seconds {
+fn lacks_activity(plan: &Plan, report: &Report) -> Option<String> {
+    if report.of("pushes done") < PUSHES_A_SECOND * plan.length.as_secs() {
         return Some("pushes".to_owned());
-    }
-    if collection.of("blobs_collected") < seconds {
-        return Some("collected blobs".to_owned());
     }
     let steps = [
         "images pushed again",
@@ -166,7 +162,7 @@ fn lacks_fault(proxy: &FaultyS3) -> Option<String> {
 }
 
 /// Checks that the faults did not hide too much of the run.
-fn is_churn(ended: &Ended, is_disturbed: bool) {
+fn is_churn(plan: &Plan, ended: &Ended) {
     let report = &ended.world.report;
     let (begun, late) = (report.of("pushes begun"), report.of("pushes over the deadline"));
     assert!(late * SHARE_MAX <= begun, "{late} of {begun} pushes took longer than the promise allows for");
@@ -176,9 +172,10 @@ fn is_churn(ended: &Ended, is_disturbed: bool) {
     assert!(given_up * SHARE_MAX <= done, "{given_up} things were given up, and only {done} pushes done");
     let seconds = ended.length.as_secs();
     let happened = report.of(faults::HAPPENED);
-    assert!(!is_disturbed || happened * FAULT_SECONDS_MAX >= seconds, "only {happened} faults in {seconds} s");
+    assert!(plan.faults.is_empty() || happened * FAULT_SECONDS_MAX >= seconds, "only {happened} faults in {seconds} s");
     let (blobs, objects) = (ended.collection.of("blobs_collected"), ended.collection.of("objects_deleted"));
-    assert!(objects >= blobs, "{blobs} blobs were collected, but only {objects} objects deleted");
+    let planned = plan.length.as_secs();
+    assert!(blobs >= planned && objects >= blobs, "only {blobs} blobs were collected and {objects} objects deleted");
 }
 
 /// A site of four nodes, with every fault that this machine allows.
@@ -229,9 +226,9 @@ async fn nothing_promised_is_lost_while_a_site_suffers_faults_and_collection_run
         huge_in: 120,
     };
     let (site, store) = fragile(test, &garage).await;
-    let lacks = |report: &Report, collection: &Watch| lacks_activity(&plan, report, collection);
+    let lacks = |report: &Report| lacks_activity(&plan, report);
     let Some(ended) = churn(test, plan, site, store, lacks, || {}).await else { return };
-    is_churn(&ended, true);
+    is_churn(&plan, &ended);
     assert!(garage.requests().await.unwrap().create > 0, "the store saw no upload in parts");
 }
 
@@ -255,14 +252,14 @@ async fn nothing_promised_is_lost_on_a_store_that_fails() {
     let mut site = Site::from(Cluster::builder().storage(storage).sections(GC_SECTION).prepare().unwrap());
     start(&mut site).await;
     proxy.set(Rates::some());
-    let lacks = |report: &Report, collection: &Watch| lacks_activity(&plan, report, collection).or(lacks_fault(&proxy));
+    let lacks = |report: &Report| lacks_activity(&plan, report).or(lacks_fault(&proxy));
     let ended = churn(test, plan, site, store, lacks, || {
         proxy.set(Rates::none());
         println!("{}", proxy.counters());
     })
     .await;
     let Some(ended) = ended else { return };
-    is_churn(&ended, false);
+    is_churn(&plan, &ended);
 }
 
 async fn behind_faults(garage: &Garage, seed: u64) -> (FaultyS3, Storage) {

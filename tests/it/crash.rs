@@ -4,7 +4,7 @@
 use crate::churn::{churn, number, rest_max, seed, start};
 use flotilla_tests::{
     bucket::Store,
-    churn::{GC_SECTION, Plan, faults::Fault, metrics::Watch, report::Report, site::Site},
+    churn::{GC_SECTION, Plan, faults::Fault, report::Report, site::Site},
     cluster::Cluster,
     crashfs, skip,
 };
@@ -35,7 +35,7 @@ async fn nothing_promised_is_lost_wherever_the_power_fails() {
     site.add_disks().unwrap();
     start(&mut site).await;
     let store = Store::of(&site.cluster.storage, None);
-    let lacks = |report: &Report, _: &Watch| {
+    let lacks = |report: &Report| {
         let steps = ["pushes done", "images pulled and verified"];
         steps.into_iter().find(|step| report.of(step) < plan.faults_min).map(str::to_owned)
     };

@@ -86,7 +86,7 @@ pub async fn run(
     plan: Plan,
     site: &mut Site,
     address: &str,
-    lacks: impl Fn(&Report, &Watch) -> Option<String>,
+    lacks: impl Fn(&Report) -> Option<String>,
 ) -> Result<Ended> {
     let nodes = &site.cluster.nodes;
     let collection = Watch::start(nodes.iter().map(|node| node.ops.clone()).collect());
@@ -100,7 +100,7 @@ pub async fn run(
     for number in 0..plan.workers {
         workers.spawn(Worker::new(world.clone(), number, plan.seed).run(plan.rest_max));
     }
-    faults::disturb(site, &plan, &world.report, || lacks(&world.report, &collection)).await?;
+    faults::disturb(site, &plan, &world.report, || lacks(&world.report)).await?;
     let length = begun.elapsed();
     world.stop();
     drop(writers);

@@ -231,7 +231,7 @@ pub fn others(me: &Member, membership: &StoredMembership) -> BTreeMap<u64, NodeI
 
 /// Result of comparing this node's history with the others: `true` if a majority, including this node, has the same history,
 /// `false` if a majority has a different one, and `None` if too few nodes could be compared.
-fn judge(voters: usize, i_vote: bool, opinions: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
+pub(super) fn judge(voters: usize, i_vote: bool, opinions: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
     let opinions = opinions.into_iter().flatten().chain(i_vote.then_some(true));
     let (same, other): (Vec<bool>, Vec<bool>) = opinions.partition(|same| *same);
     if other.len() * 2 > voters {

@@ -7,7 +7,7 @@ use flotilla_proto::wire::cluster as wire;
 use sha2::{Digest as _, Sha256};
 
 /// Number of marks that are kept. A node that lags behind by more ticks can only be compared later.
-const MARKS_MAX: usize = 8;
+pub(super) const MARKS_MAX: usize = 8;
 
 /// SHA-256 over all changes of the state, chained entry by entry.
 pub(super) type Hash = [u8; 32];

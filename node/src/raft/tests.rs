@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster;
 mod damage;
+mod divergence;
 mod events;
 mod garbage;
 mod identity;

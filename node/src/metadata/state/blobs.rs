@@ -47,7 +47,7 @@ impl Machine<'_> {
         self.append_to(id, &mut session, segment)?;
         self.cluster.commits += 1;
         let mut blob = match known {
-            Some(blob) if !blob.suspect && blob.commit > session.commits => {
+            Some(blob) if self.keeps_bytes(&blob, &session) => {
                 self.list_to_garbage(id, session.segments)?;
                 blob
             }
@@ -60,6 +60,17 @@ impl Machine<'_> {
         let committed = wire::BlobCommitted { digest: command.digest.clone(), size: blob.size };
         self.end_session(id, session, End::Committed(committed.clone()))?;
         Ok(Outcome::BlobCommitted(committed))
+    }
+
+    /// True if the stored bytes of `blob` stay when `session` commits the same digest.
+    fn keeps_bytes(&self, blob: &wire::Blob, session: &wire::Session) -> bool {
+        let is_recent = blob.commit > session.commits || self.broken(Mutant::KeepUnproven);
+        is_recent && (!blob.suspect || self.broken(Mutant::KeepSuspect))
+    }
+
+    /// The blob with this digest, unless it is suspect.
+    pub(super) fn usable_blob(&self, digest: &[u8]) -> Result<Option<wire::Blob>, TablesError> {
+        Ok(self.blob(digest)?.filter(|blob| !blob.suspect || self.broken(Mutant::UseSuspect)))
     }
 
     /// Outcome of a commit for a session that has ended: the original outcome if the session committed this digest.
@@ -109,7 +120,7 @@ impl Machine<'_> {
                 return Ok(BLOB_UNKNOWN);
             }
         }
-        let Some(mut blob) = self.blob(digest)?.filter(|blob| !blob.suspect) else { return Ok(BLOB_UNKNOWN) };
+        let Some(mut blob) = self.usable_blob(digest)? else { return Ok(BLOB_UNKNOWN) };
         let links = blob.links;
         let repository = self.link(&command.to, &command.new_repository_id, digest, &mut blob)?;
         if blob.links != links {
@@ -125,7 +136,8 @@ impl Machine<'_> {
     /// counts as absent until it is pushed again or the mark is removed. The mark itself deletes nothing.
     pub(super) fn set_suspect(&mut self, digest: &[u8], segment_list: &[u8], suspect: bool) -> Applied {
         let Some(mut blob) = self.blob(digest)? else { return Ok(BLOB_UNKNOWN) };
-        let applies = blob.segment_list == segment_list && blob.suspect != suspect;
+        let is_same = blob.segment_list == segment_list || self.broken(Mutant::MarkAnyList);
+        let applies = is_same && blob.suspect != suspect;
         if applies {
             blob.suspect = suspect;
             self.put_blob(digest, &blob)?;

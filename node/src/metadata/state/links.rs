@@ -85,7 +85,7 @@ impl Machine<'_> {
         let mut touched = wire::LinksTouched::default();
         for digest in &command.digests {
             match self.blob_link(&repository.id, digest)? {
-                Some(link) if self.blob(digest)?.is_some_and(|blob| !blob.suspect) => {
+                Some(link) if self.usable_blob(digest)?.is_some() => {
                     touched.renewed += u64::from(self.renew(&repository.id, digest, link)?);
                 }
                 Some(_) | None => touched.missing.push(digest.clone()),

@@ -100,7 +100,7 @@ impl Machine<'_> {
                 Some(id) => self.blob_link(id, digest)?.is_some(),
                 None => false,
             };
-            if !linked || self.blob(digest)?.is_none_or(|blob| blob.suspect) {
+            if !linked || self.usable_blob(digest)?.is_none() {
                 rejected.missing_blobs.push(digest.clone());
             }
         }

@@ -38,6 +38,14 @@ pub(crate) enum Mutant {
     ReturnNotInPause,
     /// `SweepManifests` does not check whether something holds a manifest.
     SweepHeld,
+    /// An upload replaces the stored bytes only if they are known to be damaged.
+    KeepUnproven,
+    /// An upload that began before the last commit does not replace a suspect blob.
+    KeepSuspect,
+    /// A mark applies to the blob even if its bytes were replaced in the meantime.
+    MarkAnyList,
+    /// Clients can renew, mount and reference a suspect blob.
+    UseSuspect,
 }
 
 impl Machine<'_> {

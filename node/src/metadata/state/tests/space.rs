@@ -10,6 +10,7 @@ mod deletes;
 mod links;
 mod manifests;
 mod repositories;
+mod rot;
 mod sessions;
 mod sweeps;
 mod trash;
@@ -345,6 +346,7 @@ impl<S: Scene> Model for Space<S> {
             Property::always("total", |_, world: &World| !world.broken.contains("total")),
             Property::always("L3", |_, world: &World| world.metadata("L3")),
             Property::always("undelete", |_, world: &World| !world.broken.contains("undelete")),
+            Property::always("heal", |_, world: &World| !world.broken.contains("heal")),
         ];
         properties.extend(S::GOALS.iter().map(|name| goal(name)));
         properties
@@ -426,6 +428,11 @@ fn what_was_deleted_comes_back_whole() {
 }
 
 #[test]
+fn a_push_heals_a_rotten_blob() {
+    holds(rot::Rot);
+}
+
+#[test]
 fn every_mutant_dies_by_a_named_invariant() {
     dies(links::Links, Mutant::CollectReferenced, "S2");
     dies(links::Links, Mutant::RenewLate, "S7");
@@ -449,6 +456,10 @@ fn every_mutant_dies_by_a_named_invariant() {
     dies(repositories::Repositories, Mutant::DrainOnce, "S2");
     dies(trash::Trash, Mutant::LoseOnce, "undelete");
     dies(trash::Trash, Mutant::ReturnNotInPause, "undelete");
+    dies(rot::Rot, Mutant::KeepUnproven, "heal");
+    dies(rot::Rot, Mutant::KeepSuspect, "heal");
+    dies(rot::Rot, Mutant::MarkAnyList, "heal");
+    dies(rot::Rot, Mutant::UseSuspect, "heal");
 }
 
 // ---------------------------------------------------------------- commands of the scenes

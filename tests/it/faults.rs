@@ -4,7 +4,7 @@
 use flotilla_tests::{
     churn::site::Site,
     cluster::Cluster,
-    http::{Client, digest_of},
+    http::{Client, digest_of, manifest},
     is_root, missing,
     netns::{self, Network},
     process::run,
@@ -287,6 +287,28 @@ async fn pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room() 
         client.push_image("team/app", "v3", "third").await.ok()
     })
     .await;
+    cluster.wait_equal_hash().await;
+}
+
+#[tokio::test]
+async fn a_follower_with_a_full_disk_keeps_running_while_the_state_grows() {
+    if !can("a_follower_with_a_full_disk_keeps_running_while_the_state_grows", &["mkfs.ext4", "mount"]) {
+        return;
+    }
+    let (mut cluster, _disks) = on_own_disks().await;
+    let leader = cluster.leader().await;
+    let (client, full) = (cluster.nodes[leader].client(), (leader + 1) % 3);
+    let ballast = cluster.nodes[full].data.join("ballast");
+    fill(&ballast);
+    let config = br#"{"label":"first"}"#;
+    let image = manifest(&digest_of(config), config.len() as u64, &[]);
+    // In the state, each of these takes twice as much space as in the log.
+    for number in 0..48 {
+        let body = format!("{image}{}", " ".repeat((512 << 10) + number));
+        client.put_manifest("team/app", &format!("large{number}"), body.as_bytes()).await.unwrap();
+        assert!(cluster.nodes[full].is_running(), "{}", cluster.nodes[full].log_text());
+    }
+    std::fs::remove_file(ballast).unwrap();
     cluster.wait_equal_hash().await;
 }
 

@@ -1,7 +1,8 @@
 //! Monitors the disk of the data directory: if it responds, and how much free space it has.
 
-use super::{log::tail::files as log_files, threads::Threads};
+use super::{log::tail::files as log_files, state_file::StateFile, state_machine::files, threads::Threads};
 use crate::clock;
+use rustix::fs::FallocateFlags;
 use std::{
     fs::File,
     io,
@@ -20,13 +21,13 @@ use tokio::time::Instant;
 const INTERVAL: Duration = Duration::from_millis(250);
 /// Disk space reserved beyond the end of the newest log file and of the state file, in bytes. On a full disk, votes and work in
 /// progress use it.
-const RESERVE: u64 = 32 << 20;
+pub(super) const RESERVE: u64 = 32 << 20;
 /// Free space, in bytes, below which the disk counts as full and the node accepts no new data.
 const FULL: u64 = 64 << 20;
 /// Reserved space left for the log, in bytes, below which a node with a full disk also refuses entries from the leader.
 const SPENT: u64 = 8 << 20;
 /// Free space, in bytes, from which a full disk no longer counts as full.
-const ROOMY: u64 = 96 << 20;
+pub(super) const ROOMY: u64 = 96 << 20;
 /// Used space, in percent, from which operators are warned.
 const WARN_PERCENT: u64 = 85;
 
@@ -80,7 +81,7 @@ pub struct Disk {
     dir: PathBuf,
     looks: Arc<Progress>,
     room: AtomicU8,
-    /// True if the space reserved for the log is almost used up.
+    /// True if the space reserved for the log or for the state is almost used up.
     spent: AtomicBool,
     /// Free space and size in bytes; 0 if they are unknown.
     free: AtomicU64,
@@ -134,9 +135,9 @@ impl Disk {
         if let Err(error) = pulse.and_then(|file| file.write_all_at(&clock::wall_ms().to_be_bytes(), 0)) {
             tracing::debug!(%error, "the data directory cannot be written to");
         }
-        match reserve(&self.dir.join("log")) {
-            Ok(reserved) => self.spent.store(reserved < SPENT, Ordering::Relaxed),
-            Err(error) => tracing::debug!(%error, "the size of the log cannot be checked"),
+        match (reserve_log(&self.dir.join("log")), reserve_state(&self.dir.join("state"))) {
+            (Ok(reserved), Ok(can_grow)) => self.spent.store(reserved < SPENT || !can_grow, Ordering::Relaxed),
+            (Err(error), _) | (_, Err(error)) => tracing::debug!(%error, "the reserved disk space cannot be checked"),
         }
         let Ok(stat) = rustix::fs::statvfs(&self.dir) else { return };
         let (free, all) = (stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize));
@@ -170,21 +171,29 @@ fn run(disk: &Weak<Disk>) {
     }
 }
 
-/// Allocates disk space for all of `file` and for [`RESERVE`] bytes beyond its end. The length of the file does not change.
-pub(super) fn reserve_behind(file: &File) -> io::Result<()> {
-    use rustix::fs::{FallocateFlags, fallocate};
-    Ok(fallocate(file, FallocateFlags::KEEP_SIZE, 0, file.metadata()?.len() + RESERVE)?)
+/// Allocates disk space for the first `length` bytes of `file`, as far as that is possible. The length of the file does not change.
+pub(super) fn allocate(file: &File, length: u64) {
+    if let Err(error) = rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, length) {
+        tracing::debug!(%error, "cannot reserve disk space");
+    }
 }
 
-/// Does the same for the newest log file in `dir`. Returns the number of bytes allocated beyond its end.
-fn reserve(dir: &Path) -> io::Result<u64> {
+/// Disk space of `file`, in bytes.
+pub(super) fn allocated(file: &File) -> io::Result<u64> {
+    Ok(file.metadata()?.blocks() * 512)
+}
+
+/// Reserves space for the newest log file in `dir`. Returns the number of bytes allocated beyond its end.
+fn reserve_log(dir: &Path) -> io::Result<u64> {
     let Some(path) = log_files(dir)?.pop() else { return Ok(0) };
     let file = File::options().write(true).open(path)?;
-    if let Err(error) = reserve_behind(&file) {
-        tracing::debug!(%error, "cannot reserve disk space for the log");
-    }
-    let file = file.metadata()?;
-    Ok((file.blocks() * 512).saturating_sub(file.len()))
+    allocate(&file, file.metadata()?.len() + RESERVE);
+    Ok(allocated(&file)?.saturating_sub(file.metadata()?.len()))
+}
+
+/// Reserves space for the state file in `dir`. Returns true if it can grow once more.
+fn reserve_state(dir: &Path) -> io::Result<bool> {
+    StateFile(File::options().write(true).open(files::current(dir)?)?).reserve_growth()
 }
 
 #[cfg(test)]
@@ -211,7 +220,7 @@ mod tests {
         for name in ["r-1.wal", "r-2.wal", "notes"] {
             fs::write(dir.path().join(name), "x").unwrap();
         }
-        assert!(reserve(dir.path()).unwrap() >= RESERVE);
+        assert!(reserve_log(dir.path()).unwrap() >= RESERVE);
         let allocated = |name: &str| fs::metadata(dir.path().join(name)).unwrap().blocks() * 512;
         assert!(allocated("r-2.wal") >= RESERVE && allocated("r-1.wal") < RESERVE);
         assert_eq!(fs::read(dir.path().join("r-2.wal")).unwrap(), b"x");

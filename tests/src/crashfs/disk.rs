@@ -216,11 +216,13 @@ impl Disk {
         self.change(number, Step::Write { at, bytes: bytes.to_owned() })
     }
 
-    /// Changes the length of a file. This releases the space reserved beyond it.
+    /// Changes the length of a file. As on Linux, this releases the space reserved beyond it, unless the file grows.
     pub fn resize(&mut self, number: u64, length: usize) -> Result<(), Errno> {
+        let grows = length > self.file_mut(number)?.content.len();
         self.change(number, Step::Resize(length))?;
-        let file = self.file_mut(number)?;
-        file.reserved = file.reserved.min(length);
+        if !grows {
+            self.file_mut(number)?.reserved = 0;
+        }
         Ok(())
     }
 

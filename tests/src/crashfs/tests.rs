@@ -84,6 +84,17 @@ fn a_file_grows_on_a_full_disk_only_into_its_reserved_space() {
 }
 
 #[test]
+fn only_a_truncation_releases_reserved_space() {
+    let (mut disk, state) = with_file("state");
+    disk.reserve(state, 10).unwrap();
+    disk.trouble = Trouble::Full;
+    for length in [4, 8, 6] {
+        disk.resize(state, length).unwrap();
+    }
+    assert_eq!(disk.resize(state, 7), Err(Errno::ENOSPC));
+}
+
+#[test]
 fn programs_see_a_usual_file_system() {
     if let Some(why) = obstacle() {
         return skip("programs_see_a_usual_file_system", why);

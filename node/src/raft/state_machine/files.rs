@@ -19,6 +19,11 @@ pub(in crate::raft) fn file_name(log_id: Option<LogId>) -> String {
     format!("state.{}-{}-{}.redb", id.0, id.1, id.2)
 }
 
+/// Path of the current state file in `dir`.
+pub(in crate::raft) fn current(dir: &Path) -> io::Result<PathBuf> {
+    Ok(dir.join(fs::read_to_string(dir.join(CURRENT))?))
+}
+
 /// Calls `read` on a file that may be damaged and turns a panic into an error.
 pub(in crate::raft) fn guarded<T>(read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
     let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));

@@ -24,7 +24,7 @@ NEXTEST_VERSION=0.9.143
 ORAS_VERSION=0.2.43
 AXE_VERSION=4.11.0
 PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap docker-registry apache2-utils wrk iproute2
-    iptables jq openssl curl procps libfaketime python3-minimal python3-venv rsyslog chromium chromium-driver nginx
+    iptables jq openssl curl procps libfaketime libeatmydata1 python3-minimal python3-venv rsyslog chromium chromium-driver nginx
     fonts-liberation)
 command -v npm >/dev/null || PACKAGES+=(npm)
 STAGES=(install fmt clippy deny doc build unit integration)

@@ -23,8 +23,14 @@ use flotilla_proto::{
     metadata::{NODE_ID_BASE, VOTERS_LEVEL, VOTERS_MAX},
     wire::{cluster as wire, metadata as words},
 };
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{ChangeMembers, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _, raft::Precondition};
-use std::{collections::BTreeMap, future::Future, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::Future,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, MissedTickBehavior},
@@ -392,6 +398,9 @@ impl Task {
                 change(replica, ChangeMembers::RemoveNodes([*node].into()), true, observed).await
             }
             Step::Vote { voters, retain } => {
+                if !facts.is_joint && !majority_answers(replica, voters, observed).await {
+                    return Err(format!("no majority of the voters {voters:?} answers"));
+                }
                 let new = voters.difference(&facts.voters).next();
                 let old = facts.voters.difference(voters).next();
                 if let Some(new) = new {
@@ -506,6 +515,21 @@ async fn change(
     let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *observed.log_id() };
     let changed = replica.raft.change_membership_if(members, retain, [unchanged]).await;
     changed.map(drop).map_err(|error| error.to_string())
+}
+
+/// True if a majority of `voters` answers now. A node counts as silent only some time after its failure. A change that begins in
+/// this time and depends on that node would stop the cluster, and could not be taken back.
+async fn majority_answers(replica: &Replica, voters: &BTreeSet<u64>, members: &StoredMembership) -> bool {
+    let mut answers = FuturesUnordered::new();
+    for (id, info) in members.membership().nodes().filter(|(id, _)| voters.contains(id)) {
+        answers.push(async move { *id == replica.me.node_id || is_at(replica, info).await });
+    }
+    let mut count = 0;
+    while count * 2 <= voters.len() {
+        let Some(has_answered) = answers.next().await else { return false };
+        count += usize::from(has_answered);
+    }
+    true
 }
 
 /// True if the node at this address has this disk.

@@ -45,12 +45,15 @@ pub async fn run(world: Arc<World>, raft: Arc<RaftStore>) {
     }
 }
 
-/// Checks a node after all faults: it serves clients, and has every acknowledged push.
+/// Checks a node after all faults: it has every acknowledged push. Does not return before the node serves clients.
 pub async fn examine(world: &World, raft: &Arc<RaftStore>) {
     let pushed = world.history().pushed();
     for tag in TAGS {
-        let served = read(world, raft, tag).await.and(push(world, raft, tag).await);
-        assert!(served.is_some(), "a node does not serve clients although all faults are over");
+        // The simulated network does not repeat lost packets, so a connection can be dead until its pings time out.
+        while read(world, raft, tag).await.and(push(world, raft, tag).await).is_none() {
+            world.note("a node does not serve clients yet");
+            sleep(Duration::from_millis(100)).await;
+        }
     }
     let view = raft.view().unwrap();
     let repository = view.repository(&REPOSITORY.parse().unwrap()).unwrap().unwrap();

@@ -16,6 +16,8 @@ const LATENCY_MAX: Duration = Duration::from_millis(30);
 const FAULTS: Duration = Duration::from_secs(15);
 /// Longest time in which the cluster must recover afterwards.
 const RECOVERY_MAX: Duration = Duration::from_secs(30);
+/// Longest time until the reports show a change of the members.
+const CHANGE_MAX: Duration = Duration::from_secs(4);
 
 /// The end of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +39,8 @@ struct Cluster {
     repairs: Vec<(Duration, Repair)>,
     /// True if a disk was lost. Losing a second one can lose data.
     has_lost_disk: bool,
+    /// Time until which a requested change of the members may be missing from the reports.
+    changing_until: Duration,
 }
 
 /// Runs a simulation and ends the process. All random numbers depend on the seed of the process.
@@ -81,7 +85,8 @@ impl Cluster {
         let count = if rand::random_bool(0.8) { 3 } else { 5 };
         let first: Vec<String> = (0..count).map(|number| format!("node-{number}")).collect();
         let (world, nodes, repairs) = (Arc::new(World::new(process::bug())), Vec::new(), Vec::new());
-        let mut cluster = Self { sim, world, nodes, first, dir, repairs, has_lost_disk: false };
+        let mut cluster =
+            Self { sim, world, nodes, first, dir, repairs, has_lost_disk: false, changing_until: Duration::ZERO };
         for _ in 0..count {
             cluster.add_node();
         }
@@ -203,13 +208,14 @@ impl Cluster {
         let Some(node) = members.into_keys().nth(rand::random_range(0..self.nodes.len())) else { return };
         let change = if rand::random() { NodeChange::Remove(node) } else { NodeChange::Replace { node, by: None } };
         self.nodes[number].order(Order::Change(change));
+        self.changing_until = self.sim.elapsed() + CHANGE_MAX;
     }
 
     /// Empties the disk of a node, at most once, and only while all others have theirs and take part.
     fn lose_disk(&mut self, number: usize) {
         // Without a leader, a change to fewer voters may be stuck halfway. It needs this disk, although all seats look taken.
         let all_serve = self.nodes.iter().all(|node| node.report().is_some_and(|report| report.serves));
-        if self.has_lost_disk || !self.is_whole() || !all_serve {
+        if self.has_lost_disk || !self.is_whole() || !all_serve || self.sim.elapsed() < self.changing_until {
             return;
         }
         self.has_lost_disk = true;

@@ -5,6 +5,7 @@ use crate::bug::Bug;
 use std::{
     collections::BTreeMap,
     env,
+    ffi::OsString,
     ops::RangeInclusive,
     path::PathBuf,
     process::Command,
@@ -49,19 +50,26 @@ pub struct Run {
 
 /// Starts simulations.
 pub struct Simulator {
-    faketime: PathBuf,
+    /// Value of `LD_PRELOAD`.
+    libraries: OsString,
 }
 
 impl Simulator {
     /// Finds `libfaketime`: `FLOTILLA_FAKETIME`, or its place in Debian. Without it, no simulation runs.
     pub fn find() -> Option<Self> {
-        let installed = || format!("/usr/lib/{}-linux-gnu/faketime/libfaketime.so.1", env::consts::ARCH).into();
+        let debian = PathBuf::from(format!("/usr/lib/{}-linux-gnu", env::consts::ARCH));
+        let installed = || debian.join("faketime/libfaketime.so.1");
         let faketime: PathBuf = env::var_os("FLOTILLA_FAKETIME").map_or_else(installed, PathBuf::from);
         if !faketime.is_file() {
             println!("SKIP simulation: libfaketime is not installed");
             return None;
         }
-        Some(Self { faketime })
+        // `disk` simulates the syncs. Real ones only cost time, and this library skips them.
+        let (mut libraries, no_sync) = (faketime.into_os_string(), debian.join("libeatmydata.so.1"));
+        if no_sync.is_file() {
+            libraries.extend([":".as_ref(), no_sync.as_os_str()]);
+        }
+        Some(Self { libraries })
     }
 
     /// Runs one simulation.
@@ -74,7 +82,7 @@ impl Simulator {
             .args(["--exact", TEST, "--nocapture", "--test-threads=1"])
             .env(VARIABLE, bug.map(|bug| format!("{bug:?}")).unwrap_or_default())
             .env("TMPDIR", files.path())
-            .env("LD_PRELOAD", &self.faketime)
+            .env("LD_PRELOAD", &self.libraries)
             .env("FAKERANDOM_SEED", format!("{scrambled:#x}"))
             .envs([("FAKETIME", "2026-01-01 00:00:00"), ("TZ", "UTC"), ("NO_FAKE_STAT", "1")])
             .output()

@@ -175,6 +175,21 @@ async fn a_removed_node_stops_and_its_disk_does_not_come_back_under_another_id()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_voter_is_not_removed_just_after_another_one_has_failed() {
+    let mut cluster = Cluster::started(3).await;
+    write(cluster.store(0), 1).await;
+    let leader = cluster.leader().await;
+    let (failed, needed) = ((leader + 1) % 3, id(&cluster, (leader + 2) % 3));
+    let failed_id = id(&cluster, failed);
+    let agreement = || &cluster.store(leader).host.parts().unwrap().replica.agreement;
+    until("the leader has heard the node", || agreement().reaches(failed_id).then_some(())).await;
+    cluster.kill(failed).await;
+    let removed = cluster.store(leader).change_nodes(NodeChange::Remove(needed), soon()).await;
+    assert!(matches!(&removed, Err(ChangeError::Refused(reason)) if reason.contains("1 of 2")), "{removed:?}");
+    write(cluster.store(leader), 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn removed_nodes_that_come_back_together_stop() {
     let mut cluster = Cluster::started(5).await;
     let leader = cluster.leader().await;

@@ -3,6 +3,7 @@
 //! Steps of a soft stop: [`Lifecycle::leave`] (the node becomes unready) → [`Lifecycle::drain`] (no new work begins, leadership is
 //! handed over) → the tracked tasks end → Raft stops. [`Lifecycle::stop`] ends all work at once.
 
+use futures_util::FutureExt as _;
 use std::{future::Future, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -32,7 +33,8 @@ impl Lifecycle {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
-        tokio::spawn(self.0.tracker.track_future(task))
+        // In a box, so that tokio's code for a task is compiled once for each type of result, and not for each caller.
+        tokio::spawn(self.0.tracker.track_future(task.boxed()))
     }
 
     /// Cancelled when the process is asked to stop. It still accepts requests until load balancers had time to notice.

@@ -50,7 +50,7 @@ pub async fn listen(host: &Arc<Host>, cluster: &config::Cluster, tls: Option<Tls
     let listening = host.runtime.spawn((host.options.link.listen)(cluster.addr.clone(), users)).await;
     let accepted = listening.map_err(|error| failed(error.into()))?.map_err(failed)?;
     let server = Arc::new(Server::new(host.clone(), tls));
-    host.tasks.spawn_on(server.run(accepted), &host.runtime);
+    host.spawn(server.run(accepted));
     Ok(())
 }
 

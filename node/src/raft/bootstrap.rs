@@ -152,7 +152,7 @@ async fn resume(host: &Arc<Host>, promise: Promise) -> Result<(), Error> {
         let _turn = host.turn.lock().await;
         host.start_replica(&promise.cluster_id, node_id, false).await?
     };
-    host.tasks.spawn_on(withdraw(host.clone(), replica.clone(), promise.clone()), &host.runtime);
+    host.spawn(withdraw(host.clone(), replica.clone(), promise.clone()));
     let is_first = promise.nodes.keys().next() == Some(&node_id);
     if is_first && !replica.raft.is_initialized().await.map_err(|fatal| Error::Raft(fatal.to_string()))? {
         gather_promises(host, &promise).await;
@@ -166,7 +166,7 @@ async fn resume(host: &Arc<Host>, promise: Promise) -> Result<(), Error> {
 }
 
 fn settle_later(host: &Arc<Host>, replica: Arc<Replica>) {
-    host.tasks.spawn_on(settle(host.clone(), replica), &host.runtime);
+    host.spawn(settle(host.clone(), replica));
 }
 
 /// Waits until this node has the cluster's log. Then replaces the promise by a membership with `log_seen`, so that a log that is
@@ -336,7 +336,7 @@ pub async fn promise(host: &Arc<Host>, request: wire::PromiseRequest) -> Result<
         }
     }
     let replica = host.start_replica(&promise.cluster_id, node_id, false).await.map_err(|error| error.to_string())?;
-    host.tasks.spawn_on(withdraw(host.clone(), replica.clone(), promise), &host.runtime);
+    host.spawn(withdraw(host.clone(), replica.clone(), promise));
     settle_later(host, replica);
     Ok(())
 }

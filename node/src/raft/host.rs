@@ -21,6 +21,7 @@ use super::{
     upkeep,
 };
 use crate::config;
+use futures_util::FutureExt as _;
 use std::{
     path::PathBuf,
     sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicBool},
@@ -115,6 +116,12 @@ impl Host {
         NodeInfo { name: address.clone(), address, disk_id: self.identity.get().disk_id }
     }
 
+    /// Runs a task on the runtime of Raft. The node waits for it when it stops.
+    pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // In a box, so that tokio's code for a task is compiled only once.
+        self.tasks.spawn_on(task.boxed(), &self.runtime);
+    }
+
     /// Name of the cluster.
     pub fn cluster_name(&self) -> &str {
         self.cluster.as_ref().map_or("", |cluster| &cluster.name)
@@ -157,26 +164,23 @@ impl Host {
         let (opened, machine) = Opened::open(&self.dir, me, &self.options).await?;
         let opened = Arc::new(opened);
         self.opened.store(Some(opened.clone()));
-        self.tasks.spawn_on(bootstrap::seek(self.clone()), &self.runtime);
+        self.spawn(bootstrap::seek(self.clone()));
         let (peers, options, metrics) = (self.peers.clone(), self.options.clone(), self.metrics.clone());
         let replica = Replica::start(&opened, machine, peers, options, metrics, self.stopping.clone()).await;
         // Close the log and the state: this disk may start over, which moves them away.
         let replica = replica.inspect_err(|_| self.opened.store(None))?;
-        let spawn = |task: futures_util::future::BoxFuture<'static, ()>| {
-            self.tasks.spawn_on(task, &self.runtime);
-        };
-        spawn(Box::pin(upkeep::tick(replica.clone())));
+        self.spawn(upkeep::tick(replica.clone()));
         let compaction = compaction::run(replica.raft.clone(), replica.log.clone(), replica.state.clone());
         let stopping = self.stopping.clone();
-        spawn(Box::pin(async move { _ = stopping.run_until_cancelled(compaction).await }));
-        spawn(Box::pin(upkeep::observe(replica.clone())));
-        spawn(Box::pin(watch_for_failure(self.clone(), replica.clone())));
-        spawn(Box::pin(compare::hold_back(replica.clone())));
-        spawn(Box::pin(succession::watch(replica.clone())));
+        self.spawn(async move { _ = stopping.run_until_cancelled(compaction).await });
+        self.spawn(upkeep::observe(replica.clone()));
+        self.spawn(watch_for_failure(self.clone(), replica.clone()));
+        self.spawn(compare::hold_back(replica.clone()));
+        self.spawn(succession::watch(replica.clone()));
         let leads = replica.clone();
-        spawn(Box::pin(async move { handover::watch(&leads).await }));
+        self.spawn(async move { handover::watch(&leads).await });
         let (desk, work) = membership::open(replica.clone(), self.cluster.clone());
-        spawn(Box::pin(work));
+        self.spawn(work);
         let parts = Parts {
             proposer: Proposer::start(replica.clone(), &self.tasks, &self.runtime),
             barrier: Barrier::new(replica.clone(), self.tasks.clone(), self.runtime.clone()),

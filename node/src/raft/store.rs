@@ -36,7 +36,7 @@ use tokio::{
 };
 
 /// Number of ticks for which an agreement on the history is valid.
-const AGREEMENT_TICKS: u32 = 4;
+pub(super) const AGREEMENT_TICKS: u32 = 4;
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Metadata store replicated with Raft.
@@ -127,9 +127,9 @@ impl RaftStore {
             accept::listen(&host, cluster, tls).await?;
         }
         if let Some(reloader) = reloader {
-            host.tasks.spawn_on(reloader.run(host.stopping.clone()), &handle);
+            host.spawn(reloader.run(host.stopping.clone()));
             let (peers, stopping) = (host.peers.clone(), host.stopping.clone());
-            host.tasks.spawn_on(async move { stopping.run_until_cancelled(peers.renew()).await }, &handle);
+            host.spawn(async move { _ = stopping.run_until_cancelled(peers.renew()).await });
         }
         let establish = async move {
             if let Err(error) = bootstrap::establish(host.clone()).await {
@@ -143,7 +143,7 @@ impl RaftStore {
                 bootstrap::announce(host.clone(), parts.replica.clone()).await;
             }
         };
-        store.host.tasks.spawn_on(establish, &handle);
+        store.host.spawn(establish);
         Ok(store)
     }
 

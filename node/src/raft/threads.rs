@@ -43,6 +43,8 @@ impl Threads {
 
     /// Starts work that blocks.
     pub(super) fn block<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+        // In a box, so that tokio's code for a task is compiled once for each type of result.
+        let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
         match self {
             Self::Own => tokio::task::spawn_blocking(work),
             Self::Caller => Handle::current().spawn(async move { work() }),

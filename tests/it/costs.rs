@@ -381,6 +381,8 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
         quantile(read_pages(&client, &for_both(&digests), 12).await, 99),
         1000.0,
     );
+    // Each of the following turns pushes images, and these would count too.
+    figures.add("MiB of further memory", mib(&mut site.cluster.nodes[0]) - before, 20.0);
     let (mut pages, mut ratios) = ([lists, searches].concat(), Vec::new());
     // On a shared machine, single turns differ by a factor of two. Each begins with other pages, so that all of them count.
     for _ in 0..61 {
@@ -390,6 +392,5 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     }
     println!("{ratios:.2?}");
     figures.add("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.1);
-    figures.add("MiB of further memory", mib(&mut site.cluster.nodes[0]) - before, 20.0);
     figures.check();
 }

@@ -193,7 +193,7 @@ fn reserve_log(dir: &Path) -> io::Result<u64> {
 
 /// Reserves space for the state file in `dir`. Returns true if it can grow once more.
 fn reserve_state(dir: &Path) -> io::Result<bool> {
-    StateFile(File::options().write(true).open(files::current(dir)?)?).reserve_growth()
+    StateFile::new(File::options().write(true).open(files::current(dir)?)?).reserve_growth()
 }
 
 #[cfg(test)]

@@ -79,8 +79,10 @@ impl Database {
     /// Durably creates the file `path` for `cluster_id`. It must not exist yet.
     pub(super) fn create(path: &Path, cluster_id: &str, cache_bytes_max: usize) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
-        let database =
-            Self::at(path, redb::Builder::new().set_cache_size(cache_bytes_max).create_with_backend(StateFile(file)))?;
+        let database = Self::at(
+            path,
+            redb::Builder::new().set_cache_size(cache_bytes_max).create_with_backend(StateFile::new(file)),
+        )?;
         let txn = database.begin_write(false)?;
         txn.open_table(METADATA).map_err(io_error)?;
         let mut raft = txn.open_table(RAFT).map_err(io_error)?;
@@ -93,7 +95,7 @@ impl Database {
 
     /// Opens `path` and verifies the checksums of all its pages. Refuses a file of another cluster or with a different layout.
     pub(super) fn open(path: &Path, cluster_id: &str, cache_bytes_max: usize) -> io::Result<Self> {
-        let file = StateFile(File::options().read(true).write(true).open(path)?);
+        let file = StateFile::new(File::options().read(true).write(true).open(path)?);
         let builder = redb::Builder::new().set_cache_size(cache_bytes_max).create_with_backend(file);
         let mut database = Self::at(path, builder)?;
         let clean = database.redb.check_integrity().map_err(io_error)?;

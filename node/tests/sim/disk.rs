@@ -46,6 +46,8 @@ impl Disk {
 
     /// Cuts the power. `stop` ends the node.
     pub fn cut_power(&self, stop: impl FnOnce()) {
+        // A node with an empty disk may not have begun yet.
+        fs::create_dir_all(&self.dir).unwrap();
         // The node may write when it is dropped, so the old content is put back afterwards.
         let image = self.dir.with_extension("image");
         copy(&self.dir, &image);

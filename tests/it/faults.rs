@@ -302,7 +302,7 @@ async fn a_follower_with_a_full_disk_keeps_running_while_the_state_grows() {
     fill(&ballast);
     let config = br#"{"label":"first"}"#;
     let image = manifest(&digest_of(config), config.len() as u64, &[]);
-    // In the state, each of these takes twice as much space as in the log.
+    // The log has room for these manifests, but the state file must double several times.
     for number in 0..48 {
         let body = format!("{image}{}", " ".repeat((512 << 10) + number));
         client.put_manifest("team/app", &format!("large{number}"), body.as_bytes()).await.unwrap();

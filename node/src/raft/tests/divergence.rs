@@ -16,7 +16,7 @@ const RECORD: usize = 2;
 /// marks reach back, and this agreement is then valid for some more ticks. The real delay is far longer.
 const SWEEP_DELAY: usize = MARKS_MAX + AGREEMENT_TICKS as usize;
 const LAST: usize = RECORD + SWEEP_DELAY;
-/// Which of the two other nodes answer.
+/// All combinations of answers from the two other nodes; `false` is a lost answer.
 const ANSWERS: [[bool; 2]; 4] = [[false, false], [true, false], [false, true], [true, true]];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -161,6 +161,8 @@ async fn writes_resume_within_two_seconds_of_losing_the_leader() {
 /// Most connections per second that all other nodes together may open to a dead node: heartbeats every 100 ms, and appends with
 /// their own pause.
 const DIALS_PER_SECOND_MAX: usize = 60;
+/// Most warnings about these connections: one from each place in openraft that makes them.
+const WARNINGS_MAX: usize = 5;
 
 #[tokio::test]
 async fn a_node_that_is_away_is_dialled_now_and_then() {
@@ -184,6 +186,8 @@ async fn a_node_that_is_away_is_dialled_now_and_then() {
     println!("{dials} connections in {LOOK:?} to a node that is away");
     assert!(dials > 0, "nobody looks for the node");
     assert!(dials <= DIALS_PER_SECOND_MAX * LOOK.as_secs() as usize, "{dials} connections in {LOOK:?}");
+    let log = cluster.nodes[leader].log_text();
+    assert!(log.matches("Unreachable node").count() <= WARNINGS_MAX, "every attempt is logged: {log}");
     drop(door);
     cluster.restart(away).await.unwrap();
     cluster.wait_equal_hash().await;

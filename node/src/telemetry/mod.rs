@@ -5,6 +5,7 @@ mod append;
 pub mod exposition;
 mod fields;
 pub mod metrics;
+mod repeats;
 mod tally;
 mod writer;
 
@@ -61,6 +62,7 @@ pub fn init(log: &Log, node: &str, export: bool) -> anyhow::Result<Telemetry> {
     let spans = traces.as_ref().map(|traces| tracing_opentelemetry::layer().with_tracer(traces.tracer("flotilla")));
     tracing_subscriber::registry()
         .with(filter)
+        .with(matches!(log.level, Level::Warn | Level::Info).then(repeats::Repeats::default))
         .with(lines)
         .with(spans)
         .try_init()

@@ -11,7 +11,7 @@ section! {
     /// Section `log`.
     #[derive(Clone, Debug)]
     pub struct Log {
-        /// `error`, `warn`, `info` or `debug`
+        /// `error`, `warn`, `info` or `debug`. Only `debug` repeats a warning of the Raft library more than once a minute
         "log.level", "info";
         /// `text`, or `json` (also `logstash`) for one JSON object per line
         formatter: Formatter = "log.formatter", "text";

@@ -67,6 +67,8 @@ pub struct Node {
     orders: Mutex<Option<mpsc::Sender<Order>>>,
     report: Mutex<Option<Report>>,
     is_removed: AtomicBool,
+    /// True after [`Order::Examine`] was given.
+    must_examine: AtomicBool,
     is_examined: AtomicBool,
     /// True while it carries out an order.
     is_busy: AtomicBool,
@@ -95,13 +97,15 @@ impl Node {
             orders: Mutex::default(),
             report: Mutex::default(),
             is_removed: AtomicBool::new(false),
+            must_examine: AtomicBool::new(false),
             is_examined: AtomicBool::new(false),
             is_busy: AtomicBool::new(false),
         }
     }
 
-    /// Gives an order. It is lost if the node does not run.
+    /// Gives an order. It is lost if the node does not run, except for [`Order::Examine`].
     pub fn order(&self, order: Order) {
+        self.must_examine.fetch_or(matches!(order, Order::Examine), Ordering::Relaxed);
         if let Some(orders) = &*self.orders.lock().unwrap() {
             _ = orders.try_send(order);
         }
@@ -141,6 +145,11 @@ impl Node {
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
         *self.orders.lock().unwrap() = Some(sender);
         *self.report.lock().unwrap() = None;
+        // A removal whose answer was lost can take effect during the examination. The emptied node is examined again.
+        self.is_examined.store(false, Ordering::Relaxed);
+        if self.must_examine.load(Ordering::Relaxed) {
+            self.order(Order::Examine);
+        }
         let (lifecycle, mut registry) = (Lifecycle::new(), Registry::default());
         let raft = RaftStore::start_with(&self.config, &lifecycle, &mut registry, self.options(&world)).await?;
         let clients = join_all((0..CLIENTS).map(|_| client::run(world.clone(), raft.clone())));

@@ -62,7 +62,7 @@ impl Port {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// No node listens on the socket, or this user has no access to it.
-    #[error("cannot reach a node at {path}", path = .path.display())]
+    #[error("cannot reach a node at {path} (is it running, and is --data its data directory?)", path = .path.display())]
     Unreachable {
         /// The socket.
         path: PathBuf,
@@ -80,7 +80,7 @@ pub enum Error {
         source: tonic::transport::Error,
     },
     /// No node responds, or one side does not trust the certificate of the other.
-    #[error("no response from the cluster port {address}")]
+    #[error("no response from the cluster port {address}: check the address and the certificates")]
     Port {
         /// The cluster port.
         address: String,

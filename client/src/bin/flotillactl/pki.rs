@@ -144,11 +144,11 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
     let (file, key_file, ca_file) = (file.display(), key_file.display(), ca_file.display());
     let use_it = match is_operator {
         true => {
-            format!("use it with: flotillactl status --address HOST:5001 --ca {ca_file} --cert {file} --key {key_file}")
+            format!("use it with: flotillactl status --address HOST:PORT --ca {ca_file} --cert {file} --key {key_file}")
         }
         false => format!(
-            "copy {file}, {key_file} and {ca_file} to the node, readable only by its user, and configure them:\n\
-             cluster:\n  tls:\n    certificate: /etc/flotilla/{name}.pem\n    key: /etc/flotilla/{name}.key\n    \
+            "copy {file}, {key_file} and {ca_file} to these paths on the node, readable only by its user:\n\
+             cluster:\n  tls:\n    certificate: /etc/flotilla/node.pem\n    key: /etc/flotilla/node.key\n    \
              ca: /etc/flotilla/ca.pem"
         ),
     };

@@ -271,6 +271,9 @@ pub struct CompareResponse {
     /// Expiry of this node's certificate for the cluster port, in Unix seconds; 0 without TLS.
     #[prost(uint64, tag = "14")]
     pub certificate_expiry: u64,
+    /// True if the disk is so full that this node refuses new entries.
+    #[prost(bool, tag = "15")]
+    pub is_spent: bool,
 }
 /// `operations` are encoded `metadata.Operation`s. The outcomes are encoded `metadata.Outcome`s, in the same order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

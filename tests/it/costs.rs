@@ -279,6 +279,7 @@ async fn a_node_joins_beside_a_million_manifests() {
         node.runner = ["chrt", "--idle", "0"].map(str::to_owned).into();
         let (joined, during) = tokio::join!(seconds(start_with_million(&mut node)), mixed_p99(&address));
         println!("ready after {joined:.1} s; p99 {during} µs, usually {usual} µs");
+        assert!(!node.log_text().contains("no quorum"), "a wrong reason for the wait: {}", node.log_text());
         ratios.push(during / usual);
         slowest = slowest.max(joined);
         let members = cluster.nodes[0].status().await.unwrap().members;

@@ -300,16 +300,58 @@ async fn a_follower_with_a_full_disk_keeps_running_while_the_state_grows() {
     let (client, full) = (cluster.nodes[leader].client(), (leader + 1) % 3);
     let ballast = cluster.nodes[full].data.join("ballast");
     fill(&ballast);
-    let config = br#"{"label":"first"}"#;
-    let image = manifest(&digest_of(config), config.len() as u64, &[]);
     // The log has room for these manifests, but the state file must double several times.
     for number in 0..48 {
-        let body = format!("{image}{}", " ".repeat((512 << 10) + number));
-        client.put_manifest("team/app", &format!("large{number}"), body.as_bytes()).await.unwrap();
+        put_large(&client, number).await.unwrap();
         assert!(cluster.nodes[full].is_running(), "{}", cluster.nodes[full].log_text());
     }
     std::fs::remove_file(ballast).unwrap();
     cluster.wait_equal_hash().await;
+}
+
+#[tokio::test]
+async fn pushes_are_refused_and_pulls_go_on_while_only_the_leader_has_room() {
+    if !can("pushes_are_refused_and_pulls_go_on_while_only_the_leader_has_room", &["mkfs.ext4", "mount"]) {
+        return;
+    }
+    let (mut cluster, _disks) = on_own_disks().await;
+    let leader = cluster.leader().await;
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for node in followers {
+        fill(&cluster.nodes[node].data.join("ballast"));
+    }
+    let (mut client, pushes) = (cluster.nodes[leader].client(), AtomicU64::new(0));
+    // The leader learns late that the followers are full, so one push stays open.
+    client.limit = Duration::from_secs(3);
+    wait_for("a push to be refused", Duration::from_secs(60), || async {
+        let error = put_large(&client, pushes.fetch_add(1, Ordering::Relaxed) as usize).await.err()?;
+        error.to_string().contains("the disks of the registry are full").then_some(())
+    })
+    .await;
+    // Only the leader has that push in its log, so it wins the election.
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    cluster.nodes[followers[0]].start().unwrap();
+    cluster.restart(leader).await.unwrap();
+    client.get("/v2/team/app/manifests/v1").await.unwrap();
+    for node in followers {
+        std::fs::remove_file(cluster.nodes[node].data.join("ballast")).unwrap();
+    }
+    cluster.restart(followers[1]).await.unwrap();
+    wait_for("writes to be taken again", Duration::from_secs(20), || async {
+        client.push_image("team/app", "v2", "second").await.ok()
+    })
+    .await;
+    cluster.wait_equal_hash().await;
+}
+
+/// Pushes a manifest of half a MiB, another one for each number.
+async fn put_large(client: &Client, number: usize) -> anyhow::Result<String> {
+    let config = br#"{"label":"first"}"#;
+    let image = manifest(&digest_of(config), config.len() as u64, &[]);
+    let body = format!("{image}{}", " ".repeat((512 << 10) + number));
+    client.put_manifest("team/app", &format!("large{number}"), body.as_bytes()).await
 }
 
 /// Writes until the disk is full.

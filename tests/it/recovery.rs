@@ -137,7 +137,17 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
         cluster.nodes[1].log_text().contains(r#"Starting(\"the blob store now belongs to"#).then_some(())
     })
     .await;
-    cluster.nodes[1].kill();
+    // Two of them elect a leader, but their fences stay closed.
+    cluster.nodes[2].start().unwrap();
+    wait_for("the old nodes to have a leader", LIMIT, || async {
+        let status: Value =
+            serde_json::from_slice(&cluster.nodes[2].operate(&["status", "--json"], LIMIT).await.ok()?.stdout).ok()?;
+        (status["leader"].is_number() && status["problem"].as_str()?.contains("now belongs to cluster")).then_some(())
+    })
+    .await;
+    for old in [1, 2] {
+        cluster.nodes[old].kill();
+    }
     for old in [1, 2] {
         cluster.wipe(old).unwrap();
         cluster.restart(old).await.unwrap();

@@ -57,12 +57,13 @@ fn readable(path: &Path) -> io::Result<()> {
 
 /// Opens the certificates, keys and passwords of each section as a node does. Returns their flaws.
 fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 4] {
-    let cluster = config.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref());
+    let cluster =
+        config.cluster.as_ref().and_then(|cluster| Some(raft::check_tls(cluster.tls.as_ref()?, &cluster.advertise)));
     let users = config.htpasswd.as_ref().map(|htpasswd| Htpasswd::open(&htpasswd.path, 1).map(|_| Vec::new()));
     let tokens = config.token.as_ref().map(|token| External::open(token).map(|_| Vec::new()));
     [
         ("http.tls", config.http.tls.as_ref().map_or_else(|| Ok(Vec::new()), tls::check)),
-        ("cluster.tls", cluster.map_or_else(|| Ok(Vec::new()), raft::check_tls)),
+        ("cluster.tls", cluster.transpose().map(Option::unwrap_or_default)),
         ("auth.htpasswd", users.transpose().map(Option::unwrap_or_default)),
         ("auth.token", tokens.transpose().map(Option::unwrap_or_default)),
     ]

@@ -87,7 +87,11 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let mut opened = Opened::open(&config, &lifecycle, &mut figures).await?;
     let origin = origin(&config, &opened.blobs);
     let source = origin.clone().map(|origin| -> Arc<dyn raft::offline::Origin> { origin });
-    let options = raft::Options { origin: source, ..raft::Options::of(&config) };
+    let store_owner = match config.cluster {
+        Some(_) => store_marker::named_cluster(&*opened.blobs).await,
+        None => None,
+    };
+    let options = raft::Options { origin: source, store_owner, ..raft::Options::of(&config) };
     let raft = RaftStore::start_with(&config, &lifecycle, &mut figures, options).await.context("cluster")?;
     let leads = {
         let raft = raft.clone();
@@ -394,8 +398,11 @@ impl Node {
                 (Ok(()), Some(cluster_id)) => break cluster_id,
                 // Logged once for each reason.
                 (Err(error), _) => {
-                    let moved = store_marker::moved(&*self.raft, &*self.blobs).await;
-                    let reason = moved.or_else(|| self.raft.obstacle()).unwrap_or_else(|| error.to_string());
+                    if let Ok(moved) = store_marker::moved(&*self.raft, &*self.blobs).await {
+                        self.raft.set_fence(moved);
+                    }
+                    let reason =
+                        self.raft.fence().or_else(|| self.raft.obstacle()).unwrap_or_else(|| error.to_string());
                     self.say(Readiness::Starting(reason));
                     // Without a leader, the barrier fails at once, and `moved` reads from the store.
                     tokio::time::sleep(readiness::INTERVAL).await;

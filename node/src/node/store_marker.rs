@@ -242,16 +242,24 @@ pub(super) async fn watch(
     }
 }
 
-/// Reason why a node that finds no leader will not find one: the store belongs to another cluster. `None` if it does not, or if
-/// this cannot be checked.
-pub(super) async fn moved(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> Option<String> {
-    owner(metadata, blobs).await.ok().flatten().map(|other| moved_to(&other))
+/// Id of the cluster that the marker names. `None` if there is none, or if it cannot be read soon: a node also starts during an
+/// outage of the store.
+pub(super) async fn named_cluster(blobs: &dyn BlobStore) -> Option<String> {
+    Some(tokio::time::timeout(HEDGE, Marker::read(blobs)).await.ok()?.ok()??.cluster_id)
+}
+
+/// Reason to close the fence of a starting node: another cluster has replaced the marker that this one has written. Fails if the
+/// marker or the state cannot be read.
+pub(super) async fn moved(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> anyhow::Result<Option<String>> {
+    let Some(found) = Marker::read(blobs).await? else { return Ok(None) };
+    let store = metadata.view()?.cluster()?.store.filter(|store| store.marked && !found.is_outdated(store));
+    Ok(store.is_some_and(|store| Marker::from(store) != found).then(|| moved_to(&found.cluster_id)))
 }
 
 fn moved_to(other: &str) -> String {
     format!(
         "the blob store now belongs to cluster {other}; if that is this cluster after its recovery, stop this node, empty its \
-         data directory and start it again; see docs/damage.md"
+         data directory and start it again; otherwise check that storage names the right bucket or directory; see docs/damage.md"
     )
 }
 

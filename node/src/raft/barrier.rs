@@ -5,7 +5,11 @@
 use super::{propose::AttemptError, replica::Replica};
 use crate::metadata::Error;
 use flotilla_proto::wire::cluster as wire;
-use openraft::{ReadPolicy, errors::LinearizableReadError, errors::RaftError};
+use openraft::{
+    ReadPolicy,
+    async_runtime::watch::WatchReceiver as _,
+    errors::{LinearizableReadError, RaftError},
+};
 use std::{
     sync::{
         Arc, Mutex, PoisonError,
@@ -177,14 +181,27 @@ impl Barrier {
 
 /// Commit index, after a quorum has confirmed that this node is the leader. `None` if it is not.
 async fn leader_read_index(replica: &Replica) -> Result<Option<u64>, AttemptError> {
-    match replica.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-        Ok(linearizer) => Ok(Some(linearizer.read_log_id().index())),
-        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => Ok(None),
+    let round = replica.confirmations.begin();
+    let read = match replica.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+        Ok(linearizer) => *linearizer.read_log_id().log_id(),
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => return Ok(None),
         Err(RaftError::APIError(error @ LinearizableReadError::QuorumNotEnough(_))) => {
-            Err(AttemptError::Again(error.to_string()))
+            return Err(AttemptError::Again(error.to_string()));
         }
-        Err(RaftError::Fatal(_)) if replica.stopping.is_cancelled() => Err(AttemptError::Fatal(Error::Stopping)),
-        Err(RaftError::Fatal(fatal)) => Err(AttemptError::Fatal(super::storage_error(fatal))),
+        Err(RaftError::Fatal(_)) if replica.stopping.is_cancelled() => {
+            return Err(AttemptError::Fatal(Error::Stopping));
+        }
+        Err(RaftError::Fatal(fatal)) => return Err(AttemptError::Fatal(super::storage_error(fatal))),
+    };
+    // openraft has sent the heartbeats, but may have taken older answers for theirs. `read` is an entry of its term.
+    let (me, members) = (replica.me.node_id, replica.raft.server_metrics().borrow_watched().membership_config.clone());
+    tokio::select! {
+        biased;
+        () = replica.confirmations.wait(me, read.leader_id.term, round, members.membership()) => Ok(Some(read.index)),
+        () = replica.leader_is_not(me) => Ok(None),
+        () = tokio::time::sleep(replica.options.election_max) => {
+            Err(AttemptError::Again("no majority has answered the leader".to_owned()))
+        }
     }
 }
 

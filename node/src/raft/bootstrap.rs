@@ -396,8 +396,11 @@ async fn join(host: &Arc<Host>, others: &[String], me: &NodeInfo) -> Result<bool
             {
                 addresses.push(address);
             }
-            Some(Answer::Refused(reason)) => tracing::warn!(reason, "the cluster refused this node"),
-            Some(Answer::NotLeader(_)) | None => {}
+            Some(Answer::Refused(reason)) if host.refusal.get().is_none_or(|last| *last != reason) => {
+                tracing::warn!(reason, "the cluster refused this node");
+                host.refusal.store(Some(Arc::new(reason)));
+            }
+            Some(Answer::Refused(_) | Answer::NotLeader(_)) | None => {}
         }
     }
     Ok(false)

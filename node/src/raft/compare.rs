@@ -25,7 +25,7 @@ use flotilla_proto::{metadata::FEATURE_LEVEL, wire::cluster as wire};
 use futures_util::future::join_all;
 use openraft::{RaftLogReader as _, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -156,6 +156,14 @@ impl Agreement {
         self.lately().values().any(|answer| answer.is_fit)
     }
 
+    /// Members that have recently answered and have room for entries. `None` if none of the answers tells of a spent disk.
+    pub fn with_room(&self) -> Option<BTreeSet<u64>> {
+        let heard = lock(&self.heard);
+        let lately = || heard.iter().filter(|(_, (at, _))| at.elapsed() < LATELY);
+        let with_room = || lately().filter(|(_, (_, answer))| !answer.is_spent).map(|(id, _)| *id).collect();
+        lately().any(|(_, (_, answer))| answer.is_spent).then(with_room)
+    }
+
     /// True if `node` is known to be able to lead.
     pub fn could_lead(&self, node: u64) -> bool {
         self.lately().get(&node).is_some_and(|answer| answer.is_fit)
@@ -190,6 +198,7 @@ pub async fn answer(opened: &Opened, parts: Option<&Parts>, asker: u64) -> io::R
         disk_size,
         role: role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
         certificate_expiry: parts.and_then(|parts| parts.replica.peers.certificate_expiry()).unwrap_or_default(),
+        is_spent: parts.is_some_and(|parts| parts.replica.disk.is_spent()),
     })
 }
 

@@ -70,6 +70,8 @@ pub struct Host {
     pub fence: Slot<String>,
     /// Addresses in `cluster.peers` that do not answer, while this node looks for a cluster.
     pub silent_peers: Slot<String>,
+    /// Reason for which the cluster has last refused to let this node join.
+    pub refusal: Slot<String>,
     /// True while this node restores the metadata of an earlier cluster.
     pub is_restoring: AtomicBool,
     /// Set once, after the identity is on disk.

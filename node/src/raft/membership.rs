@@ -450,8 +450,11 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
     if known.is_none() && node_id != 0 && was_removed(&metrics.committed_membership_config, node_id) {
         return Err(removed(node_id));
     }
-    if !is_at(replica, &caller).await {
-        return Err(format!("no node with disk {} answers at {}", caller.disk_id, caller.address));
+    if node_at(replica, &caller).await.is_none() {
+        let NodeInfo { disk_id, address, .. } = caller;
+        return Err(format!(
+            "no node with disk {disk_id} answers at {address}: check its cluster.advertise and its certificate"
+        ));
     }
     if let Some((&id, old)) = known {
         tracing::info!(raft.node = id, "node {id} has moved from {} to {}", old.address, caller.address);
@@ -522,7 +525,7 @@ async fn change(
 async fn majority_answers(replica: &Replica, voters: &BTreeSet<u64>, members: &StoredMembership) -> bool {
     let mut answers = FuturesUnordered::new();
     for (id, info) in members.membership().nodes().filter(|(id, _)| voters.contains(id)) {
-        answers.push(async move { *id == replica.me.node_id || is_at(replica, info).await });
+        answers.push(async move { *id == replica.me.node_id || node_at(replica, info).await == Some(*id) });
     }
     let mut count = 0;
     while count * 2 <= voters.len() {
@@ -532,14 +535,15 @@ async fn majority_answers(replica: &Replica, voters: &BTreeSet<u64>, members: &S
     true
 }
 
-/// True if the node at this address has this disk.
-async fn is_at(replica: &Replica, node: &NodeInfo) -> bool {
-    let Ok(mut client) = replica.peers.join(&node.address) else { return false };
+/// Id with which the node at this address takes part in Raft: 0 if it is new, still starting, or damaged. `None` if it does not
+/// answer, or has another disk.
+async fn node_at(replica: &Replica, node: &NodeInfo) -> Option<u64> {
+    let mut client = replica.peers.join(&node.address).ok()?;
     let request = wire::DiscoverRequest {
         cluster_name: replica.me.cluster_name.clone(),
         disk_id: replica.me.info.disk_id.to_bytes(),
         address: replica.me.info.address.clone(),
     };
-    let answer = tokio::time::timeout(DIAL_TIMEOUT, client.discover(request)).await;
-    matches!(answer, Ok(Ok(answer)) if DiskId::from_bytes(&answer.get_ref().disk_id) == Some(node.disk_id))
+    let answer = tokio::time::timeout(DIAL_TIMEOUT, client.discover(request)).await.ok()?.ok()?.into_inner();
+    (DiskId::from_bytes(&answer.disk_id) == Some(node.disk_id)).then_some(answer.node_id)
 }

@@ -21,6 +21,7 @@ mod archive;
 mod barrier;
 mod bootstrap;
 mod compare;
+mod confirmations;
 mod disk;
 mod error;
 mod handover;

@@ -4,6 +4,7 @@
 mod snapshot;
 
 use super::{
+    confirmations::Confirmations,
     peers::{Lane, Peers, Sealed},
     replica::Member,
     snapshot::{Snapshot, SnapshotData},
@@ -32,11 +33,9 @@ use openraft::{
     },
 };
 use std::{
+    collections::VecDeque,
     future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -57,6 +56,8 @@ pub struct Network {
     pub me: Member,
     /// Its connections.
     pub peers: Arc<Peers>,
+    /// Takes note of the answers to appends.
+    pub confirmations: Arc<Confirmations>,
     /// Longest time a peer may take to answer appends.
     pub append_timeout: Duration,
     /// Threads that read snapshots.
@@ -71,6 +72,7 @@ impl Network {
             target,
             node: node.clone(),
             peers: self.peers.clone(),
+            confirmations: self.confirmations.clone(),
             lane,
             append_timeout: self.append_timeout,
             threads: self.threads,
@@ -100,6 +102,7 @@ pub struct Client {
     target: u64,
     node: NodeInfo,
     peers: Arc<Peers>,
+    confirmations: Arc<Confirmations>,
     lane: Lane,
     append_timeout: Duration,
     threads: Threads,
@@ -171,25 +174,28 @@ impl NetStreamAppend<TypeConfig> for Client {
                 Lane::Control => option.soft_ttl(),
                 Lane::Append | Lane::Snapshot | Lane::Forward => self.append_timeout.max(option.soft_ttl()),
             };
-            let sent = Arc::new(AtomicU64::new(0));
-            let counter = sent.clone();
+            // Term and round of each request that has no answer yet. Answers come in the same order.
+            let open = Arc::new(Mutex::new(VecDeque::new()));
+            let (sent, confirmations) = (open.clone(), self.confirmations.clone());
             let requests = input.map(move |request| {
-                counter.fetch_add(1, Ordering::Relaxed);
+                let stamp = (request.vote.leader_id.term, confirmations.round());
+                sent.lock().unwrap_or_else(PoisonError::into_inner).push_back(stamp);
                 append_to_wire(&request)
             });
             let mut client = self.raft(self.lane)?;
             let answers = self.call(ACTION, limit, client.append(requests)).await?;
             let this = &*self;
-            let answers = stream::unfold(Some((answers, 0)), move |state| {
-                let (sent, _ends) = (sent.clone(), &ends);
+            let answers = stream::unfold(Some(answers), move |answers| {
+                let (open, _ends) = (open.clone(), &ends);
                 async move {
-                    let (mut answers, answered) = state?;
+                    let mut answers = answers?;
+                    let open = || open.lock().unwrap_or_else(PoisonError::into_inner);
                     let answer = loop {
-                        let awaited = sent.load(Ordering::Relaxed);
+                        let is_idle = open().is_empty();
                         match tokio::time::timeout(limit, answers.message()).await {
                             Ok(answer) => break answer,
                             // All requests are answered, so no answer is late.
-                            Err(_) if awaited <= answered => {}
+                            Err(_) if is_idle => {}
                             Err(_) => return Some((Err(this.timeout(ACTION, limit)), None)),
                         }
                     };
@@ -197,8 +203,12 @@ impl NetStreamAppend<TypeConfig> for Client {
                         Ok(answer) => append_answer(&answer?),
                         Err(status) => Err(this.error(ACTION, limit, &status)),
                     };
+                    let stamp = open().pop_front();
+                    if let (Some((term, round)), Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) = (stamp, &answer) {
+                        this.confirmations.note(this.target, term, round);
+                    }
                     // The stream ends after the first error or refusal.
-                    let next = matches!(answer, Ok(Ok(_))).then_some((answers, answered + 1));
+                    let next = matches!(answer, Ok(Ok(_))).then_some(answers);
                     Some((answer, next))
                 }
             });

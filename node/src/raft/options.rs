@@ -33,6 +33,9 @@ pub struct Options {
     pub await_archive: bool,
     /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.
     pub origin: Option<Arc<dyn Origin>>,
+    /// Cluster that owned the blob store before the start, if that is known. A member of another cluster starts with its fence
+    /// closed, so that it does not help a leader that has not noticed a recovery.
+    pub store_owner: Option<String>,
     /// Connections to other nodes.
     pub link: Link,
     /// Threads for Raft, for the state, and for work that blocks.
@@ -56,6 +59,7 @@ impl Default for Options {
             upgrade_new: true,
             await_archive: false,
             origin: None,
+            store_owner: None,
             link: Link::default(),
             threads: Threads::default(),
         }

@@ -161,6 +161,11 @@ impl Peers {
         self.tls.as_ref()?.expiry()
     }
 
+    /// True if a TLS handshake has failed in the last seconds.
+    pub fn has_tls_failures(&self) -> bool {
+        self.tls.as_ref().is_some_and(Tls::has_failures)
+    }
+
     /// Connection to `address` for `lane`. It connects on first use and reconnects after a failure.
     pub fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
         let key = (address.to_owned(), lane);

@@ -313,6 +313,9 @@ async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<By
         // If another node has disk space, it becomes the leader soon.
         return if replica.agreement.any_could_lead() { Ok(None) } else { Err(Error::Full) };
     }
+    if replica.followers_lack_room() && replica.is_leader() {
+        return Err(Error::Full);
+    }
     let write = replica.raft.client_write(Proposal(batch_of(operations)));
     let written = match operations.iter().any(is_large) {
         true => replica.large_turn.take(write).await,

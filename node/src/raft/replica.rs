@@ -3,6 +3,7 @@
 use super::{
     archive::Archived,
     compare::{self, Agreement, Opened},
+    confirmations::Confirmations,
     disk::Disk,
     error::{Error, is_damage},
     log::LogStore,
@@ -149,6 +150,8 @@ pub struct Replica {
     pub metrics: Arc<Metrics>,
     /// Latest answers of the other members.
     pub agreement: Agreement,
+    /// Answers that prove that this node still leads.
+    pub confirmations: Arc<Confirmations>,
     /// Rate limit for warnings about refusals.
     pub refusals: Seldom,
     /// Limits large changes while this node is the leader.
@@ -180,9 +183,11 @@ impl Replica {
         let agreement = compare::before_voting(opened, &peers).await?;
         let Opened { me, log, state, .. } = opened;
         let config = options.raft(&me.cluster_name).map_err(|error| Error::Raft(error.to_string()))?;
+        let confirmations = Arc::<Confirmations>::default();
         let network = Network {
             me: me.clone(),
             peers: peers.clone(),
+            confirmations: confirmations.clone(),
             append_timeout: options.election_max * 2,
             threads: options.threads,
         };
@@ -202,6 +207,7 @@ impl Replica {
             options,
             metrics,
             agreement,
+            confirmations,
             refusals: Seldom::default(),
             large_turn: LargeTurn::default(),
             archived: Archived::default(),
@@ -236,6 +242,15 @@ impl Replica {
     /// True if this node can lead: its disk responds and has free space.
     pub fn is_fit(&self) -> bool {
         self.stalled() < STALLED_MAX && !self.disk.is_full()
+    }
+
+    /// On the leader: true if a new entry would not be committed, because it needs a voter that has no disk space for it.
+    pub fn followers_lack_room(&self) -> bool {
+        let Some(with_room) = self.agreement.with_room() else { return false };
+        let accepts = |id: &&u64| **id == self.me.node_id || with_room.contains(id);
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let configs = membership.membership().get_joint_config();
+        configs.iter().any(|voters| voters.iter().filter(accepts).count() * 2 <= voters.len())
     }
 
     fn elapsed_ms(&self) -> u64 {

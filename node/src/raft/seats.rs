@@ -84,10 +84,10 @@ impl Facts {
                 ));
             }
         }
-        // If writes have stopped already, replacing the voters one by one is a way out.
-        let can_write =
-            |voters: &BTreeSet<u64>| voters.iter().filter(|id| self.is_fit(**id)).count() * 2 > voters.len();
-        if can_write(&self.voters) && !can_write(after) {
+        // If most voters are unfit already, replacing them one by one is a way out. Removing one is not: it may be the one that
+        // still accepts entries.
+        let fit = |voters: &BTreeSet<u64>| voters.iter().filter(|id| self.is_fit(**id)).count();
+        if fit(after) * 2 <= after.len() && fit(after) <= fit(&self.voters) {
             return Err("writes would depend on a voter whose disk is full or hangs: repair it first".to_owned());
         }
         Ok(())
@@ -319,6 +319,7 @@ mod tests {
             (&spare, replace(3, Some(2)), "node 2 is not a learner"),
             (&spare, Promote(4), "all 3 voters answer"),
             (&Facts { unfit: [2].into(), ..all.clone() }, Remove(3), "whose disk is full"),
+            (&Facts { unfit: [2, 3].into(), ..all.clone() }, Remove(2), "whose disk is full"),
             (&all, Promote(9), "node 9 is not a learner"),
             (&facts(&[], &[(3, SECOND)]), Remove(2), "only 1 of 2 voters would answer"),
             (&facts(&[], &[(3, SECOND)]), Transfer(Some(3)), "node 3 is not a voter that answers"),

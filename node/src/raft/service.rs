@@ -339,10 +339,14 @@ fn append_request(request: wire::AppendRequest) -> Result<AppendRequest, super::
 /// disk it still accepts the entries before the first change, because the entry of a new leader and memberships are small. The
 /// same applies while the fence is closed: the leader may not be able to read the marker of the store.
 fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> Result<AppendRequest, String> {
-    let is_change = |entry: &Entry| matches!(entry.payload, EntryPayload::Normal(_));
     let fence = host.fence.get().map(Arc::unwrap_or_clone);
+    let (leader, committed, is_fenced) = (request.vote.leader_id, request.leader_commit, fence.is_some());
+    // A new leader serves no reads before its own entry is committed, and so the few open changes that come before it.
+    let is_inherited = |entry: &Entry| entry.log_id.leader_id != leader && Some(entry.log_id) > committed;
+    let is_refused =
+        |entry: &Entry| matches!(entry.payload, EntryPayload::Normal(_)) && (is_fenced || !is_inherited(entry));
     if let Some(reason) = fence.or_else(|| replica.disk.is_spent().then(|| "the disk is full".to_owned())) {
-        match request.entries.iter().position(is_change) {
+        match request.entries.iter().position(is_refused) {
             Some(0) => return Err(reason),
             Some(first) => request.entries.truncate(first),
             None => {}

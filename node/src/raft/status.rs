@@ -3,6 +3,7 @@
 use super::{
     compare,
     host::Host,
+    replica::Replica,
     store::RaftStore,
     types::{DiskId, Membership, NodeInfo},
 };
@@ -64,30 +65,45 @@ impl RaftStore {
     /// Time without an answer after which a member counts as silent.
     pub const SILENT: Duration = Duration::from_secs(2);
 
-    /// Reason why this node cannot read or write, and what to do about it. `None` if it has recently heard of a leader.
+    /// Reason why this node cannot read or write, and what to do about it. `None` if it follows a leader.
     pub fn obstacle(&self) -> Option<String> {
         if let Some(damage) = self.damage() {
             return Some(format!("{damage}; no other node has a leader: see docs/damage.md"));
         }
-        let parts = self.host.parts();
-        if parts.is_some_and(|parts| parts.replica.live_leader().is_some()) {
-            return None;
+        if let Some(parts) = self.host.parts()
+            && let Some(leader) = parts.replica.live_leader()
+        {
+            let text = || format!("this node is catching up with the leader, node {leader}: wait for it");
+            return is_catching_up(&parts.replica, leader).then(text);
         }
         if self.host.peers.certificate_expiry().is_some_and(|expiry| expiry <= clock::wall_ms() / 1_000) {
             return Some("the certificate of this node has expired, and other nodes refuse it: renew it".to_owned());
         }
-        let Some(parts) = parts else {
-            return Some(match self.host.silent_peers.get() {
-                Some(peers) => format!("waiting for {peers}, listed in cluster.peers"),
-                None => "waiting to become a member of a cluster".to_owned(),
-            });
+        let reason = self.wait_without_leader();
+        // Without the details: they change with each attempt, and each new reason is logged.
+        Some(match self.host.peers.has_tls_failures() {
+            true => {
+                format!("TLS handshakes on the cluster port fail: see the log, and check the certificates; {reason}")
+            }
+            false => reason,
+        })
+    }
+
+    /// What a node without a leader waits for.
+    fn wait_without_leader(&self) -> String {
+        let Some(parts) = self.host.parts() else {
+            return match (self.host.refusal.get(), self.host.silent_peers.get()) {
+                (Some(reason), _) => format!("the cluster refused this node: {reason}"),
+                (None, Some(peers)) => format!("waiting for {peers}, listed in cluster.peers"),
+                (None, None) => "waiting to become a member of a cluster".to_owned(),
+            };
         };
         let replica = &parts.replica;
         let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
         let answers = |id: u64| {
             id == replica.me.node_id || replica.agreement.last(id).is_some_and(|(since, _)| since < Self::SILENT)
         };
-        Some(no_leader(membership.membership(), answers))
+        no_leader(membership.membership(), answers)
     }
 
     /// Last answer of each member to a comparison, and the time since it arrived. Contains this node, too. Members that have not
@@ -107,6 +123,15 @@ impl RaftStore {
     pub fn dead_after(&self) -> Option<Duration> {
         self.host.cluster.as_ref()?.dead_after
     }
+}
+
+/// True if this node is far behind its leader, and has the disk space to follow it.
+fn is_catching_up(replica: &Replica, leader: u64) -> bool {
+    // A new node does not know the leader as a member before it has a snapshot or enough of the log.
+    let is_new = replica.leader().is_none();
+    let applied = replica.agreement.last(leader).map_or(0, |(_, answer)| answer.applied);
+    let lag = applied.saturating_sub(replica.state.applied_index());
+    (is_new || lag > replica.options.lag_max) && !replica.disk.is_full()
 }
 
 /// Reason why there is no leader. `answers` returns true for nodes that answer.

@@ -95,7 +95,9 @@ impl RaftStore {
         offline::ensure_whole(&dir)?;
         offline::discard(&dir)?;
         let section = config.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref());
-        let tls = section.map(|section| Tls::open(section, tls::Metrics::new(registry, "flotilla_cluster_tls")));
+        let advertise = config.cluster.as_ref().map(|cluster| cluster.advertise.as_str());
+        let tls =
+            section.map(|section| Tls::open(section, advertise, tls::Metrics::new(registry, "flotilla_cluster_tls")));
         let (tls, reloader) = tls.transpose()?.unzip();
         let runtime = options.threads.runtime();
         let runtime = runtime.map_err(|error| Error::Io("the raft runtime could not be started", error))?;
@@ -119,10 +121,16 @@ impl RaftStore {
             damage: Default::default(),
             fence: Default::default(),
             silent_peers: Default::default(),
+            refusal: Default::default(),
             is_restoring: Default::default(),
             parts: Default::default(),
         });
         let store = Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime) });
+        if let (Some(owner), Some(member)) = (&host.options.store_owner, host.identity.get().member)
+            && *owner != member.cluster_id
+        {
+            store.set_fence(Some(format!("the blob store now belongs to cluster {owner}")));
+        }
         if let Some(cluster) = &config.cluster {
             accept::listen(&host, cluster, tls).await?;
         }

@@ -9,6 +9,7 @@ mod identity;
 mod life;
 mod members;
 mod old_disks;
+mod reads;
 mod recover;
 mod tls;
 mod token_keys;

@@ -4,7 +4,7 @@
 //! Each handshake uses the newest files. If the CA of a connected client is removed, the connection ends a little later. So a wrong
 //! CA file on all nodes would stop the cluster: a new file must also have the CA of the node's own certificate.
 
-use super::{error::Error, link::Connection, replica::Seldom};
+use super::{error::Error, host::Slot, link::Connection, replica::Seldom};
 use crate::{
     clock,
     config::ClusterTls,
@@ -16,9 +16,9 @@ use crate::{
 use anyhow::Context as _;
 use rustls::{
     CertificateError, ClientConfig, ServerConfig,
-    client::Resumption,
+    client::{Resumption, verify_server_name},
     pki_types::{CertificateDer, ServerName, UnixTime},
-    server::{NoServerSessionStorage, WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::SingleCertAndKey,
 };
 use std::{
@@ -31,7 +31,7 @@ use std::{
 };
 use tokio::{
     sync::watch,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
@@ -39,6 +39,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 const HANDSHAKE_MAX: Duration = Duration::from_secs(5);
 /// Time for which connections outlive the CA of their client. Other nodes need less to open new ones (`Peers::renew`).
 const GRACE: Duration = Duration::from_secs(10);
+/// Time for which a failed handshake counts as a possible cause of trouble. Nodes try again more often.
+const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Settings for both sides of a connection.
 pub struct Sides {
@@ -55,6 +57,7 @@ pub type Reloader = files::tls::Reloader<Sides>;
 pub struct Tls {
     current: watch::Receiver<Arc<Settings<Sides>>>,
     failures: Arc<Seldom>,
+    last_failure: Arc<Slot<Instant>>,
 }
 
 /// Authenticated client of a connection.
@@ -69,25 +72,32 @@ pub struct Client {
 ///
 /// # Errors
 /// If a file cannot be read or used, or if certificate and key do not match.
-pub fn check(files: &ClusterTls) -> anyhow::Result<Vec<String>> {
-    files::tls::check(&source(files.clone()))
+pub fn check(files: &ClusterTls, advertise: &str) -> anyhow::Result<Vec<String>> {
+    files::tls::check(&source(files.clone(), Some(advertise)))
 }
 
 impl Tls {
     /// Reads the files once. Blocks.
     pub fn load(files: &ClusterTls) -> Result<Self, Error> {
-        Ok(Self::open(files, Metrics::default())?.0)
+        Ok(Self::open(files, None, Metrics::default())?.0)
     }
 
-    /// Reads the files. The handshakes use changed files while the reloader runs. Blocks.
-    pub fn open(files: &ClusterTls, metrics: Metrics) -> Result<(Self, Reloader), Error> {
-        let reloader = Reloader::new(source(files.clone()), metrics).map_err(|error| Error::Tls(error.into()))?;
-        Ok((Self { current: reloader.subscribe(), failures: Arc::default() }, reloader))
+    /// Reads the files. The handshakes use changed files while the reloader runs. The certificate should be valid for the address
+    /// `advertise`. Blocks.
+    pub fn open(files: &ClusterTls, advertise: Option<&str>, metrics: Metrics) -> Result<(Self, Reloader), Error> {
+        let reloader =
+            Reloader::new(source(files.clone(), advertise), metrics).map_err(|error| Error::Tls(error.into()))?;
+        Ok((Self { current: reloader.subscribe(), failures: Arc::default(), last_failure: Arc::default() }, reloader))
     }
 
     /// Earliest expiry of a certificate in this node's chain, in Unix seconds.
     pub fn expiry(&self) -> Option<u64> {
         self.current.borrow().not_after
+    }
+
+    /// True if a handshake has failed in the last seconds.
+    pub fn has_failures(&self) -> bool {
+        self.last_failure.get().is_some_and(|last| last.elapsed() < FAILURE_MEMORY)
     }
 
     /// Waits until the files have changed.
@@ -137,23 +147,38 @@ impl Tls {
     fn report(&self, address: &str, error: &io::Error) {
         if error.get_ref().is_some_and(|cause| cause.is::<rustls::Error>()) {
             self.failures.warn(|| format!("the TLS handshake with {address} on a cluster port failed: {error}"));
+            self.last_failure.store(Some(Arc::new(Instant::now())));
         }
     }
 }
 
-fn source(files: ClusterTls) -> Source<Sides> {
-    let was_issued = AtomicBool::new(false);
+fn source(files: ClusterTls, advertise: Option<&str>) -> Source<Sides> {
+    let (name, before) = (advertise.map(|address| host(address).to_owned()), Before::default());
     Source {
         certificate: files.certificate.clone(),
         paths: vec![files.certificate.clone(), files.key.clone(), files.ca.clone()],
-        build: Box::new(move |contents| build(&files, contents, &was_issued)),
+        build: Box::new(move |contents| build(&files, name.as_deref(), contents, &before)),
     }
 }
 
-/// `was_issued` is true if the last files had the CA of this node's own certificate. Then the new ones must have it, too.
-fn build(files: &ClusterTls, contents: &Contents, was_issued: &AtomicBool) -> anyhow::Result<Settings<Sides>> {
+/// What was right in the last files. It must be right in the new ones, too.
+#[derive(Default)]
+struct Before {
+    /// They had the CA of this node's own certificate.
+    was_issued: AtomicBool,
+    /// The certificate was valid for this node's name.
+    had_name: AtomicBool,
+}
+
+/// `name` is the host in `cluster.advertise`.
+fn build(
+    files: &ClusterTls,
+    name: Option<&str>,
+    contents: &Contents,
+    before: &Before,
+) -> anyhow::Result<Settings<Sides>> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let pem::Pair { key, not_after, flaws } = pem::pair(&files.certificate, &files.key, contents, &provider)?;
+    let pem::Pair { key, not_after, mut flaws } = pem::pair(&files.certificate, &files.key, contents, &provider)?;
     let chain = key.cert.clone();
     let own = Arc::new(SingleCertAndKey::from(key));
     let roots = Arc::new(pem::authorities(std::slice::from_ref(&files.ca), contents)?);
@@ -161,10 +186,17 @@ fn build(files: &ClusterTls, contents: &Contents, was_issued: &AtomicBool) -> an
     let clients = clients.build().with_context(|| format!("cannot use the CAs in {}", files.ca.display()))?;
     let is_issued = is_issued(&*clients, &chain);
     anyhow::ensure!(
-        is_issued || !was_issued.load(Ordering::Relaxed),
+        is_issued || !before.was_issued.load(Ordering::Relaxed),
         "{}: the CA of this node's certificate is missing: add it, or replace the certificate first",
         files.ca.display()
     );
+    let missing_name = name.filter(|name| !is_valid_for(&chain, name));
+    if let Some(name) = missing_name {
+        let file = files.certificate.display();
+        let flaw = format!("{file} is not valid for {name}, the host in cluster.advertise: other nodes refuse it");
+        anyhow::ensure!(!before.had_name.load(Ordering::Relaxed), flaw);
+        flaws.push(flaw);
+    }
     let mut server = ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients.clone())
@@ -179,7 +211,8 @@ fn build(files: &ClusterTls, contents: &Contents, was_issued: &AtomicBool) -> an
     client.resumption = Resumption::disabled();
     server.alpn_protocols = vec![b"h2".to_vec()];
     client.alpn_protocols = vec![b"h2".to_vec()];
-    was_issued.store(is_issued, Ordering::Relaxed);
+    before.was_issued.store(is_issued, Ordering::Relaxed);
+    before.had_name.store(missing_name.is_none(), Ordering::Relaxed);
     Ok(Settings { value: Sides { client: Arc::new(client), server: Arc::new(server), clients }, not_after, flaws })
 }
 
@@ -194,6 +227,12 @@ fn is_issued(clients: &dyn ClientCertVerifier, chain: &[CertificateDer<'static>]
             UnknownIssuer | BadSignature | UnsupportedSignatureAlgorithmForPublicKeyContext { .. }
         ))
     )
+}
+
+/// True if the first certificate is valid for this host name or IP address.
+fn is_valid_for(chain: &[CertificateDer<'static>], name: &str) -> bool {
+    let own = chain.first().and_then(|own| ParsedCertificate::try_from(own).ok());
+    own.zip(ServerName::try_from(name).ok()).is_some_and(|(own, name)| verify_server_name(&own, &name).is_ok())
 }
 
 fn now() -> UnixTime {

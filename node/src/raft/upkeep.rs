@@ -20,7 +20,8 @@ pub(super) async fn tick(replica: Arc<Replica>) {
     let mut server = replica.raft.server_metrics();
     let mut last: Option<(u64, Instant)> = None;
     loop {
-        let leader = replica.raft.as_leader().ok().filter(|_| !replica.disk.is_full());
+        let leader =
+            replica.raft.as_leader().ok().filter(|_| !replica.disk.is_full() && !replica.followers_lack_room());
         if let Some(leader) = &leader {
             let term = leader.leader_id().term;
             let now = Instant::now();

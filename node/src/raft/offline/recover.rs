@@ -13,6 +13,7 @@ pub(in crate::raft) use plan::ensure_whole;
 use crate::{
     config,
     raft::{
+        compare::DIVERGED,
         error::Error,
         identity::{IdentityFile, Member},
         log::LogStore,
@@ -98,6 +99,9 @@ impl Survivor {
         let identity = IdentityFile::open(&dir)?;
         if let Some(damage) = identity.damage() {
             return Err(damage);
+        }
+        if files::has_diverged(&state_dir) {
+            return Err(Error::damaged(state_dir, format!("{DIVERGED}: use another node, or restore the backup")));
         }
         let plan = Plan::read(&dir)?;
         let member = identity.get().member.ok_or_else(no_log)?;

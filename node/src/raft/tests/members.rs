@@ -7,6 +7,7 @@ use crate::{
         ChangeError, NodeChange, RaftStore,
         identity::{IdentityFile, Member},
         service::Peer,
+        state_machine::files,
         types::{DiskId, Membership, NodeInfo},
     },
 };
@@ -16,6 +17,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+use tokio::time::Instant;
 
 const DEAD_AFTER: Duration = Duration::from_secs(2);
 
@@ -187,6 +189,24 @@ async fn a_voter_is_not_removed_just_after_another_one_has_failed() {
     let removed = cluster.store(leader).change_nodes(NodeChange::Remove(needed), soon()).await;
     assert!(matches!(&removed, Err(ChangeError::Refused(reason)) if reason.contains("1 of 2")), "{removed:?}");
     write(cluster.store(leader), 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_voter_that_has_just_returned_with_a_damaged_disk_does_not_count() {
+    let mut cluster = Cluster::started(3).await;
+    write(cluster.store(0), 1).await;
+    let leader = cluster.leader().await;
+    let (failed, needed) = ((leader + 1) % 3, id(&cluster, (leader + 2) % 3));
+    let failed_id = id(&cluster, failed);
+    let agreement = || &cluster.store(leader).host.parts().unwrap().replica.agreement;
+    until("the leader has heard the node", || agreement().could_lead(failed_id).then_some(())).await;
+    cluster.kill(failed).await;
+    files::mark_diverged(&cluster.data_dir(failed).join("state")).unwrap();
+    cluster.start(failed).await;
+    let store = cluster.store(leader);
+    // The answer depends on whether the node has joined as a new one by then. Either way, writes must go on.
+    let _ = store.change_nodes(NodeChange::Remove(needed), Instant::now() + Duration::from_secs(1)).await;
+    write(store, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -174,6 +174,31 @@ async fn a_better_disk_can_replace_the_recovered_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_with_another_history_cannot_be_recovered() {
+    let (mut cluster, _) = owners().await;
+    cluster.kill(0).await;
+    raft::state_machine::files::mark_diverged(&cluster.data_dir(0).join("state")).unwrap();
+    let refusal = Survivor::open(&cluster.config(0)).await.err().expect("refused").to_string();
+    assert!(refusal.contains("has a different history: use another node"), "{refusal}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_starts_beside_the_store_of_another_cluster_acknowledges_nothing() {
+    let mut cluster = Cluster::started(3).await;
+    let leader = cluster.leader().await;
+    let (returns, away) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.kill(returns).await;
+    cluster.options.store_owner = Some("other".to_owned());
+    cluster.start(returns).await;
+    until("the node follows", || cluster.store(returns).status().leader).await;
+    cluster.kill(away).await;
+    let change = cluster.store(leader).propose(open_session(1), Instant::now() + Duration::from_secs(3)).await;
+    assert!(is_no_quorum(&change), "{change:?}");
+    cluster.store(returns).set_fence(None);
+    write(cluster.store(leader), 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_closed_fence_refuses_changes_and_reads_of_all_nodes() {
     let cluster = Cluster::started(3).await;
     let leader = cluster.leader().await;

@@ -1,6 +1,6 @@
 //! The cluster port under mutual TLS.
 
-use super::cluster::{Cluster, config_of, write};
+use super::cluster::{Cluster, config_of, until, write};
 use crate::{
     config,
     files::{Look, tls::Metrics},
@@ -11,7 +11,7 @@ use crate::{
         bootstrap,
         link::Link,
         peers::{Lane, Peers},
-        tls::{Client, Tls},
+        tls::{self, Client, Tls},
     },
 };
 use flotilla_proto::wire::cluster::{DiscoverRequest, OperatorRequest, operator_client::OperatorClient};
@@ -24,11 +24,15 @@ use tonic::Code;
 
 /// A CA and one certificate for 127.0.0.1, as files.
 fn make_files(dir: &Path) -> config::ClusterTls {
+    make_files_for(dir, "127.0.0.1")
+}
+
+fn make_files_for(dir: &Path, host: &str) -> config::ClusterTls {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
     let key = KeyPair::generate().unwrap();
-    let node = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
+    let node = CertificateParams::new(vec![host.to_owned()]).unwrap().signed_by(&key, &authority).unwrap();
     let files =
         config::ClusterTls { certificate: dir.join("node.pem"), key: dir.join("node.key"), ca: dir.join("ca.pem") };
     fs::create_dir_all(dir).unwrap();
@@ -140,7 +144,7 @@ async fn all_cas_of_the_file_are_trusted_and_a_removed_one_only_for_a_few_second
     for files in [&own, &other] {
         fs::write(&files.ca, format!("{own_ca}{other_ca}")).unwrap();
     }
-    let (server, mut reloader) = Tls::open(&own, Metrics::default()).unwrap();
+    let (server, mut reloader) = Tls::open(&own, None, Metrics::default()).unwrap();
     let [friend, stranger] = [&own, &other].map(|files| Tls::load(files).unwrap());
     let (stays, leaves) = (meet(&friend, &server).await.unwrap(), meet(&stranger, &server).await.unwrap());
 
@@ -157,7 +161,7 @@ async fn all_cas_of_the_file_are_trusted_and_a_removed_one_only_for_a_few_second
 async fn a_new_ca_file_without_the_ca_of_the_nodes_own_certificate_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let [own, other] = ["own", "other"].map(|name| make_files(&dir.path().join(name)));
-    let (server, mut reloader) = Tls::open(&own, Metrics::default()).unwrap();
+    let (server, mut reloader) = Tls::open(&own, None, Metrics::default()).unwrap();
     let friend = Tls::load(&own).unwrap();
     fs::copy(&other.ca, &own.ca).unwrap();
     assert!(matches!(reloader.look().await, Look::Unsettled));
@@ -166,4 +170,35 @@ async fn a_new_ca_file_without_the_ca_of_the_nodes_own_certificate_is_refused() 
     fs::copy(&other.certificate, &own.certificate).unwrap();
     fs::copy(&other.key, &own.key).unwrap();
     assert!(matches!(reloader.look().await, Look::Replaced));
+}
+
+#[tokio::test]
+async fn a_certificate_for_another_host_is_reported_and_replaces_no_right_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let own = make_files(dir.path());
+    assert_eq!(tls::check(&own, "127.0.0.1:1").unwrap(), [""; 0]);
+    let (_, mut reloader) = Tls::open(&own, Some("127.0.0.1:1"), Metrics::default()).unwrap();
+    make_files_for(dir.path(), "wrong.example");
+    assert!(matches!(reloader.look().await, Look::Unsettled));
+    assert!(matches!(reloader.look().await, Look::Refused(_)));
+    let flaws = tls::check(&own, "127.0.0.1:1").unwrap();
+    assert!(flaws.concat().contains("is not valid for 127.0.0.1, the host in cluster.advertise"), "{flaws:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_says_that_its_certificate_keeps_it_out() {
+    let mut cluster = Cluster::new(1);
+    let own = make_files(&cluster.dir.path().join("own"));
+    let wrong = make_files_for(&cluster.dir.path().join("wrong"), "wrong.example");
+    let both = [&own.ca, &wrong.ca].map(|path| fs::read_to_string(path).unwrap()).concat();
+    for files in [&own, &wrong] {
+        fs::write(&files.ca, &both).unwrap();
+    }
+    cluster.tls = Some(own);
+    cluster.start_all().await;
+    cluster.tls = Some(wrong);
+    let new = cluster.add();
+    cluster.start(new).await;
+    let is_clear = |text: &String| text.starts_with("TLS handshakes") && text.contains("the cluster refused this node");
+    until("the reason", || cluster.store(new).obstacle().filter(is_clear)).await;
 }

@@ -10,7 +10,10 @@ use flotilla_tests::{
 use http::Method;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::time::{Duration, Instant};
+use std::{
+    cell::RefCell,
+    time::{Duration, Instant},
+};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Delays with which a deleted blob is gone within seconds.
@@ -137,12 +140,11 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
         cluster.nodes[1].log_text().contains(r#"Starting(\"the blob store now belongs to"#).then_some(())
     })
     .await;
-    // Two of them elect a leader, but their fences stay closed.
+    // Two of them elect a leader, which then stops.
     cluster.nodes[2].start().unwrap();
-    wait_for("the old nodes to have a leader", LIMIT, || async {
-        let status: Value =
-            serde_json::from_slice(&cluster.nodes[2].operate(&["status", "--json"], LIMIT).await.ok()?.stdout).ok()?;
-        (status["leader"].is_number() && status["problem"].as_str()?.contains("now belongs to cluster")).then_some(())
+    let old = RefCell::new(&mut cluster.nodes[1..]);
+    wait_for("an old node to stop", LIMIT, || async {
+        old.borrow_mut().iter_mut().any(|node| !node.is_running()).then_some(())
     })
     .await;
     for old in [1, 2] {
@@ -153,4 +155,20 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
         cluster.restart(old).await.unwrap();
     }
     assert_eq!(check_tag("team/app", "v1", &cluster.addresses()).await.unwrap(), digest);
+}
+
+#[tokio::test]
+async fn a_node_with_the_store_of_another_cluster_stops_and_the_others_serve() {
+    let mut cluster = Cluster::builder().start().await.unwrap();
+    let other = cluster.dir().join("other");
+    std::fs::create_dir(&other).unwrap();
+    std::fs::write(other.join("flotilla.json"), r#"{"cluster_id":"other","incarnation":"i","token":"t"}"#).unwrap();
+    let wrong = cluster.leader().await;
+    cluster.nodes[wrong].stop().await.unwrap();
+    let node = &mut cluster.nodes[wrong];
+    node.environment.push(("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY".to_owned(), other.display().to_string()));
+    node.start().unwrap();
+    assert!(!node.process().wait(LIMIT).await.unwrap().success());
+    assert!(node.log_text().contains("check that storage names the right bucket"), "{}", node.log_text());
+    cluster.nodes[(wrong + 1) % 3].client().push_image("team/app", "v1", "v1").await.unwrap();
 }

@@ -392,6 +392,7 @@ impl Node {
         settings_of_gc: &mut GcSettings,
         settings_of_events: &mut EventSettings,
     ) -> anyhow::Result<String> {
+        let mut had_moved = false;
         let cluster_id = loop {
             let barrier = self.raft.barrier(Instant::now() + PATIENCE).await;
             match (barrier, self.raft.cluster_id()) {
@@ -399,6 +400,12 @@ impl Node {
                 // Logged once for each reason.
                 (Err(error), _) => {
                     if let Ok(moved) = store_marker::moved(&*self.raft, &*self.blobs).await {
+                        // As the leader or as a voter, this node would be in the way of nodes that see the right store.
+                        let is_in_the_way = self.raft.is_leader() || self.raft.health().others_serve;
+                        if let Some(reason) = moved.as_ref().filter(|_| had_moved && is_in_the_way) {
+                            anyhow::bail!("{reason}");
+                        }
+                        had_moved = moved.is_some();
                         self.raft.set_fence(moved);
                     }
                     let reason =

@@ -26,6 +26,8 @@ pub(super) const RESERVE: u64 = 32 << 20;
 const FULL: u64 = 64 << 20;
 /// Reserved space left for the log, in bytes, below which a node with a full disk also refuses entries from the leader.
 const SPENT: u64 = 8 << 20;
+/// Size of the entries, in bytes, that such a node still accepts if a new leader needs them.
+const OVERDRAFT: u64 = 2 << 20;
 /// Free space, in bytes, from which a full disk no longer counts as full.
 pub(super) const ROOMY: u64 = 96 << 20;
 /// Used space, in percent, from which operators are warned.
@@ -83,6 +85,8 @@ pub struct Disk {
     room: AtomicU8,
     /// True if the space reserved for the log or for the state is almost used up.
     spent: AtomicBool,
+    /// Bytes that were accepted since then.
+    overdrawn: AtomicU64,
     /// Free space and size in bytes; 0 if they are unknown.
     free: AtomicU64,
     size: AtomicU64,
@@ -97,6 +101,7 @@ impl Disk {
             looks: Arc::default(),
             room: AtomicU8::new(Room::Enough as u8),
             spent: AtomicBool::new(false),
+            overdrawn: AtomicU64::new(0),
             free: AtomicU64::new(0),
             size: AtomicU64::new(0),
         });
@@ -121,6 +126,12 @@ impl Disk {
     /// True if there is no space for entries from the leader either. This node then falls behind.
     pub fn is_spent(&self) -> bool {
         self.is_full() && self.spent.load(Ordering::Relaxed)
+    }
+
+    /// True if a spent disk can still take an entry of this size in bytes, which then counts as taken.
+    pub fn overdraw(&self, bytes: u64) -> bool {
+        let add = |taken: u64| Some(taken + bytes).filter(|sum| *sum <= OVERDRAFT);
+        self.overdrawn.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_ok()
     }
 
     /// Free space and size in bytes; 0 if they are unknown.
@@ -150,6 +161,9 @@ impl Disk {
             () => Room::Enough,
         };
         let before = self.room.swap(room as u8, Ordering::Relaxed);
+        if room != Room::Full {
+            self.overdrawn.store(0, Ordering::Relaxed);
+        }
         if before != room as u8 {
             let (dir, mib) = (self.dir.display(), free >> 20);
             match room {
@@ -212,6 +226,18 @@ mod tests {
         assert!(progress.stalled() < Duration::from_millis(20), "something ended");
         drop(second);
         assert_eq!(progress.stalled(), Duration::ZERO);
+    }
+
+    #[test]
+    fn a_disk_is_overdrawn_only_a_little_until_it_has_room_again() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::watch(dir.path(), Threads::Caller).unwrap();
+        assert_eq!(
+            [OVERDRAFT + 1, OVERDRAFT - 1, 2, 1, 1].map(|bytes| disk.overdraw(bytes)),
+            [false, true, false, true, false]
+        );
+        disk.look();
+        assert!(disk.overdraw(OVERDRAFT));
     }
 
     #[test]

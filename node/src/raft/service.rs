@@ -341,10 +341,14 @@ fn append_request(request: wire::AppendRequest) -> Result<AppendRequest, super::
 fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> Result<AppendRequest, String> {
     let fence = host.fence.get().map(Arc::unwrap_or_clone);
     let (leader, committed, is_fenced) = (request.vote.leader_id, request.leader_commit, fence.is_some());
-    // A new leader serves no reads before its own entry is committed, and so the few open changes that come before it.
+    // A new leader serves no reads before its own entry is committed, and so the changes of earlier terms that come before it.
     let is_inherited = |entry: &Entry| entry.log_id.leader_id != leader && Some(entry.log_id) > committed;
-    let is_refused =
-        |entry: &Entry| matches!(entry.payload, EntryPayload::Normal(_)) && (is_fenced || !is_inherited(entry));
+    let is_refused = |entry: &Entry| match &entry.payload {
+        EntryPayload::Normal(proposal) => {
+            is_fenced || !is_inherited(entry) || !replica.disk.overdraw(proposal.0.len() as u64)
+        }
+        _ => false,
+    };
     if let Some(reason) = fence.or_else(|| replica.disk.is_spent().then(|| "the disk is full".to_owned())) {
         match request.entries.iter().position(is_refused) {
             Some(0) => return Err(reason),

@@ -316,7 +316,7 @@ async fn pushes_are_refused_and_pulls_go_on_while_only_the_leader_has_room() {
     }
     let (mut cluster, _disks) = on_own_disks().await;
     let leader = cluster.leader().await;
-    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    let mut followers = [(leader + 1) % 3, (leader + 2) % 3];
     for node in followers {
         fill(&cluster.nodes[node].data.join("ballast"));
     }
@@ -328,7 +328,11 @@ async fn pushes_are_refused_and_pulls_go_on_while_only_the_leader_has_room() {
         error.to_string().contains("the disks of the registry are full").then_some(())
     })
     .await;
-    // Only the leader has that push in its log, so it wins the election.
+    // Only the leader has that push in its log, so it wins the election. One of the followers has all earlier ones.
+    let applied = async |node: usize| cluster.nodes[node].status().await.unwrap().applied_index;
+    if applied(followers[0]).await < applied(followers[1]).await {
+        followers.reverse();
+    }
     for node in &mut cluster.nodes {
         node.kill();
     }

@@ -340,16 +340,18 @@ fn append_request(request: wire::AppendRequest) -> Result<AppendRequest, super::
 /// same applies while the fence is closed: the leader may not be able to read the marker of the store.
 fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> Result<AppendRequest, String> {
     let fence = host.fence.get().map(Arc::unwrap_or_clone);
-    let (leader, committed, is_fenced) = (request.vote.leader_id, request.leader_commit, fence.is_some());
-    // A new leader serves no reads before its own entry is committed, and so the changes of earlier terms that come before it.
-    let is_inherited = |entry: &Entry| entry.log_id.leader_id != leader && Some(entry.log_id) > committed;
-    let is_refused = |entry: &Entry| match &entry.payload {
-        EntryPayload::Normal(proposal) => {
-            is_fenced || !is_inherited(entry) || !replica.disk.overdraw(proposal.0.len() as u64)
-        }
-        _ => false,
-    };
+    let is_fenced = fence.is_some();
     if let Some(reason) = fence.or_else(|| replica.disk.is_spent().then(|| "the disk is full".to_owned())) {
+        // A new leader serves no reads before its own entry is committed. To get there, it sends entries that this node has
+        // already, and then the changes that earlier leaders have left open.
+        let (leader, last) = (request.vote.leader_id, replica.raft.metrics().borrow_watched().last_log_index);
+        let fits = |id: LogId, bytes: usize| {
+            id.leader_id != leader && (Some(id.index) <= last || replica.disk.overdraw(bytes as u64))
+        };
+        let is_refused = |entry: &Entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => is_fenced || !fits(entry.log_id, proposal.0.len()),
+            _ => false,
+        };
         match request.entries.iter().position(is_refused) {
             Some(0) => return Err(reason),
             Some(first) => request.entries.truncate(first),

@@ -78,7 +78,11 @@ impl Simulator {
         let files = tempfile::tempdir().unwrap();
         // libfaketime needs a positive number with many digits.
         let scrambled = (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 1;
-        let output = Command::new(env::current_exe().unwrap())
+        // With a planted bug, a simulation may run for very long. It is then killed, and has found nothing.
+        let cpu_seconds = if bug.is_some() { "--cpu=10" } else { "--cpu=600" };
+        let output = Command::new("prlimit")
+            .arg(cpu_seconds)
+            .arg(env::current_exe().unwrap())
             .args(["--exact", TEST, "--nocapture", "--test-threads=1"])
             .env(VARIABLE, bug.map(|bug| format!("{bug:?}")).unwrap_or_default())
             .env("TMPDIR", files.path())
@@ -88,7 +92,8 @@ impl Simulator {
             .output()
             .unwrap();
         let errors = String::from_utf8_lossy(&output.stderr);
-        let failure = (!output.status.success()).then(|| errors.trim().to_owned());
+        let is_undecided = bug.is_some() && output.status.code().is_none();
+        let failure = (!output.status.success() && !is_undecided).then(|| errors.trim().to_owned());
         Run { output: String::from_utf8_lossy(&output.stdout).into_owned() + &errors, failure }
     }
 

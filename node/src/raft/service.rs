@@ -337,7 +337,8 @@ fn append_request(request: wire::AppendRequest) -> Result<AppendRequest, super::
 
 /// Refuses entries that this node could not apply or has no disk space for, so that they do not count as acknowledged. On a full
 /// disk it still accepts the entries before the first change, because the entry of a new leader and memberships are small. The
-/// same applies while the fence is closed: the leader may not be able to read the marker of the store.
+/// same applies while the fence is closed: the leader may not be able to read the marker of the store. Only a full disk also
+/// accepts a few changes of earlier leaders.
 fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> Result<AppendRequest, String> {
     let fence = host.fence.get().map(Arc::unwrap_or_clone);
     let is_fenced = fence.is_some();

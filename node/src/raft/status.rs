@@ -89,7 +89,7 @@ impl RaftStore {
         })
     }
 
-    /// What a node without a leader waits for.
+    /// Reason why a node without a leader waits.
     fn wait_without_leader(&self) -> String {
         let Some(parts) = self.host.parts() else {
             return match (self.host.refusal.get(), self.host.silent_peers.get()) {

@@ -161,7 +161,7 @@ fn source(files: ClusterTls, advertise: Option<&str>) -> Source<Sides> {
     }
 }
 
-/// What was right in the last files. It must be right in the new ones, too.
+/// Checks that the last files have passed. New files must pass them, too.
 #[derive(Default)]
 struct Before {
     /// They had the CA of this node's own certificate.

@@ -20,6 +20,7 @@ pub mod lifecycle;
 pub mod metadata;
 pub mod node;
 pub mod operator;
+pub mod ownership;
 pub mod proxy;
 pub mod raft;
 pub mod registry;

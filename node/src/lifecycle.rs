@@ -4,7 +4,14 @@
 //! handed over) → the tracked tasks end → Raft stops. [`Lifecycle::stop`] ends all work at once.
 
 use futures_util::FutureExt as _;
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::task::JoinHandle;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -18,6 +25,7 @@ struct Inner {
     leaving: CancellationToken,
     draining: CancellationToken,
     stopping: CancellationToken,
+    restarts: AtomicBool,
 }
 
 impl Lifecycle {
@@ -55,6 +63,17 @@ impl Lifecycle {
     /// Begins a soft stop.
     pub fn leave(&self) {
         self.0.leaving.cancel();
+    }
+
+    /// Begins a soft stop, after which the program starts again.
+    pub fn restart(&self) {
+        self.0.restarts.store(true, Ordering::Relaxed);
+        self.leave();
+    }
+
+    /// True after [`Lifecycle::restart`].
+    pub fn restarts(&self) -> bool {
+        self.0.restarts.load(Ordering::Relaxed)
     }
 
     /// Accepts no new work from now on.

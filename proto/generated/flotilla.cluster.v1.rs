@@ -229,7 +229,19 @@ pub struct Applied {
 }
 /// Sent to all other nodes: by a starting node before it votes, and by every running node twice per second.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CompareRequest {}
+pub struct CompareRequest {
+    /// Last entry that the caller knows to be committed.
+    #[prost(message, optional, tag = "1")]
+    pub fingerprint: ::core::option::Option<Fingerprint>,
+}
+/// CRC-32 of a committed log entry without its secrets. Disks that went back in time can give one log id to two entries.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fingerprint {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint32, tag = "2")]
+    pub crc32: u32,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CompareResponse {
     #[prost(message, optional, tag = "1")]
@@ -245,7 +257,7 @@ pub struct CompareResponse {
     /// True if the caller has recently answered this node's own calls.
     #[prost(bool, tag = "5")]
     pub reaches_you: bool,
-    /// True if this node can lead: its disk responds and has free space.
+    /// True if this node can lead: its disk responds and has free space, and it is not about to stop.
     #[prost(bool, tag = "6")]
     pub is_fit: bool,
     /// True if a leader has recently confirmed a read of this node.
@@ -274,6 +286,30 @@ pub struct CompareResponse {
     /// True if the disk is so full that this node refuses new entries.
     #[prost(bool, tag = "15")]
     pub is_spent: bool,
+    /// Of the entry `committed`; absent if it was purged from the log.
+    #[prost(message, optional, tag = "16")]
+    pub fingerprint: ::core::option::Option<Fingerprint>,
+    /// True if this node has committed the entry in the request, false if another one at its index; absent if it cannot tell.
+    #[prost(bool, optional, tag = "17")]
+    pub has_same_entry: ::core::option::Option<bool>,
+    /// Last entry of the log.
+    #[prost(message, optional, tag = "18")]
+    pub last_log: ::core::option::Option<LogId>,
+    /// True until this node has compared its log with the archive.
+    #[prost(bool, tag = "19")]
+    pub is_unchecked: bool,
+    /// Reason why this node does not serve clients, or why their pushes are not safe; empty if there is none.
+    #[prost(string, tag = "20")]
+    pub problem: ::prost::alloc::string::String,
+    /// Wall clock of this node in Unix milliseconds.
+    #[prost(uint64, tag = "21")]
+    pub wall: u64,
+    /// Time that the disk takes for a synced write, in milliseconds.
+    #[prost(uint64, tag = "22")]
+    pub sync_ms: u64,
+    /// True if this node serves nothing until the blob store answers, a majority decides, or an operator does.
+    #[prost(bool, tag = "23")]
+    pub is_held: bool,
 }
 /// `operations` are encoded `metadata.Operation`s. The outcomes are encoded `metadata.Outcome`s, in the same order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -329,10 +365,10 @@ pub mod read_index_response {
     }
 }
 /// A change of the members that an operator requested. `remove` and `promote` contain the ID of the node. `transfer` contains the
-/// ID of the next leader; 0 for the best voter.
+/// ID of the next leader; 0 for the best voter. `resign` contains the ID of a voter that stops, and gives its seat to a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeNodesRequest {
-    #[prost(oneof = "change_nodes_request::Change", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "change_nodes_request::Change", tags = "1, 2, 3, 4, 5")]
     pub change: ::core::option::Option<change_nodes_request::Change>,
 }
 /// Nested message and enum types in `ChangeNodesRequest`.
@@ -347,6 +383,8 @@ pub mod change_nodes_request {
         Promote(u64),
         #[prost(uint64, tag = "4")]
         Transfer(u64),
+        #[prost(uint64, tag = "5")]
+        Resign(u64),
     }
 }
 /// Removes `node` and gives its seat to the learner `by`; 0 for the best learner.
@@ -406,6 +444,12 @@ pub struct DiscoverResponse {
     pub leader: ::core::option::Option<u64>,
     #[prost(string, tag = "8")]
     pub cluster_name: ::prost::alloc::string::String,
+    /// Reason why this node has not started Raft, if it waits for the blob store or for an operator.
+    #[prost(string, tag = "9")]
+    pub obstacle: ::prost::alloc::string::String,
+    /// ID of this node, if it only waits for a majority of the voters before it starts Raft.
+    #[prost(uint64, optional, tag = "10")]
+    pub waiting_voter: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PromiseRequest {

@@ -234,6 +234,8 @@ async fn a_mistake_is_undone_and_the_old_cluster_changes_nothing() {
     assert!(code == 1 && page.contains("has the metadata of a node"), "{page}");
     cluster.wipe(0).unwrap();
     let (code, page) = cluster.nodes[0].command("restore", &["--at", &at]).await;
+    assert!(code == 1 && page.contains("stop all its nodes first"), "{page}");
+    let (code, page) = cluster.nodes[0].command("restore", &["--at", &at, "--force"]).await;
     assert!(code == 0 && page.contains(&format!("up to index {at}")), "{page}");
     for old in &cluster.nodes[1..] {
         assert!(old.log_text().contains("refusing all changes"), "the old cluster still accepts changes");

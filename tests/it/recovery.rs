@@ -10,10 +10,7 @@ use flotilla_tests::{
 use http::Method;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::{
-    cell::RefCell,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 const LIMIT: Duration = Duration::from_secs(60);
 /// Delays with which a deleted blob is gone within seconds.
@@ -131,29 +128,22 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
     let after = store.objects().await.unwrap();
     assert!(before.keys().all(|key| after.contains_key(key)), "{before:?}\n{after:?}");
 
-    // An old node that returns alone finds no leader.
-    for old in [1, 2] {
-        cluster.nodes[old].kill();
-    }
-    cluster.nodes[1].start().unwrap();
-    wait_for("the old node to give the reason", LIMIT, || async {
-        cluster.nodes[1].log_text().contains(r#"Starting(\"the blob store now belongs to"#).then_some(())
-    })
-    .await;
-    // Two of them elect a leader, which then stops.
-    cluster.nodes[2].start().unwrap();
-    let old = RefCell::new(&mut cluster.nodes[1..]);
-    wait_for("an old node to stop", LIMIT, || async {
-        old.borrow_mut().iter_mut().any(|node| !node.is_running()).then_some(())
-    })
-    .await;
+    // Old nodes that return elect no leader, and wait for the operator.
     for old in [1, 2] {
         cluster.nodes[old].kill();
     }
     for old in [1, 2] {
-        cluster.wipe(old).unwrap();
-        cluster.restart(old).await.unwrap();
+        cluster.nodes[old].start().unwrap();
+        wait_for("the old node to give the reason", LIMIT, || async {
+            cluster.nodes[old].log_text().contains(r#"Starting(\"the blob store now belongs to"#).then_some(())
+        })
+        .await;
     }
+    for old in [1, 2] {
+        assert!(cluster.nodes[old].ask(&["status"]).await.contains("leader unknown"));
+        cluster.nodes[old].ask(&["store", "yield"]).await;
+    }
+    cluster.wait_ready().await;
     assert_eq!(check_tag("team/app", "v1", &cluster.addresses()).await.unwrap(), digest);
 }
 

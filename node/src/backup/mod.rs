@@ -1,14 +1,12 @@
 //! Archive of the metadata in the blob store, so that the store alone is enough to restore the registry (`docs/backup.md`).
 //!
 //! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. `worker` archives the log, `snapshots`
-//! the state. `restore` has the steps of a restore, and `origin` begins one when a node starts without metadata. Read `format` next.
+//! the state. `restore` has the steps of a restore, and `lineage` links the archives of a registry. Read `format` next.
 
-pub(crate) mod call;
 pub(crate) mod drill;
 pub mod format;
-mod lineage;
+pub(crate) mod lineage;
 mod metrics;
-mod origin;
 mod progress;
 pub mod read;
 pub(crate) mod restore;
@@ -17,10 +15,9 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod worker;
-mod write;
+pub(crate) mod write;
 
 pub use metrics::Metrics;
-pub use origin::Origin;
 pub use status::status;
 pub use worker::Archiver;
 
@@ -37,7 +34,7 @@ const EXPIRY_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration:
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].
 pub fn run(archiver: &Arc<Archiver>, services: &mut JoinSet<()>, supervisor: &Supervisor) {
     services.spawn(archiver.clone().run());
-    supervisor.run(Snapshots(archiver.clone()), SNAPSHOT_INTERVAL);
+    supervisor.run(Snapshots::new(archiver.clone()), SNAPSHOT_INTERVAL);
     let (shortest, longest) = EXPIRY_INTERVAL;
     supervisor.run(Expiry::new(archiver.clone()), (archiver.window / 8).clamp(shortest, longest));
 }

@@ -17,6 +17,8 @@ use std::{
 
 /// Number of objects that are read at the same time.
 const READS: usize = 16;
+/// Milliseconds by which an archived time may be ahead of this machine's clock.
+const FUTURE_MS: u64 = 10 * 60_000;
 
 /// Errors of reading an archive.
 #[derive(Debug, thiserror::Error)]
@@ -174,6 +176,21 @@ impl Archive {
         Ok(Some(log.end(snapshot)))
     }
 
+    /// The last archived entry, even if it cannot be restored. Parts of its id that cannot be read are 0. `None` if there is none.
+    pub async fn end(&self) -> Result<Option<wire::LogId>, Error> {
+        let snapshot =
+            self.snapshots.last().map(|last| wire::LogId { term: last.name.term, node_id: 0, index: last.name.index });
+        let mut newest = None;
+        self.each_log(snapshot.map_or(0, |id| id.index), |name, object| newest = Some((name.last, object))).await?;
+        let Some((index, object)) = newest else { return Ok(snapshot) };
+        let last = match messages(&*self.store, &object).await {
+            Ok(mut messages) => messages.pop().and_then(|last| wire::Entry::decode(last).ok()?.log_id),
+            Err(error @ Error::Store(_)) => return Err(error),
+            Err(_) => None,
+        };
+        Ok(last.or(Some(wire::LogId { index, ..wire::LogId::default() })))
+    }
+
     /// All moments that can be restored, oldest first. Between two spans there is a hole. Lists the whole archive.
     pub async fn spans(&self) -> Result<Vec<Span>, Error> {
         let Some(first) = self.snapshots.first() else { return Ok(Vec::new()) };
@@ -247,6 +264,11 @@ impl Snapshot {
         Point { index: self.name.index, wall_ms: self.name.wall_ms }
     }
 
+    /// True if no part is missing or empty.
+    pub(super) fn is_whole(&self) -> bool {
+        (0..=self.last).all(|number| self.parts.get(&number).is_some_and(|part| part.length > 0))
+    }
+
     /// Total length of its objects in bytes.
     pub fn bytes(&self) -> u64 {
         self.parts.values().map(|part| part.length).sum()
@@ -297,7 +319,7 @@ fn until_error<T: Send + 'static>(
 }
 
 /// Calls `take` for each object under `prefix` that sorts after `after`.
-pub(super) async fn each(
+pub(crate) async fn each(
     store: &dyn BlobStore,
     prefix: &str,
     mut after: Option<String>,
@@ -320,6 +342,10 @@ pub(super) async fn messages(store: &dyn BlobStore, object: &Object) -> Result<V
     while let Some(piece) = pieces.try_next().await? {
         bytes.extend_from_slice(&piece);
     }
+    if (bytes.len() as u64) < object.length {
+        let context = format!("it has returned only {} of the {} bytes of {}", bytes.len(), object.length, object.key);
+        return Err(blobstore::Error::Unavailable { context, source: None }.into());
+    }
     let unusable = |reason| Error::Unusable { key: object.key.clone(), reason };
     format::messages(&object.key, &bytes.freeze()).map_err(unusable)
 }
@@ -340,6 +366,11 @@ pub(super) fn wall_ms(operations: &[words::Operation]) -> u64 {
     operations.iter().map(|operation| operation.proposed_wall).max().unwrap_or(0)
 }
 
+/// A time, or 0 if it is in the future. Such a time is that of a wrong clock, and would hide all later ones.
+pub(super) fn past(wall_ms: u64) -> u64 {
+    if wall_ms > clock::wall_ms().saturating_add(FUTURE_MS) { 0 } else { wall_ms }
+}
+
 /// Ranges of log entries without gaps, in ascending order.
 #[derive(Debug, Default)]
 pub(super) struct Ranges(Vec<LogName>);
@@ -347,7 +378,7 @@ pub(super) struct Ranges(Vec<LogName>);
 impl Ranges {
     /// Adds a range. It must not end before an earlier one.
     pub(super) fn add(&mut self, name: &LogName) {
-        let mut range = *name;
+        let mut range = LogName { wall_ms: past(name.wall_ms), ..*name };
         while let Some(before) = self.0.pop_if(|before| before.last + 1 >= range.first) {
             range.first = range.first.min(before.first);
             range.wall_ms = range.wall_ms.max(before.wall_ms);
@@ -399,7 +430,7 @@ impl Merge {
             let log_id = entry.log_id.filter(|id| id.index == index).ok_or_else(|| damaged(key))?;
             if index > self.last {
                 (self.last, self.term) = (index, Some(log_id.term));
-                self.wall_ms = self.wall_ms.max(wall_ms(&operations(&entry)));
+                self.wall_ms = self.wall_ms.max(past(wall_ms(&operations(&entry))));
                 self.seen.push_back(message);
                 entries.push(Entry { point: Point { index, wall_ms: self.wall_ms }, entry });
             } else if let Some(at) = index.checked_sub(seen_first)

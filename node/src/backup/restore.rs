@@ -3,20 +3,19 @@
 //! 1. [`Source::load`] reads the newest snapshot before the moment, and the log after it. Damage is found here, before anything
 //!    changes.
 //! 2. [`Successor::announce`] makes a new cluster the owner of the blob store. The old cluster notices this within seconds, and then
-//!    refuses all changes (`node::store_marker`).
+//!    refuses all changes (`ownership`).
 //! 3. [`Source::advance`] reads what the old cluster has archived since.
 //! 4. [`Successor::take`] hands the state to the new cluster, and begins its archive. After an interruption before the end of this
 //!    step, the next restore finds the old archive through `lineage`.
 
 use super::{
     format::Place,
-    lineage::Parent,
+    lineage::{self, Lineage, Parent},
     read::{self, Archive, Entry, Moment, Point, Snapshot},
     write,
 };
 use crate::{
-    blobstore::{BlobStore, Key},
-    node::store_marker::Marker,
+    blobstore::{BlobStore, Key, Kind, Marker},
     raft::{
         self,
         offline::{Restored, new_store},
@@ -27,12 +26,7 @@ use anyhow::{Context, ensure};
 use flotilla_proto::wire::{cluster as wire, metadata as words};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    iter::successors,
-    path::Path,
-    sync::Arc,
-};
+use std::{collections::BTreeSet, path::Path, sync::Arc};
 use tokio::{sync::mpsc, task::spawn_blocking};
 use tokio_util::sync::CancellationToken;
 
@@ -104,7 +98,7 @@ impl Source {
     }
 
     /// True if an operator has chosen an earlier moment than the last one, in a restore that did not finish.
-    pub(super) fn was_chosen(&self) -> bool {
+    pub(crate) fn was_chosen(&self) -> bool {
         self.end.last.is_some()
     }
 
@@ -138,9 +132,12 @@ impl Source {
                 Ok(Some(Entry { point, entry })) => {
                     bytes += entry.encoded_len();
                     batch.push(entry);
-                    last = Point { index: point.index, wall_ms: point.wall_ms.max(last.wall_ms) };
+                    last = Point { index: point.index, wall_ms: point.wall_ms.max(read::past(last.wall_ms)) };
                 }
                 Ok(None) => break,
+                Err(error @ read::Error::Store(_)) => {
+                    return Err(error).context("the blob store has failed before the end of the archive: try again");
+                }
                 Err(error) => return Err(error).with_context(|| last_good(loaded.reached)),
             }
         }
@@ -157,7 +154,7 @@ fn last_good(reached: Point) -> String {
 }
 
 /// True if a part of the archive is missing or damaged.
-pub(super) fn is_damage(error: &anyhow::Error) -> bool {
+pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
     let is_missing = error.downcast_ref::<read::Error>().is_some_and(|error| !matches!(error, read::Error::Store(_)));
     is_missing || matches!(error.downcast_ref(), Some(raft::Error::Damaged { .. }))
 }
@@ -215,13 +212,10 @@ async fn later_places(
     if owner.as_ref() == Some(restored) {
         return Ok(Vec::new());
     }
-    let mut parents = BTreeMap::new();
-    for place in read::places(blobs).await? {
-        parents.extend(Parent::of(blobs, &place).await?.map(|parent| (place, parent.place)));
-    }
-    let ancestry = |place| successors(place, |place: &&Place| parents.get(*place)).take(parents.len() + 1);
-    let attempts = parents.keys().filter(|place| ancestry(Some(*place)).skip(1).any(|older| older == restored));
-    let later: BTreeSet<_> = ancestry(owner.as_ref()).take_while(|place| *place != restored).chain(attempts).collect();
+    let lineage = Lineage::read(blobs).await?;
+    let attempts = lineage.places().filter(|place| lineage.ancestors(place).any(|older| older == restored));
+    let owners = owner.iter().flat_map(|owner| std::iter::once(owner).chain(lineage.ancestors(owner)));
+    let later: BTreeSet<_> = owners.take_while(|place| *place != restored).chain(attempts).collect();
     let stored = |Place { cluster_id, incarnation }| words::StorePlace { cluster_id, incarnation };
     Ok(later.into_iter().cloned().map(stored).collect())
 }
@@ -258,32 +252,37 @@ impl From<&Marker> for Place {
 /// New cluster that takes the place of an archived one.
 pub struct Successor {
     store: words::Store,
+    kind: Kind,
 }
 
 impl Successor {
-    /// Makes a new cluster the owner of the blob store. `owner` is the present marker.
-    pub async fn announce(
+    /// Makes a new cluster the owner of the blob store. `owner` is the present marker, and `kind` that of the new one.
+    pub(crate) async fn announce(
         blobs: &dyn BlobStore,
         source: &Source,
         loaded: &Loaded,
         owner: Option<&Marker>,
+        kind: Kind,
     ) -> anyhow::Result<Self> {
         let earlier = later_places(blobs, owner, &source.archive.place).await?;
-        let new = Self { store: words::Store { earlier, ..new_store() } };
+        let new = Self { store: words::Store { earlier, ..new_store() }, kind };
         let last = match source.end.moment {
             // The old cluster may still archive changes.
             Moment::Newest => source.end.last,
             Moment::Index(_) | Moment::Time(_) => Some(loaded.reached.index),
         };
         Parent { place: source.archive.place.clone(), last }.link(blobs, &new.place()).await?;
+        if let Some(old) = owner.map(Place::from).filter(|old| *old != source.archive.place) {
+            lineage::note_replaced(blobs, &new.place(), &old).await?;
+        }
         ensure_owner(blobs, owner).await?;
         new.marker().write(blobs).await?;
         Ok(new)
     }
 
     /// Marker that the blob store has now.
-    pub fn marker(&self) -> Marker {
-        self.store.clone().into()
+    pub(crate) fn marker(&self) -> Marker {
+        Marker::from(self.store.clone()).of_kind(self.kind)
     }
 
     fn place(&self) -> Place {
@@ -315,7 +314,10 @@ impl Successor {
         let finish = move |cluster: &mut words::Cluster| {
             cluster.gc = held.or(gc);
             if let Some(store) = &mut cluster.store {
-                store.earlier.retain(|place| !empty.contains(place));
+                let mut seen = BTreeSet::new();
+                store.earlier.retain(|place| {
+                    !empty.contains(place) && seen.insert((place.cluster_id.clone(), place.incarnation.clone()))
+                });
             }
         };
         let change = move || {

@@ -18,6 +18,7 @@ use crate::{
 use anyhow::Context;
 use async_trait::async_trait;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Bytes of the state that are read per second.
@@ -27,8 +28,22 @@ const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Shortest time between two snapshots that are written only because of the age of the last one.
 const AGE_MIN: Duration = Duration::from_secs(10);
 
+/// Time between two searches for missing objects.
+const INSPECT: Duration = Duration::from_secs(15);
+
 /// Worker that writes snapshots.
-pub struct Snapshots(pub Arc<Archiver>);
+pub struct Snapshots {
+    archiver: Arc<Archiver>,
+    /// Time of the last search for missing objects.
+    inspected: Instant,
+}
+
+impl Snapshots {
+    /// Worker for the archive of `archiver`.
+    pub fn new(archiver: Arc<Archiver>) -> Self {
+        Self { archiver, inspected: Instant::now() }
+    }
+}
 
 impl Archiver {
     /// Writes a snapshot and returns its name; `None` if `stop` was cancelled first.
@@ -57,19 +72,26 @@ impl Worker for Snapshots {
     const NAME: &'static str = "backup_snapshot";
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
-        let Some(progress) = self.0.progress() else { return Ok(Report::default()) };
-        let age_max = self.0.window.clamp(AGE_MIN, AGE_MAX);
-        if !progress.is_snapshot_due(self.0.raft.view()?.mono()?, millis(age_max)) {
+        if self.inspected.elapsed() >= INSPECT {
+            self.inspected = Instant::now();
+            // The task that archives the log reports a store that fails.
+            if let Err(error) = self.archiver.inspect(true).await {
+                tracing::debug!("cannot look for missing objects of the archive: {error:#}");
+            }
+        }
+        let Some(progress) = self.archiver.progress() else { return Ok(Report::default()) };
+        let age_max = self.archiver.window.clamp(AGE_MIN, AGE_MAX);
+        if !progress.is_snapshot_due(self.archiver.raft.view()?.mono()?, millis(age_max)) {
             return Ok(Report::default());
         }
         // Failed passes are repeated after longer and longer pauses, which would outlast an outage.
-        if self.0.probe().await.is_err() {
-            self.0.metrics.failures.inc();
+        if self.archiver.probe().await.is_err() {
+            self.archiver.metrics.failures.inc();
             return Ok(Report::default());
         }
         // Without the first snapshot, nothing can be restored.
         let pace = progress.reach().map(|_| Pace::new(RATE));
-        let written = self.0.write_snapshot(pace, stop).await.context("cannot archive a snapshot")?;
+        let written = self.archiver.write_snapshot(pace, stop).await.context("cannot archive a snapshot")?;
         Ok(Report { done: written.is_some().into(), more: false })
     }
 }

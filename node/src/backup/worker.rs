@@ -3,6 +3,8 @@
 //!
 //! Only committed entries are archived. So several nodes can only write the same entries, and need no lock.
 
+mod inspect;
+
 use super::{
     format::{Content, LogName, OBJECT_BYTES, Object, Place, SnapshotName},
     metrics::Metrics,
@@ -11,11 +13,18 @@ use super::{
     restore::is_damage,
     write,
 };
-use crate::{blobstore::BlobStore, clock, metadata::MetadataStore as _, raft::RaftStore, workers::gc::ensure_ours};
-use anyhow::{Context, ensure};
+use crate::{
+    blobstore::{BlobStore, Key},
+    clock,
+    metadata::MetadataStore as _,
+    raft::RaftStore,
+    workers::gc::ensure_ours,
+};
+use anyhow::Context;
 use flotilla_proto::wire::metadata::{self as words, command::Kind};
 use prost::Message as _;
 use std::{
+    collections::BTreeSet,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -29,8 +38,10 @@ const PAUSE: Duration = Duration::from_secs(1);
 const IDLE: Duration = Duration::from_secs(60);
 /// Longest wait for a sign that a store that has failed is available again.
 const PROBE: Duration = Duration::from_secs(3);
-/// Longest wait for the leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// Time for which the archive may lag behind before that is a problem.
+const LAG_MAX: Duration = Duration::from_secs(10);
+/// Largest number of own objects that are remembered.
+const KNOWN_MAX: usize = 10_000;
 /// Time for the last entries when the node stops.
 const LAST: Duration = Duration::from_secs(5);
 
@@ -44,6 +55,10 @@ pub struct Archiver {
     progress: Mutex<Option<Progress>>,
     /// The last object that this node has written, if it has changes and no other object follows it yet.
     unsealed: Mutex<Option<LogName>>,
+    /// Time at which the archive last had everything that it should have, and the reason why it has not since.
+    safe: Mutex<(Instant, Option<String>)>,
+    /// Objects of the log that this node has written, or compared with its own log.
+    known: Mutex<BTreeSet<Key>>,
     /// Cancelled when this node will acknowledge no more changes.
     closing: CancellationToken,
     /// Cancelled when the last entries are archived.
@@ -69,6 +84,8 @@ impl Archiver {
             metrics,
             progress,
             unsealed: Mutex::default(),
+            safe: Mutex::new((Instant::now(), None)),
+            known: Mutex::default(),
             closing,
             closed,
         }))
@@ -89,6 +106,11 @@ impl Archiver {
                         warn!("cannot archive the metadata in the blob store, will retry: {new}");
                     }
                 }
+            }
+            {
+                let mut safe = self.safe.lock().unwrap_or_else(PoisonError::into_inner);
+                let is_safe = failed.is_none() && self.progress().is_none_or(|progress| progress.reach().is_some());
+                *safe = (if is_safe { Instant::now() } else { safe.0 }, failed.clone());
             }
             failure = failed;
             let wanted = async {
@@ -116,6 +138,33 @@ impl Archiver {
         self.closing.cancel();
         // The limit is for the case that `run` has failed.
         let _ = timeout(LAST + PAUSE, self.closed.cancelled()).await;
+    }
+
+    /// Reason why the registry could not be restored with all its changes now. Only the leader knows it.
+    pub fn problem(&self) -> Option<String> {
+        let (since, failure) = self.safe.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let lacks_snapshot = self.progress().is_some_and(|progress| progress.reach().is_none());
+        (since.elapsed() > LAG_MAX && self.raft.is_leader()).then(|| match failure {
+            Some(failure) => format!("changes are not archived, and would be lost with the disks: {failure}"),
+            None if lacks_snapshot => {
+                "the archive cannot be restored until a new snapshot is written: see the log".to_owned()
+            }
+            None => "changes are not archived, and would be lost with the disks: the blob store is too slow".to_owned(),
+        })
+    }
+
+    /// Writes an object with log entries.
+    async fn write_log(&self, name: LogName, content: Content) -> anyhow::Result<()> {
+        let (pieces, sha256) = content.finish();
+        let key = name.key(&self.place, &sha256)?;
+        {
+            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            // Inspections replace the set, unless they fail.
+            if known.len() < KNOWN_MAX {
+                known.insert(key.clone());
+            }
+        }
+        write::object(&*self.store, key, pieces).await
     }
 
     /// Content of the archive, if this node is the leader and has read it.
@@ -185,9 +234,7 @@ impl Archiver {
         };
         let mut content = Content::default();
         content.push(&entry);
-        let (pieces, sha256) = content.finish();
-        let key = LogName { first: name.last, term_before: 0, ..name }.key(&self.place, &sha256)?;
-        write::object(&*self.store, key, pieces).await
+        self.write_log(LogName { first: name.last, term_before: 0, ..name }, content).await
     }
 
     /// Fails soon if the store is away.
@@ -196,12 +243,12 @@ impl Archiver {
         Ok(())
     }
 
-    /// Reads what the archive has. Fails on the leader if it has entries that the cluster has lost.
+    /// Reads what the archive has. Closes the fence if it has entries that the cluster has lost.
     async fn look(&self, term: u64, is_leader: bool) -> anyhow::Result<Progress> {
-        if is_leader {
-            self.raft.barrier(Instant::now() + PATIENCE).await?;
-        }
         let archive = Archive::open(&self.store, self.place.clone()).await?;
+        if is_leader {
+            self.ensure_has(archive.end().await?.map_or(0, |end| end.index)).await?;
+        }
         let anew = || {
             let last = self.raft.status().applied_index;
             Progress { term, last, last_term: 0, since: last + 1, snapshot: None, log_cost: 0 }
@@ -219,7 +266,7 @@ impl Archiver {
         archive.each_log(before.name.index, take).await?;
         let mut last = log.end(snapshot.point()).index;
         let newest = newest.filter(|(name, _)| name.last == last).map(|(_, object)| object);
-        let mut last_term = match self.check_end(last, &snapshot.name, newest, is_leader).await {
+        let mut last_term = match self.check_end(last, Some(&snapshot.name), newest).await {
             Err(error) if is_damage(&error) => {
                 warn!("{error:#}; the archive continues with a new snapshot");
                 self.metrics.holes.inc();
@@ -242,28 +289,24 @@ impl Archiver {
     async fn check_end(
         &self,
         last: u64,
-        snapshot: &SnapshotName,
+        snapshot: Option<&SnapshotName>,
         object: Option<Object>,
-        is_leader: bool,
     ) -> anyhow::Result<u64> {
         let here = self.raft.committed_after(last.saturating_sub(1)).await?.into_iter().next();
         let here = here.filter(|entry| entry.log_id.is_some_and(|id| id.index == last));
         let term = here.as_ref().and_then(|entry| entry.log_id).map(|id| id.term);
-        let archived_term = (snapshot.index == last).then_some(snapshot.term);
+        let archived_term = snapshot.filter(|snapshot| snapshot.index == last).map(|snapshot| snapshot.term);
         let is_lost = match (here, object) {
-            (None, _) => is_leader && self.raft.status().applied_index < last,
+            (None, _) => false,
             (Some(here), Some(object)) => {
                 let archived = read::messages(&*self.store, &object).await?;
                 archived.last().is_some_and(|archived| *archived != here.encode_to_vec())
             }
             (Some(_), None) => archived_term.is_some() && term != archived_term,
         };
-        ensure!(
-            !is_lost,
-            "the archive has changes that this cluster has lost, maybe because its disk is an old copy. See docs/backup.md; to \
-             keep the present state, delete {} from the blob store",
-            self.place.prefix()
-        );
+        if is_lost {
+            return Err(self.diverged(last));
+        }
         Ok(term.or(archived_term).unwrap_or(0))
     }
 
@@ -294,9 +337,8 @@ impl Archiver {
         let is_hole = first > progress.last + 1;
         let term_before = if is_hole { 0 } else { progress.last_term };
         let length = content.length;
-        let (pieces, sha256) = content.finish();
         let name = LogName { first, last, term_before, wall_ms };
-        write::object(&*self.store, name.key(&self.place, &sha256)?, pieces).await?;
+        self.write_log(name, content).await?;
         *self.unsealed.lock().unwrap_or_else(PoisonError::into_inner) = (!is_idle).then_some(name);
         *written = Some(Instant::now());
         if is_hole {
@@ -328,6 +370,7 @@ impl Archiver {
             let progress = self.look(0, false).await?;
             *self.lock() = Some(progress);
         }
+        self.inspect(false).await?;
         if self.progress().is_some_and(|progress| progress.reach().is_none()) {
             self.write_snapshot(None, &CancellationToken::new()).await?;
         }

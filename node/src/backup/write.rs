@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND: usize = 100 << 10;
 
 /// Writes an object. Each piece is freed as soon as it is written.
-pub(super) async fn object(store: &dyn BlobStore, key: Key, pieces: Vec<Bytes>) -> anyhow::Result<()> {
+pub(crate) async fn object(store: &dyn BlobStore, key: Key, pieces: Vec<Bytes>) -> anyhow::Result<()> {
     let bytes: usize = pieces.iter().map(Bytes::len).sum();
     let limit = PATIENCE + Duration::from_secs((bytes / BYTES_PER_SECOND) as u64);
     let name = key.to_string();

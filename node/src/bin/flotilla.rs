@@ -6,6 +6,7 @@ use flotilla_node::{command, config, dev, lifecycle::Lifecycle, node, raft, raft
 use flotilla_proto::admin::Collect;
 use std::{
     io::Write as _,
+    os::unix::process::CommandExt as _,
     path::{Path, PathBuf},
     process::ExitCode,
     time::Duration,
@@ -69,12 +70,18 @@ enum Command {
     },
     /// Make a new cluster of a stopped node, after most nodes were lost for good
     Recover {
-        /// Recover the cluster; changes that this node does not have are lost. Without it, only describe the node
+        /// Recover the cluster; changes that neither this node nor the archive has are lost. Without it, only describe the node
         #[arg(long)]
         accept_loss: bool,
         /// Replace a cluster that was recovered from another node; what was pushed to it is lost
         #[arg(long, value_name = "CLUSTER")]
         instead_of: Option<String>,
+        /// Continue with this disk although the archive has another history, or changes that cannot be read
+        #[arg(long)]
+        ignore_archive: bool,
+        /// Take the blob store although nodes of its owner still run
+        #[arg(long)]
+        force: bool,
         /// Configuration file of the node [default: as for serve]
         config: Option<PathBuf>,
     },
@@ -97,6 +104,12 @@ enum Command {
         /// Also read all blobs and compare them with their digests
         #[arg(long, requires = "drill")]
         hash: bool,
+        /// Move the metadata in the data directory into a folder of it, and keep it there
+        #[arg(long, conflicts_with_all = ["list", "drill"])]
+        set_aside: bool,
+        /// Take the blob store although nodes of its owner still run; their last changes are lost
+        #[arg(long, conflicts_with_all = ["list", "drill"])]
+        force: bool,
         /// Configuration file of the node [default: as for serve]
         config: Option<PathBuf>,
     },
@@ -148,17 +161,26 @@ fn main() -> ExitCode {
         Command::Repair { accept_loss, config } => {
             offline(config.as_deref(), |config| runtime.block_on(command::repair(config, accept_loss)))
         }
-        Command::Recover { accept_loss, instead_of, config } => offline(config.as_deref(), |config| {
-            runtime.block_on(command::recover(config, accept_loss, instead_of.as_deref()))
-        }),
+        Command::Recover { accept_loss, instead_of, ignore_archive, force, config } => {
+            offline(config.as_deref(), |config| {
+                runtime.block_on(command::recover(
+                    config,
+                    accept_loss,
+                    &command::Choices { instead_of, ignore_archive, force },
+                ))
+            })
+        }
         Command::Restore { list: true, config, .. } => {
             offline(config.as_deref(), |config| runtime.block_on(command::list(config)))
         }
-        Command::Restore { at, cluster, drill, hash, config, .. } => {
+        Command::Restore { at, cluster, drill, hash, set_aside, force, config, .. } => {
+            let allowed = command::Allowed { force, set_aside };
             let wanted = command::Wanted { at, cluster };
             match drill {
                 true => runtime.block_on(rehearse(config.as_deref(), &wanted, hash)),
-                false => offline(config.as_deref(), |config| runtime.block_on(command::restore(config, &wanted))),
+                false => {
+                    offline(config.as_deref(), |config| runtime.block_on(command::restore(config, &wanted, allowed)))
+                }
             }
         }
         Command::Config(Config::Check { config }) => check(config.as_deref()),
@@ -283,7 +305,8 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
     }
     drop(telemetry);
     match result {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(Ended::Stopped) => ExitCode::SUCCESS,
+        Ok(Ended::Restarts) => failed(&start_again()),
         Err(error)
             if error.downcast_ref::<Failure>().is_some_and(|failure| failure.lasts)
                 || error.downcast_ref::<raft::Error>().is_some_and(raft::Error::lasts) =>
@@ -294,7 +317,23 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
     }
 }
 
-async fn run(config: config::Config) -> anyhow::Result<()> {
+/// Way in which a node has ended.
+enum Ended {
+    Stopped,
+    /// It wants to start again.
+    Restarts,
+}
+
+/// Replaces this process by a new one with the same process id, so that no supervisor is needed. Returns only after a failure.
+fn start_again() -> anyhow::Error {
+    let mut arguments = std::env::args_os();
+    // The file may have been replaced by an upgrade.
+    let program = std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let error = std::process::Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    anyhow::Error::new(error).context("cannot start again: start this node")
+}
+
+async fn run(config: config::Config) -> anyhow::Result<Ended> {
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut hup = signal(SignalKind::hangup())?;
     let lifecycle = Lifecycle::new();
@@ -303,7 +342,7 @@ async fn run(config: config::Config) -> anyhow::Result<()> {
     tokio::pin!(node);
     loop {
         tokio::select! {
-            result = &mut node => return result,
+            result = &mut node => return result.map(|()| if lifecycle.restarts() { Ended::Restarts } else { Ended::Stopped }),
             () = either(&mut term, &mut int) => break,
             // Without a handler, the signal would end the process at once.
             Some(()) = hup.recv() => info!("ignoring SIGHUP: changed users, keys and certificates are reloaded automatically"),
@@ -312,13 +351,13 @@ async fn run(config: config::Config) -> anyhow::Result<()> {
     info!("stopping: waiting for running requests to end; a second signal ends them at once");
     lifecycle.leave();
     tokio::select! {
-        result = &mut node => return result,
+        result = &mut node => return result.map(|()| Ended::Stopped),
         () = either(&mut term, &mut int) => warn!("second signal: stopping at once"),
         () = tokio::time::sleep(soft_stop_max) => warn!("stopping takes too long: ending all work at once"),
     }
     lifecycle.stop();
     match tokio::time::timeout(HARD_STOP_MAX, node).await {
-        Ok(result) => result,
+        Ok(result) => result.map(|()| Ended::Stopped),
         Err(_) => anyhow::bail!("the node did not stop within {} s", HARD_STOP_MAX.as_secs()),
     }
 }

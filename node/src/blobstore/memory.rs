@@ -20,7 +20,7 @@ struct Objects {
     /// Unfinished writes, including abandoned ones.
     uploads: BTreeMap<u64, Key>,
     uploads_begun: u64,
-    /// Keys for which [`BlobStore::length`] fails.
+    /// Keys for which [`BlobStore::length`] and [`BlobStore::read`] fail.
     refused: BTreeSet<Key>,
     marker: Option<Bytes>,
 }
@@ -36,7 +36,7 @@ impl Memory {
         self.lock().objects.keys().cloned().collect()
     }
 
-    /// Lets [`BlobStore::length`] fail for exactly these keys from now on.
+    /// Lets [`BlobStore::length`] and [`BlobStore::read`] fail for exactly these keys from now on.
     pub fn refuse(&self, keys: impl IntoIterator<Item = Key>) {
         self.lock().refused = keys.into_iter().collect();
     }
@@ -68,6 +68,9 @@ impl BlobStore for Memory {
     }
 
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
+        if self.lock().refused.contains(key) {
+            return Err(Error::refused("403"));
+        }
         let object = self.lock().objects.get(key).cloned();
         let object = object.ok_or_else(|| Error::NotFound { key: key.to_string() })?;
         let bytes = object.slice(clamp(&range, object.len()));

@@ -9,6 +9,7 @@ mod budget;
 pub mod contract;
 pub mod fs;
 mod key;
+mod marker;
 pub mod memory;
 mod metrics;
 mod open;
@@ -17,6 +18,7 @@ mod verify;
 
 pub use budget::Budget;
 pub use key::{Key, KeyError};
+pub(crate) use marker::{Kind, Marker};
 pub use metrics::{Metrics, Operation};
 pub use open::open;
 pub use verify::{FastHasher, Hasher, StateError};

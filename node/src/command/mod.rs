@@ -10,6 +10,6 @@ mod restore;
 pub use check::{Checked, check};
 pub use explain::explain;
 pub use garbage_collect::{Output, garbage_collect};
-pub use recover::recover;
+pub use recover::{Choices, recover};
 pub use repair::repair;
-pub use restore::{Drilled, Wanted, list, rehearse, restore};
+pub use restore::{Allowed, Drilled, Wanted, list, rehearse, restore};

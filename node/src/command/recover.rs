@@ -1,14 +1,19 @@
 //! `flotilla recover`: makes a new cluster of one node, after most nodes of the old one are lost.
 
 use crate::{
-    blobstore::{self, BlobStore},
+    backup::{
+        format::Place,
+        lineage::{self, Parent},
+    },
+    blobstore::{self, BlobStore, Kind, Marker},
     clock,
     config::{Config, Driver},
     lifecycle::Lifecycle,
-    node::store_marker::Marker,
+    ownership::{self, call::Caller},
     raft::{
         self,
         offline::{Found, Survivor},
+        witness::{Finding, Unread},
     },
 };
 use anyhow::{Context, bail, ensure};
@@ -24,28 +29,87 @@ const SETTLE_MAX: Duration = Duration::from_secs(60);
 const NO_STORE: &str = "cannot use the blob store, which the recovery needs to stop the old cluster. The metadata was not \
                         changed: run this again when the store is available";
 
+/// Decisions of the operator who recovers a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Choices {
+    /// Id of a cluster that was recovered from another node, and that this one replaces.
+    pub instead_of: Option<String>,
+    /// Continue with this disk, although the archive has changes that it cannot take.
+    pub ignore_archive: bool,
+    /// Take the blob store although its owner answers.
+    pub force: bool,
+}
+
 /// `flotilla recover`: describes the data directory of a stopped node. With `accept`, makes this node the only member of a new
-/// cluster with the same content. Changes after its last log entry are lost. `instead_of` is the id of a cluster that was
-/// recovered from another node, and that this one replaces.
+/// cluster with the same content. Changes that neither its log nor the archive has are lost.
 ///
 /// # Errors
 /// If the cluster has not lost its quorum, if another node was recovered, or if the directory or the store cannot be used.
-pub async fn recover(config: &Config, accept: bool, instead_of: Option<&str>) -> anyhow::Result<String> {
+pub async fn recover(config: &Config, accept: bool, choices: &Choices) -> anyhow::Result<String> {
     let survivor = Survivor::open(config).await.map_err(|error| match error {
         raft::Error::Damaged { .. } => {
             anyhow::Error::new(error).context("cannot recover from this data directory; see `flotilla repair`")
         }
         error => error.into(),
     })?;
+    ensure!(
+        choices.ignore_archive || !survivor.needs_nobody(),
+        "this node is the only voter of its cluster, so it needs no other node: start it"
+    );
     let blobs = open_store(config).await.context(NO_STORE);
     if accept {
-        return accept_loss(survivor, &*blobs?, instead_of).await;
+        return accept_loss(survivor, &blobs?, ownership::kind_of(config), choices).await;
     }
-    let marker = match blobs {
-        Ok(blobs) => read_marker(&*blobs).await,
-        Err(error) => Err(error),
+    let (archive, marker) = match blobs {
+        Ok(blobs) => (describe_archive(&survivor, &blobs).await, read_marker(&*blobs).await),
+        Err(error) => (String::new(), Err(error)),
     };
-    Ok(describe(&survivor, marker))
+    Ok(describe(&survivor, &archive, marker))
+}
+
+/// Place of the archive of the survivor's cluster. `None` if its state already belongs to the new one.
+fn old_place(survivor: &Survivor) -> Option<Place> {
+    let store = survivor.found.store.clone().filter(|_| !survivor.is_changed())?;
+    Some(Place::from(&Marker::from(store)))
+}
+
+/// Line about the archive, compared with the survivor.
+async fn describe_archive(survivor: &Survivor, blobs: &Arc<dyn BlobStore>) -> String {
+    let compare = async {
+        let Some(archive) = ownership::testimony(blobs, old_place(survivor)?).await.ok()? else {
+            return Some("there is none".to_owned());
+        };
+        Some(match survivor.examine(&archive).await.ok()?.ok()? {
+            Finding::Current => "this node has all its entries".to_owned(),
+            Finding::Behind(_) => format!("ends at index {}; the recovery takes its later entries", archive.end.index),
+            Finding::Diverged(index) => format!("has another history, from index {index} or earlier"),
+        })
+    };
+    format!("archive: {}\n", compare.await.unwrap_or_else(|| "cannot be read".to_owned()))
+}
+
+/// Takes the entries that the survivor lacks from the archive. Fails if it has another history, or if they cannot be read.
+async fn catch_up(survivor: &mut Survivor, blobs: &Arc<dyn BlobStore>) -> anyhow::Result<()> {
+    let Some(place) = old_place(survivor) else { return Ok(()) };
+    let Some(archive) = ownership::testimony(blobs, place).await.context(NO_STORE)? else { return Ok(()) };
+    let unread = match survivor.examine(&archive).await? {
+        Ok(Finding::Current) => return Ok(()),
+        Ok(Finding::Behind(after)) => match survivor.complete(after, &archive).await? {
+            Ok(_) => return Ok(()),
+            Err(unread) => unread,
+        },
+        Ok(Finding::Diverged(index)) => {
+            Unread::Lacks { reason: format!("their histories differ from entry {index} or earlier"), until: None }
+        }
+        Err(unread) => unread,
+    };
+    match unread {
+        Unread::Away(reason) => Err(anyhow::Error::msg(reason).context(NO_STORE)),
+        Unread::Lacks { reason, .. } => bail!(
+            "the archive has changes that this node cannot take: {reason}. To continue with the archive, run `flotilla restore \
+             --set-aside CONFIG`. To continue with this disk and without these changes, add --ignore-archive"
+        ),
+    }
 }
 
 pub(super) async fn open_store(config: &Config) -> anyhow::Result<Arc<dyn BlobStore>> {
@@ -61,9 +125,11 @@ pub(super) async fn open_store(config: &Config) -> anyhow::Result<Arc<dyn BlobSt
 /// Recovers the cluster. Can be repeated after a failure at any point.
 pub(crate) async fn accept_loss(
     mut survivor: Survivor,
-    blobs: &dyn BlobStore,
-    instead_of: Option<&str>,
+    store: &Arc<dyn BlobStore>,
+    kind: Kind,
+    choices: &Choices,
 ) -> anyhow::Result<String> {
+    let (blobs, instead_of) = (&**store, choices.instead_of.as_deref());
     let known = survivor.found.store.clone().map(Marker::from);
     let planned = survivor.planned().map(Marker::from);
     let present = read_marker(blobs).await?;
@@ -71,6 +137,7 @@ pub(crate) async fn accept_loss(
     let (is_old, is_planned) = (known.as_ref() == Some(&present), planned.as_ref() == Some(&present));
     if is_old
         && !is_planned
+        && !survivor.needs_nobody()
         && let Some(reason) = survivor.find_quorum().await?
     {
         survivor.withdraw()?;
@@ -81,24 +148,49 @@ pub(crate) async fn accept_loss(
     let is_taken = !is_old && !is_planned;
     ensure!(!is_taken || instead_of == Some(present.cluster_id.as_str()), "{}", taken(&present));
     let replaced = is_taken.then(|| (present.cluster_id.clone(), present.incarnation.clone()));
-    let ours = Marker::from(survivor.begin(replaced)?);
+    if !is_planned {
+        let advice = "stop all its nodes first, or add --force if you cannot. Nothing was changed";
+        let caller = Caller::new("`flotilla recover`");
+        ownership::ensure_silent(blobs, [Place::from(&present)].into(), &caller, choices.force, advice).await?;
+    }
+    if !choices.ignore_archive {
+        catch_up(&mut survivor, store).await?;
+    }
+    let ours = Marker::from(survivor.begin(replaced)?).of_kind(kind);
     // The marker comes before the metadata: it stops the old cluster.
     if !is_planned {
+        let parent = old_place(&survivor).filter(|_| !choices.ignore_archive);
+        link(blobs, &Place::from(&ours), parent, &Place::from(&present)).await.context(NO_STORE)?;
         let now = read_marker(blobs).await?;
         ensure!(now == present, "{}", taken(&now));
         ours.write(blobs).await.context(NO_STORE)?;
     }
     settle(blobs, &ours, &present).await?;
+    // The old cluster may have archived more until now.
+    if !choices.ignore_archive {
+        catch_up(&mut survivor, store).await?;
+    }
     let Found { node_id, term, index, .. } = survivor.found;
     survivor.finish().await?;
     Ok(format!(
         "Node {node_id} is now the only member of the new cluster {}, which continues after term {term}, index {index}. Next:\n\
          1. Start this node and wait until it is ready.\n\
-         2. Empty the data directories of all other nodes, and start them. They join by themselves.\n\
+         2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
          3. Run `flotillactl verify` and push the images again that it reports, and those that were pushed last.\n\
          4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n",
         ours.cluster_id
     ))
+}
+
+/// Links the archive of the recovered cluster `new` to the one that it continues, and to that of the last `owner`.
+async fn link(blobs: &dyn BlobStore, new: &Place, parent: Option<Place>, owner: &Place) -> anyhow::Result<()> {
+    if parent.as_ref() != Some(owner) {
+        lineage::note_replaced(blobs, new, owner).await?;
+    }
+    match parent {
+        Some(place) if Parent::of(blobs, new).await?.is_none() => Parent { place, last: None }.link(blobs, new).await,
+        _ => Ok(()),
+    }
 }
 
 async fn read_marker(blobs: &dyn BlobStore) -> anyhow::Result<Marker> {
@@ -130,16 +222,16 @@ fn taken(found: &Marker) -> String {
     let id = &found.cluster_id;
     format!(
         "the blob store belongs to cluster {id}, and the metadata was not changed. If that cluster was recovered from another \
-         node, empty this data directory and start this node: it joins that cluster. If this node has a later entry than the \
+         node, start this node and run `flotillactl store yield`: it joins that cluster. If this node has a later entry than the \
          other one had, you can recover it instead with --accept-loss --instead-of {id}; what was pushed to that cluster is lost \
          then. If there was no recovery, check `storage`"
     )
 }
 
-fn describe(survivor: &Survivor, marker: anyhow::Result<Marker>) -> String {
+fn describe(survivor: &Survivor, archive: &str, marker: anyhow::Result<Marker>) -> String {
     let Found { cluster_id, node_id, members, voters, term, index, changed_ms, store } = &survivor.found;
     let mut page = format!(
-        "node {node_id} of cluster {cluster_id}\nlast entry: term {term}, index {index}\nlast change: {}\nmembers:\n",
+        "node {node_id} of cluster {cluster_id}\nlast entry: term {term}, index {index}\nlast change: {}\n{archive}members:\n",
         clock::rfc3339(*changed_ms)
     );
     for (id, address) in members {
@@ -164,8 +256,8 @@ fn describe(survivor: &Survivor, marker: anyhow::Result<Marker>) -> String {
     format!(
         "{page}Nothing was changed. If {quorum} can start with their disks, start them: then nothing is \
          lost. Otherwise run this command on every node that is left. Choose the node with the highest term, and among those \
-         the highest index. Copy its data directory, then run this again there with --accept-loss. Changes after its last entry \
-         are lost. docs/damage.md describes all steps.\n"
+         the highest index. Copy its data directory, then run this again there with --accept-loss. Changes that neither it nor \
+         the archive has are lost. docs/damage.md describes all steps.\n"
     )
 }
 
@@ -175,7 +267,7 @@ mod tests {
     use crate::blobstore::memory::Memory;
 
     fn marker(cluster_id: &str) -> Marker {
-        Marker { cluster_id: cluster_id.to_owned(), incarnation: "i".to_owned(), token: "t".to_owned() }
+        Marker { cluster_id: cluster_id.to_owned(), incarnation: "i".to_owned(), token: "t".to_owned(), kind: None }
     }
 
     /// Result of waiting for the marker of cluster `new`, if the store returns that of cluster `later` after five seconds.

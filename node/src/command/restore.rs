@@ -5,13 +5,14 @@ use crate::{
     backup::{
         drill::{Drill, drill},
         format::Place,
+        lineage::Lineage,
         read::{Archive, Moment, Point},
         restore::{HOLD, Source, Successor},
     },
-    blobstore::BlobStore,
+    blobstore::{BlobStore, Marker},
     clock,
     config::Config,
-    node::store_marker::{Marker, NOTICE},
+    ownership::{self, NOTICE, call::Caller},
     raft::offline::Vacant,
 };
 use anyhow::{Context, ensure};
@@ -30,33 +31,61 @@ pub struct Wanted {
     pub at: Option<String>,
 }
 
+/// Obstacles that a restore may remove.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Allowed {
+    /// Take the blob store although its owner answers.
+    pub force: bool,
+    /// Move the metadata in the data directory into a folder of it.
+    pub set_aside: bool,
+}
+
 /// Restores the metadata in the empty data directory of `config`, which becomes the only member of a new cluster. This cluster owns
 /// the blob store from then on, and the old one refuses changes.
 ///
 /// # Errors
-/// If the data directory is not empty, or the moment cannot be restored. An error before the last step changes nothing but the owner
+/// If the data directory is not empty, the owner of the store runs, or the moment cannot be restored. An error before the last step changes nothing but the owner
 /// of the store; the restore can be repeated then.
-pub async fn restore(config: &Config, wanted: &Wanted) -> anyhow::Result<String> {
-    let vacant = Vacant::open(config)?;
+pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyhow::Result<String> {
+    let mut vacant = Vacant::open(config, allowed.set_aside)?;
     let (blobs, owner, source) = open(config, wanted).await?;
+    // A cluster also runs without its marker, and with an old one.
+    let marked = owner.as_ref().map_or_else(|| source.archive.place.clone(), Place::from);
+    let owners = Lineage::read(&*blobs).await?.successor(&*blobs, &marked).await?.into_iter().chain([marked]).collect();
+    let advice = "a restore would end it. To try the restore, add --drill. To replace that cluster, stop all its nodes first, or \
+                  add --force if you cannot. Nothing was changed";
+    ownership::ensure_silent(&*blobs, owners, &Caller::new("`flotilla restore`"), allowed.force, advice).await?;
     let loaded = source.load(vacant.dir()).await?;
-    let successor = Successor::announce(&*blobs, &source, &loaded, owner.as_ref()).await?;
+    let successor = Successor::announce(&*blobs, &source, &loaded, owner.as_ref(), ownership::kind_of(config)).await?;
     let ours = successor.marker();
-    // Until then, the old cluster may change its metadata, and delete objects.
-    tokio::time::sleep(NOTICE - SETTLE).await;
-    settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
-    let loaded = source.advance(loaded).await?;
-    let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
+    let finish = async {
+        // Until then, the old cluster may change its metadata, and delete objects.
+        tokio::time::sleep(NOTICE - SETTLE).await;
+        settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
+        let loaded = source.advance(loaded).await?;
+        let (reached, notes) = (loaded.reached, loaded.notes.clone());
+        let aside = vacant.make_room()?.map(|folder| {
+            format!(
+                "The earlier metadata of this node is in {}; keep it until you have checked the last pushes.",
+                folder.display()
+            )
+        });
+        let state = successor.take(&*blobs, loaded, vacant.me.clone(), Some(HOLD)).await;
+        let state = state.with_context(|| {
+            format!("the restore is not complete: run it again. {}", aside.clone().unwrap_or_default())
+        })?;
+        anyhow::Ok((state, reached, notes, aside.map(|aside| aside + "\n").unwrap_or_default()))
+    };
+    let (state, reached, mut notes, aside) = ownership::while_answering(&*blobs, &ours, finish).await?;
     notes.extend(wanted.at.as_ref().and_then(|_| before_window(config, reached)));
-    let state = successor.take(&*blobs, loaded, vacant.me.clone(), Some(HOLD)).await?;
     vacant.fill(state).await?;
     let (old, new) = (&source.archive.place.cluster_id, &ours.cluster_id);
     Ok(format!(
-        "{}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
+        "{}{aside}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
          1. Start this node and wait until it is ready.\n\
-         2. Stop all other nodes, empty their data directories, and start them. They join by themselves.\n\
-         3. Run `flotillactl verify`, and check your images. To restore another moment instead, stop the nodes, empty the data \
-         directory, and run `flotilla restore --cluster {old} --at TIME CONFIG`.\n\
+         2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
+         3. Run `flotillactl verify`, and check your images. To restore another moment instead, stop the nodes, and run \
+         `flotilla restore --set-aside --cluster {old} --at TIME CONFIG`.\n\
          4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n",
         lines("warning: ", &notes)
     ))
@@ -149,7 +178,18 @@ async fn open(config: &Config, wanted: &Wanted) -> anyhow::Result<(Arc<dyn BlobS
     let blobs = open_store(config).await?;
     let owner = Marker::read(&*blobs).await?;
     let found = match (&wanted.cluster, &owner) {
-        (None, Some(owner)) => Some(owner.into()),
+        (None, Some(owner)) => {
+            if let Some(Place { cluster_id, .. }) =
+                Lineage::read(&*blobs).await?.successor(&*blobs, &owner.into()).await?
+            {
+                anyhow::bail!(
+                    "flotilla.json is outdated: it names cluster {}, but cluster {cluster_id} has replaced that one. Copy the \
+                     current file to the blob store, or add --cluster {cluster_id}",
+                    owner.cluster_id
+                );
+            }
+            Some(owner.into())
+        }
         (cluster, _) => {
             let mut archives = Archive::list(&blobs).await?;
             archives.retain(|archive| cluster.as_ref().is_none_or(|id| *id == archive.place.cluster_id));

@@ -1,17 +1,20 @@
 //! The composition root: the only module that knows all others.
 //!
-//! Start: open files, blob store and ports → start Raft → pass a barrier through the leader → compare the store's marker with the
-//! metadata → wait until the state has the garbage collection (GC) delays → listen on the public port → ready.
+//! Start: open files, blob store and ports → compare the disk with the other nodes and the archive → start Raft → pass a barrier
+//! through the leader → compare the store's marker with the
+//! metadata → wait until the state has the garbage collection (GC) delays → wait until the others reach this node
+//! and it has its seat → listen on the public port → ready.
 //!
-//! Stop: unready → no new requests → hand over leadership → wait for running requests → archive the last changes → write a
+//! Stop: unready → give the seat to a learner → no new requests → hand over leadership → wait for running requests → archive the last changes → write a
 //! checkpoint → end.
 
 mod access;
 mod cache;
 pub(crate) mod listen;
 mod open;
+mod problem;
 mod readiness;
-pub(crate) mod store_marker;
+mod start;
 #[cfg(test)]
 mod tests;
 mod web;
@@ -19,7 +22,7 @@ mod webhooks;
 
 use crate::{
     audit::Audit,
-    backup::{self, Archiver, Origin},
+    backup::{self, Archiver},
     blobstore::BlobStore,
     config::{Config, Gc},
     events::{Pulls, Webhooks},
@@ -28,8 +31,9 @@ use crate::{
     lifecycle::{Lifecycle, Readiness},
     metadata::MetadataStore,
     operator::{self, Operators},
+    ownership::{Ownership, establish},
     proxy::Proxy,
-    raft::{self, RaftStore},
+    raft::{self, RaftStore, offline::Aside},
     registry::{LayerUrls, Registry, Settings},
     telemetry,
     workers::{
@@ -48,7 +52,10 @@ use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use futures_util::future::LocalBoxFuture;
 use open::Opened;
 use prometheus_client::{metrics::gauge::Gauge, registry::Registry as Figures};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
 use tokio::{
     net::TcpSocket,
     sync::watch,
@@ -63,12 +70,6 @@ const REAP_INTERVAL: Duration = Duration::from_secs(5);
 /// of the drain time, at most [`LEAD_MAX`]. So load balancers notice before its port closes.
 const LEAD_SHARE: u32 = 5;
 const LEAD_MAX: Duration = Duration::from_secs(2);
-/// Longest wait for one barrier, before the start reports why the node has no leader.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Longest wait for the feature level of a new cluster.
-const LEVEL_MAX: Duration = Duration::from_secs(10);
-/// Time between two barriers during the start.
-const POLL: Duration = Duration::from_millis(20);
 
 /// Longest wait for the last lines of the access log.
 const FLUSH_MAX: Duration = Duration::from_secs(2);
@@ -85,13 +86,20 @@ pub fn run(config: Config, lifecycle: Lifecycle) -> LocalBoxFuture<'static, anyh
 async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let mut figures = telemetry::metrics::registry();
     let mut opened = Opened::open(&config, &lifecycle, &mut figures).await?;
-    let origin = origin(&config, &opened.blobs);
-    let source = origin.clone().map(|origin| -> Arc<dyn raft::offline::Origin> { origin });
+    let aside = Aside::carry_out(&config.data_dir)?;
+    if let Some((_, folder)) = &aside {
+        warn!("moved the metadata of this node to {}", folder.display());
+    }
+    let ownership = Ownership::new(&config, opened.blobs.clone(), aside.map(|(cause, _)| cause));
     let store_owner = match config.cluster {
-        Some(_) => store_marker::named_cluster(&*opened.blobs).await,
+        Some(_) => establish::named_cluster(&*opened.blobs).await,
         None => None,
     };
-    let options = raft::Options { origin: source, store_owner, ..raft::Options::of(&config) };
+    // Otherwise a node with an empty data directory begins an empty registry.
+    let restores = config.backup.is_some() && !is_new_store(&config);
+    let origin = restores.then(|| -> Arc<dyn raft::offline::Origin> { Arc::new(ownership.clone()) });
+    let options =
+        raft::Options { origin, witness: Some(Arc::new(ownership.clone())), store_owner, ..raft::Options::of(&config) };
     let raft = RaftStore::start_with(&config, &lifecycle, &mut figures, options).await.context("cluster")?;
     let leads = {
         let raft = raft.clone();
@@ -111,7 +119,8 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         lifecycle,
         readiness: watch::Sender::new(Readiness::Starting("waiting for the cluster".into())),
         raft,
-        origin,
+        ownership,
+        archiver: Arc::default(),
         registry,
         proxy,
         webhooks,
@@ -122,6 +131,15 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     figures.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
     // These services run until this function returns.
     let mut services = node.serve_operators(opened.ops.take(), Arc::new(figures))?;
+    node.report_problems();
+    let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
+    services.spawn(async move {
+        let fence = |reason: Option<String>| {
+            fenced.set(i64::from(reason.is_some()));
+            raft.set_fence(reason);
+        };
+        ownership.watch(&raft, &lifecycle, fence).await;
+    });
 
     let mut settings_of_gc = GcSettings::new(node.raft.clone(), delays(&node.config.gc));
     let mut settings_of_events = EventSettings::new(node.raft.clone(), event_settings(&node.config));
@@ -139,15 +157,10 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         }
     };
     node.say(Readiness::Ready);
-    let raft = node.raft.clone();
-    services.spawn(store_marker::watch(raft.clone(), node.blobs.clone(), move |reason| {
-        fenced.set(i64::from(reason.is_some()));
-        raft.set_fence(reason);
-    }));
-    services.spawn(backup::call::answer(node.raft.clone(), node.blobs.clone()));
     node.start_workers(settings_of_gc, gc_figures);
     node.supervisor.run(settings_of_events, REAP_INTERVAL);
     if let Some(archiver) = &archiver {
+        node.archiver.get_or_init(|| Arc::downgrade(archiver));
         backup::run(archiver, &mut services, &node.supervisor);
     }
     let result = node.serve(accepting, archiver.as_deref()).await;
@@ -155,10 +168,9 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     result
 }
 
-/// Source of the metadata if the data directory is empty. `None`: the node begins an empty registry.
-fn origin(config: &Config, blobs: &Arc<dyn BlobStore>) -> Option<Arc<Origin>> {
-    let is_new = config.cluster.as_ref().is_some_and(|cluster| cluster.new_store);
-    (config.backup.is_some() && !is_new).then(|| Origin::new(blobs.clone()))
+/// `cluster.newstore`
+fn is_new_store(config: &Config) -> bool {
+    config.cluster.as_ref().is_some_and(|cluster| cluster.new_store)
 }
 
 /// GC delays as the state stores them.
@@ -222,7 +234,9 @@ struct Node {
     lifecycle: Lifecycle,
     readiness: watch::Sender<Readiness>,
     raft: Arc<RaftStore>,
-    origin: Option<Arc<Origin>>,
+    ownership: Ownership,
+    /// Set when the archive runs. Weak, because Raft asks it for problems, and it uses Raft.
+    archiver: Arc<OnceLock<Weak<Archiver>>>,
     blobs: Arc<dyn BlobStore>,
     registry: Registry,
     proxy: Option<Proxy>,
@@ -250,7 +264,15 @@ impl Node {
         }
         let verifier = operator::Verifier::new(self.raft.clone(), self.blobs.clone(), self.lifecycle.clone());
         let (readiness, proxy, audit) = (self.readiness.subscribe(), self.proxy.clone(), self.audit.clone());
-        let operators = Operators::new(self.raft.clone(), readiness, verifier, proxy, audit, self.lifecycle.clone());
+        let operators = Operators::new(
+            self.raft.clone(),
+            self.ownership.clone(),
+            readiness,
+            verifier,
+            proxy,
+            audit,
+            self.lifecycle.clone(),
+        );
         self.raft.serve_operators(operator::at_port(&operators));
         let answer = move |from, json| operators.clone().answer(from, json);
         services.spawn(operator::socket::serve(socket, self.lifecycle.clone(), answer));
@@ -386,71 +408,6 @@ impl Node {
         });
     }
 
-    /// Waits for the cluster, compares the blob store's marker, and waits for the settings in the state. Returns the cluster's id.
-    async fn establish(
-        &self,
-        settings_of_gc: &mut GcSettings,
-        settings_of_events: &mut EventSettings,
-    ) -> anyhow::Result<String> {
-        let mut had_moved = false;
-        let cluster_id = loop {
-            let barrier = self.raft.barrier(Instant::now() + PATIENCE).await;
-            match (barrier, self.raft.cluster_id()) {
-                (Ok(()), Some(cluster_id)) => break cluster_id,
-                // Logged once for each reason.
-                (Err(error), _) => {
-                    if let Ok(moved) = store_marker::moved(&*self.raft, &*self.blobs).await {
-                        // As the leader or as a voter, this node would be in the way of nodes that see the right store.
-                        let is_in_the_way = self.raft.is_leader() || self.raft.health().others_serve;
-                        if let Some(reason) = moved.as_ref().filter(|_| had_moved && is_in_the_way) {
-                            anyhow::bail!("{reason}");
-                        }
-                        had_moved = moved.is_some();
-                        self.raft.set_fence(moved);
-                    }
-                    let reason =
-                        self.raft.fence().or_else(|| self.raft.obstacle()).unwrap_or_else(|| error.to_string());
-                    self.say(Readiness::Starting(reason));
-                    // Without a leader, the barrier fails at once, and `moved` reads from the store.
-                    tokio::time::sleep(readiness::INTERVAL).await;
-                }
-                (Ok(()), None) => {}
-            }
-            tokio::time::sleep(POLL).await;
-        };
-        self.say(Readiness::Starting("comparing the blob store's marker".into()));
-        let new_store = self.config.cluster.as_ref().is_some_and(|cluster| cluster.new_store);
-        let is_marked = self.raft.view()?.cluster()?.store.is_some_and(|store| store.marked);
-        let new_store = match &self.origin {
-            Some(origin) if !new_store && !is_marked => origin.is_abandoned(&cluster_id).await,
-            _ => new_store,
-        };
-        let leads = || self.raft.is_leader();
-        store_marker::establish(&*self.raft, &*self.blobs, &leads, &cluster_id, new_store).await?;
-        self.await_level().await?;
-        self.say(Readiness::Starting("waiting for the event settings".into()));
-        settings_of_events.settle(&leads, self.lifecycle.draining()).await?;
-        self.say(Readiness::Starting("waiting for the garbage collection delays".into()));
-        settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
-        if let Some(proxy) = &self.proxy {
-            cache::check_names(proxy, &*self.raft)?;
-            cache::check_level(&*self.raft)?;
-        }
-        Ok(cluster_id)
-    }
-
-    /// Waits until a new cluster has raised its feature level, so that its first pushes record their users. This takes a moment,
-    /// unless a member is down or has an older version.
-    async fn await_level(&self) -> anyhow::Result<()> {
-        let is_new = |cluster: wire::Cluster| cluster.feature_level <= 1 && cluster.repositories == 0;
-        let deadline = Instant::now() + LEVEL_MAX;
-        while is_new(self.raft.view()?.cluster()?) && Instant::now() < deadline {
-            self.say(Readiness::Starting("waiting for the feature level of a new cluster".into()));
-            tokio::time::sleep(POLL).await;
-        }
-        Ok(())
-    }
-
     /// Updates the readiness until the soft stop begins, then stops the node step by step.
     async fn serve(&self, accepting: JoinHandle<()>, archiver: Option<&Archiver>) -> anyhow::Result<()> {
         tokio::select! {
@@ -466,18 +423,26 @@ impl Node {
     }
 
     async fn watch(&self) {
-        loop {
-            tokio::time::sleep(readiness::INTERVAL).await;
-            if readiness::is_due(&self.raft.health()) {
-                // Checks that this node can serve requests. `health` contains the result.
-                let _ = self.raft.barrier(Instant::now() + readiness::INTERVAL * 2).await;
+        let read = async {
+            loop {
+                tokio::time::sleep(readiness::INTERVAL).await;
+                if readiness::is_due(&self.raft.health()) {
+                    // Checks that this node can serve requests. `health` contains the result.
+                    let _ = self.raft.barrier(Instant::now() + readiness::STALE).await;
+                }
             }
-            if let Some(reason) = self.raft.fence() {
-                self.say(Readiness::Unready(reason));
-            } else if let Some(readiness) = readiness::decide(&self.raft.health()) {
-                self.say(readiness);
+        };
+        let decide = async {
+            loop {
+                tokio::time::sleep(readiness::INTERVAL).await;
+                if let Some(reason) = self.raft.fence() {
+                    self.say(Readiness::Unready(reason));
+                } else if let Some(readiness) = readiness::decide(&self.raft.health()) {
+                    self.say(readiness);
+                }
             }
-        }
+        };
+        tokio::join!(read, decide);
     }
 
     async fn stop(&self, accepting: JoinHandle<()>, archiver: Option<&Archiver>) {
@@ -487,6 +452,7 @@ impl Node {
         if self.config.cluster.is_some() {
             let lead = (limit / LEAD_SHARE).min(LEAD_MAX);
             self.lifecycle.draining().run_until_cancelled(tokio::time::sleep(lead)).await;
+            self.lifecycle.draining().run_until_cancelled(self.raft.resign()).await;
         }
         self.lifecycle.drain();
         // When this returns, the listener is closed. Accepted connections continue.

@@ -2,7 +2,7 @@
 
 mod volume;
 
-use super::{access, listen, store_marker};
+use super::{access, listen};
 use crate::{
     audit::Audit,
     auth::Access,
@@ -11,6 +11,7 @@ use crate::{
     health,
     http::{AccessLog, tls},
     lifecycle::Lifecycle,
+    ownership::establish,
     raft,
 };
 use anyhow::Context;
@@ -36,7 +37,7 @@ impl Opened {
     /// Errors name the section of the configuration.
     pub(super) async fn open(config: &Config, lifecycle: &Lifecycle, figures: &mut Registry) -> anyhow::Result<Self> {
         if let Driver::Filesystem(filesystem) = &config.storage.driver {
-            store_marker::refuse_distribution(&filesystem.root_directory)?;
+            establish::refuse_distribution(&filesystem.root_directory)?;
         }
         raft::make_dir(&config.data_dir).with_context(|| format!("cannot create {}", config.data_dir.display()))?;
         let spill = config.data_dir.join("spill");

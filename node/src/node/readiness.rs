@@ -14,7 +14,7 @@ pub(super) const INTERVAL: Duration = Duration::from_millis(250);
 const FRESH: Duration = Duration::from_millis(1200);
 
 /// A node cannot read if its last read is at least this old. An election takes less time.
-const STALE: Duration = Duration::from_secs(2);
+pub(super) const STALE: Duration = Duration::from_secs(2);
 
 /// True if the next read is due.
 pub(super) fn is_due(health: &Health) -> bool {

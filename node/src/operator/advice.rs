@@ -1,6 +1,9 @@
-//! The most important problem of the cluster in one sentence, with the next step for the operator.
+//! The problems of the cluster, each in one sentence, with the next step for the operator.
 
-use crate::{clock, raft::RaftStore};
+use crate::{
+    clock,
+    raft::{CLOCK_TOLERANCE_MS, RaftStore, SLOW},
+};
 use flotilla_proto::admin::{Member, Status};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -9,19 +12,65 @@ const FREE_PERCENT_MIN: u64 = 15;
 /// Seconds until the expiry of a certificate below which it is a problem.
 const CERTIFICATE_SECONDS_MIN: u64 = 30 * 24 * 3_600;
 
-/// The first problem that applies. `obstacle` is the reason why the node cannot read or write, if there is one; `dead_after` is
-/// `cluster.deadafter`.
-pub(super) fn problem(status: &Status, obstacle: Option<String>, dead_after: Option<Duration>) -> Option<String> {
+/// All problems, the most important first. `obstacle` is the reason why the node cannot read or write, if there is one; `dead_after`
+/// is `cluster.deadafter`.
+pub(super) fn problems(status: &Status, obstacle: Option<String>, dead_after: Option<Duration>) -> Vec<String> {
+    // The other problems are its consequences, or their advice needs a majority.
+    if let Some(obstacle) = obstacle {
+        return vec![obstacle];
+    }
     let now = clock::wall_ms() / 1_000;
-    obstacle
-        .or_else(|| certificate(status, now))
-        .or_else(|| silent_voter(status, dead_after))
-        .or_else(|| silent_learner(status))
-        .or_else(|| missing_voter(status))
-        .or_else(|| full_disk(status))
-        .or_else(|| versions(status))
-        .or_else(|| certificate(status, now + CERTIFICATE_SECONDS_MIN))
-        .or_else(|| upgrade(status))
+    let expired = certificate(status, now);
+    let expiring = certificate(status, now + CERTIFICATE_SECONDS_MIN).filter(|_| expired.is_none());
+    let (first, rest) = (
+        [expired, silent_voter(status, dead_after)],
+        [
+            wrong_clock(status),
+            silent_learner(status),
+            missing_voter(status),
+            full_disk(status),
+            versions(status),
+            expiring,
+            upgrade(status),
+        ],
+    );
+    first.into_iter().flatten().chain(reported(status)).chain(rest.into_iter().flatten()).collect()
+}
+
+/// Findings that keep no client from being served. `wall_ms` is the latest time in the metadata.
+pub(super) fn notes(status: &Status, wall_ms: u64) -> Vec<String> {
+    let slow = |ms: Option<u64>| ms.filter(|ms| Duration::from_millis(*ms) >= SLOW);
+    let mut notes = Vec::new();
+    for Member { id, sync_ms, round_trip_ms, .. } in &status.members {
+        notes.extend(slow(*sync_ms).map(|ms| format!("the disk of node {id} is slow: it takes {ms} ms to sync")));
+        notes.extend(slow(*round_trip_ms).map(|ms| format!("the network is slow: node {id} takes {ms} ms to answer")));
+    }
+    if wrong_clock(status).is_none() && wall_ms > clock::wall_ms().saturating_add(CLOCK_TOLERANCE_MS) {
+        let time = clock::rfc3339(wall_ms);
+        notes.push(format!("a clock was ahead, or all are behind: until {time}, pushes are shown with this time"));
+    }
+    notes
+}
+
+/// Problems that the members report about themselves. Those of this node come first, and each is named once.
+fn reported(status: &Status) -> Vec<String> {
+    let mut members: Vec<&Member> = status.members.iter().collect();
+    members.sort_by_key(|member| Some(member.id) != status.node_id);
+    let mut seen = BTreeSet::new();
+    let text = |member: &Member| {
+        let problem = member.problem.clone().filter(|problem| seen.insert(problem.clone()))?;
+        let is_own = Some(member.id) == status.node_id;
+        Some(if is_own { problem } else { format!("node {} ({}): {problem}", member.id, member.address) })
+    };
+    members.into_iter().filter_map(text).collect()
+}
+
+fn wrong_clock(status: &Status) -> Option<String> {
+    let clocks = status.members.iter().filter_map(|member| Some((member.clock_ahead_ms?, member)));
+    let (ahead, Member { id, address, .. }) = clocks.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
+    let (by, side) = (time((ahead.unsigned_abs() + 500) / 1_000), if ahead > 0 { "ahead of" } else { "behind" });
+    (ahead.unsigned_abs() > CLOCK_TOLERANCE_MS)
+        .then(|| format!("the clock of node {id} ({address}) is {by} {side} the others: correct it"))
 }
 
 /// True if the member has not answered recently.
@@ -129,6 +178,10 @@ mod tests {
         status
     }
 
+    fn problem(status: &Status, obstacle: Option<String>, dead_after: Option<Duration>) -> Option<String> {
+        problems(status, obstacle, dead_after).into_iter().next()
+    }
+
     /// Problem of the healthy cluster after `change`.
     fn after(change: impl FnOnce(&mut Status)) -> String {
         let mut status = healthy();
@@ -182,6 +235,15 @@ mod tests {
         assert_eq!(
             after(|status| status.members[1].version = Some("0.2.0".to_owned())),
             "nodes run versions 0.1.0 and 0.2.0: complete the upgrade"
+        );
+        assert_eq!(
+            after(|status| status.members[2].problem = Some("not ready".to_owned())),
+            "node 3 (n3:1): not ready"
+        );
+        assert_eq!(after(|status| status.members[1].clock_ahead_ms = Some(-2_000)), "");
+        assert_eq!(
+            after(|status| status.members[1].clock_ahead_ms = Some(-7_200_100)),
+            "the clock of node 2 (n2:1) is 2h behind the others: correct it"
         );
         let updated = |status: &mut Status| {
             status.feature_level = 1;

@@ -107,6 +107,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::PromoteNode(PromoteNode { node }) => ("promote", of_node(Some(node), None)),
         Ask::TransferLeader(TransferLeader { to }) => ("transfer", of_node(to.as_deref(), None)),
         Ask::SetVoters(SetVoters { count }) => ("voters", Change { count: Some(*count), ..Change::default() }),
+        Ask::TakeStore(_) => ("take", Change { object: Some("store"), ..Change::default() }),
+        Ask::YieldStore(_) => ("yield", Change { object: Some("store"), ..Change::default() }),
         Ask::UpgradeCluster(_) => ("upgrade", Change::default()),
         Ask::PurgeProxy(PurgeProxy { name }) => {
             let repository = name.as_deref().and_then(repository);

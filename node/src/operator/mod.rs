@@ -26,17 +26,18 @@ use crate::{
     backup,
     lifecycle::{Lifecycle, Readiness},
     metadata::{MetadataStore, RequestInfo},
+    ownership::Ownership,
     proxy::Proxy,
     raft::{self, RaftStore},
 };
 use anyhow::Context;
 use bytes::Bytes;
 use flotilla_proto::admin::{
-    Collect, Verify,
+    Collect, Decided, Verify,
     ask::{
         Ask, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents, GetProxy, GetStatus,
         GetTrash, GetVerification, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection, SetVoters,
-        TransferLeader, Undelete, UpgradeCluster,
+        TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
     },
 };
 use flotilla_proto::wire::metadata::{Actor, ActorKind};
@@ -91,6 +92,7 @@ impl Asker {
 /// Answers all requests of operators.
 pub struct Operators {
     raft: Arc<RaftStore>,
+    ownership: Ownership,
     readiness: watch::Receiver<Readiness>,
     desk: Desk,
     verifier: Verifier,
@@ -106,6 +108,7 @@ impl Operators {
     /// Requests will be answered on the runtime of the caller.
     pub fn new(
         raft: Arc<RaftStore>,
+        ownership: Ownership,
         readiness: watch::Receiver<Readiness>,
         verifier: Verifier,
         proxy: Option<Proxy>,
@@ -113,7 +116,18 @@ impl Operators {
         lifecycle: Lifecycle,
     ) -> Arc<Self> {
         let (desk, places) = (Desk::new(raft.clone()), Arc::new(Semaphore::new(REQUESTS_MAX)));
-        Arc::new(Self { raft, readiness, desk, verifier, proxy, audit, lifecycle, runtime: Handle::current(), places })
+        Arc::new(Self {
+            raft,
+            ownership,
+            readiness,
+            desk,
+            verifier,
+            proxy,
+            audit,
+            lifecycle,
+            runtime: Handle::current(),
+            places,
+        })
     }
 
     /// Answers a request with an HTTP status and JSON, and writes changes to the audit log. Continues if the client disconnects,
@@ -188,6 +202,10 @@ impl Operators {
                 reply::<UpgradeCluster>(upgrade::upgrade(&self.raft, dry_run).await?)
             }
             Ask::GetBackup(_) => reply::<GetBackup>(backup::status(&*self.raft, self.verifier.store()).await?),
+            Ask::TakeStore(_) => reply::<TakeStore>(Decided { message: self.ownership.take(&self.raft).await? }),
+            Ask::YieldStore(YieldStore { force }) => reply::<YieldStore>(Decided {
+                message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
+            }),
             Ask::GetProxy(_) => reply::<GetProxy>(self.proxy()?.status().await?),
             Ask::PurgeProxy(PurgeProxy { name }) => reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref()).await?),
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),

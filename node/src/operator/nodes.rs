@@ -86,7 +86,7 @@ async fn change(raft: &RaftStore, change: NodeChange) -> anyhow::Result<Seats> {
     info!("an operator changed the members: {change:?}");
     let removed = match change {
         NodeChange::Remove(node) | NodeChange::Replace { node, .. } => Some(node),
-        NodeChange::Promote(_) | NodeChange::Transfer(_) => None,
+        NodeChange::Promote(_) | NodeChange::Transfer(_) | NodeChange::Resign(_) => None,
     };
     // A node that was removed cannot read any more.
     if removed != raft.status().node_id {

@@ -27,7 +27,7 @@ pub async fn status(store: &RaftStore, readiness: &Readiness, hash: bool) -> any
     let committed = committed.fold(raft.committed_index, u64::max);
     let members = raft.nodes.into_iter().map(|node| {
         let answer = answers.remove(&node.id);
-        member(node, answer, committed)
+        member(store.measured(node.id), node, answer, committed)
     });
     let mut status = Status {
         node_id: raft.node_id,
@@ -52,18 +52,30 @@ pub async fn status(store: &RaftStore, readiness: &Readiness, hash: bool) -> any
         problem: None,
         voters_wanted: cluster.voters,
         feature_level,
+        notes: Vec::new(),
     };
     // After a recovery, an operator has to resume collection.
     let is_recovered = cluster.store.is_some_and(|store| !store.earlier.is_empty());
     let paused = cluster.gc.filter(|gc| is_recovered && gc.mode() != GcMode::On);
     let paused = paused.map(|gc| format!("garbage collection is paused: {}", gc.reason));
-    let problem = advice::problem(&status, store.fence().or_else(|| store.obstacle()), store.dead_after());
-    status.problem = problem.or(paused);
+    let suspects = (cluster.suspects > 0).then(|| {
+        let count = cluster.suspects;
+        format!("{count} blobs are missing or damaged: the log names them, and `flotillactl why DIGEST` their images; push these again")
+    });
+    let own = store.obstacle().or_else(|| store.problem().filter(|_| status.members.is_empty()));
+    let mut problems = advice::problems(&status, own, store.dead_after()).into_iter().chain(suspects).chain(paused);
+    status.problem = problems.next();
+    status.notes = problems.chain(advice::notes(&status, cluster.wall)).collect();
     Ok(status)
 }
 
 /// A member with its last answer, and the time since that arrived. `committed` is the highest index that is known to be committed.
-fn member(node: raft::Node, answer: Option<(Duration, CompareResponse)>, committed: u64) -> Member {
+fn member(
+    measured: raft::Measured,
+    node: raft::Node,
+    answer: Option<(Duration, CompareResponse)>,
+    committed: u64,
+) -> Member {
     let silent = answer.as_ref().map(|(since, _)| *since);
     // The role and the lag of a silent node may have changed since.
     let answers = silent.is_some_and(|since| since < RaftStore::SILENT);
@@ -83,6 +95,13 @@ fn member(node: raft::Node, answer: Option<(Duration, CompareResponse)>, committ
         disk_free: (answer.disk_size > 0).then_some(answer.disk_free),
         disk_size: (answer.disk_size > 0).then_some(answer.disk_size),
         certificate_expiry: (answer.certificate_expiry > 0).then_some(answer.certificate_expiry),
+        problem: Some(answer.problem).filter(|problem| answers && !problem.is_empty()),
+        sync_ms: (answers && answer.wall > 0).then_some(answer.sync_ms),
+        round_trip_ms: measured
+            .round_trip
+            .filter(|_| answers)
+            .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+        clock_ahead_ms: measured.clock_ahead_ms,
         version: Some(answer.version).filter(|_| is_new),
     }
 }

@@ -241,7 +241,7 @@ impl Run {
                 Ok(None) => {}
                 Ok(Some(difference)) => {
                     self.differs(difference);
-                    if reading.is_some() && !self.is_copy {
+                    if !self.is_copy {
                         self.mark(digest, blob).await?;
                     }
                 }

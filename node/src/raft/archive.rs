@@ -60,9 +60,18 @@ impl Archived {
 
 /// True for an encoded `Operation` that changes what clients can pull.
 pub(super) fn is_awaited(operation: &Bytes) -> bool {
-    let command = words::Operation::decode(operation.clone()).ok().and_then(|operation| operation.command?.kind);
+    words::Operation::decode(operation.clone()).is_ok_and(changes_content)
+}
+
+/// True for a log entry with such an operation.
+pub(super) fn has_awaited(entry: &wire::Entry) -> bool {
+    let Some(Payload::Normal(batch)) = &entry.payload else { return false };
+    words::Batch::decode(batch.clone()).is_ok_and(|batch| batch.operations.into_iter().any(changes_content))
+}
+
+fn changes_content(operation: words::Operation) -> bool {
     matches!(
-        command,
+        operation.command.and_then(|command| command.kind),
         Some(
             Kind::CommitBlob(_)
                 | Kind::MountBlob(_)
@@ -134,7 +143,8 @@ impl RaftStore {
     }
 }
 
-fn without_secrets(mut entry: wire::Entry) -> io::Result<wire::Entry> {
+/// The entry as the archive has it.
+pub(super) fn without_secrets(mut entry: wire::Entry) -> io::Result<wire::Entry> {
     if let Some(Payload::Normal(batch)) = &mut entry.payload {
         let mut erased = batch.to_vec();
         if !erase_secrets("Batch", &mut erased) {

@@ -120,7 +120,7 @@ async fn begin_or_go_on(host: &Arc<Host>) -> Result<(), Error> {
     }
     match &host.cluster {
         None => {
-            if restore(host).await? {
+            if restore(host, BTreeSet::new()).await? {
                 return Ok(());
             }
             let _turn = host.turn.lock().await;
@@ -206,6 +206,9 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
         }
         let seen: Vec<_> =
             answers.iter().flatten().filter(|answer| answer.disk_id != me.disk_id.0.as_slice()).collect();
+        let waits = seen.iter().find(|answer| !answer.obstacle.is_empty());
+        let waits = waits.map(|answer| Arc::new(format!("the node at {} waits: {}", answer.address, answer.obstacle)));
+        host.peer_obstacle.store(waits);
         let running = seen.iter().any(|answer| answer.initialized);
         if running {
             if join(host, &others, &me).await? {
@@ -221,8 +224,12 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
             let count = disks.len();
             let expected = count == cluster.bootstrap_expect;
             let smallest = disks.keys().next() == Some(&me.disk_id);
-            if fresh && expected && smallest && (restore(host).await? || begin(host, disks).await?) {
-                return Ok(());
+            if fresh && expected && smallest {
+                // Without peers, the address says nothing about the machine.
+                let group = disks.values().map(|info| info.address.clone()).filter(|_| !cluster.peers.is_empty());
+                if restore(host, group.collect()).await? || begin(host, disks).await? {
+                    return Ok(());
+                }
             }
             if !expected && rounds % 100 == 20 {
                 tracing::warn!(
@@ -241,12 +248,12 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
 }
 
 /// Restores the metadata of an earlier cluster, and starts as the only member of its successor. Returns `false` if there is
-/// nothing to restore.
-async fn restore(host: &Arc<Host>) -> Result<bool, Error> {
+/// nothing to restore. `group` has the addresses of the empty nodes that form the cluster.
+async fn restore(host: &Arc<Host>, group: BTreeSet<String>) -> Result<bool, Error> {
     let Some(origin) = &host.options.origin else { return Ok(false) };
     offline::clear(&host.dir, &host.identity)?;
     host.is_restoring.store(true, Ordering::Relaxed);
-    let restored = host.stopping.run_until_cancelled(origin.restore(&host.dir, host.info())).await;
+    let restored = host.stopping.run_until_cancelled(origin.restore(&host.dir, host.info(), group)).await;
     let Some(restored) = restored.transpose()?.flatten() else {
         host.is_restoring.store(false, Ordering::Relaxed);
         return Ok(host.stopping.is_cancelled());
@@ -434,7 +441,10 @@ pub async fn seek(host: Arc<Host>) {
 /// Members that have not answered recently. `None` if the state is not open.
 fn silent(host: &Host) -> Option<BTreeMap<u64, NodeInfo>> {
     let opened = host.opened.get()?;
-    let mut silent = compare::others(&opened.me, &opened.state.position().ok()?.membership);
+    let mut silent = match host.parts() {
+        Some(_) => compare::others(&opened.me, &opened.state.position().ok()?.membership),
+        None => compare::others(&opened.me, &opened.membership),
+    };
     silent.retain(|id, _| !host.parts().is_some_and(|parts| parts.replica.agreement.reaches(*id)));
     Some(silent)
 }
@@ -499,6 +509,7 @@ pub fn describe(host: &Host) -> wire::DiscoverResponse {
     let promise = identity.promise.as_ref().map(|promise| promise.cluster_id.clone().into_bytes().into());
     // Other nodes wait as for a promise, even a new one with a smaller disk id.
     let is_restoring = host.is_restoring.load(Ordering::Relaxed);
+    let waits_for_others = host.wait.get().is_some_and(|wait| wait.is_for_others);
     wire::DiscoverResponse {
         disk_id: identity.disk_id.to_bytes(),
         address: host.info().address,
@@ -508,6 +519,8 @@ pub fn describe(host: &Host) -> wire::DiscoverResponse {
         initialized: replica.is_some_and(|replica| !is_empty(replica)),
         leader: replica.and_then(|replica| replica.live_leader()),
         cluster_name: host.cluster_name().to_owned(),
+        obstacle: host.obstacle().unwrap_or_default(),
+        waiting_voter: member.map(|member| member.node_id).filter(|_| waits_for_others),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Monitors the disk of the data directory: if it responds, and how much free space it has.
 
-use super::{log::tail::files as log_files, state_file::StateFile, state_machine::files, threads::Threads};
+use super::{
+    log::tail::files as log_files, measures::Delay, state_file::StateFile, state_machine::files, threads::Threads,
+};
 use crate::clock;
 use rustix::fs::FallocateFlags;
 use std::{
@@ -33,6 +35,9 @@ pub(super) const ROOMY: u64 = 96 << 20;
 /// Used space, in percent, from which operators are warned.
 const WARN_PERCENT: u64 = 85;
 
+/// Time within which the pieces of work of one batch end.
+const TOGETHER: Duration = Duration::from_millis(1);
+
 /// Pending work, and the time since which none of it has finished.
 #[derive(Default)]
 pub struct Progress(Mutex<Under>);
@@ -41,6 +46,9 @@ pub struct Progress(Mutex<Under>);
 struct Under {
     way: usize,
     since: Option<Instant>,
+    /// End of the last piece of work.
+    ended: Option<Instant>,
+    delay: Delay,
 }
 
 /// One piece of work. It is finished when this value is dropped.
@@ -59,11 +67,21 @@ impl Progress {
     pub fn stalled(&self) -> Duration {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).since.map_or(Duration::ZERO, |since| since.elapsed())
     }
+
+    /// Time that a piece of work takes, without its wait for earlier ones.
+    pub fn delay(&self) -> Duration {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).delay.get()
+    }
 }
 
 impl Drop for Begun {
     fn drop(&mut self) {
         let mut under = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        // Pieces that end together were done together.
+        if under.ended.replace(Instant::now()).is_none_or(|ended| ended.elapsed() >= TOGETHER) {
+            let took = under.since.map_or(Duration::ZERO, |since| since.elapsed());
+            under.delay.add(took);
+        }
         under.way -= 1;
         under.since = (under.way > 0).then(Instant::now);
     }

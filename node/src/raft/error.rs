@@ -46,6 +46,9 @@ pub enum Error {
     /// The cluster cannot be recovered from this data directory.
     #[error("{0}")]
     Unrecoverable(String),
+    /// The blob store is not that of this cluster.
+    #[error("{0}")]
+    WrongStore(String),
     /// openraft failed, or a precondition of an operation is not met.
     #[error("raft stopped: {0}")]
     Raft(String),

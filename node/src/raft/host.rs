@@ -2,20 +2,21 @@
 //! has started.
 
 use super::{
+    admission::{self, Wait},
     answerer::Answerer,
     barrier::Barrier,
-    bootstrap,
-    compare::{self, Opened},
+    bootstrap, compare, elections,
     error::{Error, Failure},
     handover,
     identity::IdentityFile,
     membership,
     metrics::Metrics,
+    opened::Opened,
     options::Options,
     peers::Peers,
     propose::Proposer,
     replica::{Member, Replica},
-    state_machine::compaction,
+    state_machine::{compaction, files},
     succession, transfer,
     types::NodeInfo,
     upkeep,
@@ -24,7 +25,10 @@ use crate::config;
 use futures_util::FutureExt as _;
 use std::{
     path::PathBuf,
-    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicBool},
+    sync::{
+        Arc, Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 use tokio::{
     sync::{SetOnce, watch},
@@ -54,6 +58,8 @@ pub struct Host {
     pub tasks: TaskTracker,
     /// Cancelled when the node stops.
     pub stopping: CancellationToken,
+    /// Cancelled when the node is asked to stop.
+    pub leaving: CancellationToken,
     /// Fatal failure of the Raft part, if there was one.
     pub failed: watch::Sender<Option<Failure>>,
     /// Locked while the identity is changed or the replica is started.
@@ -68,15 +74,28 @@ pub struct Host {
     pub damage: Slot<Error>,
     /// Reason why this node must not change or confirm anything: the store belongs to another cluster.
     pub fence: Slot<String>,
+    /// The same, because the archive has another history.
+    pub conflict: Slot<String>,
+    /// Reason why this node has not started Raft, although its log and state are open.
+    pub wait: Slot<Wait>,
+    /// Reason why another node, which would restore the metadata, waits.
+    pub peer_obstacle: Slot<String>,
+    /// Finds the problem that this node reports to the others, once it is set.
+    pub problem: OnceLock<Problem>,
     /// Addresses in `cluster.peers` that do not answer, while this node looks for a cluster.
     pub silent_peers: Slot<String>,
     /// Reason for which the cluster has last refused to let this node join.
     pub refusal: Slot<String>,
     /// True while this node restores the metadata of an earlier cluster.
     pub is_restoring: AtomicBool,
+    /// False once this node is known to have no folder `damaged` with changes that the cluster lacks.
+    pub may_have_lost: AtomicBool,
     /// Set once, after the identity is on disk.
     pub parts: SetOnce<Parts>,
 }
+
+/// Returns the reason why a node does not serve clients, or why their pushes are not safe.
+pub type Problem = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 /// Optional value that can be replaced at any time.
 pub struct Slot<T>(Mutex<Option<Arc<T>>>);
@@ -124,6 +143,41 @@ impl Host {
         self.tasks.spawn_on(task.boxed(), &self.runtime);
     }
 
+    /// Reason why this node must not change or confirm anything, if there is one.
+    pub fn fence(&self) -> Option<String> {
+        let fence = self.fence.get().or_else(|| self.conflict.get()).map(Arc::unwrap_or_clone);
+        fence.or_else(|| self.parts()?.replica.agreement.dispute())
+    }
+
+    /// Reason why this node has not started Raft, if it waits for the blob store, for an operator or for other voters.
+    pub fn obstacle(&self) -> Option<String> {
+        let waits = self.wait.get().map(|wait| wait.reason.clone());
+        waits.or_else(|| self.options.origin.as_ref()?.obstacle().filter(|_| self.parts().is_none()))
+    }
+
+    /// Reason why this node does not serve clients, or why their pushes are not safe.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.get().and_then(|problem| problem()).or_else(|| {
+            // The folder is made before Raft starts.
+            self.parts().filter(|_| self.may_have_lost.load(Ordering::Relaxed))?;
+            let folder = self.dir.join("damaged");
+            let has_lost = files::has_lost(&folder.join("state"));
+            self.may_have_lost.store(has_lost, Ordering::Relaxed);
+            has_lost.then(|| {
+                format!(
+                    "this node had another history than the majority, whose disks may have gone back in time: the last pushes \
+                     before that may be missing. Push them again, then remove {}; see docs/damage.md",
+                    folder.display()
+                )
+            })
+        })
+    }
+
+    /// True if this node serves nothing until the blob store answers, a majority decides, or an operator does.
+    pub fn is_held(&self) -> bool {
+        self.conflict.get().is_some() || self.wait.get().is_some_and(|wait| !wait.is_for_others)
+    }
+
     /// Name of the cluster.
     pub fn cluster_name(&self) -> &str {
         self.cluster.as_ref().map_or("", |cluster| &cluster.name)
@@ -168,7 +222,14 @@ impl Host {
         self.opened.store(Some(opened.clone()));
         self.spawn(bootstrap::seek(self.clone()));
         let (peers, options, metrics) = (self.peers.clone(), self.options.clone(), self.metrics.clone());
-        let replica = Replica::start(&opened, machine, peers, options, metrics, self.stopping.clone()).await;
+        let admitted = self.stopping.run_until_cancelled(admission::pass(self, &opened)).await;
+        self.wait.store(None);
+        let replica = match admitted.unwrap_or_else(|| Err(Error::Raft("the node is stopping".to_owned()))) {
+            Ok(agreement) => {
+                Replica::start(&opened, machine, agreement, peers, options, metrics, self.stopping.clone()).await
+            }
+            Err(error) => Err(error),
+        };
         // Close the log and the state: this disk may start over, which moves them away.
         let replica = replica.inspect_err(|_| self.opened.store(None))?;
         self.spawn(upkeep::tick(replica.clone()));
@@ -176,8 +237,8 @@ impl Host {
         let stopping = self.stopping.clone();
         self.spawn(async move { _ = stopping.run_until_cancelled(compaction).await });
         self.spawn(upkeep::observe(replica.clone()));
-        self.spawn(watch_for_failure(self.clone(), replica.clone()));
-        self.spawn(compare::hold_back(replica.clone()));
+        self.spawn(watch_for_failure(self.clone(), replica.clone(), opened));
+        self.spawn(elections::watch(replica.clone()));
         self.spawn(succession::watch(replica.clone()));
         let leads = replica.clone();
         self.spawn(async move { handover::watch(&leads).await });
@@ -201,12 +262,12 @@ impl Host {
     }
 }
 
-async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>) {
+async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>, opened: Arc<Opened>) {
     let passing = |reason| Failure { reason, lasts: false };
     let failure = tokio::select! {
         failure = replica.failure() => failure.map(passing),
         damage = upkeep::damage(&replica) => Some(passing(format!("the state is damaged: {damage}"))),
-        difference = compare::watch(&replica, &host.dir) => difference,
+        difference = compare::watch(&replica, &opened) => difference,
         () = host.stopping.cancelled() => None,
     };
     if let Some(Failure { reason, lasts }) = failure {

@@ -152,10 +152,17 @@ impl IdentityFile {
     pub fn start_over(&self) -> io::Result<()> {
         let aside = self.dir.join("damaged");
         if_exists(fs::remove_dir_all(&aside))?;
-        make_dir(&aside)?;
+        self.move_to(&aside)
+    }
+
+    /// Like [`IdentityFile::start_over`], with the folder `aside`. Files that it has already are kept.
+    pub fn move_to(&self, aside: &Path) -> io::Result<()> {
+        make_dir(aside)?;
         // Move the identity last: until then, the next start finds the damage again.
         for name in ["log", "state"].into_iter().chain(FILES) {
-            if_exists(fs::rename(self.dir.join(name), aside.join(name)))?;
+            if !aside.join(name).try_exists()? {
+                if_exists(fs::rename(self.dir.join(name), aside.join(name)))?;
+            }
         }
         let identity = Identity::new();
         write(&self.dir, &identity)?;

@@ -7,11 +7,12 @@ use prost::Message as _;
 use words::command::Kind;
 
 /// Checks an encoded `Operation` proposed by another node. Only the leader itself may propose some of the commands.
-pub fn operation(bytes: &Bytes) -> Result<(), String> {
+/// Returns the time of the proposal.
+pub fn operation(bytes: &Bytes) -> Result<u64, String> {
     let operation = words::Operation::decode(bytes.clone()).map_err(|error| format!("not an operation: {error}"))?;
     match kind(&operation)? {
         Kind::Tick(_) | Kind::AllocateNodeId(_) => Err("only the leader may propose this command".into()),
-        kind => check_level(kind),
+        kind => check_level(kind).map(|()| operation.proposed_wall),
     }
 }
 
@@ -47,7 +48,7 @@ mod tests {
         let [known, tick] = [touch, Kind::Tick(words::Tick { elapsed_ms: 1, term: 1 })]
             .map(|command| with(Bytes::from_static(&[1; 16]), 0, command));
         let encoded = |operation: &words::Operation| Bytes::from(operation.encode_to_vec());
-        assert_eq!(operation(&encoded(&known)), Ok(()));
+        assert_eq!(operation(&encoded(&known)), Ok(0));
         assert!(operation(&encoded(&tick)).is_err());
         // Field 3 is the command, and no command has field number 4000.
         for bytes in [&[0x1a, 4, 0x82, 0xfa, 0x01, 0][..], &[], &[0xff; 3]] {

@@ -5,17 +5,20 @@ use crate::config;
 use futures_util::{
     StreamExt as _,
     future::BoxFuture,
-    stream::{self, BoxStream},
+    stream::{self, BoxStream, FuturesUnordered},
 };
 use std::{fmt, io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream, lookup_host},
-    time::timeout,
+    time::{sleep, timeout},
 };
 
-/// Longest wait for one address to accept a connection. If a host was down, new attempts find it sooner than old ones.
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
+/// Time after which another attempt to connect begins beside the earlier ones. If a host was down, new attempts find it sooner than
+/// old ones; if it is far away, the old ones succeed.
+const CONNECT_AGAIN: Duration = Duration::from_millis(250);
+/// Number of attempts for each address.
+const CONNECT_ATTEMPTS: u32 = 2;
 
 /// A stream of bytes in both directions.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -66,7 +69,14 @@ impl fmt::Debug for Link {
 async fn connect(address: String) -> io::Result<Connection> {
     let mut failure = io::Error::from(io::ErrorKind::NotFound);
     for address in lookup_host(&address).await? {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        let attempt = |number| async move {
+            if number > 0 {
+                sleep(CONNECT_AGAIN * number).await;
+            }
+            TcpStream::connect(address).await
+        };
+        let mut attempts: FuturesUnordered<_> = (0..CONNECT_ATTEMPTS).map(attempt).collect();
+        match timeout(CONNECT_AGAIN * CONNECT_ATTEMPTS, attempts.select_next_some()).await {
             Ok(Ok(stream)) => return Ok(without_delay(stream)),
             Ok(Err(error)) => failure = error,
             Err(_) => failure = io::ErrorKind::TimedOut.into(),

@@ -127,6 +127,24 @@ impl LogStore {
         self.syncs.stalled()
     }
 
+    /// Time that a synced write takes.
+    pub fn sync_time(&self) -> Duration {
+        self.syncs.delay()
+    }
+
+    /// Appends entries, and waits until they are on disk. Only while openraft does not use the log.
+    pub(super) async fn append_durably(&mut self, entries: Vec<Entry>) -> io::Result<()> {
+        let (sender, flushed) = TypeConfig::oneshot();
+        self.append(entries, IOFlushed::signal(sender)).await?;
+        flushed.await.map_err(|_| io::Error::other("the log's flush thread stopped"))?
+    }
+
+    /// The entry with this index, as stored. `None` if the log does not have it.
+    pub(super) fn entry(&self, index: u64) -> io::Result<Option<wire::Entry>> {
+        let entry = self.page(index, index.saturating_add(1))?.pop();
+        Ok(entry.filter(|entry| entry.log_id.is_some_and(|id| id.index == index)))
+    }
+
     /// Total size of the log files, in bytes.
     pub fn disk_bytes(&self) -> u64 {
         self.read().on_disk_size()

@@ -64,6 +64,8 @@ pub enum NodeChange {
     Promote(u64),
     /// Hands leadership over to this voter; `None` for the best one.
     Transfer(Option<u64>),
+    /// Gives the seat of a voter that stops to a learner that has caught up. The voter becomes a learner.
+    Resign(u64),
 }
 
 /// Reason why a [`NodeChange`] failed.
@@ -86,6 +88,7 @@ impl NodeChange {
                 Self::Replace { node, by } => Change::Replace(wire::ReplaceNode { node, by: by.unwrap_or(0) }),
                 Self::Promote(node) => Change::Promote(node),
                 Self::Transfer(to) => Change::Transfer(to.unwrap_or(0)),
+                Self::Resign(node) => Change::Resign(node),
             }),
         }
     }
@@ -99,6 +102,7 @@ impl NodeChange {
             Change::Replace(wire::ReplaceNode { node, by }) => Self::Replace { node, by: given(by) },
             Change::Promote(node) => Self::Promote(node),
             Change::Transfer(to) => Self::Transfer(given(to)),
+            Change::Resign(node) => Self::Resign(node),
         })
     }
 }
@@ -115,6 +119,20 @@ impl RaftStore {
         };
         let changed = tokio::time::timeout_at(deadline, ask_leaders(parts, change)).await;
         changed.unwrap_or_else(|_| Err(ChangeError::Unavailable(late.to_owned())))
+    }
+
+    /// Gives this node's seat to a learner, if there is one. Otherwise the cluster would be a voter short until `cluster.deadafter`
+    /// has passed, and the next stop could end its majority.
+    pub async fn resign(&self) {
+        let Some(Parts { replica, .. }) = self.host.parts() else { return };
+        let (me, nodes) = (replica.me.node_id, self.status().nodes);
+        let is_voter = nodes.iter().any(|node| node.id == me && node.voter);
+        if is_voter
+            && nodes.iter().any(|node| !node.voter && replica.agreement.could_lead(node.id))
+            && let Err(error) = self.change_nodes(NodeChange::Resign(me), Instant::now() + CHANGE_TIMEOUT).await
+        {
+            tracing::warn!("this node stops, and keeps its seat: {error}");
+        }
     }
 }
 
@@ -345,10 +363,7 @@ impl Task {
         let has_caught_up = |id: u64| matching(id).max(applied(id)).is_some_and(|index| index >= index_min);
 
         let set = self.state().voters;
-        let wanted = match usize::try_from(set) {
-            Ok(0) | Err(_) => self.cluster.as_ref().map_or(1, |cluster| cluster.bootstrap_expect).max(voters.len()),
-            Ok(set) => set,
-        };
+        let wanted = wanted_voters(set, self.cluster.as_ref(), voters.len());
         let figure = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         replica.metrics.voters.set(figure(voters.len()));
         replica.metrics.voters_wanted.set(i64::from(set));
@@ -419,6 +434,14 @@ impl Task {
                 Ok(())
             }
         }
+    }
+}
+
+/// Number of voters that a cluster with `voters` should have. `set` is the number in the state; 0 if there is none yet.
+pub fn wanted_voters(set: u32, cluster: Option<&config::Cluster>, voters: usize) -> usize {
+    match usize::try_from(set) {
+        Ok(0) | Err(_) => cluster.map_or(1, |cluster| cluster.bootstrap_expect).max(voters),
+        Ok(set) => set,
     }
 }
 

@@ -1,7 +1,8 @@
 //! Replicates the metadata with Raft: openraft, its stores and its transport, behind `metadata::MetadataStore`.
 //!
 //! The rest of the node uses [`RaftStore`]. `host` holds the parts of a node that exist before it has an id, `bootstrap` assigns
-//! the id, and `replica` runs openraft from then on. Writes go through `propose`, reads through `barrier`. `network` is the
+//! the id, `admission` checks the disk, and `replica` runs openraft from then on.
+//! Writes go through `propose`, reads through `barrier`. `network` is the
 //! client side of the connections between nodes, `service` the server side. Only this module uses openraft.
 
 pub mod types;
@@ -16,6 +17,7 @@ pub mod tables;
 
 // The nodes.
 mod accept;
+pub(crate) mod admission;
 mod answerer;
 mod archive;
 mod barrier;
@@ -23,17 +25,20 @@ mod bootstrap;
 mod compare;
 mod confirmations;
 mod disk;
+mod elections;
 mod error;
 mod handover;
 mod host;
 mod identity;
 mod judge;
 mod link;
+mod measures;
 mod membership;
 mod metrics;
 mod neighbour;
 mod network;
 pub mod offline;
+mod opened;
 mod operators;
 mod options;
 mod peers;
@@ -49,6 +54,7 @@ mod threads;
 mod tls;
 pub mod transfer;
 mod upkeep;
+pub mod witness;
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -58,10 +64,11 @@ pub use archive::{Archived, StateCopy};
 pub use error::{Error, Failure};
 pub use link::{Accepted, Connection, Link, Users};
 pub use log::tail::Loss;
+pub use measures::{CLOCK_TOLERANCE_MS, SLOW};
 pub use membership::{ChangeError, NodeChange};
 pub use options::Options;
 pub use private::make_dir;
-pub use status::{Node, Status};
+pub use status::{Measured, Node, Status};
 pub use store::{Health, RaftStore};
 pub use threads::Threads;
 pub use tls::check as check_tls;

@@ -1,10 +1,12 @@
 //! Client side of openraft's network: appends as one pipelined stream per peer, votes, snapshots and leadership transfers.
 //! openraft leaves timeouts to this module. A peer that is down is reported as `Unreachable`, so that openraft backs off.
 
+mod late;
 mod snapshot;
 
 use super::{
     confirmations::Confirmations,
+    elections::Ballots,
     peers::{Lane, Peers, Sealed},
     replica::Member,
     snapshot::{Snapshot, SnapshotData},
@@ -58,6 +60,8 @@ pub struct Network {
     pub peers: Arc<Peers>,
     /// Takes note of the answers to appends.
     pub confirmations: Arc<Confirmations>,
+    /// Takes note of the votes for this node.
+    pub ballots: Arc<Ballots>,
     /// Longest time a peer may take to answer appends.
     pub append_timeout: Duration,
     /// Threads that read snapshots.
@@ -73,6 +77,8 @@ impl Network {
             node: node.clone(),
             peers: self.peers.clone(),
             confirmations: self.confirmations.clone(),
+            ballots: self.ballots.clone(),
+            late: Arc::default(),
             lane,
             append_timeout: self.append_timeout,
             threads: self.threads,
@@ -103,6 +109,9 @@ pub struct Client {
     node: NodeInfo,
     peers: Arc<Peers>,
     confirmations: Arc<Confirmations>,
+    ballots: Arc<Ballots>,
+    /// Answer to an earlier heartbeat that openraft has not seen.
+    late: Arc<late::Answer>,
     lane: Lane,
     append_timeout: Duration,
     threads: Threads,
@@ -164,16 +173,16 @@ impl NetStreamAppend<TypeConfig> for Client {
         Box::pin(async move {
             // Wait for the first request before connecting: openraft delays it if the last attempt failed.
             let Some(first) = input.next().await else { return Ok(stream::empty().boxed()) };
+            if self.lane == Lane::Control {
+                let answer = self.heartbeat(&first, option.soft_ttl()).await?;
+                return Ok(stream::iter([Ok(answer)]).boxed());
+            }
             // The requests must end with the answers. Otherwise they would take entries from the stream that replaces this one.
             let ended = CancellationToken::new();
             let input = input.take_until(self.peers.renewal()).take_until(ended.clone().cancelled_owned());
             let (input, ends) = (stream::iter([first]).chain(input), ended.drop_guard());
             const ACTION: RPCTypes = RPCTypes::AppendEntries;
-            // A late heartbeat is replaced by the next one. Entries get more time.
-            let limit = match self.lane {
-                Lane::Control => option.soft_ttl(),
-                Lane::Append | Lane::Snapshot | Lane::Forward => self.append_timeout.max(option.soft_ttl()),
-            };
+            let limit = self.append_timeout.max(option.soft_ttl());
             // Term and round of each request that has no answer yet. Answers come in the same order.
             let open = Arc::new(Mutex::new(VecDeque::new()));
             let (sent, confirmations) = (open.clone(), self.confirmations.clone());
@@ -220,9 +229,7 @@ impl NetStreamAppend<TypeConfig> for Client {
 
 impl NetVote<TypeConfig> for Client {
     async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteResult {
-        let mut client = self.raft(Lane::Control)?;
-        let call = client.request_vote(vote_request_to_wire(&rpc));
-        vote_answer(&self.call(RPCTypes::Vote, option.soft_ttl(), call).await?)
+        self.ask_for_vote(&rpc, option.soft_ttl()).await
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteResult {

@@ -1,9 +1,11 @@
 //! Operations on the data directory of a stopped node: repairs that lose data, and changes of the state that bypass the log, for
 //! tools that create large states quickly.
 
+mod aside;
 mod recover;
 mod restore;
 
+pub use aside::Aside;
 pub(super) use recover::ensure_whole;
 pub use recover::{Found, Survivor, new_store};
 pub use restore::{Origin, Restored, Vacant};

@@ -1,6 +1,6 @@
 //! Timing and size limits of Raft. They are constants, except for `tick`; tests use smaller values for some.
 
-use super::{link::Link, log, offline::Origin, state_machine, threads::Threads};
+use super::{link::Link, log, offline::Origin, state_machine, threads::Threads, witness::Witness};
 use crate::config::Config;
 use std::{sync::Arc, time::Duration};
 
@@ -33,6 +33,8 @@ pub struct Options {
     pub await_archive: bool,
     /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.
     pub origin: Option<Arc<dyn Origin>>,
+    /// The blob store, which a node asks before it starts a cluster without a leader. `None`: the disks are trusted.
+    pub witness: Option<Arc<dyn Witness>>,
     /// Cluster that owned the blob store before the start, if that is known. A member of another cluster starts with its fence
     /// closed, so that it does not help a leader that has not noticed a recovery.
     pub store_owner: Option<String>,
@@ -59,6 +61,7 @@ impl Default for Options {
             upgrade_new: true,
             await_archive: false,
             origin: None,
+            witness: None,
             store_owner: None,
             link: Link::default(),
             threads: Threads::default(),

@@ -4,13 +4,11 @@
 
 use super::{
     archive, judge,
+    measures::CLOCK_TOLERANCE_MS,
     replica::Replica,
     types::{Proposal, TypeConfig},
 };
-use crate::{
-    clock,
-    metadata::{Command, Error, Outcome, RequestInfo},
-};
+use crate::metadata::{Command, Error, Outcome, RequestInfo};
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flotilla_proto::{
     metadata::{EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL, operation},
@@ -82,9 +80,9 @@ struct Change {
 }
 
 /// An encoded `Operation` with a new request id.
-fn new_operation(request: Option<RequestInfo>, command: Command) -> Bytes {
+fn new_operation(replica: &Replica, request: Option<RequestInfo>, command: Command) -> Bytes {
     let request_id = Bytes::copy_from_slice(uuid::Uuid::now_v7().as_bytes());
-    let operation = operation(request_id, clock::wall_ms(), command);
+    let operation = operation(request_id, replica.wall_ms(), command);
     words::Operation { request, ..operation }.encode_to_vec().into()
 }
 
@@ -130,7 +128,7 @@ impl Proposer {
     ) -> Result<Outcome, Error> {
         check_level(&self.replica, &command)?;
         let request = request.map(|request| RequestInfo { node: self.replica.me.node_id, ..request });
-        let operation = new_operation(request, command);
+        let operation = new_operation(&self.replica, request, command);
         if operation.len() > OPERATION_BYTES_MAX {
             return Err(Error::TooLarge);
         }
@@ -343,7 +341,7 @@ async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<By
 /// Proposes `command` on the leader. `None` if this node is not the leader.
 pub(super) async fn write_command(replica: &Replica, command: Command) -> Result<Option<Outcome>, Error> {
     check_level(replica, &command)?;
-    let Some((outcomes, _)) = write(replica, &[new_operation(None, command)]).await? else { return Ok(None) };
+    let Some((outcomes, _)) = write(replica, &[new_operation(replica, None, command)]).await? else { return Ok(None) };
     outcomes.first().map(decode).transpose()
 }
 
@@ -357,14 +355,27 @@ pub(super) async fn answer(
     if request.operations.len() > BATCH_OPERATIONS_MAX || bytes > OPERATION_BYTES_MAX + BATCH_BYTES_MAX {
         return Err(tonic::Status::invalid_argument("the batch is too large"));
     }
-    request.operations.iter().try_for_each(judge::operation).map_err(tonic::Status::invalid_argument)?;
-    let result = match write(replica, &request.operations).await {
+    let (mut operations, now) = (request.operations, replica.wall_ms());
+    for operation in &mut operations {
+        let proposed = judge::operation(operation).map_err(tonic::Status::invalid_argument)?;
+        if proposed > now.saturating_add(CLOCK_TOLERANCE_MS) {
+            *operation = with_time(operation, now);
+        }
+    }
+    let result = match write(replica, &operations).await {
         Ok(Some((outcomes, index))) => Answer::Outcomes(wire::Outcomes { outcomes, index }),
         Ok(None) => Answer::NotLeader(not_leader(replica)),
         Err(Error::Full) => return Err(tonic::Status::resource_exhausted(Error::Full.to_string())),
         Err(error) => return Err(tonic::Status::unavailable(error.to_string())),
     };
     Ok(wire::ProposeResponse { result: Some(result) })
+}
+
+/// An encoded `Operation` with another `proposed_wall` (field 2). The last value of a field counts, and unknown fields are kept.
+fn with_time(operation: &Bytes, wall_ms: u64) -> Bytes {
+    let mut changed = operation.to_vec();
+    prost::encoding::uint64::encode(2, &wall_ms, &mut changed);
+    changed.into()
 }
 
 /// Answer to a node that took this one for the leader. Names the leader, if it is known.
@@ -412,8 +423,8 @@ fn out_of_time() -> Error {
 }
 
 /// Log entry of an idempotent command, which needs no request id.
-pub(super) fn bare_batch(command: Command) -> Proposal {
-    Proposal(batch_of(&[operation(Bytes::new(), clock::wall_ms(), command).encode_to_vec().into()]))
+pub(super) fn bare_batch(replica: &Replica, command: Command) -> Proposal {
+    Proposal(batch_of(&[operation(Bytes::new(), replica.wall_ms(), command).encode_to_vec().into()]))
 }
 
 #[cfg(test)]
@@ -431,5 +442,7 @@ mod tests {
         let encoded = [operation(1), operation(2)].map(|operation| Bytes::from(operation.encode_to_vec()));
         let batch = words::Batch { operations: vec![operation(1), operation(2)] };
         assert_eq!(batch_of(&encoded), batch.encode_to_vec());
+        let changed = words::Operation::decode(with_time(&encoded[0], 3)).unwrap();
+        assert_eq!(changed, words::Operation { proposed_wall: 3, ..operation(1) });
     }
 }

@@ -2,26 +2,24 @@
 
 use super::{
     archive::Archived,
-    compare::{self, Agreement, Opened},
+    compare::{Agreement, LATELY},
     confirmations::Confirmations,
     disk::Disk,
-    error::{Error, is_damage},
+    elections::Ballots,
+    error::Error,
     log::LogStore,
     metrics::Metrics,
     network::Network,
+    opened::Opened,
     options::Options,
     peers::{Envelope, Peers, Seal},
     propose::LargeTurn,
-    state_machine::{self, StateHandle, StateMachine, files},
+    state_machine::{StateHandle, StateMachine},
     types::{LogId, NodeInfo, StoredMembership, TypeConfig},
 };
-use flotilla_proto::metadata::FEATURE_LEVEL;
-use openraft::{
-    Instant as _, RaftLogReader as _, ServerState, async_runtime::watch::WatchReceiver as _, errors::Fatal,
-    storage::RaftLogStorage as _,
-};
+use crate::clock;
+use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _, errors::Fatal};
 use std::{
-    path::Path,
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -31,39 +29,6 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
-
-impl Opened {
-    /// Opens the log and the state in `dir`. Fails if one is damaged, if the log is missing, or if it lacks its last entries.
-    pub async fn open(dir: &Path, me: Member, options: &Options) -> Result<(Self, StateMachine), Error> {
-        let (log_dir, state_dir) = (dir.join("log"), dir.join("state"));
-        let (log_options, state_options) = (options.log.clone(), options.state(state_dir.clone(), &me.cluster_id));
-        let stores = options.threads.block(move || {
-            let log = LogStore::open(&log_dir, log_options).map_err(|error| Error::of_store(log_dir, error))?;
-            let state = open_state(state_options, &log).map_err(|error| Error::of_store(state_dir, error))?;
-            Ok::<_, Error>((log, state))
-        });
-        // Reading a damaged file may panic.
-        let (mut log, (machine, state)) = stores.await.map_err(|error| Error::damaged(dir.join("state"), error))??;
-        let failed = |error| Error::Io("the log or the state could not be read", error);
-        // A node that has received the cluster's log has also stored a vote. Without a vote, this log is a new one.
-        if me.log_seen && log.read_vote().await.map_err(failed)?.is_none() {
-            return Err(Error::damaged(dir.join("log"), "the log of this node is missing"));
-        }
-        if state.feature_level().map_err(failed)? > FEATURE_LEVEL {
-            return Err(Error::Newer(dir.join("state").display().to_string()));
-        }
-        let position = state.position().map_err(failed)?;
-        let (has, ends) = (position.applied, log.get_log_state().await.map_err(failed)?.last_log_id);
-        // Only for a single voter: otherwise the other nodes know what is missing (`compare`), and a state that was installed
-        // from a snapshot is ahead of the log.
-        if ends < has && is_sole_voter(&position.membership, me.node_id) {
-            let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
-            let reason = format!("the log ends at entry {}, but the state contains entry {}", index(ends), index(has));
-            return Err(Error::damaged(dir.join("log"), reason));
-        }
-        Ok((Self { dir: dir.to_owned(), me, log, state }, machine))
-    }
-}
 
 /// Rate limit for a warning about something that may happen many times a second.
 #[derive(Default)]
@@ -78,23 +43,6 @@ impl Seldom {
             tracing::warn!("{}", text());
         }
     }
-}
-
-/// Opens the state. If it is damaged and the log still has every entry, moves it aside and rebuilds it from the log.
-fn open_state(options: state_machine::Options, log: &LogStore) -> std::io::Result<(StateMachine, StateHandle)> {
-    let open = |options| files::guarded(|| StateMachine::open(options));
-    let error = match open(options.clone()) {
-        Err(error) if is_damage(&error) && log.is_whole() => error,
-        opened => return opened,
-    };
-    let aside = options.dir.with_file_name("damaged-state");
-    tracing::error!(%error, "the state is damaged: rebuilding it from the log; the old one is in {}", aside.display());
-    match std::fs::remove_dir_all(&aside) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        Ok(()) | Err(_) => {}
-    }
-    std::fs::rename(&options.dir, &aside)?;
-    open(options)
 }
 
 /// Time without progress after which a disk counts as hung.
@@ -152,6 +100,8 @@ pub struct Replica {
     pub agreement: Agreement,
     /// Answers that prove that this node still leads.
     pub confirmations: Arc<Confirmations>,
+    /// Votes that this node has received as a candidate.
+    pub ballots: Arc<Ballots>,
     /// Rate limit for warnings about refusals.
     pub refusals: Seldom,
     /// Limits large changes while this node is the leader.
@@ -168,11 +118,11 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// Starts openraft with the opened log and state, on the calling runtime. Before that, compares votes and history with the
-    /// other members.
+    /// Starts openraft with the opened log and state, on the calling runtime. `agreement` is the result of `admission`.
     pub async fn start(
         opened: &Opened,
         machine: StateMachine,
+        agreement: Agreement,
         peers: Arc<Peers>,
         options: Options,
         metrics: Arc<Metrics>,
@@ -180,14 +130,14 @@ impl Replica {
     ) -> Result<Arc<Self>, Error> {
         let disk = Disk::watch(&opened.dir, options.threads);
         let disk = disk.map_err(|error| Error::Io("cannot monitor the disk", error))?;
-        let agreement = compare::before_voting(opened, &peers).await?;
         let Opened { me, log, state, .. } = opened;
         let config = options.raft(&me.cluster_name).map_err(|error| Error::Raft(error.to_string()))?;
-        let confirmations = Arc::<Confirmations>::default();
+        let (confirmations, ballots) = (Arc::<Confirmations>::default(), Arc::<Ballots>::default());
         let network = Network {
             me: me.clone(),
             peers: peers.clone(),
             confirmations: confirmations.clone(),
+            ballots: ballots.clone(),
             append_timeout: options.election_max * 2,
             threads: options.threads,
         };
@@ -208,6 +158,7 @@ impl Replica {
             metrics,
             agreement,
             confirmations,
+            ballots,
             refusals: Seldom::default(),
             large_turn: LargeTurn::default(),
             archived: Archived::default(),
@@ -226,6 +177,14 @@ impl Replica {
     /// Time since the start of this replica.
     pub fn elapsed(&self) -> Duration {
         self.started.elapsed()
+    }
+
+    /// Time for a change in Unix milliseconds: that on which most nodes agree. 0, which changes nothing, while a node that has just
+    /// started knows no other clock.
+    pub fn wall_ms(&self) -> u64 {
+        let last = || self.state.view().and_then(|view| view.cluster()).map_or(0, |cluster| cluster.wall);
+        let own = || if self.elapsed() < LATELY && self.has_others() { 0 } else { clock::wall_ms() };
+        self.agreement.measures.agreed(last).unwrap_or_else(own)
     }
 
     /// True if the cluster has other members.
@@ -358,7 +317,8 @@ impl Replica {
     }
 }
 
-fn is_sole_voter(membership: &StoredMembership, node_id: u64) -> bool {
+/// True if `node_id` is the only voter.
+pub fn is_sole_voter(membership: &StoredMembership, node_id: u64) -> bool {
     let configs = membership.membership().get_joint_config();
     matches!(configs.as_slice(), [voters] if voters.len() == 1 && voters.contains(&node_id))
 }

@@ -30,7 +30,7 @@ pub struct Facts {
     pub caught_up: BTreeSet<u64>,
     /// Members that do not answer now, and the time for which this has lasted.
     pub silent: BTreeMap<u64, Duration>,
-    /// Members whose disk is full or does not respond.
+    /// Members whose disk is full or does not respond, or that are about to stop.
     pub unfit: BTreeSet<u64>,
     /// Time after which a silent voter loses its seat; `None` if it keeps it.
     pub dead_after: Option<Duration>,
@@ -169,6 +169,8 @@ pub fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, Strin
             };
             (Some(new.ok_or_else(reason)?), Some(node), false)
         }
+        NodeChange::Resign(node) if !voters.contains(&node) => return Ok(None),
+        NodeChange::Resign(node) => (Some(*ready.first().ok_or("no learner has caught up")?), Some(node), true),
         NodeChange::Promote(node) if voters.contains(&node) => return Ok(None),
         NodeChange::Promote(node) if !ready.contains(&node) => return Err(no_learner(node)),
         NodeChange::Promote(node) if voters.len() < facts.wanted => (Some(node), None, true),
@@ -292,7 +294,7 @@ mod tests {
 
     #[test]
     fn requests_of_operators_are_checked() {
-        use NodeChange::{Promote, Remove, Replace, Transfer};
+        use NodeChange::{Promote, Remove, Replace, Resign, Transfer};
         let replace = |node, by| Replace { node, by };
         let (all, spare) = (facts(&[], &[]), facts(&[4, 5], &[]));
         for (facts, change, expected) in [
@@ -305,6 +307,9 @@ mod tests {
             (&spare, replace(3, None), vote([1, 2, 4], false)),
             (&Facts { unfit: [1, 2, 3].into(), ..spare.clone() }, replace(3, None), vote([1, 2, 4], false)),
             (&spare, Promote(2), None),
+            (&Facts { unfit: [3, 4].into(), ..spare.clone() }, Resign(3), vote([1, 2, 5], true)),
+            (&spare, Resign(1), Some(Step::HandOver(None))),
+            (&spare, Resign(4), None),
             (&facts(&[4], &[(3, SECOND)]), Promote(4), vote([1, 2, 4], true)),
             (&Facts { wanted: 5, ..spare.clone() }, Promote(5), vote([1, 2, 3, 5], true)),
             (&all, Transfer(Some(1)), None),
@@ -320,6 +325,7 @@ mod tests {
             (&spare, Promote(4), "all 3 voters answer"),
             (&Facts { unfit: [2].into(), ..all.clone() }, Remove(3), "whose disk is full"),
             (&Facts { unfit: [2, 3].into(), ..all.clone() }, Remove(2), "whose disk is full"),
+            (&all, Resign(3), "no learner has caught up"),
             (&all, Promote(9), "node 9 is not a learner"),
             (&facts(&[], &[(3, SECOND)]), Remove(2), "only 1 of 2 voters would answer"),
             (&facts(&[], &[(3, SECOND)]), Transfer(Some(3)), "node 3 is not a voter that answers"),
@@ -397,6 +403,7 @@ mod tests {
                 NodeChange::Replace { node, by: None },
                 NodeChange::Replace { node, by: Some(by) },
                 NodeChange::Promote(node),
+                NodeChange::Resign(node),
             ];
             let requested = changes.iter().filter_map(|change| step_for(&facts, *change).ok().flatten());
             for (number, step) in next_step(&facts).into_iter().map(|step| (0, step)).chain((1..).zip(requested)) {

@@ -101,7 +101,17 @@ enum Strangers {
 }
 
 impl Peer {
+    /// Accepts a call of a member that is not known to have another history.
     fn admit(&self, metadata: &MetadataMap, strangers: Strangers) -> Result<Arc<Replica>, Status> {
+        let (replica, from) = self.identify(metadata, strangers)?;
+        if replica.agreement.differs(from) {
+            return Err(Status::failed_precondition(format!("node {from} has a different history")));
+        }
+        Ok(replica)
+    }
+
+    /// Accepts a call of a member, and returns its node id.
+    fn identify(&self, metadata: &MetadataMap, strangers: Strangers) -> Result<(Arc<Replica>, u64), Status> {
         let parts = self.0.parts().ok_or_else(|| Status::unavailable("not part of a cluster yet"))?;
         let replica = &parts.replica;
         let refuse = |reason: String| {
@@ -120,12 +130,12 @@ impl Peer {
             None if membership::was_removed(members, from) => return Err(refuse(membership::removed(from))),
             None => {}
         }
-        Ok(replica.clone())
+        Ok((replica.clone(), from))
     }
 
     /// Fails while the fence is closed. The code tells the sender that it need not try again.
     fn check_fence(&self) -> Result<(), Status> {
-        self.0.fence.get().map_or(Ok(()), |reason| Err(Status::aborted(reason.as_str())))
+        self.0.fence().map_or(Ok(()), |reason| Err(Status::aborted(reason)))
     }
 
     async fn answer_vote(
@@ -236,10 +246,11 @@ impl Raft for Peer {
         let envelope = addressed_to(&opened.me, request.metadata()).map_err(Status::failed_precondition)?;
         if self.0.parts().is_some() {
             // The code differs from that for a wrong receiver, so that the sender knows that it is not a member.
-            let admitted = self.admit(request.metadata(), Strangers::IfNew);
+            let admitted = self.identify(request.metadata(), Strangers::IfNew);
             admitted.map_err(|refusal| Status::permission_denied(refusal.message()))?;
         }
-        let answer = compare::answer(&opened, self.0.parts(), envelope.from_node).await;
+        opened.note_caller(envelope.from_node);
+        let answer = compare::answer(&self.0, &opened, envelope.from_node, request.into_inner()).await;
         answer.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -340,6 +351,9 @@ fn append_request(request: wire::AppendRequest) -> Result<AppendRequest, super::
 /// same applies while the fence is closed: the leader may not be able to read the marker of the store. Only a full disk also
 /// accepts a few changes of earlier leaders.
 fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> Result<AppendRequest, String> {
+    if replica.agreement.differs(request.vote.leader_id.node_id) {
+        return Err("it has a different history".to_owned());
+    }
     let fence = host.fence.get().map(Arc::unwrap_or_clone);
     let is_fenced = fence.is_some();
     if let Some(reason) = fence.or_else(|| replica.disk.is_spent().then(|| "the disk is full".to_owned())) {

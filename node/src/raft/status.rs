@@ -3,6 +3,8 @@
 use super::{
     compare,
     host::Host,
+    measures::{SLOW, millis},
+    membership::wanted_voters,
     replica::Replica,
     store::RaftStore,
     types::{DiskId, Membership, NodeInfo},
@@ -12,6 +14,7 @@ use flotilla_proto::wire::cluster as wire;
 use openraft::{ServerState, async_runtime::watch::WatchReceiver as _};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -61,6 +64,19 @@ pub struct Node {
     pub voter: bool,
 }
 
+/// Time after its start for which a node stays unready while a voter that answers it has not reached it. It covers the 30 s for
+/// which the DNS of Kubernetes may return an old address.
+const REACH_PATIENCE: Duration = Duration::from_secs(45);
+
+/// Measures of a member, as this node sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Measured {
+    /// Time that it takes to answer.
+    pub round_trip: Option<Duration>,
+    /// Milliseconds by which its clock is ahead of the time on which most nodes agree.
+    pub clock_ahead_ms: Option<i64>,
+}
+
 impl RaftStore {
     /// Time without an answer after which a member counts as silent.
     pub const SILENT: Duration = Duration::from_secs(2);
@@ -69,6 +85,9 @@ impl RaftStore {
     pub fn obstacle(&self) -> Option<String> {
         if let Some(damage) = self.damage() {
             return Some(format!("{damage}; no other node has a leader: see docs/damage.md"));
+        }
+        if let Some(reason) = self.host.obstacle().or_else(|| self.fence()) {
+            return Some(reason);
         }
         if let Some(parts) = self.host.parts()
             && let Some(leader) = parts.replica.live_leader()
@@ -92,6 +111,9 @@ impl RaftStore {
     /// Reason why a node without a leader waits.
     fn wait_without_leader(&self) -> String {
         let Some(parts) = self.host.parts() else {
+            if let Some(reason) = self.host.peer_obstacle.get() {
+                return Arc::unwrap_or_clone(reason);
+            }
             return match (self.host.refusal.get(), self.host.silent_peers.get()) {
                 (Some(reason), _) => format!("the cluster refused this node: {reason}"),
                 (None, Some(peers)) => format!("waiting for {peers}, listed in cluster.peers"),
@@ -103,7 +125,75 @@ impl RaftStore {
         let answers = |id: u64| {
             id == replica.me.node_id || replica.agreement.last(id).is_some_and(|(since, _)| since < Self::SILENT)
         };
-        no_leader(membership.membership(), answers)
+        let last = |id: u64| Some((id, replica.agreement.last(id).filter(|_| answers(id))?.1));
+        let answered: Vec<_> = membership.voter_ids().filter_map(last).collect();
+        if let Some((id, answer)) = answered.iter().find(|(_, answer)| answer.is_held) {
+            return format!("node {id} does not vote: {}", answer.problem);
+        }
+        let reason = no_leader(membership.membership(), answers);
+        let syncs = answered.iter().map(|(id, answer)| (Duration::from_millis(answer.sync_ms), *id));
+        let sync = syncs.chain([(replica.log.sync_time(), replica.me.node_id)]).max().unwrap_or_default();
+        let trips = answered.iter().filter_map(|(id, _)| Some((replica.agreement.measures.round_trip(*id)?, *id)));
+        // Rounded, because each new reason is logged.
+        let about = |time: Duration| (millis(time) + 25) / 50 * 50;
+        match (sync, trips.max().unwrap_or_default()) {
+            ((time, id), _) if time >= SLOW => {
+                format!("{reason}; the disk of node {id} is slow: it takes about {} ms to sync", about(time))
+            }
+            (_, (time, id)) if time >= SLOW => {
+                format!("{reason}; the network is slow: node {id} takes about {} ms to answer", about(time))
+            }
+            _ => reason,
+        }
+    }
+
+    /// Reason why no other node should be stopped yet, although this one has read through the leader: the others have not reached
+    /// it, or it lacks the seat that it is to take.
+    pub fn unsettled(&self) -> Option<String> {
+        let (replica, opened) = (&self.host.parts()?.replica, self.host.opened.get()?);
+        let (me, server) = (replica.me.node_id, replica.raft.server_metrics().borrow_watched().clone());
+        let members = server.committed_membership_config.membership();
+        let is_needed = |id: &u64| {
+            server.current_leader == Some(*id) || replica.agreement.reaches(*id) && replica.elapsed() < REACH_PATIENCE
+        };
+        if let Some(id) = members.voter_ids().filter(is_needed).find(|id| *id != me && !opened.was_called_by(*id)) {
+            let address = &replica.me.info.address;
+            return Some(format!(
+                "waiting for node {id} to reach this node at {address}: its DNS may have an old address"
+            ));
+        }
+        if replica.agreement.is_cut_off() {
+            return Some("waiting for the other nodes to reach this one".to_owned());
+        }
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let set = replica.state.view().and_then(|view| view.cluster()).map_or(0, |cluster| cluster.voters);
+        let is_replaced =
+            |id: &u64| *id < me && members.get_node(id).is_some_and(|info| info.address == replica.me.info.address);
+        let is_due = match members.get_joint_config().as_slice() {
+            // The next change may be for this node.
+            [before, _] => !before.contains(&me),
+            _ if voters.contains(&me) => false,
+            _ => {
+                voters.len() < wanted_voters(set, self.host.cluster.as_ref(), voters.len())
+                    || voters.iter().any(is_replaced)
+            }
+        };
+        is_due.then(|| "waiting for the leader to give this node its seat".to_owned())
+    }
+
+    /// Measures of a member, which may be this node.
+    pub fn measured(&self, node: u64) -> Measured {
+        let Some(parts) = self.host.parts() else { return Measured::default() };
+        let (replica, measures) = (&parts.replica, &parts.replica.agreement.measures);
+        let clock = if node == replica.me.node_id { Some(clock::wall_ms()) } else { measures.clock(node) };
+        let agreed = Some(replica.wall_ms()).filter(|agreed| *agreed > 0);
+        let clock_ahead_ms = clock.zip(agreed).and_then(|(clock, agreed)| clock.checked_signed_diff(agreed));
+        Measured { round_trip: measures.round_trip(node), clock_ahead_ms }
+    }
+
+    /// Reason why this node does not serve clients, or why their pushes are not safe.
+    pub fn problem(&self) -> Option<String> {
+        self.host.problem()
     }
 
     /// Last answer of each member to a comparison, and the time since it arrived. Contains this node, too. Members that have not
@@ -113,7 +203,15 @@ impl RaftStore {
         let (me, agreement) = (parts.replica.me.node_id, &parts.replica.agreement);
         let others = self.status().nodes.into_iter().filter_map(|node| Some((node.id, agreement.last(node.id)?)));
         let mut answers: BTreeMap<_, _> = others.collect();
-        if let Ok(answer) = compare::answer(&opened, Some(parts), me).await {
+        // A problem may have ended since, and a node that has just become ready must not be reported.
+        let mut troubled =
+            compare::others(&opened.me, &parts.replica.raft.server_metrics().borrow_watched().membership_config);
+        troubled.retain(|id, _| {
+            agreement.reaches(*id) && answers.get(id).is_some_and(|(_, answer)| !answer.problem.is_empty())
+        });
+        let again = compare::ask_all(&opened, &self.host.peers, agreement, &troubled).await;
+        answers.extend(again.into_iter().map(|(id, heard)| (id, (Duration::ZERO, heard.answer))));
+        if let Ok(answer) = compare::answer(&self.host, &opened, me, wire::CompareRequest::default()).await {
             answers.insert(me, (Duration::ZERO, answer));
         }
         answers
@@ -139,9 +237,14 @@ fn no_leader(membership: &Membership, answers: impl Fn(u64) -> bool) -> String {
     if membership.nodes().next().is_none() {
         return "waiting for the log of the cluster".to_owned();
     }
+    no_majority(membership, answers).unwrap_or_else(|| "an election is in progress".to_owned())
+}
+
+/// Names the voters that are missing for a majority. `None` if a majority `answers`.
+pub(super) fn no_majority(membership: &Membership, answers: impl Fn(u64) -> bool) -> Option<String> {
     let is_majority = |voters: &BTreeSet<u64>| voters.iter().filter(|id| answers(**id)).count() * 2 > voters.len();
     if membership.get_joint_config().iter().all(is_majority) {
-        return "an election is in progress".to_owned();
+        return None;
     }
     let silent = membership.voter_ids().filter(|id| !answers(*id));
     let address = |id| membership.get_node(&id).map_or("", |info| info.address.as_str());
@@ -150,7 +253,7 @@ fn no_leader(membership: &Membership, answers: impl Fn(u64) -> bool) -> String {
         1 => "does not answer: start it; if its disk is lost",
         _ => "do not answer: start them; if their disks are lost",
     };
-    format!("no majority: {} {advice}, see flotilla recover", silent.join(" and "))
+    Some(format!("no majority: {} {advice}, see flotilla recover", silent.join(" and ")))
 }
 
 pub(super) fn of(host: &Host) -> Status {

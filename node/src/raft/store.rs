@@ -1,12 +1,12 @@
 //! [`RaftStore`]: the metadata store used by the rest of the node.
 
 use super::{
-    accept,
+    accept, admission,
     answerer::Answerer,
     bootstrap,
     error::{Error, Failure},
     handover,
-    host::{Host, Parts},
+    host::{Host, Parts, Problem},
     identity::IdentityFile,
     metrics::Metrics,
     offline,
@@ -24,10 +24,11 @@ use crate::{
     metadata::{self, Command, MetadataStore, Outcome, RequestInfo, View},
 };
 use async_trait::async_trait;
+use flotilla_proto::wire::metadata as words;
 use futures_util::future::LocalBoxFuture;
 use prometheus_client::registry::Registry;
 use std::{
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
     time::Duration,
 };
 use tokio::{
@@ -37,6 +38,8 @@ use tokio::{
 
 /// Number of ticks for which an agreement on the history is valid.
 pub(super) const AGREEMENT_TICKS: u32 = 4;
+/// Time without a leader after which a node stops waiting for another one to send it archived entries.
+const STRANDED: Duration = Duration::from_secs(30);
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Metadata store replicated with Raft.
@@ -113,6 +116,7 @@ impl RaftStore {
             outside: Handle::current(),
             tasks: Default::default(),
             stopping: lifecycle.stopping().child_token(),
+            leaving: lifecycle.leaving().clone(),
             failed: Default::default(),
             turn: Default::default(),
             operators: Default::default(),
@@ -120,9 +124,14 @@ impl RaftStore {
             opened: Default::default(),
             damage: Default::default(),
             fence: Default::default(),
+            conflict: Default::default(),
+            wait: Default::default(),
+            peer_obstacle: Default::default(),
+            problem: Default::default(),
             silent_peers: Default::default(),
             refusal: Default::default(),
             is_restoring: Default::default(),
+            may_have_lost: true.into(),
             parts: Default::default(),
         });
         let store = Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime) });
@@ -141,8 +150,10 @@ impl RaftStore {
         }
         let establish = async move {
             if let Err(error) = bootstrap::establish(host.clone()).await {
-                let lasts = error.lasts();
-                host.fail(format!("{:#}", anyhow::Error::new(error)), lasts);
+                if !host.stopping.is_cancelled() {
+                    let lasts = error.lasts();
+                    host.fail(format!("{:#}", anyhow::Error::new(error)), lasts);
+                }
                 return;
             }
             if host.cluster.is_some()
@@ -183,7 +194,44 @@ impl RaftStore {
 
     /// Reason for which the fence is closed. `None` if it is open.
     pub fn fence(&self) -> Option<String> {
-        self.host.fence.get().map(Arc::unwrap_or_clone)
+        self.host.fence()
+    }
+
+    /// Closes the fence until the next start, because the archive has another entry than this node at `index`, or a later one.
+    pub fn set_diverged(&self, index: u64) {
+        self.host.conflict.store(Some(Arc::new(admission::diverged(index))));
+    }
+
+    /// Sets the function that finds the problem of this node. The other nodes show it in their status.
+    pub fn report_problems(&self, problem: Problem) {
+        let _first_counts = self.host.problem.set(problem);
+    }
+
+    /// Record of the blob store, if this node has metadata. It is known before Raft starts.
+    pub fn store_record(&self) -> Option<words::Store> {
+        let opened = self.host.opened.get()?;
+        let applied = opened.state.view().and_then(|view| view.cluster()).ok().and_then(|cluster| cluster.store);
+        applied.filter(|store| store.marked).or_else(|| opened.store.clone())
+    }
+
+    /// True if the blob store or the archive has objected to this node or to another member, so that an operator may have to decide.
+    pub fn has_objection(&self) -> bool {
+        let has_seen = self.host.opened.get().is_some_and(|opened| opened.has_seen_held.load(Ordering::Relaxed));
+        has_seen || self.host.is_held() || self.fence().is_some()
+    }
+
+    /// True if this node has waited in vain for archived entries from another one. Only a new start takes them from the archive.
+    pub fn is_stranded(&self) -> bool {
+        let lacks = |parts: &Parts| parts.replica.agreement.lacks_archived(self.status().last_log_index);
+        self.leaderless() > STRANDED && self.host.parts().is_some_and(lacks)
+    }
+
+    /// True if this node has metadata, and its cluster has no other member.
+    pub fn is_only_member(&self) -> bool {
+        match self.host.parts() {
+            Some(parts) => !parts.replica.has_others(),
+            None => self.host.opened.get().is_some_and(|opened| opened.membership.nodes().count() == 1),
+        }
     }
 
     fn check_fence(&self) -> Result<(), metadata::Error> {
@@ -261,6 +309,8 @@ impl RaftStore {
             });
             if tokio::time::timeout(STOP_TIMEOUT, stop).await.is_err() {
                 tracing::warn!("raft did not stop in time");
+            } else if let Some(opened) = self.host.opened.get() {
+                opened.set_running(false);
             }
         }
         self.host.stopping.cancel();

@@ -31,7 +31,7 @@ pub(super) async fn tick(replica: Arc<Replica>) {
             };
             if let Some(elapsed) = due {
                 let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-                let tick = propose::bare_batch(Command::Tick(words::Tick { elapsed_ms, term }));
+                let tick = propose::bare_batch(&replica, Command::Tick(words::Tick { elapsed_ms, term }));
                 if replica.raft.write(tick).with_leader(leader.to_committed_leader_id()).await.is_err() {
                     return;
                 }

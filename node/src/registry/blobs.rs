@@ -2,15 +2,20 @@
 
 use super::{Error, Inner, Registry, Served, blocks::Check};
 use crate::auth::{Delete, Grant, Pull};
-use crate::blobstore::{self, ByteStream, Key};
+use crate::blobstore::{self, ByteStream, Key, Marker};
 use crate::metadata::{self, View};
 use bytes::Bytes;
 use flotilla_proto::metadata::changes::{TouchLinksOutcome, UnlinkOutcome};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt, stream};
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 use tracing::{error, warn};
+
+/// Time after which a missing object is looked for a second time.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// Largest number of missing objects that are looked for at the same time.
+pub(super) const LOOKS_MAX: usize = 64;
 
 /// A blob that a repository holds.
 #[derive(Clone, Debug)]
@@ -260,7 +265,10 @@ impl BlobReader {
                     self.move_on(error)?;
                 }
                 Some(Err(error)) => return Err(error),
-                None => return Err(self.damaged("the object is shorter than recorded")),
+                None => {
+                    self.look_for_object();
+                    return Err(self.damaged("the object is shorter than recorded"));
+                }
             }
         }
     }
@@ -309,6 +317,7 @@ impl BlobReader {
         let fresh = again().ok().flatten().filter(|fresh| !self.reread && *fresh != self.segments);
         let Some(fresh) = fresh else {
             error!(oci.digest = %self.digest, error = %gone, "an object of a blob is missing from the blob store");
+            self.look_for_object();
             return Err(gone);
         };
         self.reread = true;
@@ -316,10 +325,38 @@ impl BlobReader {
         Ok(())
     }
 
+    /// Looks again, in the background, for the object with the byte `at`. If it is still missing or too short, the blob is marked as
+    /// suspect, so that clients push it again.
+    fn look_for_object(&self) {
+        let (registry, digest) = (self.registry.clone(), self.digest);
+        // If all places are taken, the next read of this blob tries again.
+        let (Ok((key, segment, _)), Ok(place)) = (self.place(), registry.looks.clone().try_acquire_owned()) else {
+            return;
+        };
+        self.registry.lifecycle.spawn(async move {
+            tokio::time::sleep(LOOK_AGAIN).await;
+            match is_lost(&registry, &key, segment.length).await {
+                Ok(true) => mark_suspect(&registry, &digest, &segment).await,
+                Ok(false) => {}
+                Err(error) => warn!(oci.digest = %digest, "cannot look for a missing object again: {error:#}"),
+            }
+            drop(place);
+        });
+    }
+
     fn damaged(&self, what: &str) -> blobstore::Error {
         error!(oci.digest = %self.digest, "blob is damaged: {what}");
         blobstore::Error::Refused { context: format!("reading blob {}: {what}", self.digest), source: None }
     }
+}
+
+/// True if the store of this cluster lacks an object, or a part of it. In a wrong store, all objects would seem to be missing.
+async fn is_lost(registry: &Inner, key: &Key, length: u64) -> anyhow::Result<bool> {
+    if registry.blobs.length(key).await? == Some(length) {
+        return Ok(false);
+    }
+    let marker = Marker::read(&*registry.blobs).await?;
+    Ok(marker.is_some() && marker == registry.metadata.view()?.cluster()?.store.map(Marker::from))
 }
 
 /// True if a block of an object does not match its checksum.

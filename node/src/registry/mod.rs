@@ -36,6 +36,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
     time::Duration,
 };
+use tokio::sync::Semaphore;
 use uuid::Uuid;
 
 /// Options set by the operator, and time limits.
@@ -112,6 +113,8 @@ struct Inner {
     boot_id: String,
     objects: AtomicU64,
     commits: Commits,
+    /// Has a permit for each missing object that is looked for again.
+    looks: Arc<Semaphore>,
 }
 
 impl Registry {
@@ -124,7 +127,8 @@ impl Registry {
     ) -> Self {
         let boot_id = Uuid::new_v4().as_simple().to_string();
         let (objects, commits) = (AtomicU64::new(0), Commits::default());
-        Self(Arc::new(Inner { metadata, blobs, lifecycle, settings, boot_id, objects, commits }))
+        let looks = Arc::new(Semaphore::new(blobs::LOOKS_MAX));
+        Self(Arc::new(Inner { metadata, blobs, lifecycle, settings, boot_id, objects, commits, looks }))
     }
 
     /// The settings.

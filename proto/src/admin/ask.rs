@@ -2,8 +2,8 @@
 //! port accept the same requests.
 
 use super::{
-    AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Deleted, Events, Purged, Seats, Status, Undeleted,
-    Upgrade, Verification, Verify, Why,
+    AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
+    Undeleted, Upgrade, Verification, Verify, Why,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
@@ -64,6 +64,8 @@ asks! {
     PurgeProxy => Purged,
     GetEvents => Events,
     GetAuditMarks => Vec<AuditMark>,
+    TakeStore => Decided,
+    YieldStore => Decided,
 }
 
 impl Ask {
@@ -81,6 +83,8 @@ impl Ask {
             | Self::PromoteNode(_)
             | Self::TransferLeader(_)
             | Self::SetVoters(_)
+            | Self::TakeStore(_)
+            | Self::YieldStore(_)
             | Self::PurgeProxy(_) => true,
             Self::GetStatus(_)
             | Self::GetCollection(_)
@@ -102,6 +106,20 @@ pub struct GetStatus {
     /// Also hash the node's whole state, which reads all of it.
     #[serde(default)]
     pub hash: bool,
+}
+
+/// Makes the node's cluster the owner of the blob store. A node without metadata restores it from the archive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TakeStore {}
+
+/// Sets the node's metadata aside. The node continues with that of the cluster that owns the blob store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct YieldStore {
+    /// Also if the node only lacks a majority.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// Asks for the mode, delays and queues of garbage collection.

@@ -35,3 +35,10 @@ pub struct Moment {
     /// Time of the proposing node in Unix milliseconds.
     pub wall: u64,
 }
+
+/// Result of a decision about the blob store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Decided {
+    /// Description of the effect, and the next steps.
+    pub message: String,
+}

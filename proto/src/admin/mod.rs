@@ -12,7 +12,7 @@ mod verification;
 mod why;
 
 pub use audit::AuditMark;
-pub use backup::{Backup, Moment, Span};
+pub use backup::{Backup, Decided, Moment, Span};
 pub use events::{Actor, Change, Event, Events, Gap};
 pub use garbage_collection::{Collect, Collected, Collection, Delays, Queue};
 pub use proxy::{CacheStatus, Purged, UpstreamStatus};

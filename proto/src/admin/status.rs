@@ -51,6 +51,9 @@ pub struct Status {
     /// Feature level of the cluster; 0 if it is unknown.
     #[serde(default)]
     pub feature_level: u32,
+    /// Findings that keep no client from being served, like slow disks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// A member of the cluster.
@@ -90,6 +93,18 @@ pub struct Member {
     /// Expiry of its certificate for the cluster port, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_expiry: Option<u64>,
+    /// Reason why it does not serve clients, or why their pushes are not safe.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// Time that its disk takes for a synced write, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sync_ms: Option<u64>,
+    /// Time that it takes to answer this node, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip_ms: Option<u64>,
+    /// Milliseconds by which its clock is ahead of the cluster's time; negative if it is behind.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_ahead_ms: Option<i64>,
 }
 
 /// Members of the cluster after a change.

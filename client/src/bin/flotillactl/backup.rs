@@ -37,6 +37,8 @@ fn status(archive: &Archive) -> anyhow::Result<()> {
     }
     match spans.len() {
         1 => Ok(()),
-        _ => output::line("between these times, the blob store was not available for too long"),
+        _ => {
+            output::line("between these times, the blob store was not available for too long, or objects were deleted")
+        }
     }
 }

@@ -8,6 +8,7 @@ mod node;
 mod output;
 mod pki;
 mod proxy;
+mod store;
 mod verify;
 
 use anyhow::Context;
@@ -36,6 +37,9 @@ enum Command {
         /// Also show a hash of the node's whole state; it is equal on all nodes at the same log index
         #[arg(long)]
         hash: bool,
+        /// Exit with 1 if there is a problem
+        #[arg(long)]
+        check: bool,
     },
     /// Show and change the members of the cluster
     #[command(subcommand)]
@@ -52,6 +56,9 @@ enum Command {
     /// Manage the archive of the metadata in the blob store
     #[command(subcommand)]
     Backup(backup::Backup),
+    /// Decide who owns the blob store
+    #[command(subcommand)]
+    Store(store::Store),
     /// Show everything that keeps a manifest or a blob, and for how long
     Why {
         /// REPOSITORY@DIGEST, DIGEST (searches all repositories), or the key of an object in the store
@@ -196,12 +203,19 @@ async fn main() -> ExitCode {
 
 async fn run() -> anyhow::Result<ExitCode> {
     match Arguments::from_arg_matches(&flags::parse(Arguments::command()))?.command {
-        Command::Status { node, hash } => node.show(&node.open()?.ask(GetStatus { hash }).await?, output::status)?,
+        Command::Status { node, hash, check } => {
+            let status = node.open()?.ask(GetStatus { hash }).await?;
+            node.show(&status, output::status)?;
+            if check && status.problem.is_some() {
+                return Ok(ExitCode::FAILURE);
+            }
+        }
         Command::Node(command) => node::members(command).await?,
         Command::Cluster(command) => cluster::run(command).await?,
         Command::Pki(command) => pki::run(command)?,
         Command::Gc(gc) => return collection(gc).await,
         Command::Backup(command) => backup::run(command).await?,
+        Command::Store(command) => store::run(command).await?,
         Command::Why { what, node } => {
             let (repository, what) = match what.split_once('@') {
                 Some((repository, digest)) => (Some(repository.to_owned()), digest.to_owned()),

@@ -33,6 +33,7 @@ pub(crate) fn status(status: &Status) -> anyhow::Result<()> {
         // An older version, which does not look for problems.
         None => {}
     }
+    lines("note: ", &status.notes)?;
     let leader = status.leader.map_or_else(|| "unknown".to_owned(), |id| format!("node {id}"));
     let id = status.node_id.map_or_else(|| "without ID".to_owned(), |id| id.to_string());
     let cluster = status.cluster_id.as_deref().unwrap_or("none yet");

@@ -3,18 +3,18 @@
 use super::{archiver::World, *};
 use crate::{
     backup::{
-        Origin,
         drill::drill,
-        origin::SILENCE,
         read::{Archive, Moment},
         restore::{Source, Successor},
     },
+    blobstore::{Kind as Owner, Marker},
     config::Config,
+    lifecycle::Lifecycle,
     metadata::MetadataStore,
-    node::store_marker::Marker,
+    ownership::{Ownership, SILENCE},
     raft::{
         Options, RaftStore,
-        offline::Vacant,
+        offline::{Origin as _, Vacant},
         tests::cluster::{Cluster, config_of, soon, start, until, write},
     },
 };
@@ -54,12 +54,12 @@ async fn find(store: &Arc<dyn BlobStore>, moment: Moment) -> Source {
 /// Node without metadata, with a data directory of its own.
 fn vacant(dir: &tempfile::TempDir) -> (Config, Vacant) {
     let config = config_of(dir.path().join("data"), None);
-    let vacant = Vacant::open(&config).unwrap();
+    let vacant = Vacant::open(&config, false).unwrap();
     (config, vacant)
 }
 
 fn owner() -> Marker {
-    Marker { cluster_id: "c1".to_owned(), incarnation: "i1".to_owned(), token: "t".to_owned() }
+    Marker { cluster_id: "c1".to_owned(), incarnation: "i1".to_owned(), token: "t".to_owned(), kind: None }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -118,16 +118,25 @@ async fn a_damaged_archive_is_not_restored_in_silence() {
     assert!(named >= 3, "{named} of the damages were found");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failure_of_the_store_is_not_taken_for_the_end_of_the_archive() {
+    let (world, _) = history().await;
+    world.objects.refuse(world.objects.keys().into_iter().filter(|key| key.as_str().contains("/log/")));
+    let error = drill(&find(&world.store, Moment::Newest).await, world.store.clone(), false).await.err().unwrap();
+    let error = format!("{error:#}");
+    assert!(error.contains("try again") && !error.contains("--at"), "{error}");
+}
+
 /// Restores `moment` in a new directory, up to the step before the last one.
 async fn take_over(world: &World, moment: Moment, owner: &Marker, config: &Config, vacant: Vacant) -> Marker {
     let source = find(&world.store, moment).await;
     let loaded = source.load(vacant.dir()).await.unwrap();
-    let successor = Successor::announce(&*world.store, &source, &loaded, Some(owner)).await.unwrap();
+    let successor = Successor::announce(&*world.store, &source, &loaded, Some(owner), Owner::Durable).await.unwrap();
     let marker = successor.marker();
     assert_eq!(Marker::read(&*world.store).await.unwrap().as_ref(), Some(&marker));
     let state = successor.take(&*world.store, loaded, vacant.me.clone(), Some("restored")).await.unwrap();
     vacant.fill(state).await.unwrap();
-    assert!(Vacant::open(config).is_err(), "the directory has metadata now");
+    assert!(Vacant::open(config, false).is_err(), "the directory has metadata now");
     marker
 }
 
@@ -168,7 +177,7 @@ async fn earlier_clusters_without_objects_are_forgotten() {
     let source = Source::find(&world.store, Place::from(&marker), Moment::Newest).await.unwrap().unwrap();
     let (_, second) = vacant(&dirs[1]);
     let loaded = source.load(second.dir()).await.unwrap();
-    let successor = Successor::announce(&*world.store, &source, &loaded, Some(&marker)).await.unwrap();
+    let successor = Successor::announce(&*world.store, &source, &loaded, Some(&marker), Owner::Durable).await.unwrap();
     let new = successor.marker();
     let state = successor.take(&*world.store, loaded, second.me.clone(), None).await.unwrap();
     let places = [new, marker].map(|marker| (marker.cluster_id, marker.incarnation));
@@ -178,15 +187,13 @@ async fn earlier_clusters_without_objects_are_forgotten() {
 #[tokio::test(start_paused = true)]
 async fn only_the_marker_of_a_silent_cluster_without_data_is_replaced() {
     let objects = Memory::new();
-    let origin = Origin::new(Arc::new(objects.clone()));
-    assert!(!origin.is_abandoned("new").await, "there is no marker");
-    owner().write(&objects).await.unwrap();
-    assert!(origin.is_abandoned("new").await);
-    assert!(!origin.is_abandoned("c1").await, "the marker is ours");
+    let ownership = Ownership::new(&config_of("/nowhere".into(), None), Arc::new(objects.clone()), None);
+    assert!(ownership.may_begin_anew(&owner(), false).await.unwrap());
     put(&objects, Key::new("c1", "i1", 1, "session", "boot", 0).unwrap(), vec![Bytes::from_static(b"blob")]).await;
-    assert!(!origin.is_abandoned("new").await);
-    Marker { cluster_id: "recovered".to_owned(), ..owner() }.write(&objects).await.unwrap();
-    assert!(!origin.is_abandoned("new").await, "a recovered cluster needs the blobs of the earlier one");
+    assert!(!ownership.may_begin_anew(&owner(), false).await.unwrap());
+    let recovered = Marker { cluster_id: "recovered".to_owned(), ..owner() };
+    let may = ownership.may_begin_anew(&recovered, false).await.unwrap();
+    assert!(!may, "a recovered cluster needs the blobs of the earlier one");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -195,8 +202,13 @@ async fn an_interrupted_restore_is_repeated_with_the_same_moment() {
     let (index, hash) = hashes.first_key_value().unwrap();
     let (source, dir) = (find(&world.store, Moment::Index(*index)).await, tempfile::tempdir().unwrap());
     let loaded = source.load(dir.path()).await.unwrap();
-    let marker = Successor::announce(&*world.store, &source, &loaded, Some(&owner())).await.unwrap().marker();
-    let late = Successor::announce(&*world.store, &source, &loaded, Some(&owner())).await.err().unwrap().to_string();
+    let marker =
+        Successor::announce(&*world.store, &source, &loaded, Some(&owner()), Owner::Durable).await.unwrap().marker();
+    let late = Successor::announce(&*world.store, &source, &loaded, Some(&owner()), Owner::Durable)
+        .await
+        .err()
+        .unwrap()
+        .to_string();
     assert!(late.contains("another cluster has taken"), "{late}");
     let new = Place::from(&marker);
     let again = Source::find(&world.store, new, Moment::Newest).await.unwrap().unwrap();
@@ -239,7 +251,7 @@ async fn the_last_attempt_to_restore_knows_the_objects_of_all_others_and_the_ear
 /// Three nodes that use the archive in `store`.
 fn three(store: &Arc<dyn BlobStore>) -> Cluster {
     let mut cluster = Cluster::new(3);
-    cluster.options.origin = Some(Origin::new(store.clone()));
+    cluster.options.origin = Some(Arc::new(Ownership::new(&cluster.config(0), store.clone(), None)));
     cluster
 }
 
@@ -252,6 +264,7 @@ fn has_ended(store: &RaftStore, id: u64) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_that_start_without_any_metadata_continue_the_registry() {
     let (world, _) = history().await;
+    owner().of_kind(Owner::Ephemeral).write(&*world.store).await.unwrap();
     let mut cluster = three(&world.store);
     cluster.start_all().await;
     for node in 0..3 {
@@ -274,18 +287,22 @@ async fn nodes_without_metadata_form_a_new_cluster_in_an_empty_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_waits_until_the_old_cluster_is_silent() {
+async fn a_node_waits_until_an_owner_without_a_volume_is_silent() {
     let world = World::new(false).await;
     let tasks = world.run();
     until("a look at the archive", || world.archiver.progress()).await;
     world.archiver.write_snapshot(None, &CancellationToken::new()).await.unwrap().unwrap();
     let mut answers = JoinSet::new();
-    answers.spawn(crate::backup::call::answer(world.raft.clone(), world.store.clone()));
     let dir = tempfile::tempdir().unwrap();
-    let options = Options { origin: Some(Origin::new(world.store.clone())), ..Options::default() };
+    owner().of_kind(Owner::Ephemeral).write(&*world.store).await.unwrap();
+    world.raft.propose(Kind::MarkStore(words::MarkStore { token: owner().token }), soon()).await.unwrap();
+    let ownership = || Ownership::new(&config_of(dir.path().to_owned(), None), world.store.clone(), None);
+    let (old, new, raft) = (ownership(), ownership(), world.raft.clone());
+    answers.spawn(async move { old.watch(&raft, &Lifecycle::new(), |_| {}).await });
+    let options = Options { origin: Some(Arc::new(new.clone())), ..Options::default() };
     let node = start(&config_of(dir.path().to_owned(), None), options).await;
-    let is_answer = |key: &Key| key.as_str().contains("/answer/");
-    until("an answer to the new node", || world.objects.keys().iter().any(is_answer).then_some(())).await;
+    until("an answer to the new node", || new.obstacle().filter(|reason| reason.contains("waiting until it stops")))
+        .await;
     assert_eq!(Marker::read(&*world.store).await.unwrap(), Some(owner()));
     write(&world.raft, 7).await;
     world.archiver.close().await;

@@ -21,7 +21,8 @@ use crate::{
         private::if_exists,
         state_machine::files,
         tables::{Database, Position},
-        types::{Entry, NodeInfo},
+        types::{Entry, LogId, NodeInfo},
+        witness::{self, Failure, Finding, Testimony, Unread},
     },
 };
 use flotilla_proto::wire::metadata as words;
@@ -59,12 +60,22 @@ pub fn new_store() -> words::Store {
     Plan::new().store()
 }
 
+/// Separates the failures of the archive from those of this node.
+fn split<T>(result: Result<T, Failure>) -> Result<Result<T, Unread>, Error> {
+    match result {
+        Ok(value) => Ok(Ok(value)),
+        Err(Failure::Archive(unread)) => Ok(Err(unread)),
+        Err(Failure::Local(error)) => Err(error),
+    }
+}
+
 /// A stopped node whose data directory becomes a new cluster. The directory stays locked until this is dropped.
 pub struct Survivor {
     /// Content of the directory.
     pub found: Found,
     dir: PathBuf,
-    cluster: config::Cluster,
+    /// `None` for a single node.
+    cluster: Option<config::Cluster>,
     member: Member,
     plan: Option<Plan>,
     log: LogStore,
@@ -84,8 +95,6 @@ impl Survivor {
     pub async fn open(config: &config::Config) -> Result<Self, Error> {
         let refused = |reason: &str| Error::Unrecoverable(reason.to_owned());
         let cluster = config.cluster.clone();
-        let cluster =
-            cluster.ok_or_else(|| refused("the configuration has no section `cluster`: nothing to recover"))?;
         let dir = config.data_dir.clone();
         let (log_dir, state_dir, options) = (dir.join("log"), dir.join("state"), Options::default());
         let no_log = || {
@@ -126,10 +135,32 @@ impl Survivor {
         let skip = options.state(state_dir.clone(), owner).skip;
         let found = files::guarded(|| convert::look(&state, &entries, skip, &member))
             .map_err(|error| Error::of_store(&state_dir, error))?;
-        if plan.is_none() && found.voters == [BTreeSet::from([member.node_id])] {
-            return Err(refused("this node is the only voter of its cluster, so it needs no other node: start it"));
-        }
         Ok(Self { found, identity, dir, cluster, member, plan, log, state, entries, skip, is_changed })
+    }
+
+    /// True if this node is the only voter, and no recovery has begun: it can start without one.
+    pub fn needs_nobody(&self) -> bool {
+        self.plan.is_none() && self.found.voters == [BTreeSet::from([self.member.node_id])]
+    }
+
+    fn applied(&self) -> Result<Option<LogId>, Error> {
+        let position = self.state.begin_read().and_then(|txn| Position::load(&txn));
+        Ok(position.map_err(|error| Error::Io("the state could not be read", error))?.applied)
+    }
+
+    /// Compares the log with the archive of its cluster.
+    pub async fn examine(&self, archive: &Testimony) -> Result<Result<Finding, Unread>, Error> {
+        split(witness::examine(&self.log, self.applied()?, archive).await)
+    }
+
+    /// Takes the entries after the index `after` from the archive. This is no recovery yet: the node could still start in its old
+    /// cluster.
+    pub async fn complete(&mut self, after: u64, archive: &Testimony) -> Result<Result<u64, Unread>, Error> {
+        let completed = split(witness::complete(&self.log, self.applied()?, after, archive).await)?;
+        let failed = |error| Error::Io("the completed log could not be read", error);
+        self.entries = self.log.try_get_log_entries(convert::next_index(self.applied()?)..).await.map_err(failed)?;
+        self.found = convert::look(&self.state, &self.entries, self.skip, &self.member).map_err(failed)?;
+        Ok(completed)
     }
 
     /// Identity that the store gets, if a recovery has begun.
@@ -176,7 +207,7 @@ impl Survivor {
         if self.is_changed {
             return Ok(());
         }
-        let address = self.cluster.advertise.clone();
+        let address = self.cluster.as_ref().map(|cluster| cluster.advertise.clone()).unwrap_or_default();
         let me = NodeInfo { name: address.clone(), address, disk_id: self.identity.get().disk_id };
         let (me, store) = ((self.member.node_id, me), self.plan()?.store());
         let changed = convert::convert(&self.state, &self.entries, self.skip, store, me);

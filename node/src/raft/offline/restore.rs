@@ -1,7 +1,7 @@
 //! Builds the metadata of a cluster from an archived snapshot and log entries (`backup::restore`). The data directory contains the
 //! new state in a folder of its own until it is complete.
 
-use super::recover::convert;
+use super::{aside::Aside, recover::convert};
 use crate::{
     config::Config,
     metadata::{View, state::change_cluster},
@@ -28,6 +28,7 @@ use flotilla_proto::{
 };
 use openraft::storage::RaftLogStorage as _;
 use std::{
+    collections::BTreeSet,
     fmt::Debug,
     fs, io,
     path::{Path, PathBuf},
@@ -44,31 +45,54 @@ const FIRST_NODE: u64 = 1;
 #[async_trait]
 pub trait Origin: Debug + Send + Sync {
     /// Restores the metadata in the data directory `dir`, with the only member `me`. `None` if there is nothing to restore.
-    async fn restore(&self, dir: &Path, me: NodeInfo) -> Result<Option<Restored>, Error>;
+    /// `group` has the addresses of the empty nodes that form the cluster; none for a node without peers.
+    async fn restore(&self, dir: &Path, me: NodeInfo, group: BTreeSet<String>) -> Result<Option<Restored>, Error>;
+
+    /// Reason why [`Origin::restore`] waits, if it does.
+    fn obstacle(&self) -> Option<String> {
+        None
+    }
 }
 
-/// Data directory of a stopped node that belongs to no cluster. It stays locked until this is dropped.
+/// Data directory of a stopped node that is to get restored metadata. It stays locked until this is dropped.
 pub struct Vacant {
     dir: PathBuf,
     /// Address, name and disk id of the node.
     pub me: NodeInfo,
     identity: IdentityFile,
+    /// True while it has the metadata of a cluster.
+    is_occupied: bool,
 }
 
 impl Vacant {
-    /// Opens the data directory of `config`, or creates it. Fails if it has the metadata of a cluster.
-    pub fn open(config: &Config) -> Result<Self, Error> {
+    /// Opens the data directory of `config`, or creates it. Fails if it has the metadata of a cluster, unless that is to be
+    /// `set_aside` by [`Vacant::make_room`].
+    pub fn open(config: &Config, set_aside: bool) -> Result<Self, Error> {
         let dir = config.data_dir.clone();
         let identity = IdentityFile::open(&dir)?;
         let found = identity.get();
-        if identity.damage().is_some() || found.member.is_some() || found.promise.is_some() {
-            let advice = "move its content away, or set another cluster.datadir";
+        let is_occupied = identity.damage().is_some() || found.member.is_some() || found.promise.is_some();
+        if is_occupied && !set_aside {
+            let advice = "add --set-aside to move it into a folder of this directory";
             return Err(Error::Unrecoverable(format!("{} has the metadata of a node: {advice}", dir.display())));
         }
-        clear(&dir, &identity)?;
+        if !is_occupied {
+            clear(&dir, &identity)?;
+        }
         let address = config.cluster.as_ref().map(|cluster| cluster.advertise.clone()).unwrap_or_default();
         let me = NodeInfo { name: address.clone(), address, disk_id: identity.get().disk_id };
-        Ok(Self { dir, me, identity })
+        Ok(Self { dir, me, identity, is_occupied })
+    }
+
+    /// Sets the earlier metadata aside, if there is any, and returns its folder. This changes the disk id in `me`.
+    pub fn make_room(&mut self) -> Result<Option<PathBuf>, Error> {
+        if !std::mem::take(&mut self.is_occupied) {
+            return Ok(None);
+        }
+        let folder = self.dir.join(Aside::Chosen.folder());
+        self.identity.move_to(&folder).map_err(|error| Error::Unusable(folder.clone(), error))?;
+        self.me.disk_id = self.identity.get().disk_id;
+        Ok(Some(folder))
     }
 
     /// The directory.
@@ -141,6 +165,15 @@ impl Restored {
             return Err(Error::Newer("the archive".to_owned()));
         }
         Ok((index, cluster))
+    }
+
+    /// Addresses of the voters, and the number of all members.
+    pub fn members(&self) -> Result<(BTreeSet<String>, usize), Error> {
+        self.read(|view| {
+            let members = view.position.membership.membership();
+            let voters = members.voter_ids().filter_map(|id| Some(members.get_node(&id)?.address.clone()));
+            Ok((voters.collect(), members.nodes().count()))
+        })
     }
 
     /// SHA-256 over the state, as in `flotillactl status --hash`.

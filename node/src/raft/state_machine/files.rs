@@ -12,6 +12,7 @@ use std::{
 
 const CURRENT: &str = "CURRENT";
 const DIVERGED: &str = "DIVERGED";
+const LOST: &str = "LOST";
 
 /// Name of a file that was created with the state at `log_id`.
 pub(in crate::raft) fn file_name(log_id: Option<LogId>) -> String {
@@ -71,6 +72,16 @@ pub(in crate::raft) fn mark_diverged(dir: &Path) -> io::Result<()> {
 /// True after [`mark_diverged`].
 pub(in crate::raft) fn has_diverged(dir: &Path) -> bool {
     dir.join(DIVERGED).exists()
+}
+
+/// Records that the state in `dir` may have acknowledged changes that the majority lacks.
+pub(in crate::raft) fn mark_lost(dir: &Path) -> io::Result<()> {
+    private::replace_file(dir, LOST, b"")
+}
+
+/// True after [`mark_lost`].
+pub(in crate::raft) fn has_lost(dir: &Path) -> bool {
+    dir.join(LOST).exists()
 }
 
 /// Makes the complete, durable file at `staged` the current one, named after `log_id`. Returns its new path.

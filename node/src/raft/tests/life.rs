@@ -45,7 +45,12 @@ struct Endless;
 
 #[async_trait]
 impl offline::Origin for Endless {
-    async fn restore(&self, _dir: &Path, _me: NodeInfo) -> Result<Option<offline::Restored>, raft::Error> {
+    async fn restore(
+        &self,
+        _dir: &Path,
+        _me: NodeInfo,
+        _group: std::collections::BTreeSet<String>,
+    ) -> Result<Option<offline::Restored>, raft::Error> {
         std::future::pending().await
     }
 }

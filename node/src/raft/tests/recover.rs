@@ -5,8 +5,8 @@ use super::{
     damage::{copy, replace},
 };
 use crate::{
-    blobstore::{BlobStore as _, memory::Memory},
-    command::recover::accept_loss,
+    blobstore::{BlobStore, Kind, memory::Memory},
+    command::recover::{Choices, accept_loss},
     lifecycle::Lifecycle,
     metadata::{Command, Error, MetadataStore as _},
     raft::{
@@ -16,7 +16,7 @@ use crate::{
 };
 use flotilla_proto::wire::metadata as words;
 use prometheus_client::registry::Registry;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Three nodes that own a blob store. Node 0 has ten sessions, which are only in its log.
@@ -43,7 +43,10 @@ fn has_ended(store: &RaftStore, id: u64) -> bool {
 
 async fn recover(cluster: &Cluster, node: usize, blobs: &Memory, instead_of: Option<&str>) -> Result<String, String> {
     let survivor = Survivor::open(&cluster.config(node)).await.unwrap();
-    accept_loss(survivor, blobs, instead_of).await.map_err(|error| error.to_string())
+    // These nodes do not answer calls.
+    let choices = Choices { instead_of: instead_of.map(str::to_owned), force: true, ..Choices::default() };
+    let blobs: Arc<dyn BlobStore> = Arc::new(blobs.clone());
+    accept_loss(survivor, &blobs, Kind::Durable, &choices).await.map_err(|error| error.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread")]

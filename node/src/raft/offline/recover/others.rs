@@ -16,14 +16,15 @@ impl Survivor {
     /// Reason why the old cluster can continue without a recovery. `None` if it has lost its quorum. Asks all members and
     /// `cluster.peers`. While any of them answers, it waits for an election.
     pub async fn find_quorum(&self) -> Result<Option<String>, Error> {
-        let tls = self.cluster.tls.as_ref().map(Tls::load).transpose()?;
+        let Some(cluster) = &self.cluster else { return Ok(None) };
+        let tls = cluster.tls.as_ref().map(Tls::load).transpose()?;
         let peers = Peers::new(Link::default(), tls, tokio::runtime::Handle::current());
-        let mut addresses: BTreeSet<&String> = self.found.members.values().chain(&self.cluster.peers).collect();
-        addresses.remove(&self.cluster.advertise);
+        let mut addresses: BTreeSet<&String> = self.found.members.values().chain(&cluster.peers).collect();
+        addresses.remove(&cluster.advertise);
         let request = wire::DiscoverRequest {
-            cluster_name: self.cluster.name.clone(),
+            cluster_name: cluster.name.clone(),
             disk_id: self.identity.get().disk_id.to_bytes(),
-            address: self.cluster.advertise.clone(),
+            address: cluster.advertise.clone(),
         };
         let (peers, request, deadline) = (&peers, &request, Instant::now() + ELECTION_MAX);
         loop {
@@ -38,7 +39,9 @@ impl Survivor {
                 return Ok(Some(format!("the node at {address} has a leader")));
             }
             if answers.is_empty() || Instant::now() >= deadline {
-                let running = answers.iter().filter(|(_, answer)| answer.initialized).map(|(_, answer)| answer.node_id);
+                let running = answers
+                    .iter()
+                    .filter_map(|(_, answer)| answer.initialized.then_some(answer.node_id).or(answer.waiting_voter));
                 return Ok(quorum(&self.found.voters, &running.chain([self.found.node_id]).collect()));
             }
             tokio::time::sleep(POLL).await;

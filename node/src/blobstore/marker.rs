@@ -1,0 +1,76 @@
+//! The marker `flotilla.json` in the root of a store. It names the cluster that owns the store (`ownership`).
+
+use super::BlobStore;
+use anyhow::Context;
+use bytes::Bytes;
+use flotilla_proto::wire::metadata as wire;
+use serde::{Deserialize, Serialize};
+
+/// The content of `flotilla.json`. Markers of one owner are equal, whatever its kind.
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
+pub(crate) struct Marker {
+    pub(crate) cluster_id: String,
+    pub(crate) incarnation: String,
+    pub(crate) token: String,
+    /// `None` in markers of versions that do not know this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) kind: Option<Kind>,
+}
+
+/// Kind of the owner of a store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Kind {
+    /// A single node without a volume. The archive has every change that it has acknowledged.
+    Ephemeral,
+    /// Nodes whose disks may have changes that the archive lacks.
+    #[serde(other)]
+    Durable,
+}
+
+/// Error for a marker that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("flotilla.json is damaged; if there is no good copy, delete it and run `flotilla restore`")]
+pub(crate) struct Damaged;
+
+impl Marker {
+    /// Like [`Marker::read`], but a damaged marker counts as missing.
+    pub(crate) async fn read_intact(blobs: &dyn BlobStore) -> anyhow::Result<Option<Self>> {
+        Self::read(blobs).await.or_else(|error| if error.is::<Damaged>() { Ok(None) } else { Err(error) })
+    }
+
+    /// Reads the marker of a store. `None` if there is none.
+    pub(crate) async fn read(blobs: &dyn BlobStore) -> anyhow::Result<Option<Self>> {
+        let text = blobs.read_marker().await?;
+        text.map(|text| serde_json::from_slice(&text).context(Damaged)).transpose()
+    }
+
+    /// Writes the marker to a store and replaces the present one.
+    pub(crate) async fn write(&self, blobs: &dyn BlobStore) -> anyhow::Result<()> {
+        let text = serde_json::to_vec_pretty(self).context("marker")?;
+        Ok(blobs.write_marker(Bytes::from(text)).await?)
+    }
+
+    /// The marker with this kind of owner.
+    pub(crate) fn of_kind(self, kind: Kind) -> Self {
+        Self { kind: Some(kind), ..self }
+    }
+
+    /// True if the cluster that owns `store` has replaced this marker in a recovery. Some stores still return it for a while.
+    pub(crate) fn is_earlier(&self, store: &wire::Store) -> bool {
+        let mut earlier = store.earlier.iter();
+        earlier.any(|place| place.cluster_id == self.cluster_id && place.incarnation == self.incarnation)
+    }
+}
+
+impl PartialEq for Marker {
+    fn eq(&self, other: &Self) -> bool {
+        (&self.cluster_id, &self.incarnation, &self.token) == (&other.cluster_id, &other.incarnation, &other.token)
+    }
+}
+
+impl From<wire::Store> for Marker {
+    fn from(store: wire::Store) -> Self {
+        Self { cluster_id: store.cluster_id, incarnation: store.incarnation, token: store.token, kind: None }
+    }
+}

@@ -1,0 +1,28 @@
+//! The problem that a node reports about itself, in its own status and in that of the other nodes.
+
+use super::Node;
+use crate::lifecycle::Readiness;
+
+impl Node {
+    /// Tells Raft how to find the reason why this node does not serve clients, or why their pushes are not safe.
+    pub(super) fn report_problems(&self) {
+        let (readiness, health) = (self.readiness.subscribe(), self.health.clone());
+        let (ownership, archiver) = (self.ownership.clone(), self.archiver.clone());
+        self.raft.report_problems(Box::new(move || {
+            let unready = match &*readiness.borrow() {
+                Readiness::Ready => None,
+                Readiness::Starting(why) => Some(format!("the public port is not open yet: {why}")),
+                Readiness::Unready(why) => Some(format!("not ready: {why}")),
+                Readiness::Degraded => Some("no leader confirms reads, so only pulls by digest are served".to_owned()),
+            };
+            unready
+                .or_else(|| {
+                    health
+                        .is_out()
+                        .then(|| format!("health checks fail, so clients are refused: {}", health.kinds_out()))
+                })
+                .or_else(|| archiver.get()?.upgrade()?.problem())
+                .or_else(|| ownership.problem())
+        }));
+    }
+}

@@ -1,0 +1,108 @@
+//! The steps of a node between the start of Raft and the opening of its public port.
+
+use super::{Node, cache, is_new_store, readiness};
+use crate::{
+    lifecycle::Readiness,
+    metadata::MetadataStore as _,
+    ownership::establish,
+    workers::{event_settings::EventSettings, gc_settings::GcSettings},
+};
+use flotilla_proto::wire::metadata as wire;
+use std::time::Duration;
+use tokio::time::Instant;
+use tracing::warn;
+
+/// Longest wait for one barrier, before the start reports why the node has no leader.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Longest wait for the feature level of a new cluster.
+const LEVEL_MAX: Duration = Duration::from_secs(10);
+/// Time between two barriers during the start.
+const POLL: Duration = Duration::from_millis(20);
+
+impl Node {
+    /// Waits for the cluster, compares the blob store's marker, and waits for the settings in the state. Returns the cluster's id.
+    pub(super) async fn establish(
+        &self,
+        settings_of_gc: &mut GcSettings,
+        settings_of_events: &mut EventSettings,
+    ) -> anyhow::Result<String> {
+        while self.raft.cluster_id().is_none() {
+            if let Some(reason) = self.raft.obstacle() {
+                self.say(Readiness::Starting(reason));
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        self.say(Readiness::Starting("waiting for a leader".into()));
+        let mut had_moved = false;
+        let cluster_id = loop {
+            let barrier = self.raft.barrier(Instant::now() + PATIENCE).await;
+            match (barrier, self.raft.cluster_id()) {
+                (Ok(()), Some(cluster_id)) => break cluster_id,
+                // Logged once for each reason.
+                (Err(error), _) => {
+                    if self.raft.is_stranded() {
+                        warn!(
+                            "no node has sent the entries that the archive has: starting again to take them from there"
+                        );
+                        self.lifecycle.restart();
+                    }
+                    if let Ok(moved) = establish::moved(&*self.raft, &*self.blobs).await {
+                        // As the leader or as a voter, this node would be in the way of nodes that see the right store.
+                        let is_in_the_way = self.raft.is_leader() || self.raft.health().others_serve;
+                        let wrong = moved.as_ref().filter(|moved| moved.is_wrong_store);
+                        if let Some(wrong) = wrong.filter(|_| had_moved && is_in_the_way) {
+                            anyhow::bail!("{}", wrong.reason);
+                        }
+                        had_moved = wrong.is_some();
+                        self.raft.set_fence(moved.map(|moved| moved.reason));
+                    }
+                    let reason = self.raft.obstacle().unwrap_or_else(|| error.to_string());
+                    self.say(Readiness::Starting(reason));
+                    // Without a leader, the barrier fails at once, and `moved` reads from the store.
+                    tokio::time::sleep(readiness::INTERVAL).await;
+                }
+                (Ok(()), None) => {}
+            }
+            tokio::time::sleep(POLL).await;
+        };
+        self.say(Readiness::Starting("comparing the blob store's marker".into()));
+        let (leads, say) = (|| self.raft.is_leader(), |reason| self.say(Readiness::Starting(reason)));
+        self.ownership.establish(&*self.raft, &leads, &cluster_id, is_new_store(&self.config), &say).await?;
+        self.await_level().await?;
+        self.say(Readiness::Starting("waiting for the event settings".into()));
+        settings_of_events.settle(&leads, self.lifecycle.draining()).await?;
+        self.say(Readiness::Starting("waiting for the garbage collection delays".into()));
+        settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
+        if let Some(proxy) = &self.proxy {
+            cache::check_names(proxy, &*self.raft)?;
+            cache::check_level(&*self.raft)?;
+        }
+        while let Some(reason) = self.unsettled().await {
+            self.say(Readiness::Starting(reason));
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(cluster_id)
+    }
+
+    /// Reason why no other node may be stopped yet.
+    async fn unsettled(&self) -> Option<String> {
+        if let Some(reason) = self.raft.fence().or_else(|| self.raft.unsettled()) {
+            return Some(reason);
+        }
+        // The wait may have been long.
+        let read = self.raft.barrier(Instant::now() + readiness::STALE).await;
+        read.err().map(|error| self.raft.obstacle().unwrap_or_else(|| error.to_string()))
+    }
+
+    /// Waits until a new cluster has raised its feature level, so that its first pushes record their users. This takes a moment,
+    /// unless a member is down or has an older version.
+    async fn await_level(&self) -> anyhow::Result<()> {
+        let is_new = |cluster: wire::Cluster| cluster.feature_level <= 1 && cluster.repositories == 0;
+        let deadline = Instant::now() + LEVEL_MAX;
+        while is_new(self.raft.view()?.cluster()?) && Instant::now() < deadline {
+            self.say(Readiness::Starting("waiting for the feature level of a new cluster".into()));
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(())
+    }
+}

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on panics, and so do its helpers")]
 
+mod accidents;
 mod audit;
 mod auth_docs;
 mod backup;

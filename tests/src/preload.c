@@ -1,0 +1,70 @@
+// File systems with quirks, for one process (LD_PRELOAD). See preload.rs.
+#define _GNU_SOURCE
+#include <dirent.h>
+#include <dlfcn.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+#include <unistd.h>
+
+#define REAL(name) ((__typeof__(&name))dlsym(RTLD_NEXT, #name))
+
+// Each sync takes 400 ms longer while the file SLOW_SYNC exists.
+static void delay(void) {
+    const char *flag = getenv("SLOW_SYNC");
+    if (flag && access(flag, F_OK) == 0) usleep(400000);
+}
+
+int fsync(int file) { delay(); return REAL(fsync)(file); }
+int fdatasync(int file) { delay(); return REAL(fdatasync)(file); }
+
+// Below the folder NFS_ROOT, a name that was missing stays so for 30 s, unless this process creates it.
+enum { NAMES = 256 };
+static struct { char path[1024]; time_t until; } missing[NAMES];
+static unsigned next;
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+
+static int is_missing(const char *path, int forget) {
+    int found = 0;
+    if (!path || !getenv("NFS_ROOT")) return 0;
+    pthread_mutex_lock(&lock);
+    for (int at = 0; at < NAMES; at++) {
+        if (missing[at].until <= time(NULL)) continue;
+        if (forget && strncmp(missing[at].path, path, strlen(missing[at].path)) == 0) missing[at].until = 0;
+        found |= !forget && strcmp(missing[at].path, path) == 0;
+    }
+    pthread_mutex_unlock(&lock);
+    if (found) errno = ENOENT;
+    return found;
+}
+
+static void remember(const char *path, int has_failed) {
+    const char *root = getenv("NFS_ROOT");
+    if (!has_failed || errno != ENOENT || !root || !path || strncmp(path, root, strlen(root)) != 0) return;
+    pthread_mutex_lock(&lock);
+    strncpy(missing[next % NAMES].path, path, sizeof missing[0].path - 1);
+    missing[next++ % NAMES].until = time(NULL) + 30;
+    pthread_mutex_unlock(&lock);
+    errno = ENOENT;
+}
+
+int statx(int dir, const char *path, int flags, unsigned mask, struct statx *found) {
+    if (is_missing(path, 0)) return -1;
+    int result = REAL(statx)(dir, path, flags, mask, found);
+    remember(path, result != 0);
+    return result;
+}
+
+DIR *opendir(const char *path) {
+    if (is_missing(path, 0)) return NULL;
+    DIR *result = REAL(opendir)(path);
+    remember(path, result == NULL);
+    return result;
+}
+
+int mkdir(const char *path, mode_t mode) { is_missing(path, 1); return REAL(mkdir)(path, mode); }
+int rename(const char *from, const char *to) { is_missing(to, 1); return REAL(rename)(from, to); }

@@ -1,0 +1,38 @@
+//! Slow disks, and the memory of NFS for missing names, by a library that replaces functions of the C library (`preload.c`).
+
+use crate::cluster::Node;
+use anyhow::{Result, ensure};
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+/// The compiled library.
+pub struct Preload(PathBuf);
+
+impl Preload {
+    /// Compiles the library into `dir`, with the compiler that links Rust programs.
+    pub fn build(dir: &Path) -> Result<Self> {
+        let (source, library) = (dir.join("preload.c"), dir.join("preload.so"));
+        std::fs::write(&source, include_str!("preload.c"))?;
+        let flags = ["-shared", "-fPIC", "-fno-delete-null-pointer-checks", "-w", "-o"];
+        let ended = Command::new("cc").args(flags).args([&library, &source]).arg("-ldl").output()?;
+        ensure!(ended.status.success(), "{}", String::from_utf8_lossy(&ended.stderr));
+        Ok(Self(library))
+    }
+
+    /// Makes each sync of a node that was not started yet take 400 ms, while the file `flag` exists.
+    pub fn slow_sync(&self, node: &mut Node, flag: &Path) {
+        self.set(node, "SLOW_SYNC", flag);
+    }
+
+    /// Lets a node that was not started yet remember for 30 s that a name below `root` was missing.
+    pub fn nfs(&self, node: &mut Node, root: &Path) {
+        self.set(node, "NFS_ROOT", root);
+    }
+
+    fn set(&self, node: &mut Node, name: &str, path: &Path) {
+        let variables = [("LD_PRELOAD", self.0.as_path()), (name, path)];
+        node.environment.extend(variables.map(|(name, path)| (name.to_owned(), path.display().to_string())));
+    }
+}

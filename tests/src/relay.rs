@@ -1,0 +1,91 @@
+//! A TCP relay on loopback that delays or drops what it carries, like a long or a broken line.
+
+use anyhow::Result;
+use std::{net::SocketAddr, time::Duration};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::{
+        TcpListener, TcpStream,
+        tcp::{OwnedReadHalf, OwnedWriteHalf},
+    },
+    sync::{mpsc, watch},
+    task::JoinSet,
+    time::{Instant, sleep_until},
+};
+
+/// Number of pieces that are under way in each direction.
+const PIECES_MAX: usize = 1_024;
+
+/// Condition of a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Line {
+    /// Bytes arrive after this time.
+    Takes(Duration),
+    /// Nothing arrives until the line works again.
+    Silent,
+}
+
+impl Line {
+    /// A line without a delay.
+    pub const FAST: Self = Self::Takes(Duration::ZERO);
+}
+
+/// A relay to one address. It ends when this value is dropped.
+pub struct Relay {
+    /// Address that clients use.
+    pub listen: String,
+    line: watch::Sender<Line>,
+    _task: JoinSet<()>,
+}
+
+impl Relay {
+    /// Starts a relay to `to`.
+    pub async fn start(to: &str) -> Result<Self> {
+        let (listen, to) = (crate::ports::address(), to.parse::<SocketAddr>()?);
+        let (listener, (line, state), mut task) =
+            (TcpListener::bind(&listen).await?, watch::channel(Line::FAST), JoinSet::new());
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((from, _)) = listener.accept().await {
+                let state = state.clone();
+                connections.spawn(async move {
+                    let to = TcpStream::connect(to).await?;
+                    from.set_nodelay(true).and(to.set_nodelay(true))?;
+                    let (from, to) = (from.into_split(), to.into_split());
+                    tokio::try_join!(carry(from.0, to.1, state.clone()), carry(to.0, from.1, state))
+                });
+                while connections.try_join_next().is_some() {}
+            }
+        });
+        Ok(Self { listen, line, _task: task })
+    }
+
+    /// Changes the line, also for open connections.
+    pub fn set(&self, line: Line) {
+        self.line.send_replace(line);
+    }
+}
+
+async fn carry(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, mut line: watch::Receiver<Line>) -> Result<()> {
+    let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
+    let read = async move {
+        let mut buffer = vec![0; 16 << 10];
+        loop {
+            match from.read(&mut buffer).await? {
+                0 => return anyhow::Ok(()),
+                length => sender.send((Instant::now(), buffer[..length].to_vec())).await?,
+            }
+        }
+    };
+    let write = async move {
+        while let Some((sent, piece)) = pieces.recv().await {
+            let now = *line.wait_for(|line| *line != Line::Silent).await?;
+            if let Line::Takes(delay) = now {
+                sleep_until(sent + delay).await;
+            }
+            to.write_all(&piece).await?;
+        }
+        Ok(to.shutdown().await?)
+    };
+    tokio::try_join!(read, write).map(drop)
+}

@@ -140,7 +140,10 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
         .await;
     }
     for old in [1, 2] {
-        assert!(cluster.nodes[old].ask(&["status"]).await.contains("leader unknown"));
+        let status = wait_for("the old node to name the command", LIMIT, || async {
+            Some(cluster.nodes[old].ask(&["status"]).await).filter(|status| status.contains("flotillactl store yield"))
+        });
+        assert!(status.await.contains("leader unknown"));
         cluster.nodes[old].ask(&["store", "yield"]).await;
     }
     cluster.wait_ready().await;

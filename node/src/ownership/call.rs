@@ -142,7 +142,8 @@ impl Line<'_> {
         for number in open {
             write::object(self.store, self.key(ANSWERS, *number)?, vec![Bytes::from_static(b"\n")]).await?;
         }
-        let next = *known.next.get_or_insert(answers.last().map_or(0, |last| last.saturating_add(1)));
+        // An earlier call may be this node's own. A node that waits calls again.
+        let next = *known.next.get_or_insert(last.map_or(0, |last| last.saturating_add(1)));
         if let Some(last) = calls.last().filter(|last| last.saturating_add(1) != next) {
             (known.next, known.called) = (Some(last.saturating_add(1)), Instant::now());
             called(&self.caller(*last).await.map_or("another process".to_owned(), |caller| caller.who));

@@ -143,7 +143,9 @@ impl Ownership {
     /// If the node has no metadata, if it serves with it, or if nothing could replace it. Without `force`, also if the store has
     /// no objection to it.
     pub async fn give_up(&self, raft: &RaftStore, lifecycle: &Lifecycle, force: bool) -> anyhow::Result<String> {
-        let store = raft.store_record().ok_or_else(|| Refused("this node has no metadata".to_owned()))?;
+        let store = raft
+            .store_record()
+            .ok_or_else(|| Refused("this node has no metadata, or is still opening it".to_owned()))?;
         let serves = raft.barrier(Instant::now() + SERVES).await.is_ok();
         ensure!(!serves, Refused("this node serves with its metadata. Nothing was changed".to_owned()));
         if look(self.blobs(), &store).await?.0 != Found::Foreign {

@@ -14,7 +14,7 @@ use crate::{
         format::{Place, SnapshotName},
         lineage,
     },
-    blobstore::{BlobStore, Key, Marker},
+    blobstore::{BlobStore, Key, Kind, Marker},
     metadata::{self, MetadataStore},
     operator::Refused,
 };
@@ -150,13 +150,19 @@ impl Ownership {
                     // Rewritten only if the kind has changed: a node that takes the store at this moment is displaced again.
                     let is_stale = |found: &Marker| found.kind != Some(self.0.kind) && leads();
                     let Some(marker) = found.filter(is_stale) else { return Ok(()) };
+                    let promises_too_much = marker.kind == Some(Kind::Ephemeral);
                     let rewrite = async {
                         let is_ours = Marker::read(blobs).await?.as_ref() == Some(&marker);
                         if is_ours { marker.of_kind(self.0.kind).write(blobs).await } else { Ok(()) }
                     };
                     match rewrite.await {
                         Ok(()) => return Ok(()),
-                        Err(error) => wait(away("write", error)).await,
+                        Err(error) if promises_too_much => wait(away("write", error)).await,
+                        // A store that is full, or refuses writes, still serves pulls.
+                        Err(error) => {
+                            warn!("cannot add the kind of this cluster to flotilla.json: {error:#}");
+                            return Ok(());
+                        }
                     }
                 }
                 // The metadata is read after the store: the leader may have written and recorded the marker in between.

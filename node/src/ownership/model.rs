@@ -68,6 +68,8 @@ enum Act {
     Claim,
     /// The owner's silence becomes longer than a restart.
     Wait,
+    /// An operator runs `flotillactl store take` on an empty node.
+    Choose,
     /// An operator sets `cluster.newstore`, or restores an early moment.
     Replace,
     /// A node finds the marker of another cluster.
@@ -225,7 +227,8 @@ impl Model for Rules {
 
     fn actions(&self, world: &World, acts: &mut Vec<(usize, Act)>) {
         use Act::*;
-        let all = [Push, Archive, CutOff, Stop, Start, LoseDisk, OldDisk, OldMarker, Claim, Wait, Replace, Notice];
+        let all =
+            [Push, Archive, CutOff, Stop, Start, LoseDisk, OldDisk, OldMarker, Claim, Wait, Choose, Replace, Notice];
         acts.extend((0..2).flat_map(|site| all.map(|act| (site, act))).filter(|_| world.broken.is_none()));
     }
 
@@ -257,6 +260,23 @@ impl Model for Rules {
             }
             (Act::OldMarker, _) if world.sites.iter().all(|site| !site.is_serving) => world.marker = 0,
             (Act::Claim, None) if may_take => self.claim(&mut world, me)?,
+            (Act::Choose, None) if may_take && world.successor(world.marker).is_none() => {
+                let heard = if world.answers() { Heard::Now } else { site.heard };
+                let (is_read_only, owner) = (site.is_read_only, Kind::Durable);
+                may_restore(Empty {
+                    is_read_only,
+                    is_chosen: true,
+                    heard,
+                    is_outdated: false,
+                    owner,
+                    replaces_voters: false,
+                })
+                .ok()?;
+                world.demand(!world.answers(), ANSWERS);
+                world.demand(!is_read_only, READ_ONLY);
+                world.safe &= world.clusters[world.marker].archive;
+                world.take(me, true);
+            }
             (Act::Wait, None) if site.heard == Heard::Lately => world.sites[me].heard = Heard::Earlier,
             (Act::Replace, None) if may_take && !site.is_read_only && world.successor(world.marker).is_none() => {
                 may_replace(world.answers() && !self.lacks(Mutant::CommandsDoNotAsk), false).then_some(())?;

@@ -18,6 +18,7 @@ use async_trait::async_trait;
 use flotilla_proto::wire::metadata as wire;
 use futures_util::StreamExt as _;
 use std::sync::Arc;
+use tracing::warn;
 
 #[async_trait]
 impl Witness for Ownership {
@@ -35,14 +36,17 @@ impl Witness for Ownership {
     async fn ensure_alone(&self, store: &wire::Store) -> Result<(), String> {
         let (line, caller) =
             (Line { store: self.blobs(), place: place_of(store) }, Caller::new("a copy of a node of this cluster"));
-        match line.is_answered(&caller, PATIENCE).await.map_err(|error| away(&error))? {
-            false => Ok(()),
-            true => Err(
-                "this data directory is a copy, and its cluster runs elsewhere with the same blob store: stop this \
-                         node, or give it a store and a data directory of its own"
-                    .to_owned(),
-            ),
+        let answered = line.is_answered(&caller, PATIENCE).await;
+        // A store that is full, or refuses writes, still serves pulls.
+        if !answered
+            .inspect_err(|error| warn!("cannot find out if a copy of this node runs: {error:#}"))
+            .unwrap_or(false)
+        {
+            return Ok(());
         }
+        Err("this data directory is a copy, and its cluster runs elsewhere with the same blob store: stop this node, or give it a \
+             store and a data directory of its own"
+            .to_owned())
     }
 }
 

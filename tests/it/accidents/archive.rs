@@ -103,3 +103,17 @@ async fn a_clock_that_is_a_year_ahead_spoils_no_restore() {
     let notes = status(node).await.unwrap()["notes"].to_string();
     assert!(!notes.contains("clock"), "the time of the metadata is wrong: {notes}");
 }
+
+#[tokio::test]
+async fn a_killed_node_serves_from_a_store_that_takes_no_call() {
+    let (mut cluster, mut images) = (Cluster::builder().nodes(1).start().await.unwrap(), Images::default());
+    images.push(&cluster.client(), 1).await;
+    archived(&cluster.nodes[0]).await;
+    kill_all(&mut cluster);
+    let archive = Store::of(&cluster.storage, None).archive().await.unwrap();
+    let calls = directory(&cluster).join(archive.keys().find(|key| key.contains("/call/")).unwrap());
+    std::fs::create_dir(calls.with_file_name("00000000")).unwrap();
+    start_all(&mut cluster);
+    images.check(&cluster.nodes).await;
+    assert!(cluster.nodes[0].log_text().contains("cannot find out if a copy of this node runs"));
+}

@@ -95,8 +95,17 @@ async fn a_site_with_the_same_names_that_has_heard_the_owner_does_not_take_its_s
     start_all(&mut twin);
     problem(&twin.nodes[0], "may still run").await;
     assert_eq!(marker(&store).await, owner);
+    kill_all(&mut twin);
     start_all(&mut production);
     images.check(&production.nodes).await;
+    // It has called at its start, to find out if it is a copy.
+    wait_for("the answer to the last call", LIMIT, || async {
+        let keys: Vec<String> = store.archive().await.ok()?.into_keys().collect();
+        let last = keys.iter().rfind(|key| key.contains("/call/0"))?;
+        keys.contains(&last.replace("/call/", "/answer/")).then_some(())
+    })
+    .await;
+    assert_eq!(ctl(&production.nodes[0], &["status", "--check"]).await.0, 0);
 }
 
 #[tokio::test]

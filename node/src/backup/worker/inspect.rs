@@ -56,13 +56,18 @@ impl Archiver {
     /// cluster runs on the same store. Each is given with its last index.
     async fn compare(&self, objects: Vec<(u64, Object)>) -> anyhow::Result<()> {
         let listed = objects.iter().map(|(_, object)| object.key.clone()).collect();
-        let known = std::mem::replace(&mut *self.known.lock().unwrap_or_else(PoisonError::into_inner), listed);
-        for (last, object) in objects.into_iter().rev().filter(|(_, it)| !known.contains(&it.key)).take(COMPARED_MAX) {
+        let unknown: Vec<_> = {
+            let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            objects.into_iter().rev().filter(|(_, it)| !known.contains(&it.key)).take(COMPARED_MAX).collect()
+        };
+        for (last, object) in unknown {
             match self.check_end(last, None, Some(object)).await {
                 Err(error) if !is_damage(&error) => return Err(error),
                 _ => {}
             }
         }
+        // Only now: after a failure of the store, the next inspection compares the same objects.
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = listed;
         Ok(())
     }
 

@@ -11,10 +11,10 @@ use openraft::storage::RaftLogStorage as _;
 use prost::Message as _;
 use std::io;
 
-/// Checksum of the entry with this index, if the log has it.
-fn fingerprint(log: &LogStore, index: u64) -> io::Result<Option<wire::Fingerprint>> {
-    let entry = log.entry(index)?.map(without_secrets).transpose()?;
-    Ok(entry.map(|entry| wire::Fingerprint { index, crc32: crc32fast::hash(&entry.encode_to_vec()) }))
+/// Checksum of an entry.
+fn fingerprint(entry: wire::Entry) -> io::Result<wire::Fingerprint> {
+    let index = entry.log_id.map_or(0, |id| id.index);
+    Ok(wire::Fingerprint { index, crc32: crc32fast::hash(&without_secrets(entry)?.encode_to_vec()) })
 }
 
 /// The committed part of a log.
@@ -31,14 +31,14 @@ impl<'a> Committed<'a> {
         let applied = *opened.state.applied().borrow();
         let last = log.clone().read_committed().await?.max(applied);
         let id = last.as_ref().map(log_id_to_wire).unwrap_or_default();
-        let is_logged = log.entry(id.index)?.is_some_and(|entry| entry.log_id == Some(id));
-        Ok(Self { log, last, fingerprint: if is_logged { fingerprint(log, id.index)? } else { None } })
+        let entry = log.entry(id.index)?.filter(|entry| entry.log_id == Some(id));
+        Ok(Self { log, last, fingerprint: entry.map(fingerprint).transpose()? })
     }
 
     /// True if it has the entry of another node, false if it has another one at this index. `None` if it has neither.
     pub(super) fn has(&self, theirs: Option<wire::Fingerprint>) -> Option<bool> {
         let theirs = theirs.filter(|theirs| self.fingerprint.is_some_and(|ours| theirs.index <= ours.index))?;
-        Some(fingerprint(self.log, theirs.index).ok()?? == theirs)
+        Some(fingerprint(self.log.entry(theirs.index).ok()??).ok()? == theirs)
     }
 
     /// True if the node that gave `answer` has committed the same entries, as far as both logs reach.

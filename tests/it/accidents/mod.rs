@@ -90,14 +90,16 @@ async fn ctl(node: &Node, arguments: &[&str]) -> (i32, String) {
     (ended.status.code().unwrap(), String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned())
 }
 
-/// Waits until the archive has everything that the node has applied now, or only lacks the passing of time.
+/// Makes a push, and waits until the archive has it and all changes before it.
 async fn archived(node: &Node) {
     let label = format!("{}", rand::random::<u64>());
-    let before = node.status().await.unwrap().applied_index;
     node.client().push_image("team/other", "latest", &label).await.unwrap();
+    let pushed = node.status().await.unwrap().applied_index;
+    // The last entry may be the passing of time, which is only archived at once if a change follows it.
+    node.client().open_upload("team/other").await.unwrap();
     wait_for("the archive", LIMIT, || async {
         let archive: Value = serde_json::from_str(&node.ask(&["backup", "status", "--json"]).await).ok()?;
-        (archive["spans"].as_array()?.last()?["to"]["index"].as_u64()? >= before + 3).then_some(())
+        (archive["spans"].as_array()?.last()?["to"]["index"].as_u64()? >= pushed).then_some(())
     })
     .await;
 }

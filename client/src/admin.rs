@@ -1,7 +1,12 @@
 //! Operator API: JSON requests (`flotilla_proto::admin::ask`) over the Unix socket in a node's data directory, or to its cluster
 //! port with mutual TLS.
 
+mod requests;
+
+pub use requests::*;
+
 use crate::http::{Client, Settings};
+use crate::text::pem;
 use bytes::Bytes;
 use flotilla_proto::admin::ask;
 use flotilla_proto::wire::cluster::{OperatorRequest, operator_client::OperatorClient};
@@ -46,8 +51,8 @@ impl Port {
     pub fn new(address: &str, authority: &[u8], certificate: &[u8], key: &[u8]) -> Result<Self, Error> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let tls = ClientTlsConfig::new()
-            .identity(Identity::from_pem(certificate, key))
-            .ca_certificate(Certificate::from_pem(authority))
+            .identity(Identity::from_pem(pem(certificate), pem(key)))
+            .ca_certificate(Certificate::from_pem(pem(authority)))
             .domain_name(host.trim_start_matches('[').trim_end_matches(']'));
         let endpoint = Endpoint::from_shared(format!("https://{address}")).and_then(|endpoint| {
             let endpoint = endpoint.connect_timeout(CONNECT_TIMEOUT).http2_keep_alive_interval(KEEP_ALIVE);

@@ -12,6 +12,16 @@ pub fn parse(command: Command) -> ArgMatches {
     }
 }
 
+/// The version after `prefix`, with its commit, as one word: `0.2.0+1a2b3c4`. `built` is the commit that git has named during the build, or empty. Each program
+/// asks git itself: otherwise each commit would compile this library again, and all that use it.
+pub fn version(prefix: &str, built: &str) -> &'static str {
+    // `git archive` fills this in: see `.gitattributes`.
+    let archived = Some("$Format:%H$").filter(|commit| !commit.starts_with('$')).and_then(|commit| commit.get(..7));
+    let known = [option_env!("FLOTILLA_COMMIT"), archived, Some(built)];
+    let commit = known.into_iter().flatten().find(|commit| !commit.is_empty()).unwrap_or("unknown");
+    format!("{prefix}{}+{commit}", env!("CARGO_PKG_VERSION")).leak()
+}
+
 fn try_parse(command: Command, arguments: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     let mut names = vec!["help".to_owned()];
     add_names(&command, &mut names);

@@ -5,6 +5,7 @@
 //! * [`retry`]: retries after temporary errors.
 //! * [`admin`]: the operator API of a Flotilla node.
 //! * [`error`]: the error type.
+//! * [`text`]: text files, and text for terminals.
 //! * `flags`: command lines of the programs.
 
 pub mod admin;
@@ -14,6 +15,7 @@ pub mod flags;
 pub mod http;
 pub mod registry;
 pub mod retry;
+pub mod text;
 
 pub use error::{Error, OciError};
 pub use registry::Registry;

@@ -3,6 +3,8 @@
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /src
 COPY . .
+# The commit that the programs print with their version. The context has no history.
+ARG FLOTILLA_COMMIT
 # Debugging symbols would make the image three times as large.
 RUN CARGO_PROFILE_RELEASE_STRIP=symbols \
     cargo build --locked --release -p flotilla-node -p flotilla-client --features flotilla-client/cli --bins

@@ -450,6 +450,20 @@ pub struct DiscoverResponse {
     /// ID of this node, if it only waits for a majority of the voters before it starts Raft.
     #[prost(uint64, optional, tag = "10")]
     pub waiting_voter: ::core::option::Option<u64>,
+    /// Format of the node's data directory; 0 for versions before 0.2.0.
+    #[prost(uint32, tag = "11")]
+    pub data_format: u32,
+    /// Set if the node has a data directory of format 1, and waits for its conversion.
+    #[prost(message, optional, tag = "12")]
+    pub unconverted: ::core::option::Option<Unconverted>,
+}
+/// `last_log` is absent if the data is damaged.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Unconverted {
+    #[prost(uint64, tag = "1")]
+    pub node_id: u64,
+    #[prost(message, optional, tag = "2")]
+    pub last_log: ::core::option::Option<LogId>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PromiseRequest {

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -102,6 +102,8 @@ pub mod command {
         MarkSuspect(super::MarkSuspect),
         #[prost(message, tag = "26")]
         ClearSuspect(super::ClearSuspect),
+        #[prost(message, tag = "27")]
+        SetChecksums(super::SetChecksums),
         #[prost(message, tag = "30")]
         PutManifest(super::PutManifest),
         #[prost(message, tag = "31")]
@@ -328,6 +330,18 @@ pub struct ClearSuspect {
     pub digest: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", tag = "2")]
     pub segment_list: ::prost::bytes::Bytes,
+}
+/// Gives segment `number` of a list its CRCs, in place of older checksums. Only applied if the segment has this key and no CRCs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetChecksums {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub segment_list: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub number: u32,
+    #[prost(string, tag = "3")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub crcs: ::prost::bytes::Bytes,
 }
 /// Checks in this order: all blobs are linked in the repository and not suspect, all children exist in it (otherwise
 /// `ManifestRejected`), and the precondition is met.
@@ -988,15 +1002,19 @@ pub struct Session {
     #[prost(uint64, tag = "10")]
     pub commits: u64,
 }
-/// `blocks`: a checksum for each MiB of the object (`node/src/registry/blocks.rs`); empty if none were computed.
+/// An object, with a checksum of four bytes for each MiB in at most one of the two fields (`node/src/registry/blocks.rs`).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Segment {
     #[prost(string, tag = "1")]
     pub key: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub length: u64,
+    /// Fletcher sums, below feature level 4
     #[prost(bytes = "bytes", tag = "3")]
     pub blocks: ::prost::bytes::Bytes,
+    /// CRC-32C, big-endian
+    #[prost(bytes = "bytes", tag = "4")]
+    pub crcs: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ended {

@@ -27,7 +27,7 @@ fn name() -> String {
 }
 
 fn segment() -> wire::Segment {
-    wire::Segment { key: "c/i/1/ab/session-boot-0".to_owned(), length: 1 << 33, blocks: Bytes::new() }
+    wire::Segment { key: "c/i/1/ab/session-boot-0".to_owned(), length: 1 << 33, ..wire::Segment::default() }
 }
 
 fn delays() -> wire::GcDelays {
@@ -179,6 +179,12 @@ fn commands() -> Vec<(&'static str, Command)> {
         }),
         Command::MarkAudit(wire::MarkAudit { log_id: id(6), line: 300, hash: bytes(7, 32), node: "a".to_owned() }),
         Command::EndLogin(wire::EndLogin { login_id: id(6), until_mono: 300 }),
+        Command::SetChecksums(wire::SetChecksums {
+            segment_list: id(1),
+            number: 2,
+            key: segment().key,
+            crcs: bytes(3, 8),
+        }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -224,6 +230,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::ConfigureEvents(_) => "configure_events",
             Command::MoveCursors(_) => "move_cursors",
             Command::EndLogin(_) => "end_login",
+            Command::SetChecksums(_) => "set_checksums",
             Command::MarkAudit(_) => "mark_audit",
         };
         (name, command)
@@ -426,6 +433,7 @@ fn records_keep_their_bytes() {
     );
     check_record("segment", segment());
     check_record("segment_with_blocks", wire::Segment { blocks: bytes(3, 8), ..segment() });
+    check_record("segment_with_crcs", wire::Segment { crcs: bytes(3, 8), ..segment() });
     check_record("hour", wire::Hour { open: 1, last_end_mono: 2 });
     let end = |result| wire::Ended { result: Some(result), ..ended() };
     check(

@@ -71,7 +71,9 @@ async fn under_the_name_registry_it_answers_as_registry() {
         assert!(code == Some(0) && out.lines().count() == 1, "{out}");
         assert!(matches!(words[..], ["registry", "flotilla", version] if version.starts_with('v')), "{out}");
         let (_, out, _) = run(&server(), &[flag], &[]).await;
-        assert!(out.starts_with("flotilla ") && out.lines().count() == 1, "{out}");
+        let version = out.strip_prefix(concat!("flotilla ", env!("CARGO_PKG_VERSION"), "+")).expect(&out);
+        assert!(version.lines().count() == 1 && version.trim().len() >= 7, "{out}");
+        assert_eq!(run(&operator(), &["--version"], &[]).await.1, out.replace("flotilla", "flotillactl"));
     }
     for help in ["--help", "-help", "help"] {
         let (code, out, _) = run(&link, &[help], &[]).await;

@@ -36,7 +36,7 @@ const LONG: Duration = Duration::from_secs(60);
 const LAYER: u64 = 60 << 20;
 
 /// Clients that pull and push until they are stopped. They repeat nothing, and every request must succeed.
-struct Load {
+pub(crate) struct Load {
     done: Arc<AtomicBool>,
     requests: Arc<AtomicU64>,
     tasks: JoinSet<()>,
@@ -44,7 +44,7 @@ struct Load {
 }
 
 impl Load {
-    fn start(balancer: &Haproxy) -> Self {
+    pub(crate) fn start(balancer: &Haproxy) -> Self {
         let (done, requests) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let mut tasks = JoinSet::new();
         for client in 0..CLIENTS {
@@ -55,7 +55,7 @@ impl Load {
     }
 
     /// Stops the clients and prints the number of their requests. Returns their rate per second.
-    async fn end(mut self) -> u64 {
+    pub(crate) async fn end(mut self) -> u64 {
         self.done.store(true, Ordering::SeqCst);
         while let Some(ended) = self.tasks.join_next().await {
             ended.unwrap();
@@ -140,7 +140,7 @@ async fn serving(cluster: &Cluster) -> usize {
 }
 
 /// Stops a node as an operator would, however long its requests take, and starts `program` in its place.
-async fn replace(cluster: &mut Cluster, number: usize, program: PathBuf) {
+pub(crate) async fn replace(cluster: &mut Cluster, number: usize, program: PathBuf) {
     let node = &mut cluster.nodes[number];
     let ended = node.process().terminate(LONG + LIMIT).await.unwrap();
     assert!(ended.success(), "{ended}: {}", node.log_text());
@@ -201,9 +201,9 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
             for number in order {
                 replace(&mut cluster, number, next.clone()).await;
             }
-            until_dry_run_says(&cluster, last, "all nodes support level 4").await;
+            until_dry_run_says(&cluster, last, "all nodes support level 5").await;
             let (code, said) = upgrade(&cluster, last, &[]).await;
-            assert!(code == Some(0) && said.contains("uses feature level 4"), "{code:?}: {said}");
+            assert!(code == Some(0) && said.contains("uses feature level 5"), "{code:?}: {said}");
         }
         None => skip(&format!("{test}: upgrade"), "there is no next version (FLOTILLA_NEXT_BIN)"),
     }
@@ -217,7 +217,7 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     let Some(next) = next_version() else { return skip(test, "there is no next version (FLOTILLA_NEXT_BIN)") };
     let mut cluster = Cluster::builder().start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
-    until_dry_run_says(&cluster, 0, "uses feature level 3, the newest of its nodes").await;
+    until_dry_run_says(&cluster, 0, "uses feature level 4, the newest of its nodes").await;
 
     replace(&mut cluster, 0, next.clone()).await;
     replace(&mut cluster, 1, next.clone()).await;
@@ -229,12 +229,12 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     assert!(code == Some(1) && said.contains("update it"), "{code:?}: {said}");
 
     replace(&mut cluster, 2, next.clone()).await;
-    until_dry_run_says(&cluster, 2, "all nodes support level 4").await;
+    until_dry_run_says(&cluster, 2, "all nodes support level 5").await;
     replace(&mut cluster, 1, server()).await;
     replace(&mut cluster, 1, next.clone()).await;
-    until_dry_run_says(&cluster, 1, "all nodes support level 4").await;
+    until_dry_run_says(&cluster, 1, "all nodes support level 5").await;
     let (code, said) = upgrade(&cluster, 1, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 4"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("uses feature level 5"), "{code:?}: {said}");
 
     // From now on, the old version refuses to start. The attempt must not lose any data.
     cluster.nodes[1].stop().await.unwrap();
@@ -256,7 +256,7 @@ async fn with_autoupgrade_the_last_new_node_upgrades_the_cluster() {
     let builder = Cluster::builder().nodes(1).cluster_section("  autoupgrade: true\n");
     let mut cluster = builder.start().await.unwrap();
     replace(&mut cluster, 0, next).await;
-    until_dry_run_says(&cluster, 0, "uses feature level 4").await;
+    until_dry_run_says(&cluster, 0, "uses feature level 5").await;
 }
 
 #[tokio::test]

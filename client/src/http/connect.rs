@@ -134,7 +134,8 @@ fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier
 fn client_config(authorities: Option<&[u8]>, identity: Option<(Vec<u8>, Vec<u8>)>) -> Result<Arc<ClientConfig>, Error> {
     let failed = |error: BoxError| Error::Certificate(error);
     let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>, Error> {
-        CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>().map_err(|error| failed(error.into()))
+        let text = crate::text::pem(pem);
+        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| failed(error.into()))
     };
     let mut roots = RootCertStore::empty();
     match authorities {
@@ -151,7 +152,7 @@ fn client_config(authorities: Option<&[u8]>, identity: Option<(Vec<u8>, Vec<u8>)
     let config = builder().map_err(|error| failed(error.into()))?.with_root_certificates(roots);
     Ok(Arc::new(match identity {
         Some((chain, key)) => {
-            let key = PrivateKeyDer::from_pem_slice(&key).map_err(|error| failed(error.into()))?;
+            let key = PrivateKeyDer::from_pem_slice(&crate::text::pem(&key)).map_err(|error| failed(error.into()))?;
             config.with_client_auth_cert(certificates(&chain)?, key).map_err(|error| failed(error.into()))?
         }
         None => config.with_no_client_auth(),

@@ -5,9 +5,10 @@
 //! of a user delay the next ones.
 
 use super::{NotVerified, delay::Delays};
-use crate::files::{OnDemand, Watched};
+use crate::files::{OnDemand, Refusal, Watched};
 use anyhow::Context;
 use base64::Engine;
+use futures_util::future::BoxFuture;
 use sha2::{Digest, Sha256};
 use std::{
     collections::HashMap,
@@ -36,6 +37,10 @@ const WAITING_MAX: usize = 64;
 const ASKING_MAX: usize = 1_024;
 /// Cost of the hash that is verified for unknown users, if the file has no hashes.
 const COST: u32 = 10;
+/// Largest file in bytes: about 900,000 users.
+const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Number of ignored lines that a warning names.
+const IGNORED_NAMED: usize = 10;
 
 /// The users of one file.
 pub struct Htpasswd {
@@ -68,8 +73,8 @@ impl Htpasswd {
     /// Opens a file. At most `parallel` passwords are verified at once.
     pub fn open(path: &Path, parallel: usize) -> anyhow::Result<Self> {
         let own = path.to_owned();
-        let users = Watched::open(vec![path.to_owned()], u64::MAX, move |files| {
-            files.parse(&own, Users::parse).context("cannot read the password file")
+        let users = Watched::open(vec![path.to_owned()], FILE_BYTES_MAX, move |files| {
+            files.parse_text(&own, |text| Ok(Users::parse(text))).context("cannot read the password file")
         })?;
         Ok(Self {
             users: OnDemand::new(users),
@@ -81,6 +86,16 @@ impl Htpasswd {
             delayed: Semaphore::new(WAITING_MAX),
             delays: Delays::default(),
         })
+    }
+
+    /// See [`OnDemand::watch`].
+    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+        self.users.watch()
+    }
+
+    /// True if the file had this user when it was last read.
+    pub fn had(&self, user: &str) -> bool {
+        self.users.last().0.hashes.contains_key(user)
     }
 
     /// Verifies the password of `user`. Each failed attempt makes the next ones wait longer. Fails with [`NotVerified::Busy`] if
@@ -174,22 +189,32 @@ impl Htpasswd {
 }
 
 impl Users {
-    fn parse(text: &[u8]) -> anyhow::Result<Self> {
-        let text = std::str::from_utf8(text)?;
-        let mut hashes = HashMap::new();
-        for (number, line) in text.lines().enumerate() {
+    /// Reads lines of the form `user:hash` or `user:hash:comment`. Other lines are ignored, so that they keep no change from
+    /// taking effect.
+    fn parse(text: &str) -> Self {
+        let (mut hashes, mut ignored, mut named) = (HashMap::new(), 0_usize, Vec::new());
+        for (number, line) in (1_usize..).zip(text.lines()) {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            match line.split_once(':') {
+            let mut fields = line.split(':');
+            match fields.next().zip(fields.next().map(str::trim)) {
                 Some((user, hash)) if is_bcrypt(hash) => {
                     hashes.insert(user.to_owned(), hash.to_owned());
                 }
                 Some(_) | None => {
-                    warn!(line = number + 1, "ignoring a line of the password file: expected `user:bcrypt-hash`");
+                    ignored += 1;
+                    named.extend((ignored <= IGNORED_NAMED).then(|| number.to_string()));
                 }
             }
+        }
+        if ignored > 0 {
+            let (lines, more) = (named.join(", "), if ignored > IGNORED_NAMED { " and more" } else { "" });
+            warn!(
+                ignored,
+                "ignoring line {lines}{more} of the password file: expected `user:bcrypt-hash` (htpasswd -B)"
+            );
         }
         let cost = hashes.values().filter_map(|hash| bcrypt_cost(hash)).max().unwrap_or(COST);
         // A random hash is enough: no known password matches it, and no bcrypt run is needed to create it.
@@ -197,7 +222,7 @@ impl Users {
             [&rand::random::<[u8; 16]>()[..], &rand::random::<[u8; 32]>()[..23]].map(|b| bcrypt::BASE_64.encode(b));
         let stand_in = format!("$2b${cost:02}${salt}{hash}");
         info!(users = hashes.len(), "loaded the password file");
-        Ok(Self { hashes, stand_in })
+        Self { hashes, stand_in }
     }
 }
 

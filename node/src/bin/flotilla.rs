@@ -132,10 +132,10 @@ enum Config {
 /// Parses the arguments. If the program is called as `registry`, help and version show that name.
 fn arguments() -> Arguments {
     let called = std::env::args_os().next().map(PathBuf::from);
-    let mut command = Arguments::command();
+    let commit = git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = "");
+    let mut command = Arguments::command().version(flags::version("", commit));
     if called.as_deref().and_then(Path::file_name).is_some_and(|name| name == "registry") {
-        let version = concat!("flotilla v", env!("CARGO_PKG_VERSION"));
-        command = command.name("registry").bin_name("registry").version(version);
+        command = command.name("registry").bin_name("registry").version(flags::version("flotilla v", commit));
     }
     Arguments::from_arg_matches(&flags::parse(command)).unwrap_or_else(|error| error.exit())
 }
@@ -211,6 +211,8 @@ fn env() -> impl Iterator<Item = (String, String)> {
 fn print(page: &str) -> ExitCode {
     match std::io::stdout().write_all(page.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
+        // A reader like `head` has all that it wants.
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
         Err(error) => failed(&anyhow::Error::new(error).context("cannot write to standard output")),
     }
 }
@@ -297,8 +299,12 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
         Err(error) => return failed(&error),
     };
     for notice in notices {
-        info!(key = notice.key, "{notice}");
+        match notice.is_warning {
+            true => warn!(target: telemetry::DOORS, key = notice.key, "{notice}"),
+            false => info!(key = notice.key, "{notice}"),
+        }
     }
+    info!(target: telemetry::DOORS, "access: {}", config.permissions());
     let result = runtime.block_on(run(config));
     if let Err(error) = &result {
         tracing::error!("the node failed: {}", command::explain(error));

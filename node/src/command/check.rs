@@ -2,10 +2,11 @@
 
 use crate::{
     auth::{Htpasswd, token::External},
-    config::{self, Config, Mistakes},
+    config::{self, Config, Login, Mistakes, address},
     http::tls,
     raft,
 };
+use flotilla_client::text::{self, visible};
 use std::{
     fmt::Write as _,
     fs::{self, File},
@@ -17,7 +18,7 @@ use std::{
 pub struct Checked {
     /// Configuration that a node would use, with notices, warnings and errors as comments.
     pub page: String,
-    /// False if a node would not start because of one of its files.
+    /// False if a node would not start because of one of its files or ports.
     pub starts: bool,
 }
 
@@ -32,6 +33,7 @@ pub fn check(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)
         inspected.files().into_iter().filter_map(|(key, path)| Some((key, path, readable(path).err()?))).collect();
     let mut errors: Vec<String> =
         unreadable.iter().map(|(key, path, error)| format!("{key}: cannot read {path:?}: {error}")).collect();
+    errors.extend(collisions(&inspected.loaded.config));
     let mut warnings = Vec::new();
     for (section, result) in contents(&inspected.loaded.config) {
         match result {
@@ -43,9 +45,23 @@ pub fn check(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)
     }
     for (kind, text) in warnings.iter().map(|text| ("warning", text)).chain(errors.iter().map(|text| ("error", text))) {
         // Writing to a string cannot fail.
-        let _ = writeln!(page, "# {kind}: {text}");
+        let _ = writeln!(page, "# {kind}: {}", visible(text));
     }
     Ok(Checked { page, starts: errors.is_empty() })
+}
+
+/// An error for each two keys with one port.
+fn collisions(config: &Config) -> Vec<String> {
+    let mut listeners = vec![("http.addr", &config.http.addr)];
+    listeners.extend(config.http.debug_addr.iter().map(|address| ("http.debug.addr", address)));
+    listeners.extend(config.cluster.iter().map(|cluster| ("cluster.addr", &cluster.addr)));
+    let mut errors = Vec::new();
+    for (number, (key, one)) in listeners.iter().enumerate() {
+        for (earlier, other) in listeners[..number].iter().filter(|(_, other)| address::collide(one, other)) {
+            errors.push(format!("{key} ({one}) has the same port as {earlier} ({other}): change one of them"));
+        }
+    }
+    errors
 }
 
 fn readable(path: &Path) -> io::Result<()> {
@@ -56,12 +72,21 @@ fn readable(path: &Path) -> io::Result<()> {
 }
 
 /// Opens the certificates, keys and passwords of each section as a node does. Returns their flaws.
-fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 4] {
+fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 5] {
     let cluster =
         config.cluster.as_ref().and_then(|cluster| Some(raft::check_tls(cluster.tls.as_ref()?, &cluster.advertise)));
-    let users = config.htpasswd.as_ref().map(|htpasswd| Htpasswd::open(&htpasswd.path, 1).map(|_| Vec::new()));
+    let users = config.htpasswd.as_ref().map(|htpasswd| {
+        let users = Htpasswd::open(&htpasswd.path, 1)?;
+        Ok(Vec::from_iter(config.access.unknown_users(|user| users.had(user))))
+    });
     let tokens = config.token.as_ref().map(|token| External::open(token).map(|_| Vec::new()));
+    let mut upstreams = config.proxy.iter().flat_map(|proxy| &proxy.upstreams);
+    let passwords = upstreams.try_for_each(|upstream| match &upstream.login {
+        Login::File(_, path) if path.is_file() => text::read(path, text::FILE_BYTES_MAX).map(drop),
+        _ => Ok(()),
+    });
     [
+        ("proxy.passwordfile", passwords.map(|()| Vec::new()).map_err(Into::into)),
         ("http.tls", config.http.tls.as_ref().map_or_else(|| Ok(Vec::new()), tls::check)),
         ("cluster.tls", cluster.transpose().map(Option::unwrap_or_default)),
         ("auth.htpasswd", users.transpose().map(Option::unwrap_or_default)),
@@ -98,6 +123,8 @@ mod tests {
             (tls.replace("KEY", "other.key"), "do not match"),
             (tls.replace("KEY", "none"), "http.tls.key: cannot read"),
             ("http: {tls: {certificate: DIR, key: DIR/one.key}}".to_owned(), "not a file"),
+            ("http: {addr: ':5000', debug: {addr: 'localhost:5000'}}".to_owned(), "the same port as http.addr"),
+            ("cluster: {addr: '127.0.0.1:5000'}".to_owned(), "the same port as http.addr"),
             ("auth: {htpasswd: {path: DIR/none}}".to_owned(), "auth.htpasswd.path"),
             (
                 "auth: {token: {realm: 'https://a/', service: s, issuer: i, jwks: DIR/one.crt}}".to_owned(),
@@ -111,6 +138,10 @@ mod tests {
             let (starts, lines) = checked(&text);
             assert!(!starts && lines.len() == 1 && lines[0].contains(expected), "{expected}: {lines:?}");
         }
+        let rules = "access: {rules: [{repositories: [a], users: [Ann, '*'], rights: [pull]}]}";
+        assert!(checked(&(tls.replace("KEY", "one.key") + rules)).0);
+        let page = check(Some(&config), [("REGISTRY_STORAGE".to_owned(), "filesystem".to_owned())]).unwrap().page;
+        assert!(page.contains(r#"not in the password file: "*", "Ann""#) && page.contains("# access: "), "{page}");
         fs::remove_file(&config).unwrap();
         assert_eq!(check(Some(&config), []).err().unwrap().0[0].key, "configuration file");
     }

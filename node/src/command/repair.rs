@@ -8,7 +8,7 @@ use crate::{
 /// # Errors
 /// If the data directory is in use, or cannot be read or written.
 pub async fn repair(config: &Config, accept: bool) -> anyhow::Result<String> {
-    let Damage { log, state } = offline::repair(config, accept).await?;
+    let Damage { log, state, kept } = offline::repair(config, accept).await?;
     let mut page = match (log, accept) {
         (None, false) => "The log has no damage.\n".to_owned(),
         (None, true) => "The log has no damage; nothing was removed.\n".to_owned(),
@@ -23,6 +23,9 @@ pub async fn repair(config: &Config, accept: bool) -> anyhow::Result<String> {
             format!("{} was cut at byte {}: {} bytes are lost.\n", loss.path.display(), loss.at, loss.bytes)
         }
     };
+    if let Some(kept) = kept {
+        page += &format!("The files as they were are in {}. Delete it when you no longer need them.\n", kept.display());
+    }
     if let Some(reason) = state {
         page += &format!(
             "{} is damaged ({reason}). If the log has every entry since the first, the node rebuilds it at the next start. \

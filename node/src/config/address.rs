@@ -25,6 +25,13 @@ pub fn is_unspecified(address: &str) -> bool {
     split(address).is_some_and(|(host, _)| host.is_empty() || host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))
 }
 
+/// True if listeners at both addresses would need the same port.
+pub fn collide(one: &str, other: &str) -> bool {
+    let Some(((host, port), (other_host, other_port))) = split(one).zip(split(other)) else { return false };
+    let [host, other_host] = [host, other_host].map(|host| if host == "localhost" { "127.0.0.1" } else { host });
+    port == other_port && port != 0 && (host == other_host || is_unspecified(one) || is_unspecified(other))
+}
+
 /// Socket addresses to try for a listener, in this order. An unspecified host means all interfaces, as in Go also `0.0.0.0`: IPv6
 /// and IPv4, or only IPv4 if the machine has no IPv6. A name means one address.
 ///

@@ -30,10 +30,25 @@ pub fn manual() -> String {
          for all.\n\n\
          ## Checking a configuration\n\n\
          `flotilla config check [CONFIG]` prints the effective configuration as YAML. Each value is followed by its source: \
-         `default`, `file` or the name of the variable. Secrets are masked. Then follow the notices, and the warnings and \
-         errors of all certificates, keys and password files. Exit codes: 0 if `flotilla serve` can start with this \
-         configuration, 1 if a file prevents it, and 2 if the configuration has mistakes. Then only these are printed, all at \
-         once.\n\n\
+         `default`, `file` or the name of the variable. Secrets are masked. The line `# access:` says who may do what; each \
+         start logs it, at every level. Then follow the notices, the warnings and errors of all certificates, keys and password files, \
+         rules for users who do not exist, and keys with the same port. Exit codes: 0 if `flotilla serve` can start with this \
+         configuration, 1 if a file or a port prevents it, and 2 if the configuration has mistakes. Then only these are \
+         printed, all at once.\n\n\
+         ## Slips\n\n\
+         | written | effect |\n|---|---|\n\
+         | `access.rules` without a rule | everything is denied, with a warning |\n\
+         | a misspelt or wrongly indented `access` or `rules` | the node does not start; a warning if other rules are in force |\n\
+         | a misspelt or wrongly indented `auth`, `http.tls` or `clientcas` | a warning; registry:2 starts with such a file, too |\n\
+         | an empty `access`, `auth`, `http.tls` or `clientcas` | a warning |\n\n\
+         ## Files\n\n\
+         Text files may be in UTF-8, UTF-16 or Latin-1 (Windows-1252), with or without a byte order mark, and with any line \
+         breaks. A file beyond its limit is refused. If a changed file cannot be used, its earlier content stays in force, and \
+         `flotillactl status` reports that as a problem.\n\n\
+         | file | limit |\n|---|---|\n\
+         | configuration | 4 MiB; 64 levels; 16 MiB with all aliases written out, where each value counts 64 bytes more |\n\
+         | `auth.htpasswd.path` | 64 MiB |\n\
+         | certificates, keys, `auth.token.jwks`, `proxy.passwordfile` | 4 MiB |\n\n\
          ## Data directory\n\n\
          With the section `cluster`, the metadata is stored in `cluster.datadir`. Without it the node runs alone, and stores \
          the metadata in `flotilla` under the storage directory, or in `/var/lib/registry/flotilla` with S3.\n",

@@ -89,6 +89,7 @@ impl fmt::Display for Inspected {
             None => comment(f, "no file: variables and defaults only".to_owned())?,
         }
         comment(f, format!("data directory: {}", self.loaded.config.data_dir.display()))?;
+        comment(f, format!("access: {}", self.loaded.config.permissions()))?;
         let mut open: Vec<&str> = Vec::new();
         for Setting { key, value, source } in &self.settings {
             let mut sections: Vec<&str> = key.split('.').collect();
@@ -103,7 +104,7 @@ impl fmt::Display for Inspected {
             open = sections;
         }
         for notice in &self.loaded.notices {
-            comment(f, format!("notice: {notice}"))?;
+            comment(f, format!("{}: {notice}", if notice.is_warning { "warning" } else { "notice" }))?;
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use super::{
     mistake::{Mistake, Mistakes, Notice, shown},
     overrides, value,
 };
+use flotilla_client::text;
 use serde_json::Value;
 use std::{
     cell::RefCell,
@@ -56,7 +57,7 @@ pub(super) fn inspect_among(
         Mistakes(vec![Mistake { key: "configuration file".to_owned(), value, problem, fix }])
     };
     let text = match &file {
-        Some(path) => std::fs::read_to_string(path)
+        Some(path) => text::read(path, text::FILE_BYTES_MAX)
             .map_err(|error| unusable(path, error.to_string(), "pass a readable file: flotilla serve CONFIG"))?,
         None => String::new(),
     };
@@ -90,9 +91,12 @@ pub fn inspect_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>)
 /// Suggestion to fix a text that is no valid YAML.
 fn remedy(text: &str, error: &serde_yaml_ng::Error) -> &'static str {
     let line = error.location().and_then(|at| text.lines().nth(at.line().saturating_sub(1)));
-    match line.is_some_and(|line| line[..line.len() - line.trim_start().len()].contains('\t')) {
-        true => "indent this line with spaces: YAML does not allow tabs there",
-        false => "correct the YAML; values with special characters need quotes",
+    let has_tab = line.is_some_and(|line| line[..line.len() - line.trim_start().len()].contains('\t'));
+    match () {
+        () if has_tab => "indent this line with spaces: YAML does not allow tabs there",
+        () if text.contains('\u{a0}') => "the file has no-break spaces (U+00A0): replace them by ordinary ones",
+        () if text.lines().any(|line| line.starts_with("```")) => "remove the lines that begin with ```",
+        () => "correct the YAML; values with special characters need quotes",
     }
 }
 
@@ -105,7 +109,7 @@ fn from_document(
     applied.notices.extend(repeated.into_iter().map(Notice::repeated));
     if more {
         let rest = "the part after the second line `---`";
-        applied.notices.push(Notice::ignored(rest, "only the first document is read"));
+        applied.notices.push(Notice::ignored(rest, "only the first document is read").warning());
     }
     if let Some(Value::Object(storage)) = tree.get_mut("storage")
         && !storage.contains_key("s3")
@@ -124,6 +128,7 @@ fn from_document(
     loader.notices = RefCell::new(applied.notices);
     loader.walk("", &loader.tree);
     let config = Config::read(&loader);
+    loader.find_slips(&loader.tree, &config);
     let settings: Vec<Setting> = loader.settings();
     let (mistakes, notices) = (loader.mistakes.into_inner(), loader.notices.into_inner());
     if !mistakes.is_empty() {
@@ -219,7 +224,19 @@ impl Loader {
 
     /// Reports a setting with another effect than written. `text` is the predicate of a sentence about the key.
     pub(super) fn notice(&self, path: &str, text: impl Into<String>) {
-        self.notices.borrow_mut().push(Notice { key: path.to_owned(), text: text.into() });
+        self.notices.borrow_mut().push(Notice::new(path, text));
+    }
+
+    /// Like [`Loader::notice`], as a warning. It replaces the notices about this key.
+    pub(super) fn warn(&self, path: &str, text: impl Into<String>) {
+        let mut notices = self.notices.borrow_mut();
+        notices.retain(|notice| notice.key != path);
+        notices.push(Notice::new(path, text).warning());
+    }
+
+    /// True if there is a mistake about this key, or about a section that contains it.
+    pub(super) fn has_mistake(&self, path: &str) -> bool {
+        self.mistakes.borrow().iter().any(|mistake| mistake.key == path || is_below(&mistake.key, path))
     }
 
     /// Name of the variable that set a key, as an addition to a message; empty if the file did.

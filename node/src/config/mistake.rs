@@ -50,17 +50,29 @@ pub struct Notice {
     pub key: String,
     /// Rest of the sentence: `is ignored: …`.
     pub text: String,
+    /// True if the registry may be less protected than its operator has meant, or of no use.
+    pub is_warning: bool,
 }
 
 impl Notice {
+    /// A notice that is no warning.
+    pub(super) fn new(key: impl Into<String>, text: impl Into<String>) -> Self {
+        Self { key: key.into(), text: text.into(), is_warning: false }
+    }
+
+    /// The same as a warning.
+    pub(super) fn warning(self) -> Self {
+        Self { is_warning: true, ..self }
+    }
+
     /// A setting without effect, for this reason.
     pub(super) fn ignored(key: impl Into<String>, reason: impl fmt::Display) -> Self {
-        Self { key: key.into(), text: format!("is ignored: {reason}") }
+        Self::new(key, format!("is ignored: {reason}"))
     }
 
     /// A key that is there more than once.
     pub(super) fn repeated(key: impl Into<String>) -> Self {
-        Self { key: key.into(), text: "is there more than once: the last value counts".to_owned() }
+        Self::new(key, "is there more than once: the last value counts")
     }
 }
 

@@ -14,8 +14,11 @@ mod load;
 mod mistake;
 mod network;
 mod overrides;
+mod permissions;
 mod sections;
 mod signing;
+mod size;
+mod slips;
 mod suites;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use super::{
     key::{is_section, join},
     mistake::{Mistake, Notice, shown},
     sections::storage::GENERAL_KEYS,
+    size::DEPTH_MAX,
     value,
 };
 use serde_json::{Map, Value};
@@ -42,6 +43,10 @@ pub(super) fn apply(tree: &mut Value, env: impl IntoIterator<Item = (String, Str
             continue;
         }
         let words: Vec<&str> = name[PREFIX.len()..].split('_').collect();
+        if words.len() > DEPTH_MAX {
+            applied.notices.push(Notice::ignored(format!("{PREFIX}{}_…", words[0]), "its name has too many parts"));
+            continue;
+        }
         // Text that is not valid YAML is used as it is, so that passwords need no quotes.
         let new = match value::document(&text) {
             Ok(document) => {

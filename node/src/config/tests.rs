@@ -1,6 +1,7 @@
 mod guides;
 mod inspected;
 mod properties;
+mod slips;
 mod variables;
 
 use super::{

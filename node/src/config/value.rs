@@ -1,6 +1,9 @@
 //! Values in the notation of registry:2.
 
-use super::key::{first, join};
+use super::{
+    key::{first, join},
+    size::{self, Size},
+};
 use serde::de::{
     self, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
@@ -126,10 +129,11 @@ pub(super) fn parse(text: &str) -> Result<Value, serde_yaml_ng::Error> {
 pub(super) fn document(text: &str) -> Result<Document, serde_yaml_ng::Error> {
     // Some editors write a byte order mark, which the parser would treat as a separate document.
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    size::check_brackets(text).map_err(<serde_yaml_ng::Error as de::Error>::custom)?;
     let mut documents = serde_yaml_ng::Deserializer::from_str(text);
-    let repeated = RefCell::default();
+    let (repeated, size) = (RefCell::default(), Size::default());
     let value = match documents.next() {
-        Some(first) => Node { path: "", repeated: &repeated }.deserialize(first)?,
+        Some(first) => Node { path: "", depth: 0, repeated: &repeated, size: &size }.deserialize(first)?,
         None => Value::Null,
     };
     let more = documents.next().is_some();
@@ -137,8 +141,11 @@ pub(super) fn document(text: &str) -> Result<Document, serde_yaml_ng::Error> {
 }
 
 /// Reads a part of a YAML text as JSON: keys become strings, tags are dropped. The parser's own type refuses repeated keys.
+#[derive(Clone, Copy)]
 struct Node<'a> {
     path: &'a str,
+    depth: usize,
+    size: &'a Size,
     repeated: &'a RefCell<BTreeSet<String>>,
 }
 
@@ -146,6 +153,7 @@ impl<'de> DeserializeSeed<'de> for Node<'_> {
     type Value = Value;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        self.size.add_value(self.path, self.depth).map_err(de::Error::custom)?;
         deserializer.deserialize_any(self)
     }
 }
@@ -173,7 +181,12 @@ impl<'de> Visitor<'de> for Node<'_> {
         Ok(Value::Null)
     }
 
-    scalars! { visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64, visit_str: &str }
+    scalars! { visit_bool: bool, visit_i64: i64, visit_u64: u64, visit_f64: f64 }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
+        self.size.add_text(text.len()).map_err(E::custom)?;
+        Ok(text.into())
+    }
 
     /// A password can be a number that is too large for JSON.
     fn visit_u128<E: de::Error>(self, number: u128) -> Result<Value, E> {
@@ -188,7 +201,7 @@ impl<'de> Visitor<'de> for Node<'_> {
         let mut list = Vec::new();
         loop {
             let path = join(self.path, &list.len().to_string());
-            match items.next_element_seed(Node { path: &path, repeated: self.repeated })? {
+            match items.next_element_seed(Node { path: &path, depth: self.depth + 1, ..self })? {
                 Some(item) => list.push(item),
                 None => return Ok(Value::Array(list)),
             }
@@ -197,10 +210,10 @@ impl<'de> Visitor<'de> for Node<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let (mut map, mut merged) = (Map::new(), Vec::new());
-        while let Some(name) = entries.next_key_seed(Node { path: "", repeated: self.repeated })? {
+        while let Some(name) = entries.next_key_seed(Node { path: "", depth: self.depth + 1, ..self })? {
             let name = name.as_str().map_or_else(|| name.to_string(), str::to_owned);
             let path = join(self.path, &name);
-            let value = entries.next_value_seed(Node { path: &path, repeated: self.repeated })?;
+            let value = entries.next_value_seed(Node { path: &path, depth: self.depth + 1, ..self })?;
             if name == "<<" {
                 match value {
                     Value::Array(sections) => merged.extend(sections),

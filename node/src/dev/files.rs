@@ -2,6 +2,7 @@
 
 use super::{Options, nodes};
 use anyhow::{Context as _, bail};
+use flotilla_client::text;
 use rand::Rng as _;
 use serde_json::{Value, json};
 use std::{
@@ -119,7 +120,7 @@ fn existing(data: &Path) -> anyhow::Result<Vec<Node>> {
 }
 
 fn read(path: &Path) -> anyhow::Result<Value> {
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = text::read(path, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))?;
     serde_yaml_ng::from_str(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
 

@@ -7,22 +7,27 @@ pub mod pem;
 pub mod tls;
 
 use anyhow::{Context, anyhow};
+use flotilla_client::text;
+use futures_util::future::BoxFuture;
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
-    fs::File,
-    io::{self, Read},
+    io,
+    os::unix::fs::FileTypeExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
 };
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
 use tracing::warn;
 
 /// Time between two checks of the files.
 pub const INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum size of a file with keys or certificates in bytes.
-pub const PEM_BYTES_MAX: u64 = 4 << 20;
+pub const PEM_BYTES_MAX: u64 = text::FILE_BYTES_MAX;
 
 /// Contents of files at one moment, or the errors from reading them.
 pub struct Contents(BTreeMap<PathBuf, io::Result<Vec<u8>>>);
@@ -33,13 +38,10 @@ type Fingerprint = [u8; 32];
 impl Contents {
     /// Reads files of at most `limit` bytes each. Blocks.
     pub fn read(paths: &[PathBuf], limit: u64) -> Self {
-        let read = |path: &PathBuf| {
-            let mut bytes = Vec::new();
-            File::open(path)?.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
-            match bytes.len() as u64 > limit {
-                true => Err(io::Error::other(format!("the file is too large: the limit is {} MiB", limit >> 20))),
-                false => Ok(bytes),
-            }
+        // Opening a pipe would block all later checks of the file.
+        let read = |path: &Path| match path.metadata()?.file_type().is_fifo() {
+            true => Err(io::Error::other("it is a pipe, which cannot be read again")),
+            false => text::read_bytes(path, limit),
         };
         Self(paths.iter().map(|path| (path.clone(), read(path))).collect())
     }
@@ -51,6 +53,11 @@ impl Contents {
             Err(error) => Err(io::Error::new(error.kind(), error.to_string()).into()),
         };
         parsed.with_context(|| path.display().to_string())
+    }
+
+    /// Like [`Contents::parse`], for a text in any encoding that [`text::decode`] knows.
+    pub fn parse_text<T>(&self, path: &Path, parse: impl FnOnce(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
+        self.parse(path, |bytes| parse(&text::decode(bytes)))
     }
 
     fn fingerprint(&self) -> Fingerprint {
@@ -74,6 +81,22 @@ impl Contents {
 /// Builds a value from the content of files. Blocks.
 pub type Build<T> = dyn Fn(&Contents) -> anyhow::Result<T> + Send + Sync;
 
+/// Tells why changed files are not in force. Clones share the value.
+#[derive(Clone, Debug, Default)]
+pub struct Refusal(Arc<Mutex<Option<String>>>);
+
+impl Refusal {
+    /// The problem for the status of the node, while there is one.
+    pub fn problem(&self) -> Option<String> {
+        let reason = self.0.lock().expect("no holder panics").clone()?;
+        Some(format!("a changed file is not in force, its earlier content still is: {reason}"))
+    }
+
+    fn set(&self, reason: Option<String>) {
+        *self.0.lock().expect("no holder panics") = reason;
+    }
+}
+
 /// A value that is loaded from files.
 pub struct Watched<T> {
     paths: Vec<PathBuf>,
@@ -84,6 +107,7 @@ pub struct Watched<T> {
     loaded: Fingerprint,
     /// Fingerprint of the last files that could not be used, and true if that was reported.
     unusable: Option<(Fingerprint, bool)>,
+    refusal: Refusal,
 }
 
 /// Result of a check of the files.
@@ -108,7 +132,8 @@ impl<T: Send + Sync + 'static> Watched<T> {
     ) -> anyhow::Result<Self> {
         let contents = Contents::read(&paths, limit);
         let value = Arc::new(load(&contents)?);
-        Ok(Self { paths, limit, load: Arc::new(load), value, loaded: contents.fingerprint(), unusable: None })
+        let (loaded, refusal) = (contents.fingerprint(), Refusal::default());
+        Ok(Self { paths, limit, load: Arc::new(load), value, loaded, unusable: None, refusal })
     }
 
     /// Checks the files once.
@@ -122,6 +147,7 @@ impl<T: Send + Sync + 'static> Watched<T> {
         let (seen, value) = match read.await {
             Ok((_, None)) => {
                 self.unusable = None;
+                self.refusal.set(None);
                 return Look::Same;
             }
             Ok((seen, Some(value))) => (seen, value),
@@ -130,11 +156,13 @@ impl<T: Send + Sync + 'static> Watched<T> {
         match (value, self.unusable) {
             (Ok(value), _) => {
                 (self.value, self.loaded, self.unusable) = (Arc::new(value), seen, None);
+                self.refusal.set(None);
                 Look::Replaced
             }
             (Err(_), Some((last, true))) if last == seen => Look::Same,
             (Err(error), Some((last, false))) if last == seen => {
                 self.unusable = Some((seen, true));
+                self.refusal.set(Some(format!("{error:#}")));
                 Look::Refused(error)
             }
             // The files may be half-replaced: two files cannot be replaced in one step.
@@ -146,19 +174,32 @@ impl<T: Send + Sync + 'static> Watched<T> {
     }
 }
 
-/// A value whose files are checked only when a request needs it.
+/// A value whose files are checked before a request uses it, at most once in [`INTERVAL`].
 pub struct OnDemand<T> {
     /// The value, and the time of the last check.
     last: Arc<Mutex<(Arc<T>, Instant)>>,
     /// Locked during a check of the files.
     files: Arc<tokio::sync::Mutex<Watched<T>>>,
+    refusal: Refusal,
 }
 
 impl<T: Send + Sync + 'static> OnDemand<T> {
     /// Checks `files` from now on.
     pub fn new(files: Watched<T>) -> Self {
         let last = Mutex::new((files.value.clone(), Instant::now()));
-        Self { last: Arc::new(last), files: Arc::new(tokio::sync::Mutex::new(files)) }
+        Self { last: Arc::new(last), refusal: files.refusal.clone(), files: Arc::new(tokio::sync::Mutex::new(files)) }
+    }
+
+    /// The reason for a refusal of the files, and an endless task that keeps it current while there are no requests.
+    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+        let this = Self { last: self.last.clone(), files: self.files.clone(), refusal: self.refusal.clone() };
+        let checks = async move {
+            loop {
+                sleep(INTERVAL).await;
+                this.get().await;
+            }
+        };
+        (self.refusal.clone(), Box::pin(checks))
     }
 
     /// The value of the current files, or of the last usable ones. If the request is cancelled, the check of the files goes on.

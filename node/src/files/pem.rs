@@ -3,6 +3,7 @@
 use super::{Contents, certificate::Certificate};
 use crate::clock;
 use anyhow::{Context, anyhow, bail};
+use flotilla_client::text;
 use rustls::{
     RootCertStore,
     crypto::CryptoProvider,
@@ -103,11 +104,12 @@ fn certificates(contents: &Contents, path: &Path) -> anyhow::Result<Vec<Certific
         if Certificate::parse(bytes).is_some() {
             return Ok(vec![CertificateDer::from(bytes.to_vec())]);
         }
-        let found = CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>().map_err(intelligible)?;
+        let text = text::pem(bytes);
+        let found = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().map_err(intelligible)?;
         if !found.is_empty() {
             return Ok(found);
         }
-        let known = NO_CERTIFICATES.into_iter().find(|(mark, _)| holds(bytes, mark));
+        let known = NO_CERTIFICATES.into_iter().find(|(mark, _)| holds(&text, mark));
         let advice = match (known, is_der(bytes)) {
             (Some((_, advice)), _) => advice,
             (None, true) => BINARY,
@@ -119,17 +121,18 @@ fn certificates(contents: &Contents, path: &Path) -> anyhow::Result<Vec<Certific
 
 /// Reads the first private key of a file, in PKCS#8, PKCS#1 or SEC1 format.
 fn private_key(bytes: &[u8]) -> anyhow::Result<PrivateKeyDer<'static>> {
-    match PrivateKeyDer::from_pem_slice(bytes) {
-        _ if holds(bytes, "ENCRYPTED") => {
+    let text = text::pem(bytes);
+    match PrivateKeyDer::from_pem_slice(&text) {
+        _ if holds(&text, "ENCRYPTED") => {
             bail!("the key is encrypted: remove its passphrase (openssl pkey -in OLD -out NEW)")
         }
         Ok(key) => Ok(key),
         Err(pem::Error::NoItemsFound) if is_der(bytes) => PrivateKeyDer::try_from(bytes.to_vec())
             .map_err(|_| anyhow!("the file has no private key that can be used (openssl pkey -in OLD -out NEW)")),
-        Err(pem::Error::NoItemsFound) if holds(bytes, "BEGIN CERTIFICATE-----") => {
+        Err(pem::Error::NoItemsFound) if holds(&text, "BEGIN CERTIFICATE-----") => {
             bail!("the file has a certificate, but no private key: are the two files swapped?")
         }
-        Err(pem::Error::NoItemsFound) if holds(bytes, "OPENSSH PRIVATE KEY-----") => {
+        Err(pem::Error::NoItemsFound) if holds(&text, "OPENSSH PRIVATE KEY-----") => {
             bail!("the file has no private key in PEM format: convert it (ssh-keygen -p -m PEM -f KEY)")
         }
         Err(error) => Err(intelligible(error)),
@@ -153,4 +156,24 @@ fn intelligible(error: pem::Error) -> anyhow::Error {
 
 fn holds(bytes: &[u8], word: &str) -> bool {
     bytes.windows(word.len()).any(|window| window == word.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_certificate_of_joined_files_is_dropped() {
+        let [one, two] = [(); 2].map(|()| rcgen::generate_simple_self_signed(vec!["x".to_owned()]).unwrap().cert.pem());
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let paths = [file.path().to_owned()];
+        for text in [
+            format!("\u{feff}{one}\u{feff}{two}"),
+            format!("{}\u{feff}{two}", one.trim_end()),
+            format!("  {}{two}", one.replace('\n', " \r\n  ")),
+        ] {
+            std::fs::write(&file, &text).unwrap();
+            assert_eq!(authorities(&paths, &Contents::read(&paths, 1 << 20)).unwrap().len(), 2, "{text}");
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! TLS settings that are built from files, and built again when the files change. Warns before a certificate expires.
 
 use super::{
-    Build, Contents, INTERVAL, Look, PEM_BYTES_MAX, Watched,
+    Build, Contents, INTERVAL, Look, PEM_BYTES_MAX, Refusal, Watched,
     expiry::{Expiry, Nearness},
 };
 use crate::clock;
@@ -76,6 +76,11 @@ impl<T: Send + Sync + 'static> Reloader<T> {
     /// Current settings, and all later ones.
     pub fn subscribe(&self) -> watch::Receiver<Arc<Settings<T>>> {
         self.current.subscribe()
+    }
+
+    /// The reason for a refusal of changed files.
+    pub fn refusal(&self) -> Refusal {
+        self.files.refusal.clone()
     }
 
     /// Checks the files periodically until `stop`.

@@ -9,6 +9,8 @@ use crate::{
         },
     },
     config::{self, Config, TokenAuth},
+    files::Refusal,
+    lifecycle::Lifecycle,
     metadata::MetadataStore,
 };
 use anyhow::Context;
@@ -17,23 +19,32 @@ use std::sync::Arc;
 /// Service name in the tokens that the cluster issues.
 const SERVICE: &str = "flotilla";
 
-/// Opens the files with users and with token keys.
-pub(super) fn open(config: &Config) -> anyhow::Result<Access> {
+/// Opens the files with users and with token keys, and watches them until the node drains. Also returns their refusals.
+pub(super) fn open(config: &Config, lifecycle: &Lifecycle) -> anyhow::Result<(Access, Vec<Refusal>)> {
     let passwords = config.htpasswd.as_ref().map(passwords).transpose()?;
-    let tokens = config.token.as_ref().map(tokens).transpose()?;
+    let keys = config.token.as_ref().map(External::open).transpose().context("auth.token")?;
+    let users = passwords.as_ref().map(|passwords| &passwords.users);
+    if let Some(unknown) = users.and_then(|users| config.access.unknown_users(|user| users.had(user))) {
+        tracing::warn!("{unknown}");
+    }
+    let mut refusals = Vec::new();
+    for (refusal, checks) in users.map(Htpasswd::watch).into_iter().chain(keys.as_ref().map(External::watch)) {
+        refusals.push(refusal);
+        lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(checks));
+    }
+    let tokens = config.token.as_ref().zip(keys).map(|(config, keys)| tokens(config, keys));
     let policy = match &config.access.rules {
         Some(rules) => Policy::new(rules.clone()),
         // These rules do not apply to external tokens, which name the permissions themselves.
         None if passwords.is_some() || tokens.is_some() => Policy::authenticated(),
         None => Policy::open(),
     };
-    Ok(Access::new(policy, passwords, tokens))
+    Ok((Access::new(policy, passwords, tokens), refusals))
 }
 
-fn tokens(config: &TokenAuth) -> anyhow::Result<Tokens> {
-    let verifier = Arc::new(External::open(config).context("auth.token")?);
+fn tokens(config: &TokenAuth, keys: External) -> Tokens {
     let realm = config.redirect_path.clone().map_or_else(|| Realm::Url(config.realm.clone()), Realm::Host);
-    Ok(Tokens { verifier, realm, service: config.service.clone(), signer: Signer::External })
+    Tokens { verifier: Arc::new(keys), realm, service: config.service.clone(), signer: Signer::External }
 }
 
 /// The cluster's own token service, if it is enabled.

@@ -131,7 +131,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     figures.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
     // These services run until this function returns.
     let mut services = node.serve_operators(opened.ops.take(), Arc::new(figures))?;
-    node.report_problems();
+    node.report_problems(opened.refusals.clone());
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
         let fence = |reason: Option<String>| {

@@ -8,6 +8,7 @@ use crate::{
     auth::Access,
     blobstore::{self, BlobStore},
     config::{Config, Driver},
+    files::Refusal,
     health,
     http::{AccessLog, tls},
     lifecycle::Lifecycle,
@@ -31,6 +32,8 @@ pub(super) struct Opened {
     pub(super) ops: Option<TcpSocket>,
     pub(super) public: listen::Taken,
     pub(super) tls: Option<tls::Acceptor>,
+    /// Reasons why changed files with users, keys or certificates are not in force.
+    pub(super) refusals: Vec<Refusal>,
 }
 
 impl Opened {
@@ -53,12 +56,13 @@ impl Opened {
             Some(address) => Some(listen::bind(address).await.context("http.debug.addr")?),
             None => None,
         };
-        let access = access::open(config)?;
+        let (access, mut refusals) = access::open(config, lifecycle)?;
         let public = listen::public(&config.http).await.context("http.addr")?;
         let tls = match config.http.tls.clone() {
             Some(tls) => {
                 let metrics = tls::Metrics::new(figures, "flotilla_http_tls");
                 let reloader = tls::Reloader::open(tls, metrics).context("http.tls")?;
+                refusals.push(reloader.refusal());
                 let acceptor = reloader.acceptor();
                 lifecycle.spawn(reloader.run(lifecycle.draining().clone()));
                 Some(acceptor)
@@ -68,6 +72,6 @@ impl Opened {
         let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, figures));
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
-        Ok(Self { blobs, checks, access, access_log, audit, ops, public, tls })
+        Ok(Self { blobs, checks, access, access_log, audit, ops, public, tls, refusals })
     }
 }

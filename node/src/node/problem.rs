@@ -1,11 +1,11 @@
 //! The problem that a node reports about itself, in its own status and in that of the other nodes.
 
 use super::Node;
-use crate::lifecycle::Readiness;
+use crate::{files::Refusal, lifecycle::Readiness};
 
 impl Node {
     /// Tells Raft how to find the reason why this node does not serve clients, or why their pushes are not safe.
-    pub(super) fn report_problems(&self) {
+    pub(super) fn report_problems(&self, refusals: Vec<Refusal>) {
         let (readiness, health) = (self.readiness.subscribe(), self.health.clone());
         let (ownership, archiver) = (self.ownership.clone(), self.archiver.clone());
         self.raft.report_problems(Box::new(move || {
@@ -23,6 +23,7 @@ impl Node {
                 })
                 .or_else(|| archiver.get()?.upgrade()?.problem())
                 .or_else(|| ownership.problem())
+                .or_else(|| refusals.iter().find_map(Refusal::problem))
         }));
     }
 }

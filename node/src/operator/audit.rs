@@ -27,6 +27,8 @@ struct Line {
     certificate: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<IpAddr>,
+    /// `DELETE` for a deleted repository, otherwise `POST`.
+    method: &'static str,
     #[serde(flatten)]
     change: Change,
 }
@@ -66,7 +68,8 @@ pub(super) fn line(from: &Asker, ask: &Ask, status: u16) -> Option<Vec<u8>> {
         _ => "failed",
     };
     let time = clock::rfc3339(clock::wall_ms());
-    let mut line = Line { time, event, outcome, status, user: "operator", change, ..Line::default() };
+    let method = if matches!(ask, Ask::DeleteRepository(_)) { "DELETE" } else { "POST" };
+    let mut line = Line { time, event, outcome, status, user: "operator", method, change, ..Line::default() };
     match from {
         Asker::Socket { uid } => (line.auth, line.uid) = ("socket", *uid),
         Asker::Port { from, certificate } => {
@@ -154,13 +157,14 @@ mod tests {
         let pause = SetCollection { mode: "paused".to_owned(), reason: "moving it".to_owned() };
         let wanted = serde_json::json!({
             "event": "collection", "outcome": "ok", "status": 200, "user": "operator", "auth": "socket", "uid": 7,
-            "mode": "paused", "reason": "moving it",
+            "method": "POST", "mode": "paused", "reason": "moving it",
         });
         assert_eq!(shown(&socket, pause, 200).unwrap(), wanted);
         let port = Asker::Port { from: "192.0.2.7".parse().ok(), certificate: "ab".to_owned() };
         let wanted = serde_json::json!({
             "event": "delete", "outcome": "refused", "status": 409, "user": "operator", "auth": "certificate",
             "from": "192.0.2.7", "certificate": "sha256:ab", "object": "repository", "repository": "team/app",
+            "method": "DELETE",
         });
         assert_eq!(shown(&port, DeleteRepository { name: "team/app".to_owned() }, 409).unwrap(), wanted);
         let line = shown(&socket, undelete("a", "v1"), 503).unwrap();
@@ -179,7 +183,7 @@ mod tests {
         let replace = ReplaceNode { node: "2".to_owned(), by: Some("10.0.0.4:5001".to_owned()) };
         let wanted = serde_json::json!({
             "event": "replace", "outcome": "ok", "status": 200, "user": "operator", "auth": "socket", "object": "node",
-            "node": "2", "by": "10.0.0.4:5001",
+            "node": "2", "by": "10.0.0.4:5001", "method": "POST",
         });
         assert_eq!(shown(&socket, replace, 200).unwrap(), wanted);
         let line = shown(&socket, TransferLeader { to: None }, 503).unwrap();

@@ -7,6 +7,7 @@ use crate::blobstore::{BlobStore, Hasher, Key};
 use crate::lifecycle::Lifecycle;
 use crate::metadata::state::tables::{Pair, Tables, TablesError};
 use crate::metadata::{MetadataStore, View, query::Blob, state::invariants::violations};
+use crate::registry::Renewal;
 use crate::workers::gc::ensure_ours;
 use anyhow::Context;
 use flotilla_proto::admin::{Verification, Verify};
@@ -273,7 +274,10 @@ impl Run {
             self.seen().suspects += 1;
             return Ok(None);
         }
-        let segments = self.metadata.view()?.segments(&blob.segment_list, blob.segments)?;
+        let view = self.metadata.view()?;
+        let segments = view.segments(&blob.segment_list, blob.segments)?;
+        let mut renewal = Renewal::new(&view, blob, &segments)?;
+        drop(view);
         if segments.len() != blob.segments as usize {
             return Ok(Some(format!("S1: {digest} has lost its segment list")));
         }
@@ -293,14 +297,20 @@ impl Run {
                 while let Some(part) = bytes.next().await {
                     let part = part.with_context(|| format!("cannot read {key}"))?;
                     hasher.update(&part);
+                    renewal.update(&part);
                     self.seen().bytes += part.len() as u64;
                     reading.pay(part.len()).await;
                 }
             }
         }
         let actual = hasher.finish();
-        Ok((reading.is_some() && actual != *digest)
-            .then(|| format!("S1: {digest}: its bytes have the digest {actual}")))
+        if reading.is_some() && actual != *digest {
+            return Ok(Some(format!("S1: {digest}: its bytes have the digest {actual}")));
+        }
+        if !self.is_copy && renewal.store(&*self.metadata).await.context("cannot store its new checksums")? {
+            self.seen().new_checksums += 1;
+        }
+        Ok(None)
     }
 
     /// S5: every object in the store under this cluster's prefixes is recorded, or its session bucket is still to be swept.

@@ -10,6 +10,7 @@ use crate::{
     metadata::MetadataStore,
 };
 use anyhow::Context as _;
+use flotilla_client::text;
 use flotilla_client::{
     self as client,
     error::Refusal,
@@ -25,7 +26,6 @@ use http::{HeaderMap, StatusCode};
 use std::{
     collections::HashSet,
     error::Error as _,
-    fs,
     ops::Range,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -99,7 +99,8 @@ impl Upstream {
             Login::Anonymous => Credentials::Anonymous,
             Login::Password(username, password) => Credentials::Password { username, password },
             Login::File(username, path) => {
-                let password = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+                let password = text::read(&path, text::FILE_BYTES_MAX)
+                    .with_context(|| format!("cannot read {}", path.display()))?;
                 Credentials::Password { username, password: password.trim_end().to_owned() }
             }
             Login::Helper(command, lifetime) => Credentials::Helper { command, lifetime },

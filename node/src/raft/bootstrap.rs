@@ -9,6 +9,7 @@
 use super::{
     compare,
     error::{Error, Failure},
+    format1,
     host::Host,
     identity::{Member, Promise},
     membership, offline,
@@ -45,6 +46,10 @@ const HOPELESS_ROUNDS: u32 = 6;
 /// Assigns this node its id and starts its replica. Returns when that is done or the node stops. A node with a damaged disk joins
 /// as a new node, if there is a cluster to join.
 pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
+    match host.stopping.run_until_cancelled(format1::upgrade(&host)).await {
+        Some(upgraded) => upgraded?,
+        None => return Ok(()),
+    }
     let damage = match host.identity.damage() {
         Some(damage) => damage,
         None => match begin_or_go_on(&host).await {
@@ -189,6 +194,13 @@ async fn settle(host: Arc<Host>, replica: Arc<Replica>) {
 /// Asks all peers until this node joins a cluster, forms one, or has promised to be part of one.
 async fn discover(host: &Arc<Host>) -> Result<(), Error> {
     let Some(cluster) = host.cluster.clone() else { return Ok(()) };
+    {
+        // This may change the disk id. Another node may have started this one's replica already.
+        let (_turn, identity) = (host.turn.lock().await, host.identity.get());
+        if host.options.origin.is_some() && identity.promise.is_none() && identity.member.is_none() {
+            offline::clear(&host.dir, &host.identity)?;
+        }
+    }
     let me = host.info();
     let others: Vec<_> = cluster.peers.iter().filter(|peer| **peer != me.address).cloned().collect();
     let mut rounds = 0_u32;
@@ -521,6 +533,8 @@ pub fn describe(host: &Host) -> wire::DiscoverResponse {
         cluster_name: host.cluster_name().to_owned(),
         obstacle: host.obstacle().unwrap_or_default(),
         waiting_voter: member.map(|member| member.node_id).filter(|_| waits_for_others),
+        data_format: identity.format,
+        unconverted: host.unconverted.get().map(|unconverted| *unconverted),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Errors of the Raft part of a node.
 
+use super::tables::OtherFormat;
 use std::{io, path::PathBuf};
 
 /// Error that prevents the Raft part of a node from starting or running.
@@ -22,6 +23,12 @@ pub enum Error {
     /// The data directory or the cluster uses a newer format, which this version does not understand.
     #[error("{0} is of a newer version of Flotilla: start that one")]
     Newer(String),
+    /// The data directory has a format that no release up to this one has written.
+    #[error("{} has data format {}, which this version does not know: start the version that wrote it. Nothing was changed", .0.display(), .1)]
+    UnknownFormat(PathBuf, u64),
+    /// The data directory has format 1, which only the start of a node can use.
+    #[error("{} has data format 1: start the node, which converts it; see docs/upgrading.md. Nothing was changed", .0.display())]
+    Unconverted(PathBuf),
     /// Without TLS, the cluster port would be open to other machines.
     #[error("cluster.addr {0} is not a loopback address: set cluster.tls")]
     Plaintext(String),
@@ -67,7 +74,15 @@ pub struct Failure {
 impl Error {
     /// True if every restart will fail in the same way until an operator intervenes.
     pub fn lasts(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::Newer(_) | Self::HalfRecovered | Self::Unrecoverable(_))
+        matches!(
+            self,
+            Self::Damaged { .. }
+                | Self::Newer(_)
+                | Self::UnknownFormat(..)
+                | Self::Unconverted(_)
+                | Self::HalfRecovered
+                | Self::Unrecoverable(_)
+        )
     }
 
     /// Error for a damaged part of the data directory.
@@ -78,6 +93,11 @@ impl Error {
     /// Error for a store that could not be opened. The store counts as damaged unless `error` has another cause, such as missing
     /// permissions.
     pub(super) fn of_store(place: impl Into<PathBuf>, error: io::Error) -> Self {
+        if let Some(older) = error.get_ref().and_then(|cause| cause.downcast_ref::<OtherFormat>())
+            && !older.is_newer()
+        {
+            return Self::UnknownFormat(place.into(), older.0.into());
+        }
         match () {
             () if is_newer(&error) => Self::Newer(place.into().display().to_string()),
             () if is_damage(&error) => Self::damaged(place, error),

@@ -22,6 +22,8 @@ use super::{
     upkeep,
 };
 use crate::config;
+use crate::files::Refusal;
+use flotilla_proto::wire::cluster as wire;
 use futures_util::FutureExt as _;
 use std::{
     path::PathBuf,
@@ -76,7 +78,7 @@ pub struct Host {
     pub fence: Slot<String>,
     /// The same, because the archive has another history.
     pub conflict: Slot<String>,
-    /// Reason why this node has not started Raft, although its log and state are open.
+    /// Reason why this node has not started Raft, although it has metadata.
     pub wait: Slot<Wait>,
     /// Reason why another node, which would restore the metadata, waits.
     pub peer_obstacle: Slot<String>,
@@ -90,6 +92,12 @@ pub struct Host {
     pub is_restoring: AtomicBool,
     /// False once this node is known to have no folder `damaged` with changes that the cluster lacks.
     pub may_have_lost: AtomicBool,
+    /// Last entry of a data directory of format 1, while this node waits for the conversion.
+    pub unconverted: Slot<wire::Unconverted>,
+    /// Reason for which this node has refused the last snapshot, and the index of its last entry.
+    pub refused_snapshot: Slot<(String, u64)>,
+    /// Reason why changed files of `cluster.tls` are not in force.
+    pub tls_refusal: Refusal,
     /// Set once, after the identity is on disk.
     pub parts: SetOnce<Parts>,
 }
@@ -157,7 +165,10 @@ impl Host {
 
     /// Reason why this node does not serve clients, or why their pushes are not safe.
     pub fn problem(&self) -> Option<String> {
-        self.problem.get().and_then(|problem| problem()).or_else(|| {
+        let applied = self.parts().map_or(0, |parts| parts.replica.state.applied_index());
+        let refused =
+            self.refused_snapshot.get().filter(|refused| applied < refused.1).map(|refused| refused.0.clone());
+        refused.or_else(|| self.problem.get()?()).or_else(|| self.tls_refusal.problem()).or_else(|| {
             // The folder is made before Raft starts.
             self.parts().filter(|_| self.may_have_lost.load(Ordering::Relaxed))?;
             let folder = self.dir.join("damaged");

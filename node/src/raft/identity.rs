@@ -17,8 +17,9 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-const FORMAT: u32 = 3;
-const FILES: [&str; 2] = ["identity.json", "identity-copy.json"];
+/// Format of the data directories that this version writes.
+pub const FORMAT: u32 = 3;
+pub(super) const FILES: [&str; 2] = ["identity.json", "identity-copy.json"];
 /// Start of a file. It is followed by a CRC-32 in hex, `",`, and the rest of the file, which the CRC-32 covers.
 const HEAD: &str = "{\n  \"crc32\": \"";
 
@@ -27,6 +28,8 @@ const HEAD: &str = "{\n  \"crc32\": \"";
 pub struct Identity {
     /// Number of changes so far.
     revision: u64,
+    /// Format of the data directory: [`FORMAT`], or 1 until it is converted.
+    pub format: u32,
     /// Id of this data directory.
     pub disk_id: DiskId,
     /// Membership of this disk in a cluster, once it has joined one.
@@ -40,7 +43,7 @@ impl Identity {
     fn new() -> Self {
         let mut disk_id = DiskId::default();
         rand::rng().fill_bytes(&mut disk_id.0);
-        Self { revision: 0, disk_id, member: None, promise: None }
+        Self { revision: 0, format: FORMAT, disk_id, member: None, promise: None }
     }
 }
 
@@ -82,6 +85,7 @@ pub struct IdentityFile {
 #[derive(Serialize, Deserialize)]
 struct Stored {
     format: u32,
+    #[serde(default)]
     revision: u64,
     disk_id: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -110,25 +114,47 @@ struct StoredNode {
 
 impl IdentityFile {
     /// Locks `dir` and reads its identity. A directory without one gets a new disk id. A damaged identity is not changed: see
-    /// [`IdentityFile::damage`].
+    /// [`IdentityFile::damage`]. Fails for every other format than [`FORMAT`].
     pub fn open(dir: &Path) -> Result<Self, Error> {
+        let file = Self::open_or_format_1(dir)?;
+        if file.get().format == FORMAT { Ok(file) } else { Err(Error::Unconverted(dir.to_owned())) }
+    }
+
+    /// Like [`IdentityFile::open`], but also opens a directory of format 1, without changing it.
+    pub fn open_or_format_1(dir: &Path) -> Result<Self, Error> {
         let failed = |error| Error::Unusable(dir.to_owned(), error);
         make_dir(dir).map_err(failed)?;
         let lock = lock(dir)?;
-        let (mut latest, mut damage, mut is_even) = (None::<Identity>, None, true);
+        let (mut latest, mut damage, mut claimed, mut is_even) = (None::<Identity>, None, None, true);
+        let unknown = |format: u64| match format > FORMAT.into() {
+            true => Error::Newer(dir.join(FILES[0]).display().to_string()),
+            false => Error::UnknownFormat(dir.to_owned(), format),
+        };
         for name in FILES {
             let Some(bytes) = if_exists(fs::read(dir.join(name))).map_err(failed)? else {
                 is_even = false;
                 continue;
             };
             match parse(&bytes) {
-                Ok(Some(identity)) => {
+                // It has no copy. One that is there was left behind when an operator went back to this format.
+                Ok(identity) if identity.format == 1 => {
+                    (latest, damage, is_even) = (Some(identity), None, true);
+                    break;
+                }
+                Ok(identity) => {
                     is_even &= latest.as_ref().is_none_or(|latest| *latest == identity);
                     latest = latest.into_iter().chain([identity]).max_by_key(|identity| identity.revision);
                 }
-                Ok(None) => return Err(Error::Newer(dir.join(FILES[0]).display().to_string())),
-                Err(reason) => damage = damage.or(Some(reason)),
+                Err(Unread::Format(format)) => return Err(unknown(format)),
+                Err(Unread::Damaged(reason)) => {
+                    claimed = claimed.or(format_of(&bytes).filter(|format| *format != u64::from(FORMAT)));
+                    damage = damage.or(Some(reason));
+                }
             }
+        }
+        // Another format may have another checksum. Only an intact file shows that the number is damaged.
+        if let Some(format) = claimed.filter(|_| latest.is_none()) {
+            return Err(unknown(format));
         }
         if damage.is_some() && latest.is_some() {
             tracing::warn!("one of {} in {} was damaged: restoring it from the other", FILES.join(", "), dir.display());
@@ -164,6 +190,11 @@ impl IdentityFile {
                 if_exists(fs::rename(self.dir.join(name), aside.join(name)))?;
             }
         }
+        self.renew()
+    }
+
+    /// Creates a new identity. The log and the state must be gone.
+    pub(super) fn renew(&self) -> io::Result<()> {
         let identity = Identity::new();
         write(&self.dir, &identity)?;
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = identity;
@@ -179,7 +210,7 @@ impl IdentityFile {
     /// Writes and syncs a new identity. Blocks on the disk. Callers must not run concurrently (see `bootstrap`).
     pub fn set(&self, member: Option<Member>, promise: Option<Promise>) -> io::Result<()> {
         let Identity { revision, disk_id, .. } = self.get();
-        let identity = Identity { revision: revision + 1, disk_id, member, promise };
+        let identity = Identity { revision: revision + 1, format: FORMAT, disk_id, member, promise };
         write(&self.dir, &identity)?;
         *self.current.lock().unwrap_or_else(PoisonError::into_inner) = identity;
         Ok(())
@@ -217,24 +248,37 @@ fn write(dir: &Path, identity: &Identity) -> io::Result<()> {
     FILES.iter().try_for_each(|name| replace_file(dir, name, text.as_bytes()))
 }
 
-/// Reads the content of an identity file. `None` if a newer version has written it.
-fn parse(bytes: &[u8]) -> Result<Option<Identity>, String> {
-    #[derive(Deserialize)]
-    struct Format {
-        format: u32,
-    }
-    let text = std::str::from_utf8(bytes).map_err(|error| error.to_string())?;
+/// Reason why an identity file cannot be used.
+#[derive(Debug)]
+enum Unread {
+    /// It has a format that this version does not know.
+    Format(u64),
+    Damaged(String),
+}
+
+/// The format that a file names, whatever its checksum says.
+fn format_of(bytes: &[u8]) -> Option<u64> {
+    serde_json::from_slice::<serde_json::Value>(bytes).ok()?.get("format")?.as_u64()
+}
+
+/// Reads the content of an identity file.
+fn parse(bytes: &[u8]) -> Result<Identity, Unread> {
+    let damaged = |reason: &str| Err(Unread::Damaged(reason.to_owned()));
+    let text = String::from_utf8_lossy(bytes);
     let checked = text.strip_prefix(HEAD).and_then(|text| text.split_once("\","));
-    let (crc32, rest) = checked.ok_or("the checksum is missing")?;
-    if crc32 != format!("{:08x}", crc32fast::hash(rest.as_bytes())) {
-        return Err("the checksum does not match".to_owned());
+    match (checked, format_of(bytes)) {
+        (Some((crc32, rest)), _) if crc32 != format!("{:08x}", crc32fast::hash(rest.as_bytes())) => {
+            damaged("the checksum does not match")
+        }
+        (Some(_), Some(format)) if format != u64::from(FORMAT) => Err(Unread::Format(format)),
+        (Some(_), _) | (None, Some(1)) => parse_fields(bytes).map_err(Unread::Damaged),
+        (None, Some(format)) if format != u64::from(FORMAT) => Err(Unread::Format(format)),
+        (None, _) => damaged("the checksum is missing"),
     }
-    let json = format!("{{{rest}");
-    let Format { format } = serde_json::from_str(&json).map_err(|error| error.to_string())?;
-    if format > FORMAT {
-        return Ok(None);
-    }
-    let stored: Stored = serde_json::from_str(&json).map_err(|error| error.to_string())?;
+}
+
+fn parse_fields(json: &[u8]) -> Result<Identity, String> {
+    let stored: Stored = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     let member = match (stored.cluster_id, stored.node_id) {
         (Some(cluster_id), Some(node_id)) => Some(Member { cluster_id, node_id, log_seen: stored.log_seen }),
         (None, None) => None,
@@ -242,7 +286,7 @@ fn parse(bytes: &[u8]) -> Result<Option<Identity>, String> {
     };
     let promise = stored.promise.map(parse_promise).transpose()?;
     let disk_id = parse_disk(&stored.disk_id)?;
-    Ok(Some(Identity { revision: stored.revision, disk_id, member, promise }))
+    Ok(Identity { revision: stored.revision, format: stored.format, disk_id, member, promise })
 }
 
 fn parse_disk(text: &str) -> Result<DiskId, String> {
@@ -335,6 +379,19 @@ mod tests {
         file.start_over().unwrap();
         assert!(file.damage().is_none() && file.get().member.is_none() && file.get().disk_id != identity.disk_id);
         assert!(!dir.path().join("log").exists() && dir.path().join("damaged/log").exists());
+    }
+
+    #[test]
+    fn an_unknown_format_is_no_damage_whatever_its_checksum() {
+        for head in ["{", "{\n  \"crc32\": \"00000000\",", "{\"sha256\": \"ab\","] {
+            for format in [0, 2, 4, 1_u64 << 40] {
+                let (dir, text) = (tempfile::tempdir().unwrap(), format!("{head}\n  \"format\": {format}\n}}\n"));
+                fs::write(dir.path().join(FILES[0]), &text).unwrap();
+                let error = IdentityFile::open_or_format_1(dir.path()).err().unwrap();
+                assert!(matches!(error, Error::Newer(_) | Error::UnknownFormat(..)), "{text}: {error}");
+                assert_eq!(fs::read_to_string(dir.path().join(FILES[0])).unwrap(), text);
+            }
+        }
     }
 
     #[test]

@@ -99,6 +99,13 @@ impl LogStore {
         Ok(Self { log: Arc::new(RwLock::new(log)), config: Arc::new(config), syncs: Arc::default() })
     }
 
+    /// Creates the log in `dir` for a state that contains all entries up to `applied`.
+    pub(super) async fn begin_after(dir: &Path, vote: Vote, applied: LogId) -> io::Result<()> {
+        let mut log = Self::open(dir, Config::default())?;
+        log.save_vote(&vote).await?;
+        log.purge(applied).await
+    }
+
     /// Index up to which the log may be purged if the durable state contains everything up to `durable`. The last entries are
     /// kept as configured. `None` if there is nothing to purge.
     pub fn purge_target(&self, durable: u64) -> Option<u64> {

@@ -27,6 +27,7 @@ mod confirmations;
 mod disk;
 mod elections;
 mod error;
+mod format1;
 mod handover;
 mod host;
 mod identity;

@@ -6,14 +6,19 @@ mod recover;
 mod restore;
 
 pub use aside::Aside;
-pub(super) use recover::ensure_whole;
+pub(super) use aside::dated;
 pub use recover::{Found, Survivor, new_store};
+pub(super) use recover::{
+    convert::{commit_alone, replay},
+    ensure_whole,
+};
 pub use restore::{Origin, Restored, Vacant};
 pub(super) use restore::{clear, discard};
 
 use super::{
     compare::DIVERGED,
     error::{Error, is_damage},
+    format1,
     identity::IdentityFile,
     log::{LogStore, tail, tail::Loss},
     options::Options,
@@ -23,7 +28,7 @@ use super::{
 };
 use crate::{config::Config, metadata::state::TablesMut};
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
-use std::io;
+use std::{io, path::PathBuf};
 
 /// Changes the state in the data directory of `config` in one durable transaction. After an error the state is unchanged. The
 /// node must be stopped, have run before, and be the only member of its cluster. `change` gets the last applied entry, which
@@ -58,28 +63,35 @@ pub struct Damage {
     pub log: Option<Loss>,
     /// Reason why the state cannot be used.
     pub state: Option<String>,
+    /// Folder with the files as they were before the repair, if it has changed any.
+    pub kept: Option<PathBuf>,
 }
 
 /// Checks the data directory of `config` for damage. The node must be stopped. With `accept`, truncates the log where it is
 /// damaged. If the log then ends before the state, its end is moved to the position of the state. Entries in the removed part
-/// that the state does not contain are lost.
+/// that the state does not contain are lost to the node; the files with them are kept.
 pub async fn repair(config: &Config, accept: bool) -> Result<Damage, Error> {
     // Keeps the directory locked until the end.
-    let identity = IdentityFile::open(&config.data_dir)?;
+    let identity = IdentityFile::open_or_format_1(&config.data_dir)?;
+    if identity.get().format == 1 {
+        return format1::repair(&config.data_dir, &identity, accept).await;
+    }
     ensure_whole(&config.data_dir)?;
     let failed = |error| Error::Io("the data directory could not be repaired", error);
     let (log_dir, state_dir) = (config.data_dir.join("log"), config.data_dir.join("state"));
-    let log = tail::loss(&log_dir, accept).map_err(failed)?;
-    let Some(member) = identity.get().member else { return Ok(Damage { log, state: None }) };
+    let keep = accept.then(|| config.data_dir.join(dated("cut")));
+    let log = tail::loss(&log_dir, keep.as_deref()).map_err(failed)?;
+    let kept = keep.filter(|_| log.is_some());
+    let Some(member) = identity.get().member else { return Ok(Damage { log, kept, state: None }) };
     if files::has_diverged(&state_dir) {
-        return Ok(Damage { log, state: Some(DIVERGED.to_owned()) });
+        return Ok(Damage { log, kept, state: Some(DIVERGED.to_owned()) });
     }
     let options = Options::default();
     let open = || files::open(&state_dir, &member.cluster_id, options.state_cache_bytes_max);
     let state = match files::guarded(open) {
         Ok(state) => state,
-        Err(error) if is_damage(&error) => return Ok(Damage { log, state: Some(error.to_string()) }),
-        Err(error) => return Err(failed(error)),
+        Err(error) if is_damage(&error) => return Ok(Damage { log, kept, state: Some(error.to_string()) }),
+        Err(error) => return Err(Error::of_store(state_dir, error)),
     };
     let applied = state.begin_read().and_then(|txn| Position::load(&txn)).map_err(failed)?.applied;
     if accept && let Some(applied) = applied {
@@ -93,5 +105,5 @@ pub async fn repair(config: &Config, accept: bool) -> Result<Damage, Error> {
             store.save_vote(&vote).await.map_err(failed)?;
         }
     }
-    Ok(Damage { log, state: None })
+    Ok(Damage { log, kept, state: None })
 }

@@ -8,7 +8,7 @@ use super::{
     replica::{Member, is_sole_voter},
     state_machine::{self, StateHandle, StateMachine, files},
     tables::Position,
-    types::{LogId, StoredMembership, entry_from_wire},
+    types::{LogId, Proposal, StoredMembership, entry_from_wire},
 };
 use flotilla_proto::{
     metadata::FEATURE_LEVEL,
@@ -129,19 +129,24 @@ fn read_ahead(
             match entry.payload {
                 EntryPayload::Membership(members) => membership = StoredMembership::new(Some(entry.log_id), members),
                 EntryPayload::Normal(proposal) if !store.as_ref().is_some_and(|store| store.marked) => {
-                    let operations = words::Batch::decode(proposal.0).unwrap_or_default().operations;
-                    for kind in operations.into_iter().filter_map(|operation| operation.command?.kind) {
-                        match (kind, &mut store) {
-                            (Kind::CreateStore(words::CreateStore { cluster_id, incarnation, token }), None) => {
-                                store = Some(words::Store { cluster_id, incarnation, token, ..Default::default() });
-                            }
-                            (Kind::MarkStore(mark), Some(store)) => store.marked |= store.token == mark.token,
-                            _ => {}
-                        }
-                    }
+                    note_store(&mut store, proposal);
                 }
                 EntryPayload::Normal(_) | EntryPayload::Blank => {}
             }
+        }
+    }
+}
+
+/// Applies the commands of an entry that concern the record of the blob store.
+pub(super) fn note_store(store: &mut Option<words::Store>, proposal: Proposal) {
+    let operations = words::Batch::decode(proposal.0).unwrap_or_default().operations;
+    for kind in operations.into_iter().filter_map(|operation| operation.command?.kind) {
+        match (kind, &mut *store) {
+            (Kind::CreateStore(words::CreateStore { cluster_id, incarnation, token }), None) => {
+                *store = Some(words::Store { cluster_id, incarnation, token, ..Default::default() });
+            }
+            (Kind::MarkStore(mark), Some(store)) => store.marked |= store.token == mark.token,
+            _ => {}
         }
     }
 }

@@ -237,7 +237,7 @@ impl Raft for Peer {
         request: Request<Streaming<wire::SnapshotChunk>>,
     ) -> Result<Response<wire::SnapshotResponse>, Status> {
         let replica = self.admit(request.metadata(), Strangers::Welcome)?;
-        snapshot::receive(&replica, request.into_inner()).await.map(Response::new)
+        snapshot::receive(&self.0, &replica, request.into_inner()).await.map(Response::new)
     }
 
     /// Answered as soon as the log and the state are open, because other nodes may be waiting for the answer before they vote.

@@ -94,7 +94,7 @@ impl RaftStore {
         options: Options,
     ) -> Result<Arc<Self>, Error> {
         let dir = config.data_dir.clone();
-        let identity = IdentityFile::open(&dir)?;
+        let identity = IdentityFile::open_or_format_1(&dir)?;
         offline::ensure_whole(&dir)?;
         offline::discard(&dir)?;
         let section = config.cluster.as_ref().and_then(|cluster| cluster.tls.as_ref());
@@ -132,6 +132,9 @@ impl RaftStore {
             refusal: Default::default(),
             is_restoring: Default::default(),
             may_have_lost: true.into(),
+            unconverted: Default::default(),
+            refused_snapshot: Default::default(),
+            tls_refusal: reloader.as_ref().map(|reloader| reloader.refusal()).unwrap_or_default(),
             parts: Default::default(),
         });
         let store = Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime) });

@@ -36,8 +36,8 @@ const FORMAT: u32 = 2;
 /// Size of the checksum at the end of each value, in bytes.
 const CHECK_BYTES: usize = 4;
 
-const METADATA: TableDefinition<'_, &'static [u8], &'static [u8]> = TableDefinition::new("metadata");
-const RAFT: TableDefinition<'_, &'static str, &'static [u8]> = TableDefinition::new("raft");
+pub(super) const METADATA: TableDefinition<'_, &'static [u8], &'static [u8]> = TableDefinition::new("metadata");
+pub(super) const RAFT: TableDefinition<'_, &'static str, &'static [u8]> = TableDefinition::new("raft");
 
 const APPLIED: &str = "applied";
 const CLUSTER_ID: &str = "cluster_id";
@@ -51,6 +51,18 @@ pub(super) struct Database {
     doomed: AtomicBool,
     /// First damage found by a read.
     damage: OnceLock<String>,
+}
+
+/// A state file with another layout. This is no damage: its pages have their checksums.
+#[derive(Debug, thiserror::Error)]
+#[error("the state file has format {0}")]
+pub(super) struct OtherFormat(pub(super) u32);
+
+impl OtherFormat {
+    /// True if a later version has written the file.
+    pub(super) fn is_newer(&self) -> bool {
+        self.0 > FORMAT
+    }
 }
 
 /// Appends the checksum to a value.
@@ -106,8 +118,8 @@ impl Database {
         let format = raft.get(FORMAT_KEY).map_err(io_error)?.and_then(|format| format.value().try_into().ok());
         match format.map(u32::from_be_bytes) {
             Some(FORMAT) => {}
-            Some(newer) if newer > FORMAT => return Err(io::ErrorKind::Unsupported.into()),
-            Some(_) | None => return Err(invalid("the state file has an unknown format")),
+            Some(other) => return Err(io::Error::new(io::ErrorKind::Unsupported, OtherFormat(other))),
+            None => return Err(invalid("the state file does not name its format")),
         }
         if get_sealed(&raft, CLUSTER_ID)?.as_deref() != Some(cluster_id.as_bytes()) {
             return Err(invalid("the state file belongs to another cluster"));

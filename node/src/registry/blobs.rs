@@ -218,7 +218,7 @@ impl BlobReader {
     async fn open(&mut self) -> Result<(), blobstore::Error> {
         loop {
             let (key, segment, wanted) = self.place()?;
-            let (check, read) = Check::new(segment.blocks, segment.length, wanted.clone());
+            let (check, read) = Check::new(&segment, wanted.clone());
             match self.registry.blobs.read(&key, read.clone()).await {
                 Ok(stream) => {
                     let (before, behind) = (wanted.start - read.start, read.end - wanted.end);
@@ -314,7 +314,9 @@ impl BlobReader {
             let blob = view.blob_anywhere(&self.digest)?;
             blob.map(|blob| view.segments(&blob.segment_list, blob.segments)).transpose()
         };
-        let fresh = again().ok().flatten().filter(|fresh| !self.reread && *fresh != self.segments);
+        let fresh = again().ok().flatten().filter(|fresh| {
+            !self.reread && !fresh.iter().map(|new| &new.key).eq(self.segments.iter().map(|old| &old.key))
+        });
         let Some(fresh) = fresh else {
             error!(oci.digest = %self.digest, error = %gone, "an object of a blob is missing from the blob store");
             self.look_for_object();
@@ -366,7 +368,7 @@ async fn reads_wrong(
     segment: &wire::Segment,
     block: Range<u64>,
 ) -> Result<bool, blobstore::Error> {
-    let (mut check, read) = Check::new(segment.blocks.clone(), segment.length, block);
+    let (mut check, read) = Check::new(segment, block);
     let mut stream = registry.blobs.read(key, read).await?;
     while let Some(bytes) = stream.next().await {
         if check.update(&bytes?).is_err() {
@@ -382,7 +384,7 @@ async fn mark_suspect(registry: &Inner, digest: &Digest, segment: &wire::Segment
         let view = registry.metadata.view()?;
         let Some(blob) = view.blob_anywhere(digest)? else { return Ok(None) };
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        Ok(segments.contains(segment).then_some(blob.segment_list))
+        Ok(segments.iter().any(|other| other.key == segment.key).then_some(blob.segment_list))
     };
     let Some(segment_list) = list().ok().flatten() else { return };
     let command = wire::MarkSuspect { digest: digest.to_bytes().into(), segment_list };

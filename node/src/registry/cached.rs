@@ -54,7 +54,7 @@ impl Registry {
         body: Bytes,
         tag: Option<&Tag>,
     ) -> Result<bool, Error> {
-        let Ok(manifest) = Manifest::parse(&body, Some(media_type)) else { return Ok(false) };
+        let Ok(manifest) = Manifest::parse_stored(&body, media_type) else { return Ok(false) };
         let mut hasher = Hasher::new(digest.algorithm());
         hasher.update(&body);
         let actual = hasher.finish();

@@ -21,6 +21,7 @@ mod trash;
 mod uploads;
 
 pub use blobs::{Blob, Deleted};
+pub(crate) use blocks::Renewal;
 pub use catalog::Page;
 pub use error::{Body, BodyError, Error};
 pub use manifests::{Condition, LayerUrls, Manifest, ManifestPut, NewManifest, StoredManifest};

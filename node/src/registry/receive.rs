@@ -19,7 +19,7 @@ const REQUEST_SECONDS_MAX: u64 = 20 * 3_600;
 impl Registry {
     /// Receives `body` completely.
     pub(super) async fn receive(&self, session: &Session, mut body: Body, hasher: Hasher) -> Result<Received, Error> {
-        let mut received = Received { object: None, length: 0, hasher, sums: Sums::default() };
+        let mut received = Received { object: None, length: 0, hasher, sums: Sums::new(session.feature_level) };
         match self.stream(session, &mut body, &mut received).await {
             Ok(()) => Ok(received),
             Err(error) => {
@@ -74,7 +74,7 @@ impl Registry {
     }
 
     /// The next bytes, never empty; `None` at the end of the body.
-    async fn next(&self, body: &mut Body) -> Result<Option<Bytes>, Error> {
+    pub(super) async fn next(&self, body: &mut Body) -> Result<Option<Bytes>, Error> {
         loop {
             let frame = timeout(self.0.settings.body_idle, body.next()).await;
             match frame.map_err(|_| Error::BodyIncomplete("the client stopped sending".into()))? {

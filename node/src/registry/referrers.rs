@@ -178,6 +178,6 @@ fn escaped(text: &str) -> usize {
 fn referrer(digest: Digest, manifest: wire::Manifest, body: &[u8]) -> Referrer {
     let wire::Manifest { media_type, size, artifact_type, .. } = manifest;
     // A manifest that an older version accepted may be invalid now; it is listed without annotations.
-    let annotations = Manifest::parse(body, Some(&media_type)).map(|parsed| parsed.annotations).unwrap_or_default();
+    let annotations = Manifest::parse_stored(body, &media_type).map(|parsed| parsed.annotations).unwrap_or_default();
     Referrer { digest, media_type, size, artifact_type, annotations }
 }

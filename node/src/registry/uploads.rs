@@ -15,7 +15,7 @@ use bytes::Bytes;
 use flotilla_proto::metadata::changes::{CancelOutcome, Change, ChunkOutcome, CommitOutcome, MountOutcome};
 use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::metadata as wire;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use std::{future::Future, time::Duration};
 use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
@@ -222,16 +222,21 @@ impl Registry {
         grant: &Grant<Push>,
         session: Session,
         digest: Digest,
-        chunk: Chunk,
+        mut chunk: Chunk,
     ) -> Result<Committed, Error> {
-        let placed = chunk.check(&session);
+        if let Err(misplaced) = chunk.check(&session) {
+            // Some clients state the range of the whole blob in a request without bytes.
+            if self.next(&mut chunk.body).await?.is_some() {
+                return Err(misplaced);
+            }
+            chunk.body = stream::empty().boxed();
+        }
         let hasher = self.hasher_for(&session, digest.algorithm()).await?;
         let Received { object, length, hasher, sums } = self.receive(&session, chunk.body, hasher).await?;
         let actual = hasher.finish();
         if actual != digest {
             if let Some((_, writer)) = object {
                 writer.abort().await; // the object is never created
-                placed?; // a wrong start explains the wrong digest, and matters only then
             }
             return Err(Error::DigestMismatch { expected: digest, actual: Box::new(actual) });
         }
@@ -283,7 +288,7 @@ impl Registry {
         length: u64,
         sums: Sums,
     ) -> Result<wire::Segment, Error> {
-        let segment = wire::Segment { key: key.to_string(), length, blocks: sums.finish() };
+        let segment = sums.segment(key.to_string());
         let error = match writer.finish().await {
             Ok(written) if written == length => return Ok(segment),
             Ok(written) => Error::Internal(format!("object {key} has {written} bytes instead of {length}")),
@@ -322,9 +327,9 @@ impl Registry {
             if record.repository != name.as_str() {
                 return Ok(SessionState::Unknown);
             }
-            let store = view.cluster()?.store;
+            let wire::Cluster { store, feature_level, .. } = view.cluster()?;
             let store = store.ok_or_else(|| Error::Internal("the cluster has no blob store yet".into()))?;
-            return Ok(SessionState::Open(Session { id, record, store, looked_up: Instant::now() }));
+            return Ok(SessionState::Open(Session { id, record, store, feature_level, looked_up: Instant::now() }));
         }
         let ended = view.ended(id.as_bytes())?.filter(|ended| ended.repository == name.as_str());
         Ok(ended.as_ref().and_then(committed).map_or(SessionState::Unknown, SessionState::Committed))

@@ -1,7 +1,9 @@
-//! `log.fields`: fields that an operator adds to every log line.
+//! The last step of a log line: control characters are escaped, and the fields of `log.fields` are added.
 
 use crate::config::{Formatter, Log};
+use flotilla_client::text::visible;
 use std::{
+    borrow::Cow,
     fmt::Write as _,
     io::{self, Write},
     sync::Arc,
@@ -38,7 +40,14 @@ fn plain(text: &str) -> bool {
 
 impl<W: Write> Write for Labelled<W> {
     /// `line` must be a whole line.
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, whole: &[u8]) -> io::Result<usize> {
+        // Names and reasons of other people must neither begin a line nor control a terminal.
+        let text = String::from_utf8_lossy(whole.strip_suffix(b"\n").unwrap_or(whole));
+        let escaped = match visible(&text) {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(text) => Some(text + "\n"),
+        };
+        let line = escaped.as_ref().map_or(whole, String::as_bytes);
         let fields = self.fields.as_bytes();
         let labelled = match self.formatter {
             _ if fields.is_empty() => None,
@@ -46,7 +55,7 @@ impl<W: Write> Write for Labelled<W> {
             Formatter::Text => line.strip_suffix(b"\n").map(|text| [text, fields, b"\n".as_slice()].concat()),
         };
         self.to.write_all(labelled.as_deref().unwrap_or(line))?;
-        Ok(line.len())
+        Ok(whole.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -85,6 +94,11 @@ mod tests {
         assert!(line.ends_with("}\n"));
         let line = written(Formatter::Text, &fields, "INFO {x}\n");
         assert_eq!(line, "INFO {x} service=registry zone=\"a \\\"b\\\"\" rack={\"row\":1}\n");
+    }
+
+    #[test]
+    fn one_event_is_one_line() {
+        assert_eq!(written(Formatter::Text, &[], "INFO a\nb\x1b[2K\n"), "INFO a\\nb\\u001b[2K\n");
     }
 
     #[test]

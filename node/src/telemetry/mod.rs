@@ -24,6 +24,8 @@ use tracing_subscriber::{Layer as _, filter::Targets, layer::SubscriberExt as _,
 const QUIET: &str = "openraft=warn,raft_log=warn,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,rustls=warn,\
                      aws_config=warn,aws_smithy_runtime=warn,aws_runtime=warn,aws_sdk_s3=warn,opentelemetry=warn,\
                      opentelemetry_sdk=warn,opentelemetry-otlp=warn,chunked_wal=warn,openraft::core::heartbeat=error";
+/// Target of the lines about who may do what, which are logged at every level.
+pub const DOORS: &str = "permissions";
 const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Flushes logs and spans when dropped; keep it until the process ends. Drop it outside of asynchronous code: it blocks
@@ -52,7 +54,7 @@ impl Drop for Telemetry {
 pub fn init(log: &Log, node: &str, export: bool) -> anyhow::Result<Telemetry> {
     let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let quiet = if matches!(log.level, Level::Error | Level::Trace) { String::new() } else { format!(",{QUIET}") };
-    let filter: Targets = format!("{}{quiet}", log.level.name()).parse().context("log.level")?;
+    let filter: Targets = format!("{}{quiet},{DOORS}=info", log.level.name()).parse().context("log.level")?;
     let lines = tracing_subscriber::fmt::layer().with_writer(fields::Labelled::new(writer.clone(), log));
     let lines = match log.formatter {
         Formatter::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),

@@ -3,6 +3,7 @@
 use super::Frame;
 use super::frame::command;
 use super::words::{count, duration, number, size};
+use crate::registry::browse::answers::{Answer, Stamp};
 use flotilla_proto::admin::{Collection, Delays, Status};
 use maud::{Markup, html};
 use serde::Serialize;
@@ -48,6 +49,12 @@ struct Queue {
     waiting: u64,
     due: u64,
     more: bool,
+}
+
+impl Answer for Cluster {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        Vec::new()
+    }
 }
 
 impl Cluster {

@@ -171,7 +171,7 @@ components:
       required: [at, by]
       properties:
         at: {type: string, format: date-time}
-        by: {type: [string, 'null'], description: 'Name of the user; null if it was not recorded.'}
+        by: {type: [string, 'null'], description: 'Name of the user, or `a user` for anonymous callers; null if it was not recorded.'}
     Named:
       description: A manifest.
       type: object

@@ -32,6 +32,9 @@ pub struct Verification {
     pub keys: u64,
     /// Number of blobs already known to be missing or damaged. They do not count as differences.
     pub suspects: u64,
+    /// Number of blobs that got new checksums, in place of older ones or none.
+    #[serde(default)]
+    pub new_checksums: u64,
     /// Descriptions of the differences, each confirmed by a second check. The list has a maximum length.
     pub differences: Vec<String>,
     /// Number of all differences.

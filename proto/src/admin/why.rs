@@ -129,6 +129,9 @@ pub struct Trash {
     pub left_ms: u64,
     /// Its deletion.
     pub deletion: Change,
+    /// Time of the deletion in Unix milliseconds.
+    #[serde(default)]
+    pub at_wall: u64,
     /// Tags that are restored with it.
     pub tags: Vec<String>,
 }
@@ -183,4 +186,7 @@ pub struct DeletedTag {
     pub left_ms: u64,
     /// Its deletion.
     pub deletion: Change,
+    /// Time of the deletion in Unix milliseconds.
+    #[serde(default)]
+    pub at_wall: u64,
 }

@@ -78,6 +78,7 @@ changes! {
     Collect => Collected;
     MarkSuspect => Done;
     ClearSuspect => Done;
+    SetChecksums => Done;
     PutManifest => PutOutcome { ManifestPut, ManifestRejected, PreconditionFailed, Unsupported };
     TouchManifest => TouchManifestOutcome { Done, ManifestUnknown, RepositoryUnknown };
     DeleteManifest => DeleteManifestOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };

@@ -35,7 +35,7 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
 /// it. Each level needs a sentence in [`IMPROVEMENTS`].
-pub const FEATURE_LEVEL: u32 = 3 + cfg!(flotilla_next_level) as u32; // `tests/lib/next-version.sh`
+pub const FEATURE_LEVEL: u32 = 4 + cfg!(flotilla_next_level) as u32; // `tests/lib/next-version.sh`
 
 /// Improvements of the feature levels from 2 on, one sentence each, for operators.
 pub const IMPROVEMENTS: &[&str] = &[
@@ -44,6 +44,7 @@ pub const IMPROVEMENTS: &[&str] = &[
      made them",
     "the web page lists repositories and tags by their last push and shows who pushed them, and signing out ends a login on \
      all nodes",
+    "blobs get stronger checksums, and `flotillactl verify --hash` gives them to the blobs that are stored already",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -57,6 +58,9 @@ pub const EVENTS_LEVEL: u32 = 2;
 
 /// Feature level from which there are indexes by the time of the last push, actors without events, and `EndLogin`.
 pub const WEB_LEVEL: u32 = 3;
+
+/// Feature level from which segments have `crcs`, and `SetChecksums` may be proposed. Older versions would drop the field.
+pub const CRC_LEVEL: u32 = 4;
 
 /// Maximum number of endpoints of webhooks.
 pub const ENDPOINTS_MAX: usize = 100;

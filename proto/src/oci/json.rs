@@ -14,6 +14,8 @@ pub(super) enum Json {
     Null,
     /// An unsigned integer below 2⁶³.
     Size(u64),
+    /// A negative integer of 64 bits.
+    Negative,
     Text(String),
     List(Vec<Json>),
     Object(BTreeMap<String, Json>),
@@ -79,7 +81,7 @@ impl<'de> Visitor<'de> for Strict<'_> {
     }
 
     fn visit_i64<E: Error>(self, _: i64) -> Result<Json, E> {
-        Ok(Json::Other)
+        Ok(Json::Negative)
     }
 
     fn visit_f64<E: Error>(self, _: f64) -> Result<Json, E> {

@@ -79,6 +79,15 @@ pub enum ManifestError {
 impl Manifest {
     /// Parses `body`, sent with `content_type`.
     pub fn parse(body: &[u8], content_type: Option<&str>) -> Result<Self, ManifestError> {
+        Self::read(body, content_type, ManifestReader { descriptors: 0, checks_sizes: true })
+    }
+
+    /// Like [`Manifest::parse`], for a manifest that a registry has accepted already: a `size` may have any type.
+    pub fn parse_stored(body: &[u8], media_type: &str) -> Result<Self, ManifestError> {
+        Self::read(body, Some(media_type), ManifestReader { descriptors: 0, checks_sizes: false })
+    }
+
+    fn read(body: &[u8], content_type: Option<&str>, mut reader: ManifestReader) -> Result<Self, ManifestError> {
         if body.len() > MANIFEST_BYTES_MAX {
             return Err(ManifestError::TooLarge);
         }
@@ -87,7 +96,6 @@ impl Manifest {
         };
         refuse_ambiguous(&document, &DOCUMENT, "")?;
         let kind = kind(&document, content_type)?;
-        let mut reader = ManifestReader { descriptors: 0 };
         let mut blobs = BTreeMap::new();
         let mut children = BTreeMap::new();
         let mut elsewhere = Vec::new();
@@ -173,13 +181,8 @@ const DESCRIPTOR: [&str; 3] = ["mediaType", "digest", "urls"];
 /// Rejects these fields if they appear twice or in a different letter case. Clients written in Go ignore the case and use the last
 /// of `config` and `Config`, so they could read a different manifest than this registry does.
 fn refuse_ambiguous(object: &Object, names: &[&str], place: &str) -> Result<(), ManifestError> {
-    let fold = |c: char| match c {
-        'ſ' => 's',
-        '\u{212a}' => 'k',
-        c => c.to_ascii_lowercase(),
-    };
     for (key, value) in object {
-        let Some(name) = names.iter().find(|name| key.chars().map(fold).eq(name.chars().map(fold))) else { continue };
+        let Some(name) = names.iter().find(|name| is_same_for_go(key, name)) else { continue };
         let problem = match value {
             Json::Twice => "it appears twice",
             _ if key != name => "the specification uses a different letter case",
@@ -188,6 +191,16 @@ fn refuse_ambiguous(object: &Object, names: &[&str], place: &str) -> Result<(), 
         return Err(field(if place.is_empty() { key.clone() } else { format!("{place}.{key}") }, problem));
     }
     Ok(())
+}
+
+/// True if Go reads both keys into the same field.
+fn is_same_for_go(one: &str, other: &str) -> bool {
+    let fold = |c: char| match c {
+        'ſ' => 's',
+        '\u{212a}' => 'k',
+        c => c.to_ascii_lowercase(),
+    };
+    one.chars().map(fold).eq(other.chars().map(fold))
 }
 
 /// Reads a string. Empty and null count as absent.
@@ -237,6 +250,8 @@ fn insert(set: &mut BTreeMap<Digest, Descriptor>, new: Descriptor) {
 /// Reads descriptors and counts them.
 struct ManifestReader {
     descriptors: usize,
+    /// True to reject a `size` with which clients written in Go cannot read the manifest.
+    checks_sizes: bool,
 }
 
 impl ManifestReader {
@@ -279,6 +294,10 @@ impl ManifestReader {
         let digest = text(object, "digest")?.ok_or_else(|| field(format!("{place}.digest"), "it is required"))?;
         let digest =
             digest.parse().map_err(|_| field(format!("{place}.digest"), "it must be a sha256 or sha512 digest"))?;
+        let is_readable = |size: &Json| matches!(size, Json::Size(_) | Json::Negative | Json::Null | Json::Twice);
+        if self.checks_sizes && object.iter().any(|(key, size)| is_same_for_go(key, "size") && !is_readable(size)) {
+            return Err(field(format!("{place}.size"), "it must be an integer"));
+        }
         let size = match object.get("size") {
             Some(Json::Size(size)) => Some(*size),
             _ => None,

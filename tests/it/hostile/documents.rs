@@ -235,7 +235,7 @@ fn accepted() -> Vec<(&'static str, String)> {
     ];
     let with_config = |field: &str| of(&config.replacen('{', &format!("{{{field},"), 1), "[]", "");
     let larger = descriptor("l", &digest_of(LAYER), LAYER.len() + 1);
-    let sizes = "-1 -0.5 1.5 2.0 2e0 1e3 9223372036854775808 18446744073709551616 0 1 3 1099511627776 null".split(' ');
+    let sizes = "-1 9223372036854775807 0 1 3 1099511627776 null".split(' ');
     let sized = |size: &str| {
         let config = config.replace(r#""size":2"#, &format!(r#""size":{size}"#));
         (OCI_MANIFEST, of(&config, "[]", ""))
@@ -285,6 +285,7 @@ fn accepted() -> Vec<(&'static str, String)> {
 async fn values(run: &Run) {
     let odd = r#"null {} [] "" "x" "2" 0 1 -1 1.5 2.0 3 true [null] [7] ["a"] [[]] [{}] {"x":null} {"x":1} {"x":{}}
         {"x":[]} {"x":true}"#;
+    let sizes = "null 0 1 -1 3";
     let rest = |subject| format!(r#","subject":{subject},"artifactType":"a/b","annotations":{{"a":"b"}}"#);
     let rest = rest(descriptor("a/b", &absent(5), 5));
     let child = with(",\"a\":\"child\"");
@@ -302,21 +303,21 @@ async fn values(run: &Run) {
             ("/mediaType", r#"null """#),
             ("/config", ""),
             ("/config/digest", ""),
-            ("/config/size", odd),
+            ("/config/size", sizes),
             ("/config/mediaType", r#"null "" "x" "2""#),
             ("/layers", "null []"),
             ("/layers/0", ""),
             ("/layers/0/digest", ""),
-            ("/layers/0/size", odd),
+            ("/layers/0/size", sizes),
             ("/manifests", "null []"),
             ("/manifests/0", ""),
             ("/manifests/0/digest", ""),
-            ("/manifests/0/size", odd),
+            ("/manifests/0/size", sizes),
             ("/manifests/0/mediaType", r#"null """#),
             ("/manifests/0/platform", odd),
             ("/subject", "null"),
             ("/subject/digest", ""),
-            ("/subject/size", odd),
+            ("/subject/size", sizes),
             ("/artifactType", odd),
             ("/annotations", odd),
             ("/annotations/a", odd),

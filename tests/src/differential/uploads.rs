@@ -95,7 +95,7 @@ fn in_chunks(material: &Material) -> Vec<Step> {
         patch("$u", first).field("Content-Range", "nonsense"),
         post(UPLOADS).save("u"),
         patch("$u", first).save("u"),
-        put(&last, second).field("Content-Range", "0-599"),
+        put(&last, second).field("Content-Range", "0-599").rule("content-range"),
         post(UPLOADS).save("u"),
         patch("$u", first).save("u"),
         put(&last, first).field("Content-Range", "0-399").rule("content-range"),

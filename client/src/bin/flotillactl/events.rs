@@ -5,7 +5,7 @@ use anyhow::Context;
 use clap::Args;
 use flotilla_client::admin::Error;
 use flotilla_proto::admin::{Event, Gap, ask::GetEvents};
-use std::{io::Write, time::Duration};
+use std::time::Duration;
 
 /// Interval at which new events are queried.
 const POLL: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ pub(crate) async fn run(Events { mut since, follow, repository, node }: Events) 
             Err(error) if follow && is_up.is_some() && is_temporary(&error) => {
                 if is_up.replace(false) == Some(true) {
                     // If standard error fails, there is no other way to report it.
-                    let _ = writeln!(std::io::stderr(), "flotillactl: {:#}; trying again", anyhow::Error::new(error));
+                    output::complain(&format!("{:#}; trying again", anyhow::Error::new(error)));
                 }
                 tokio::time::sleep(POLL).await;
                 continue;

@@ -13,7 +13,7 @@ mod verify;
 
 use anyhow::Context;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
-use flotilla_client::{admin, flags};
+use flotilla_client::{admin, flags, text};
 use flotilla_proto::admin::{
     Collect, Verify,
     ask::{DeleteRepository, Explain, GetCollection, GetStatus, GetTrash, SetCollection, Undelete},
@@ -22,7 +22,7 @@ use serde::Serialize;
 use std::{path::PathBuf, process::ExitCode};
 
 #[derive(Parser)]
-#[command(name = "flotillactl", version, about = "Manages Flotilla clusters")]
+#[command(name = "flotillactl", about = "Manages Flotilla clusters")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -183,14 +183,15 @@ impl Node {
             let socket = self.socket.clone().unwrap_or_else(|| self.data.join(admin::SOCKET));
             return Ok(admin::Node::Socket(socket));
         };
-        let read = |file: &PathBuf| std::fs::read(file).with_context(|| file.display().to_string());
+        let read =
+            |file: &PathBuf| text::read_bytes(file, text::FILE_BYTES_MAX).with_context(|| file.display().to_string());
         Ok(admin::Node::Port(admin::Port::new(address, &read(ca)?, &read(cert)?, &read(key)?)?))
     }
 
     /// Prints a response as JSON or as text.
     fn show<T: Serialize>(&self, answer: &T, people: impl FnOnce(&T) -> anyhow::Result<()>) -> anyhow::Result<()> {
         match self.json {
-            true => output::line(&serde_json::to_string_pretty(answer).context("answer")?),
+            true => output::page(&serde_json::to_string_pretty(answer).context("answer")?),
             false => people(answer),
         }
     }
@@ -202,7 +203,9 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> anyhow::Result<ExitCode> {
-    match Arguments::from_arg_matches(&flags::parse(Arguments::command()))?.command {
+    let version =
+        flags::version("", git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = ""));
+    match Arguments::from_arg_matches(&flags::parse(Arguments::command().version(version)))?.command {
         Command::Status { node, hash, check } => {
             let status = node.open()?.ask(GetStatus { hash }).await?;
             node.show(&status, output::status)?;

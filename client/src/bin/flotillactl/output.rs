@@ -1,6 +1,6 @@
 //! Human-readable output.
 
-use anyhow::Context;
+use flotilla_client::text::visible;
 use flotilla_proto::admin::{Actor, Change, Collected, Collection, Deleted, Holder, Member, Status, Verification, Why};
 use std::{
     io::Write,
@@ -8,9 +8,25 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-/// Prints a line.
+/// Failure to write to standard output.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot write to standard output")]
+struct Unwritten(#[source] std::io::Error);
+
+/// Prints a line. Control characters and line breaks in it are escaped, because it may contain names and reasons of other people.
 pub(crate) fn line(text: &str) -> anyhow::Result<()> {
-    writeln!(std::io::stdout(), "{text}").context("cannot write to standard output")
+    Ok(writeln!(std::io::stdout(), "{}", visible(text)).map_err(Unwritten)?)
+}
+
+/// Prints several lines that this program has made.
+pub(crate) fn page(text: &str) -> anyhow::Result<()> {
+    text.lines().try_for_each(line)
+}
+
+/// Prints a line on standard error, escaped as by [`line()`].
+pub(crate) fn complain(text: &str) {
+    // If standard error fails, there is no other way to report it.
+    let _ = writeln!(std::io::stderr(), "flotillactl: {}", visible(text));
 }
 
 /// Prints a line for each item, with `before` in front of it.
@@ -20,8 +36,10 @@ fn lines(before: &str, items: &[String]) -> anyhow::Result<()> {
 
 /// Prints an error on standard error, and returns `code`.
 pub(crate) fn failed(error: &anyhow::Error, code: ExitCode) -> ExitCode {
-    // If standard error fails, there is no other way to report it.
-    let _ = writeln!(std::io::stderr(), "flotillactl: {error:#}");
+    // A reader like `head` has all that it wants.
+    if error.downcast_ref().is_none_or(|Unwritten(cause)| cause.kind() != std::io::ErrorKind::BrokenPipe) {
+        complain(&format!("{error:#}"));
+    }
     code
 }
 
@@ -288,6 +306,9 @@ pub(crate) fn verification(seen: &Verification) -> anyhow::Result<()> {
     lines("", &seen.differences)?;
     if let Some(error) = &seen.error {
         line(&format!("the verification ended early: {error}"))?;
+    }
+    if seen.new_checksums > 0 {
+        line(&format!("{} got new checksums", counted(seen.new_checksums, "blob", "blobs")))?;
     }
     if seen.suspects > 0 {
         line("the content of suspect blobs is missing or damaged: push the images again")?;

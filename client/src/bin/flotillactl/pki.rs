@@ -4,6 +4,7 @@
 use crate::output;
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
+use flotilla_client::text;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SerialNumber,
@@ -73,7 +74,7 @@ fn init(dir: &Path) -> anyhow::Result<()> {
     create(&key_file, &key.serialize_pem())?;
     replace(&ca_file, &authority(&key).self_signed(&key)?.pem())?;
     let dir = dir.display();
-    output::line(&format!(
+    output::page(&format!(
         "created {dir}/ca.key and {dir}/ca.pem, valid for {CA_DAYS} days\n\
          keep ca.key secret: it gives full control over the cluster\n\
          next, for each node: flotillactl pki issue {dir} NAME --host HOST"
@@ -95,7 +96,7 @@ fn renew(dir: &Path) -> anyhow::Result<()> {
     rename(&key_file, &kept)?;
     rename(&next_file, &key_file)?;
     let dir = dir.display();
-    output::line(&format!(
+    output::page(&format!(
         "created the next CA; {dir}/ca.pem has both, and the previous key is now {}\n\
          1. copy {dir}/ca.pem to all nodes and operators\n\
          2. renew all their certificates with flotillactl pki issue, and copy them\n\
@@ -110,7 +111,7 @@ fn retire(dir: &Path) -> anyhow::Result<()> {
     let (key, trusted) = (read_key(&dir.join("ca.key"))?, read(&ca_file)?);
     replace(&ca_file, certificate_of(&key, &trusted, &ca_file)?)?;
     let file = ca_file.display();
-    output::line(&format!("{file} has only the newest CA now\nnext: copy {file} to all nodes and operators"))
+    output::page(&format!("{file} has only the newest CA now\nnext: copy {file} to all nodes and operators"))
 }
 
 fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
@@ -152,7 +153,7 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
              ca: /etc/flotilla/ca.pem"
         ),
     };
-    output::line(&format!("created {file}, valid for {DAYS} days\n{use_it}"))
+    output::page(&format!("created {file}, valid for {DAYS} days\n{use_it}"))
 }
 
 /// Fails if the files of the CA, or files in another folder, could have this name.
@@ -201,7 +202,7 @@ fn certificate_of<'a>(key: &KeyPair, trusted: &'a str, ca_file: &Path) -> anyhow
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+    text::read(path, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))
 }
 
 fn read_key(path: &Path) -> anyhow::Result<KeyPair> {

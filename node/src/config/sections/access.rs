@@ -5,7 +5,7 @@ use crate::config::{
     load::Loader,
 };
 use serde_json::Value;
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Section `access`.
 #[derive(Clone, Debug, Default)]
@@ -14,6 +14,31 @@ pub struct Access {
     pub rules: Option<Vec<AccessRule>>,
     /// `tokens.expiration`: lifetime of the tokens that this cluster issues; `None` if it issues none
     pub tokens: Option<Duration>,
+}
+
+impl Access {
+    /// A warning about the users that the rules name, but that do not `exist`.
+    pub fn unknown_users(&self, exists: impl Fn(&str) -> bool) -> Option<String> {
+        const NAMED_MAX: usize = 20;
+        let unknown = self.named_users().into_iter().filter(|user| !exists(user));
+        let mut names: Vec<String> = unknown.take(NAMED_MAX + 1).map(|user| format!("{user:?}")).collect();
+        if let Some(last) = names.get_mut(NAMED_MAX) {
+            "and more".clone_into(last);
+        }
+        (!names.is_empty()).then(|| {
+            format!(
+                "{RULES} names users who are not in the password file: {}. Letter case counts, each name needs its own list \
+                 item, and `$authenticated` means all users",
+                names.join(", ")
+            )
+        })
+    }
+
+    /// Users that the rules name.
+    pub(in crate::config) fn named_users(&self) -> BTreeSet<&str> {
+        let all = self.rules.iter().flatten().flat_map(|rule| &rule.who);
+        all.filter_map(|who| if let Who::User(name) = who { Some(name.as_str()) } else { None }).collect()
+    }
 }
 
 /// A rule of `access.rules`: permits some rights on some repositories to some callers.
@@ -72,7 +97,7 @@ const EXPIRATION: &str = "access.tokens.expiration";
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// list of `{repositories: [patterns], users: [names, $authenticated or $all], rights: [pull, push, delete]}`. In a
     /// pattern, `*` matches any characters except `/`, and `**` matches any characters. `push` and `delete` include `pull`.
-    /// Everything that no rule allows is denied. Without this key, every user has full access
+    /// Everything that no rule allows is denied, also if the list is empty. Without this key, every user has full access
     key(RULES);
     /// clients exchange their password for a short-lived token at `/auth/token` of this cluster. Enabled by default, and
     /// required, if there are users with passwords and `access.rules` also allow anonymous access (`$all`)
@@ -118,7 +143,14 @@ impl Loader {
 
     fn access_rules(&self) -> Option<Vec<AccessRule>> {
         let form = "write a list of `{repositories: [...], users: [...], rights: [pull, push, delete]}`";
-        let Some(items) = self.set(RULES)?.as_array().filter(|items| items.len() <= RULES_MAX) else {
+        // All rules may be commented out.
+        let none = Value::Array(Vec::new());
+        let written = self.set(RULES).or_else(|| self.get(RULES).map(|_| &none))?;
+        if *written == none {
+            self.uses(RULES, none.clone(), Some(RULES));
+            self.warn(RULES, "has no rule, so everything is denied; remove the key to give every user full access");
+        }
+        let Some(items) = written.as_array().filter(|items| items.len() <= RULES_MAX) else {
             self.mistake(RULES, format!("expected a list of at most {RULES_MAX} rules"), form);
             return None;
         };

@@ -66,9 +66,9 @@ async fn only_the_start_of_a_range_counts() {
         ("abc", "def", "", 202, 201),
         ("abc", "def", "all", 202, 201),
         ("abc", "def", "é-5", 202, 201),
-        ("abc", "def", "0-2", 416, 201),
-        ("abc", "def", "bytes 4-6/7", 416, 201),
-        ("abc", "def", "4-", 416, 201),
+        ("abc", "def", "0-2", 416, 416),
+        ("abc", "def", "bytes 4-6/7", 416, 416),
+        ("abc", "def", "4-", 416, 416),
         ("abc", "abc", "0-2", 416, 416),
         ("abc", "xyz", "3-5", 202, 400),
         ("abc", "xyz", "all", 202, 400),
@@ -77,7 +77,7 @@ async fn only_the_start_of_a_range_counts() {
         ("abcdef", "", "0-5", 416, 201),
         ("abcdef", "", "6-5", 202, 201),
         ("", "abcdef", "0-6", 202, 201),
-        ("", "abcdef", "1-6", 416, 201),
+        ("", "abcdef", "1-6", 416, 416),
     ] {
         for (method, status) in [(Method::PATCH, patch), (Method::PUT, put)] {
             let location = open(&cluster, "a").await;

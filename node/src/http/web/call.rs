@@ -13,7 +13,7 @@ use crate::http::request_info::{self, RequestId};
 use crate::http::{Front, Origin, headers, query::Query, v2::endpoint::PathError};
 use crate::registry::{
     self, Selected,
-    browse::{Order, Selection},
+    browse::{Order, Selection, answers::Answer},
 };
 use crate::web::{
     Frame, Markup,
@@ -98,42 +98,42 @@ impl<'a> Call<'a> {
             Read::Repositories(folder) => {
                 selection.text.make_ascii_lowercase();
                 let list = browser.repositories(&listing?, folder.clone(), selection.clone()).await?;
-                show(frame, list, move |frame, list| lists::repositories(frame, &folder, &selection, list))
+                show(caller, frame, list, move |frame, list| lists::repositories(frame, &folder, &selection, list))
             }
             Read::Digest(digest) => {
                 let list = browser.holders(&listing?, digest).await?;
-                show(frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
+                show(caller, frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
             }
             Read::Tags(name) => {
                 let list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;
-                show(frame, list, move |frame, list| lists::tags(frame, &selection, list))
+                show(caller, frame, list, move |frame, list| lists::tags(frame, &selection, list))
             }
             Read::Untagged(name) => {
                 let list = browser.untagged(&self.grant(caller, &name)?, selection.clone()).await?;
-                show(frame, list, move |frame, list| lists::untagged(frame, &selection, list))
+                show(caller, frame, list, move |frame, list| lists::untagged(frame, &selection, list))
             }
             Read::Deleted(name) => {
                 let list = browser.trash(&self.grant(caller, &name)?, selection.clone()).await?;
-                show(frame, list, move |frame, list| lists::trash(frame, &selection, list))
+                show(caller, frame, list, move |frame, list| lists::trash(frame, &selection, list))
             }
             Read::Image(name, reference) => {
                 let platform = query.get("platform").map(|digest| digest.parse()).transpose()?;
                 let found = browser.image(&self.grant(caller, &name)?, &reference, platform, everything).await?;
-                show(frame, found, image::page)
+                show(caller, frame, found, image::page)
             }
             Read::Deletion(name) => {
                 let grant = self.grant(caller, &name)?;
                 let selected = selected(&query.all("reference").collect::<Vec<_>>())?;
                 let references = selected.into_iter().map(|selected| selected.reference).collect();
                 let deletion = browser.deletion(&grant, references, everything).await?;
-                show(frame, deletion, move |frame, deletion| forms::deletion(frame, name.as_str(), deletion))
+                show(caller, frame, deletion, move |frame, deletion| forms::deletion(frame, name.as_str(), deletion))
             }
             Read::Cluster if !self.observes(caller) => return Err(Error::NoObserver),
             Read::Cluster => {
                 let (desk, failed) = (self.web.desk.clone(), |error| registry::Error::Internal(format!("{error:#}")));
                 let collection = browser.in_turn(move || desk.collection()).await?.map_err(failed)?;
                 let state = Cluster::new((self.web.status)().await.map_err(failed)?, collection);
-                show(frame, state, cluster::page)
+                show(caller, frame, state, cluster::page)
             }
         };
         // Writing a page is slow, so it does not run on the threads that serve pulls.
@@ -263,11 +263,15 @@ fn selected(references: &[String]) -> Result<Vec<Selected>, Error> {
 }
 
 /// Returns the function that writes an answer as HTML or JSON.
-fn show<T: Serialize + Send + Sync + 'static>(
+fn show<T: Answer + Send + Sync + 'static>(
+    caller: &Caller,
     frame: Option<&Frame>,
-    answer: T,
+    mut answer: T,
     page: impl Fn(&Frame, &T) -> Markup + Send + Sync + 'static,
 ) -> Arc<dyn Fn() -> Response<Body> + Send + Sync> {
+    if caller.name().is_none_or(str::is_empty) {
+        answer.hide_users();
+    }
     let frame = frame.cloned();
     Arc::new(move || frame.as_ref().map_or_else(|| json(&answer), |frame| html(StatusCode::OK, page(frame, &answer))))
 }

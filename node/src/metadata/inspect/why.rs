@@ -182,7 +182,7 @@ impl View {
     fn trash_of(&self, id: &[u8], digest: &[u8], trashed: &wire::Trashed, more: &mut bool) -> Result<Trash, Error> {
         let tags = self.below(Table::TrashTagOf, id, digest, text, more)?;
         let deletion = change(trashed.by.clone(), trashed.at_wall);
-        Ok(Trash { left_ms: trashed.until_mono.saturating_sub(self.mono()?), deletion, tags })
+        Ok(Trash { left_ms: trashed.until_mono.saturating_sub(self.mono()?), deletion, at_wall: trashed.at_wall, tags })
     }
 
     /// Deleted manifests and tags of a repository that can be undeleted; `None` if the repository does not exist.
@@ -213,6 +213,7 @@ impl View {
                 digest: shown(&trashed.digest, &entry)?,
                 left_ms: trashed.until_mono.saturating_sub(mono),
                 deletion: change(trashed.by, trashed.at_wall),
+                at_wall: trashed.at_wall,
             });
         }
         Ok(Some(deleted))

@@ -135,6 +135,7 @@ impl Machine<'_> {
             Command::Collect(command) => self.collect(command),
             Command::MarkSuspect(command) => self.set_suspect(&command.digest, &command.segment_list, true),
             Command::ClearSuspect(command) => self.set_suspect(&command.digest, &command.segment_list, false),
+            Command::SetChecksums(command) => self.set_checksums(command),
             Command::PutManifest(command) => self.put_manifest(command),
             Command::DeleteManifest(command) => self.delete_manifest(command),
             Command::DeleteTag(command) => self.delete_tag(command),

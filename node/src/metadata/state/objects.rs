@@ -1,6 +1,6 @@
 //! Objects of the blob store and the segment lists that refer to them.
 
-use super::apply::{Applied, Machine, UNSUPPORTED};
+use super::apply::{Applied, Machine, UNSUPPORTED, is_id};
 use super::keys::{Table, key, segment, split_timed, timed};
 use super::mutant::Mutant;
 use super::records::{damaged, decode, scan};
@@ -27,6 +27,18 @@ impl Machine<'_> {
         self.put(&segment(list, n), item)?;
         let live = wire::Object { state: Some(State::Live(Bytes::copy_from_slice(list))) };
         self.put(&key(Table::Object, &[item.key.as_bytes()]), &live)
+    }
+
+    /// Replaces the older checksums of a segment, if it still is the object from which the new ones were computed.
+    pub(super) fn set_checksums(&mut self, command: &wire::SetChecksums) -> Applied {
+        if !is_id(&command.segment_list) || command.crcs.is_empty() {
+            return Ok(UNSUPPORTED);
+        }
+        let record = segment(&command.segment_list, command.number);
+        let found = self.get::<wire::Segment>(&record)?.filter(|item| item.key == command.key && item.crcs.is_empty());
+        let Some(item) = found else { return Ok(Outcome::Done(wire::Done { count: 0 })) };
+        self.put(&record, &wire::Segment { blocks: Bytes::new(), crcs: command.crcs.clone(), ..item })?;
+        Ok(Outcome::Done(wire::Done { count: 1 }))
     }
 
     /// Returns the outcome of a rejected command. No list will ever contain its segment, so the object is marked for deletion.

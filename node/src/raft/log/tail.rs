@@ -2,6 +2,7 @@
 //! follows, the damage was not caused by an incomplete write, and the damaged entries may have been acknowledged.
 
 use super::record::Types;
+use crate::raft::private::{make_dir, sync_dir};
 use raft_log::{
     RaftLogRecord,
     codeq::{Decode as _, OffsetReader},
@@ -32,8 +33,7 @@ fn cut_file(path: &Path) -> io::Result<()> {
     file.seek(SeekFrom::Start(good))?;
     let mut rest = Vec::new();
     file.read_to_end(&mut rest)?;
-    // The damaged record itself starts at 0.
-    if let Some(at) = (1..rest.len()).find(|at| is_record(&rest[*at..])) {
+    if let Some(at) = next_record::<Types>(&rest) {
         return Err(io::Error::new(
             io::ErrorKind::InvalidData,
             format!(
@@ -70,8 +70,9 @@ pub struct Loss {
     pub bytes: u64,
 }
 
-/// Finds damage in the log files in `dir`. With `cut`, removes everything from the first damage on.
-pub fn loss(dir: &Path, cut: bool) -> io::Result<Option<Loss>> {
+/// Finds damage in the log files in `dir`. With `keep`, removes everything from the first damage on. The files that this changes
+/// are in this new folder then, as they were.
+pub fn loss(dir: &Path, keep: Option<&Path>) -> io::Result<Option<Loss>> {
     let files = files(dir)?;
     for (number, path) in files.iter().enumerate() {
         let file = File::options().read(true).write(true).open(path)?;
@@ -79,14 +80,17 @@ pub fn loss(dir: &Path, cut: bool) -> io::Result<Option<Loss>> {
         let mut bytes = file.metadata()?.len() - at;
         for later in &files[number + 1..] {
             bytes += later.metadata()?.len();
-            if cut {
-                fs::remove_file(later)?;
-            }
         }
-        if cut {
+        if let Some(keep) = keep {
+            let kept = |file: &Path| keep.join(file.file_name().unwrap_or_default());
+            make_dir(keep)?;
+            fs::copy(path, kept(path))?;
+            File::open(kept(path))?.sync_all()?;
+            // From the end, so that the log has no gap after a crash.
+            files[number + 1..].iter().rev().try_for_each(|later| fs::rename(later, kept(later)))?;
+            [keep, keep.parent().unwrap_or(keep), dir].into_iter().try_for_each(sync_dir)?;
             file.set_len(at)?;
             file.sync_all()?;
-            crate::raft::private::sync_dir(dir)?;
         }
         return Ok(Some(Loss { path: path.clone(), at, bytes }));
     }
@@ -107,8 +111,13 @@ fn first_damage(file: &File, length: u64) -> Option<(u64, String)> {
     }
 }
 
+/// Offset of the first valid record after the damaged one with which `bytes` begin.
+pub(in crate::raft) fn next_record<T: raft_log::Types>(bytes: &[u8]) -> Option<usize> {
+    (1..bytes.len()).find(|at| is_record::<T>(&bytes[*at..]))
+}
+
 /// True if `bytes` begin with a valid record. Records have checksums, so other data does not pass for one.
-fn is_record(mut bytes: &[u8]) -> bool {
+fn is_record<T: raft_log::Types>(mut bytes: &[u8]) -> bool {
     // A record begins with its kind, a small number as a big-endian u32. This check avoids decoding at almost every offset.
-    bytes.starts_with(&[0, 0, 0]) && RaftLogRecord::<Types>::decode(&mut bytes).is_ok()
+    bytes.starts_with(&[0, 0, 0]) && RaftLogRecord::<T>::decode(&mut bytes).is_ok()
 }

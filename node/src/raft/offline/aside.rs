@@ -18,6 +18,11 @@ const REQUEST: &str = "set-aside";
 /// Folder for the metadata of a displaced node without a volume. The archive has all of it, so only the last one is kept.
 const DISPLACED: &str = "displaced";
 
+/// Name of a new folder: `purpose` and the time.
+pub(in crate::raft) fn dated(purpose: &str) -> String {
+    format!("{purpose}-{}", clock::rfc3339(clock::wall_ms()).replace([':', '.'], "-"))
+}
+
 /// Cause for which metadata is set aside.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Aside {
@@ -31,7 +36,7 @@ impl Aside {
     /// Name of a new folder for the metadata.
     pub(super) fn folder(self) -> String {
         match self {
-            Self::Chosen => format!("aside-{}", clock::rfc3339(clock::wall_ms()).replace([':', '.'], "-")),
+            Self::Chosen => dated("aside"),
             Self::Displaced => DISPLACED.to_owned(),
         }
     }

@@ -4,7 +4,7 @@
 //! `command::recover` calls the steps in order: [`Survivor::begin`], then the marker of the blob store, then [`Survivor::finish`].
 //! All steps can be repeated. After a crash, the next run continues with the same plan, and until the end the node does not start.
 
-pub(super) mod convert;
+pub(in crate::raft) mod convert;
 mod others;
 mod plan;
 

@@ -26,7 +26,6 @@ use flotilla_proto::{
         metadata as words,
     },
 };
-use openraft::storage::RaftLogStorage as _;
 use std::{
     collections::BTreeSet,
     fmt::Debug,
@@ -69,9 +68,10 @@ impl Vacant {
     /// `set_aside` by [`Vacant::make_room`].
     pub fn open(config: &Config, set_aside: bool) -> Result<Self, Error> {
         let dir = config.data_dir.clone();
-        let identity = IdentityFile::open(&dir)?;
+        let identity = IdentityFile::open_or_format_1(&dir)?;
         let found = identity.get();
-        let is_occupied = identity.damage().is_some() || found.member.is_some() || found.promise.is_some();
+        let is_occupied =
+            identity.damage().is_some() || found.format == 1 || found.member.is_some() || found.promise.is_some();
         if is_occupied && !set_aside {
             let advice = "add --set-aside to move it into a folder of this directory";
             return Err(Error::Unrecoverable(format!("{} has the metadata of a node: {advice}", dir.display())));
@@ -110,6 +110,10 @@ impl Vacant {
 pub(in crate::raft) fn clear(dir: &Path, identity: &IdentityFile) -> Result<(), Error> {
     let exists = |name: &str| dir.join(name).try_exists().map_err(|error| Error::Unusable(dir.join(name), error));
     if exists("log")? || exists("state")? {
+        tracing::warn!(
+            "the log or the state in {} has no identity: moving both to the folder `damaged`",
+            dir.display()
+        );
         identity.start_over().map_err(|error| Error::Unusable(dir.to_owned(), error))?;
     }
     Ok(())
@@ -227,10 +231,8 @@ impl Restored {
         let closed = Arc::into_inner(state).map(drop);
         closed.ok_or_else(|| Error::Raft("the restored state is still being read".to_owned()))?;
         fs::rename(&folder, dir.join("state")).and_then(|()| sync_dir(dir)).map_err(failed)?;
-        // The state contains all entries, so the log begins after them.
-        let mut log = LogStore::open(&dir.join("log"), Options::default().log).map_err(failed)?;
-        log.save_vote(&Vote { leader_id: applied.leader_id, committed: true }).await.map_err(failed)?;
-        log.purge(applied).await.map_err(failed)?;
+        let vote = Vote { leader_id: applied.leader_id, committed: true };
+        LogStore::begin_after(&dir.join("log"), vote, applied).await.map_err(failed)?;
         let member = Member { cluster_id, node_id: FIRST_NODE, log_seen: true };
         identity.set(Some(member.clone()), None).map_err(failed)?;
         Ok(member)

@@ -1,6 +1,7 @@
 //! Receives a snapshot. Checking a part and writing it to a new file blocks. openraft then installs the file.
 
 use crate::raft::{
+    host::Host,
     replica::Replica,
     snapshot::{Error, Snapshot, Staging},
     state_machine::StateHandle,
@@ -18,6 +19,7 @@ const CHUNKS_AHEAD: usize = 2;
 const IDLE: Duration = Duration::from_secs(20);
 
 pub(super) async fn receive(
+    host: &Host,
     replica: &Arc<Replica>,
     mut stream: Streaming<wire::SnapshotChunk>,
 ) -> Result<wire::SnapshotResponse, Status> {
@@ -25,6 +27,7 @@ pub(super) async fn receive(
         return Err(Status::invalid_argument("the snapshot does not begin with a header"));
     };
     let vote = vote_from_wire(header.vote.as_ref()).map_err(|error| Status::invalid_argument(error.to_string()))?;
+    let index = header.last_log_id.map_or(0, |id| id.index);
     let (parts, queue) = mpsc::channel(CHUNKS_AHEAD);
     let staging = Handle::current().spawn(stage(replica.state.clone(), header, queue, replica.options.threads));
     while let Some(part) = next(&mut stream).await? {
@@ -37,14 +40,24 @@ pub(super) async fn receive(
     }
     drop(parts);
     let staged = staging.await.map_err(|error| Status::internal(error.to_string()))?;
-    let snapshot = staged.map_err(|error| match error {
-        Error::Busy => Status::unavailable(error.to_string()),
-        Error::Io(_) => Status::internal(error.to_string()),
-        error => Status::invalid_argument(error.to_string()),
-    })?;
+    let snapshot = staged.map_err(|error| refuse(host, replica, index, &error))?;
     let installed = replica.raft.install_full_snapshot(vote, snapshot).await;
     let installed = installed.map_err(|fatal| Status::unavailable(fatal.to_string()))?;
     Ok(wire::SnapshotResponse { vote: Some(vote_to_wire(&installed.vote)) })
+}
+
+/// Logs the reason for a refusal, keeps it for the status until this node has entry `index`, and returns the answer to the leader.
+fn refuse(host: &Host, replica: &Replica, index: u64, error: &Error) -> Status {
+    let (status, advice) = match error {
+        Error::Busy => return Status::unavailable(error.to_string()),
+        Error::Io(cause) => (Status::internal(error.to_string()), format!("check this node's disk ({cause})")),
+        Error::Format(_) => (Status::invalid_argument(error.to_string()), "see docs/upgrading.md".to_owned()),
+        _ => (Status::invalid_argument(error.to_string()), "the leader tries again".to_owned()),
+    };
+    let reason = format!("this node cannot catch up, because it has refused the leader's snapshot: {error}; {advice}");
+    replica.refusals.warn(|| reason.clone());
+    host.refused_snapshot.store(Some(Arc::new((reason, index))));
+    status
 }
 
 async fn next(stream: &mut Streaming<wire::SnapshotChunk>) -> Result<Option<Part>, Status> {

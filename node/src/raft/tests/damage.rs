@@ -125,7 +125,7 @@ async fn a_sole_node_goes_on_after_a_repair_that_names_the_loss() {
     }
     cut(&store).await;
     drop(store);
-    assert_eq!(offline::repair(&config, false).await.unwrap(), Damage { log: None, state: None });
+    assert_eq!(offline::repair(&config, false).await.unwrap(), Damage { log: None, state: None, kept: None });
     let (log, length) = damage_log(dir.path());
     let store = start(&config, Options::default()).await;
     let failure = store.failed().await;
@@ -134,7 +134,9 @@ async fn a_sole_node_goes_on_after_a_repair_that_names_the_loss() {
     drop(store);
     let loss = offline::repair(&config, false).await.unwrap().log.unwrap();
     assert!(loss.path == log && loss.at + loss.bytes == length, "{loss:?}");
-    assert_eq!(offline::repair(&config, true).await.unwrap().log, Some(loss));
+    let (before, repaired) = (std::fs::read(&log).unwrap(), offline::repair(&config, true).await.unwrap());
+    assert_eq!(repaired.log, Some(loss));
+    assert!(std::fs::read(repaired.kept.unwrap().join(log.file_name().unwrap())).unwrap() == before, "it is kept");
     // The state already contained the entries in the damaged part.
     let store = start(&config, Options::default()).await;
     write(&store, 10).await;
@@ -321,7 +323,7 @@ async fn repair_with_help(cluster: &mut Cluster, node: usize, well: usize) {
         cluster.stop(well).await;
         replace(&state, &cluster.data_dir(well).join("state"));
         let damage = offline::repair(&cluster.config(node), true).await.unwrap();
-        assert_eq!(damage, Damage { log: None, state: None });
+        assert_eq!(damage, Damage { log: None, state: None, kept: None });
         cluster.start(well).await;
     }
     eprintln!("node {node} was refused ({damage}) and repaired");

@@ -104,3 +104,36 @@ async fn a_thousand_kinds_of_garbage_stop_no_node() {
     }
     cluster.assert_same_state().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_snapshot_is_the_problem_of_a_node_that_is_behind() {
+    let cluster = Cluster::started(3).await;
+    let leader = cluster.leader().await;
+    let follower = (leader + 1) % 3;
+    let (from, to) = (cluster.store(leader).status(), cluster.store(follower).status());
+    let envelope = Envelope {
+        cluster_id: to.cluster_id.unwrap(),
+        from_node: from.node_id.unwrap(),
+        from_disk: from.disk_id,
+        to_node: to.node_id.unwrap(),
+        to_disk: to.disk_id,
+    };
+    let peers = Peers::new(Link::default(), None, tokio::runtime::Handle::current());
+    let mut client = peers.raft(&cluster.addresses[follower], &envelope.sealed().unwrap(), Lane::Snapshot).unwrap();
+    let header = wire::SnapshotHeader {
+        vote: Some(wire::Vote { term: from.term, node_id: from.node_id.unwrap(), committed: true }),
+        last_log_id: Some(wire::LogId { term: from.term, node_id: 1, index: from.last_log_index + 50 }),
+        format: 1,
+        ..Default::default()
+    };
+    let chunk = wire::SnapshotChunk { part: Some(wire::snapshot_chunk::Part::Header(header)) };
+    client.install_snapshot(futures_util::stream::iter([chunk])).await.unwrap_err();
+    let problem = cluster.store(follower).problem().unwrap();
+    assert!(problem.contains("refused the leader's snapshot: snapshot format 1"), "{problem}");
+
+    // Another leader may still have the entries.
+    for id in 0..50 {
+        write(cluster.store(follower), id).await;
+    }
+    assert_eq!(cluster.store(follower).problem(), None);
+}

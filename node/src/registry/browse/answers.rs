@@ -22,10 +22,63 @@ impl Serialize for Time {
 pub struct Stamp {
     pub at: Time,
     pub by: Option<String>,
+    /// True if `by` is a login name.
+    #[serde(skip)]
+    is_user: bool,
+}
+
+/// An answer. Each must say where it has login names, because anonymous visitors do not see them.
+pub trait Answer: Serialize {
+    /// All its stamps.
+    fn stamps(&mut self) -> Vec<&mut Stamp>;
+
+    /// Replaces the login names by `a user`.
+    fn hide_users(&mut self) {
+        for stamp in self.stamps().into_iter().filter(|stamp| stamp.is_user) {
+            stamp.by = Some("a user".to_owned());
+        }
+    }
+}
+
+impl Answer for Repositories {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        self.repositories.iter_mut().map(|repository| &mut repository.pushed).collect()
+    }
+}
+
+impl Answer for Images {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        self.images.iter_mut().map(|image| &mut image.pushed).chain([&mut self.repository.pushed]).collect()
+    }
+}
+
+impl Answer for Trash {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        self.items.iter_mut().map(|item| &mut item.deleted).chain([&mut self.repository.pushed]).collect()
+    }
+}
+
+impl Answer for Image {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        vec![&mut self.pushed]
+    }
+}
+
+impl Answer for Holders {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        Vec::new()
+    }
+}
+
+impl Answer for Deletion {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        Vec::new()
+    }
 }
 
 impl Stamp {
     pub(super) fn new(at_wall: u64, by: Option<Actor>) -> Self {
+        let is_user = by.as_ref().is_some_and(|actor| actor.kind() == ActorKind::User && !actor.name.is_empty());
         let by = by.and_then(|actor| match actor.kind() {
             ActorKind::Unknown => None,
             ActorKind::User if !actor.name.is_empty() => Some(actor.name),
@@ -34,7 +87,7 @@ impl Stamp {
             ActorKind::Collection => Some("garbage collection".to_owned()),
             ActorKind::Cache => Some("the pull-through cache".to_owned()),
         });
-        Self { at: Time(at_wall), by }
+        Self { at: Time(at_wall), by, is_user }
     }
 }
 

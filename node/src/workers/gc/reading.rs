@@ -2,6 +2,7 @@ use super::{Setup, pace::Pace};
 use crate::{
     blobstore::{Error, FastHasher, read_objects},
     metadata::query::Blob,
+    registry::Renewal,
 };
 use anyhow::Context;
 use flotilla_proto::oci::Digest;
@@ -11,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// Number of bytes that are read between two checks of the pace.
 const STRIDE: u64 = 1 << 20;
 
-/// Reads blobs from the store at a limited rate and verifies their digests.
+/// Reads blobs from the store at a limited rate and verifies their digests. Intact blobs with older checksums get new ones.
 pub(super) struct Reading {
     setup: Setup,
     pub(super) pace: Pace,
@@ -30,7 +31,10 @@ impl Reading {
         blob: &Blob,
         stop: &CancellationToken,
     ) -> anyhow::Result<Option<bool>> {
-        let segments = self.setup.metadata.view()?.segments(&blob.segment_list, blob.segments)?;
+        let view = self.setup.metadata.view()?;
+        let segments = view.segments(&blob.segment_list, blob.segments)?;
+        let mut renewal = Renewal::new(&view, blob, &segments)?;
+        drop(view);
         let (mut hasher, mut read, mut unpaid) = (FastHasher::new(digest.algorithm()), 0, 0);
         let objects = segments.iter().map(|segment| anyhow::Ok((segment.key.parse()?, segment.length)));
         let objects = objects.collect::<anyhow::Result<Vec<_>>>().context("invalid object key in the metadata")?;
@@ -41,6 +45,7 @@ impl Reading {
                 piece => piece?,
             };
             hasher.update(&piece);
+            renewal.update(&piece);
             read += piece.len() as u64;
             unpaid += piece.len() as u64;
             if unpaid >= STRIDE {
@@ -52,6 +57,10 @@ impl Reading {
             }
         }
         self.pace.spend(unpaid);
-        Ok(Some(read == blob.size && hasher.finish() == *digest))
+        let is_intact = read == blob.size && hasher.finish() == *digest;
+        if is_intact {
+            renewal.store(&*self.setup.metadata).await.context("cannot store its new checksums")?;
+        }
+        Ok(Some(is_intact))
     }
 }

@@ -117,8 +117,17 @@ fn fields_that_a_registry_does_not_need_can_have_any_value() {
 }
 
 #[test]
+fn a_size_that_go_cannot_read_is_refused_unless_the_manifest_is_stored() {
+    for size in [r#""size":"1""#, r#""Size":"1""#, r#""size":1.0"#, r#""size":[1]"#, r#""size":9223372036854775808"#] {
+        let text = image("").replace(r#""size":1"#, size);
+        assert!(parse(&text, OCI).unwrap_err().to_string().contains("config.size"), "{size}");
+        assert_eq!(Manifest::parse_stored(text.as_bytes(), OCI).unwrap().blobs[0].size, None, "{size}");
+    }
+}
+
+#[test]
 fn stated_sizes_can_be_wrong() {
-    for (size, read) in [("-1", None), ("1.5", None), ("\"1\"", None), ("null", None), ("0", Some(0)), ("7", Some(7))] {
+    for (size, read) in [("-1", None), ("null", None), ("0", Some(0)), ("7", Some(7))] {
         let manifest = parse(&image("").replace(r#""size":1"#, &format!(r#""size":{size}"#)), OCI).unwrap();
         assert_eq!(manifest.blobs[0].size, read, "{size}");
     }

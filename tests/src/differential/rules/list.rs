@@ -377,11 +377,12 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "content-range",
-        request: "`PATCH` with a `Content-Range` that starts elsewhere than the upload ends, or such a `PUT` with a wrong digest",
+        request: "`PATCH` or `PUT` with a chunk whose `Content-Range` starts elsewhere than the upload ends",
         theirs: "ignored",
         ours: "416 with where the upload ends",
         why: "the specification: chunks come in order",
         changes: &[
+            change("status", "201", "416"),
             change("status", "202", "416"),
             change("status", "400", "416"),
             change("code", "-", "RANGE_INVALID"),
@@ -389,7 +390,8 @@ pub const RULES: &[Rule] = &[
             REFUSED[0],
             REFUSED[1],
             change("docker-upload-uuid", "-", "present"),
-            change("location", "-", "/v2/team/up/blobs/uploads/ID"),
+            change("docker-content-digest", "*", "-"),
+            change("location", "*", "/v2/team/up/blobs/uploads/ID"),
             change("location-form", "-", "*"),
             change("range", "*", "*"),
         ],

@@ -41,10 +41,10 @@ impl Keys {
     pub(super) fn load(config: &TokenAuth, files: &Contents) -> anyhow::Result<Self> {
         let mut keys = Self::default();
         if let Some(path) = &config.root_certificates {
-            files.parse(path, |pem| keys.add_bundle(pem))?;
+            files.parse(path, |pem| keys.add_bundle(&flotilla_client::text::pem(pem)))?;
         }
         if let Some(path) = &config.jwks {
-            files.parse(path, |json| keys.add_jwks(json))?;
+            files.parse_text(path, |json| keys.add_jwks(json.as_bytes()))?;
         }
         info!(roots = keys.roots.len(), "loaded the trusted token keys");
         if !keys.skipped.is_empty() {

@@ -18,10 +18,11 @@ use crate::{
     auth::Verify,
     clock,
     config::TokenAuth,
-    files::{OnDemand, PEM_BYTES_MAX, Watched},
+    files::{OnDemand, PEM_BYTES_MAX, Refusal, Watched},
 };
 use anyhow::Context;
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 use header::Header;
 use keys::Keys;
 
@@ -44,6 +45,11 @@ impl External {
             Keys::load(&own, files).context("cannot use the trusted token keys")
         })?;
         Ok(Self { config: config.clone(), keys: OnDemand::new(keys), now: clock::wall_ms })
+    }
+
+    /// See [`OnDemand::watch`].
+    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+        self.keys.watch()
     }
 
     fn check(&self, token: &str, keys: &Keys) -> Result<Claims, TokenError> {

@@ -25,7 +25,7 @@ pub(super) fn next_index(applied: Option<LogId>) -> u64 {
 }
 
 /// Applies `entries` to the state in a transaction. They are undone unless the caller commits it.
-pub(in crate::raft::offline) fn replay(
+pub(in crate::raft) fn replay(
     state: &Database,
     entries: &[Entry],
     skip: Option<u64>,
@@ -74,15 +74,24 @@ pub(in crate::raft::offline) fn convert(
     store: words::Store,
     me: (u64, NodeInfo),
 ) -> io::Result<()> {
-    let (txn, mut position) = replay(state, entries, skip)?;
+    let (txn, position) = replay(state, entries, skip)?;
     let (cluster_id, index) = (store.cluster_id.clone(), position.applied.map_or(0, |id| id.index));
     let mut tables = WriteTables::new(&txn)?;
     hand_over(&mut tables, index, store).map_err(io::Error::other)?;
     drop(tables);
+    set_cluster_id(&txn, &cluster_id)?;
+    commit_alone(txn, position, me)
+}
+
+/// Commits a state at `position` whose only member is `me`.
+pub(in crate::raft) fn commit_alone(
+    txn: redb::WriteTransaction,
+    mut position: Position,
+    me: (u64, NodeInfo),
+) -> io::Result<()> {
     let membership = Membership::new(vec![BTreeSet::from([me.0])], BTreeMap::from([me]));
     let membership = membership.map_err(|_| Malformed("membership"))?;
     position.membership = StoredMembership::new(position.applied, membership);
     position.save(&txn, &Position::default())?;
-    set_cluster_id(&txn, &cluster_id)?;
     txn.commit().map_err(io_error)
 }

@@ -1,0 +1,145 @@
+//! Near misses of the sections that protect the registry. Like registry:2, a node ignores keys that it does not know. So a typo or
+//! a wrong indentation would leave the registry open.
+
+use super::{
+    Config,
+    key::{self, Rule, is_below, join},
+    load::Loader,
+};
+use serde_json::{Map, Value};
+
+/// Maximum number of keys that are reported.
+const SLIPS_MAX: usize = 20;
+
+/// A section that protects the registry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Door {
+    Access,
+    Auth,
+    Tls,
+}
+
+impl Loader {
+    /// Reports the keys in `tree` that were probably meant to protect the registry, but do not.
+    pub(super) fn find_slips(&self, tree: &Value, config: &Config) {
+        let has_auth = config.htpasswd.is_some() || config.token.is_some();
+        let (has_rules, has_tls) = (config.access.rules.is_some(), config.http.tls.is_some());
+        let has_client_cas = config.http.tls.as_ref().is_some_and(|tls| tls.clients.is_some());
+        let mut slips = Vec::new();
+        search("", tree, &mut slips);
+        for (path, door) in slips.iter().filter(|(path, _)| !self.has_mistake(path)) {
+            let meant = |section: &str, effect: &str| {
+                self.warn(
+                    path,
+                    format!("is ignored, {effect}: if it means `{section}`, correct its spelling or indentation"),
+                );
+            };
+            match door {
+                // registry:2 does not have this section, so no file of it has to start.
+                Door::Access if !has_rules && !self.has_mistake("access.rules") => self.mistake(
+                    path,
+                    "this looks like `access` or its `rules`, but would be ignored, and every client that gets in would have \
+                     full access",
+                    "write `access:` at the start of a line, and `rules:` indented below it; or remove this key",
+                ),
+                // The rules in force may be an alias of it.
+                Door::Access if self.get(path).is_some_and(|value| self.is_in_force(value)) => {}
+                Door::Access => meant("access", "and its rules do not apply"),
+                Door::Auth if !has_auth => meant("auth", "so clients need no password"),
+                Door::Tls if !has_tls => meant("http.tls", "so connections are not encrypted"),
+                Door::Tls if is_below("http.tls", path) => meant("http.tls.clientcas", "so it protects nothing"),
+                Door::Auth | Door::Tls => {}
+            }
+        }
+        for (section, is_in_force, effect) in [
+            ("access", has_rules, "every client that gets in has full access"),
+            ("auth", has_auth, "clients need no password"),
+            ("http.tls", has_tls, "connections are not encrypted"),
+            ("http.tls.clientcas", has_client_cas, "clients need no certificate"),
+        ] {
+            if !is_in_force && self.get(section).is_some_and(is_empty) {
+                self.warn(section, format!("is empty, so {effect}"));
+            }
+        }
+    }
+
+    /// True if `value` is the section `access` or its rules.
+    fn is_in_force(&self, value: &Value) -> bool {
+        ["access", "access.rules"].into_iter().any(|path| self.get(path) == Some(value))
+    }
+}
+
+/// Adds the slips below `path`. Does not look into a slip, or into `access`, where every unknown key is a mistake.
+fn search(path: &str, node: &Value, slips: &mut Vec<(String, Door)>) {
+    let inner: Vec<(String, &Value)> = match node {
+        Value::Object(map) => map.iter().map(|(name, value)| (name.clone(), value)).collect(),
+        Value::Array(items) => items.iter().enumerate().map(|(number, item)| (number.to_string(), item)).collect(),
+        _ => return,
+    };
+    for (name, value) in inner {
+        let inner = join(path, &name);
+        if inner == "access" || slips.len() >= SLIPS_MAX {
+            continue;
+        }
+        match door(path, &name, value).filter(|_| !is_known(&inner)) {
+            Some(door) => slips.push((inner, door)),
+            None => search(&inner, value, slips),
+        }
+    }
+}
+
+/// True for a key or a section of the manual.
+fn is_known(path: &str) -> bool {
+    // Other TLS settings, like `redis.tls`, have no rows for their keys.
+    let is_theirs = || path.contains(".tls") && key::find(path).is_some_and(|key| !matches!(key.rule, Rule::Honoured));
+    key::all().any(|key| key.path == path) || key::is_section(path) || is_theirs() || path.starts_with("http.debug.tls")
+}
+
+/// The section that the key `name` below `outer` resembles. Its name alone is not enough: variables like `REGISTRY_AWS_ACCESS_KEY`
+/// and headers like `Auth` are no slips.
+fn door(outer: &str, name: &str, value: &Value) -> Option<Door> {
+    // Of `auth.htpasswd.path: …` or `http.tls: …`, each word counts.
+    let words: Vec<String> = name.split('.').map(letters).collect();
+    let is_near = |wanted: &[&str]| words.iter().any(|word| wanted.iter().any(|wanted| resembles(word, wanted)));
+    let mentions = |wanted: &[&str]| {
+        let text = letters(&format!("{name} {value}"));
+        value.is_null() || wanted.iter().any(|wanted| text.contains(wanted))
+    };
+    let is_rule = |item: &Value| field(item, "rights").is_some() && field(item, "repositories").is_some();
+    let (is_top, is_section) = (outer.is_empty(), value.is_object() || value.is_array() || value.is_null());
+    let is_access = value.as_array().is_some_and(|items| items.iter().any(is_rule))
+        || is_near(&["access", "accesscontrol"]) && (is_top && is_section || mentions(&["rules", "repositories"]))
+        || is_near(&["rules"]) && (is_top && is_section || value.is_null())
+        || is_top && field(value, "rules").is_some_and(is_empty);
+    let is_auth = is_near(&["auth", "authentication"]) && mentions(&["htpass", "realm", "path"])
+        || is_near(&["htpasswd", "htpassword", "authhtpasswd"])
+        || field(value, "realm").is_some();
+    let is_tls = is_near(&["tls", "ssl", "https"]) && mentions(&["cert"]) && letters(name) != "http"
+        || ["", "http"].contains(&outer) && (letters(name).contains("cert") || is_near(&["clientcas"]))
+        || outer == "http.tls";
+    [(is_access, Door::Access), (is_auth, Door::Auth), (is_tls, Door::Tls)]
+        .into_iter()
+        .find_map(|(is, door)| is.then_some(door))
+}
+
+/// True if one typo at most lies between the words.
+fn resembles(word: &str, wanted: &str) -> bool {
+    word.len() <= wanted.len() + 1 && strsim::osa_distance(word, wanted) <= 1
+}
+
+/// The value of a key of `section`, in any spelling.
+fn field<'a>(section: &'a Value, key: &str) -> Option<&'a Value> {
+    section.as_object()?.iter().find_map(|(name, value)| (letters(name) == key).then_some(value))
+}
+
+fn is_empty(value: &Value) -> bool {
+    value.is_null()
+        || value == ""
+        || value.as_array().is_some_and(Vec::is_empty)
+        || value.as_object().is_some_and(Map::is_empty)
+}
+
+/// A name in lower case, without spaces of any kind and other punctuation.
+fn letters(name: &str) -> String {
+    name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
+}

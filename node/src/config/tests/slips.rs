@@ -1,0 +1,169 @@
+//! Slips that would leave the registry open, the sentence about permissions, the limits of a file, and the examples of the manual.
+
+use crate::config::{Loaded, Mistakes, from_yaml, key};
+use std::path::{Path, PathBuf};
+
+const BASE: &str = "storage:\n  filesystem: {rootdirectory: data}\n  delete: {enabled: true}\nhttp:\n  addr: :5000\n";
+const AUTH: &str = "auth:\n  htpasswd:\n    realm: registry\n    path: users\n";
+const RULE: &str = "- {repositories: [team/**], users: [ann], rights: [push]}\n";
+
+fn load(text: &str) -> Result<Loaded, Mistakes> {
+    from_yaml(&format!("{BASE}{}", text.replace("AUTH\n", AUTH).replace("RULE\n", RULE)), [])
+}
+
+fn warnings(loaded: &Loaded) -> Vec<String> {
+    loaded.notices.iter().filter(|notice| notice.is_warning).map(ToString::to_string).collect()
+}
+
+#[test]
+fn a_near_miss_of_access_stops_the_start() {
+    let mut texts = ["Access", "acess", "acecss", "ACCESS", "\u{a0}access", "acl", "access_rules"]
+        .map(|name| format!("AUTH\n{name}:\n  rules:\n    RULE\n"))
+        .to_vec();
+    let others = [
+        "  access:\n    rules:\n      RULE\nAUTH\n",
+        "AUTH\n  access:\n    rules:\n      RULE\n",
+        "AUTH\n    access:\n      rules:\n        RULE\n",
+        "AUTH\nredis:\n  access:\n    rules:\n      RULE\n",
+        "AUTH\nlog:\n  fields:\n    access:\n      rules:\n        RULE\n",
+        "AUTH\naccess:\nrules:\n  RULE\n",
+        "AUTH\naccess:\nrules:\n",
+        "AUTH\naccess:\n  Rules:\n    RULE\n",
+        "AUTH\naccess:\n  RULE\n",
+        "AUTH\naccess:\n\u{a0}\u{a0}rules:\n  RULE\n",
+        "AUTH\naccess.rules:\n  RULE\n",
+        "AUTH\nAccess:\n",
+        "AUTH\nAccess: |\n  rules: []\n",
+        "AUTH\nacl: {rules: []}\n",
+        "  accessControl: {repositories: {}}\nAUTH\n",
+    ];
+    texts.extend(others.map(str::to_owned));
+    for text in texts {
+        assert!(load(&text).is_err(), "{text}");
+    }
+    let variable = ("REGISTRY_ACESS_RULES".to_owned(), "[]".to_owned());
+    assert!(from_yaml(BASE, [variable]).is_err());
+}
+
+#[test]
+fn rules_without_a_rule_deny() {
+    for text in ["rules:\n#   RULE\n", "rules: []\n", "rules: ~\n"] {
+        let loaded = load(&format!("AUTH\naccess:\n  {text}")).unwrap();
+        assert_eq!((warnings(&loaded).len(), loaded.config.access.rules), (1, Some(Vec::new())), "{text}");
+    }
+}
+
+#[test]
+fn a_near_miss_of_auth_or_tls_gets_a_warning() {
+    const FILES: &str = "{certificate: a, key: b}";
+    for (text, expected) in [
+        ("Auth:\n  htpasswd: {path: users}\n".to_owned(), "no password"),
+        ("  auth:\n    htpasswd: {path: users}\n".to_owned(), "no password"),
+        ("auth:\nhtpasswd:\n  path: users\n".to_owned(), "no password"),
+        ("auth:\n\u{a0}\u{a0}htpasswd:\n\u{a0}\u{a0}\u{a0}\u{a0}path: users\n".to_owned(), "no password"),
+        ("auth.htpasswd.path: users\n".to_owned(), "no password"),
+        ("login: {token: {realm: r}}\n".to_owned(), "no password"),
+        ("Auth: htpasswd\n".to_owned(), "no password"),
+        ("auth: {}\n".to_owned(), "no password"),
+        ("  tls: {certFile: a, keyFile: b}\n".to_owned(), "not encrypted"),
+        ("  tlscertificate: a\n".to_owned(), "not encrypted"),
+        ("  tls: {certificate: a, key: b, ca: c}\n".to_owned(), "protects nothing"),
+        ("  tls: {certificate: a, key: b, clientcas: []}\n".to_owned(), "no certificate"),
+        ("---\nAUTH\n".to_owned(), "first document"),
+        ("AUTH\naccess:\n#  rules:\n".to_owned(), "full access"),
+        (format!("  TLS: {FILES}\n"), "not encrypted"),
+        (format!("  tsl: {FILES}\n"), "not encrypted"),
+        (format!("tls: {FILES}\n"), "not encrypted"),
+        (format!("HTTP: {{tls: {FILES}}}\n"), "not encrypted"),
+        ("  tls:\n  certificate: a\n  key: b\n".to_owned(), "not encrypted"),
+        ("  tls: {certificate: a, key: b, clientCAs: [c]}\n".to_owned(), "protects nothing"),
+    ] {
+        let warnings = warnings(&load(&text).unwrap());
+        assert!(warnings.iter().any(|warning| warning.contains(expected)), "{text}: {warnings:?}");
+    }
+}
+
+#[test]
+fn other_keys_get_no_warning() {
+    for text in [
+        "log: {accesslog: {disabled: true}, fields: {access: internal}}\n",
+        "redis: {addr: 'a:1', tls: {certificate: a, key: b}}\n",
+        "  headers: {Access-Control-Allow-Origin: ['*'], Auth: [a], Access: [b]}\n",
+        "  debug: {tls: {enabled: false, certificate: a}}\n",
+        "log: {access: {disabled: true}, fields: {certificate: a}}\n",
+        "aws: {access: {key: {id: a}}}\nssl: {enabled: false}\noauth: {client: a}\n",
+        "AUTH\nshared: &rules\n  RULE\naccess: {rules: *rules}\n",
+    ] {
+        assert_eq!(warnings(&load(text).unwrap()), [""; 0], "{text}");
+    }
+}
+
+#[test]
+fn one_sentence_says_who_may_do_what() {
+    let sentence = |text: &str| load(text).unwrap().config.permissions().replace("; connections are not encrypted", "");
+    assert_eq!(sentence(""), "everybody may pull, push and delete in all repositories, without a password");
+    assert_eq!(sentence("AUTH\n"), "every user in users may pull, push and delete in all repositories");
+    assert!(
+        sentence("proxy: {remoteurl: 'https://a.example'}\n").ends_with("; images of upstreams can only be pulled")
+    );
+    let rules = "AUTH\naccess:\n  rules:\n  RULE\n  - {repositories: [a, b, c, d, e], users: [$all], rights: [pull]}\n  \
+                 - {repositories: ['**'], users: [$authenticated], rights: [push]}\n";
+    assert_eq!(
+        sentence(rules),
+        "anonymous clients may pull in a, b, c and 2 more; every user in users may pull in all repositories, push in all \
+         repositories; 1 user has rules by name; everything else is denied"
+    );
+}
+
+#[test]
+fn a_text_beyond_the_limits_is_refused() {
+    let doubled: String = (1..60).map(|level| format!("a{level}: &a{level} [*a{0}, *a{0}]\n", level - 1)).collect();
+    for (text, expected) in [
+        (format!("a: &a {}\nb: [{}*a]\n", "x".repeat(100_000), "*a,".repeat(30_000)), "too many values"),
+        (format!("a: &a [{}]\nb: [{}*a]\n", "1,".repeat(10_000), "*a,".repeat(10_000)), "too many values"),
+        (format!("a: &a [{}*a]\n", "1,".repeat(200_000)), "too many values"),
+        (format!("? {}\n: [{}]\n", "k".repeat(1_000_000), "1,".repeat(100_000)), "a key is longer"),
+        (format!("z: it 'is\na: {}\n", "[".repeat(100_000)), "nested more than 64"),
+        (format!("a0: &a0 x\n{doubled}"), "limit"),
+        (format!("a: {}{}\n", "[".repeat(100_000), "]".repeat(100_000)), "nested more than 64"),
+        (format!("a: {}\n", "{a: ".repeat(100_000)), "nested more than 64"),
+        (format!("a: {}\n", "[']',".repeat(100_000)), "nested more than 64"),
+        (format!("a:\n{}x\n", "- ".repeat(100_000)), "nested more than 64"),
+    ] {
+        let problem = load(&text).err().unwrap().0.remove(0).problem;
+        assert!(problem.contains(expected), "{}: {problem}", &text[..20]);
+    }
+}
+
+fn pages(dir: &Path) -> Vec<PathBuf> {
+    let all = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    all.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] }).collect()
+}
+
+/// An example may leave out the storage and the users. A block without any of our sections is for another program.
+#[test]
+fn every_configuration_of_the_manual_is_valid() {
+    let (root, mut count) = (Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), 0);
+    for page in pages(&root.join("docs")).into_iter().chain([root.join("README.md")]) {
+        let text = String::from_utf8_lossy(&std::fs::read(&page).unwrap()).into_owned();
+        for block in text.split("```yaml").skip(1).map(|rest| rest.split_once("```").unwrap().0) {
+            let value: serde_json::Value =
+                serde_yaml_ng::from_str(block).unwrap_or_else(|error| panic!("{page:?}: {error}"));
+            if !value.as_object().is_some_and(|map| map.keys().any(|name| key::is_section(name))) {
+                continue;
+            }
+            let mut variables = Vec::new();
+            if value.get("storage").is_none() {
+                variables.push(("REGISTRY_STORAGE", "filesystem"));
+            }
+            if value.get("access").is_some() && value.get("auth").is_none() {
+                variables.extend([("REGISTRY_AUTH_HTPASSWD_PATH", "users"), ("REGISTRY_AUTH_HTPASSWD_REALM", "r")]);
+            }
+            let loaded = from_yaml(block, variables.into_iter().map(|(name, text)| (name.to_owned(), text.to_owned())));
+            let notices = loaded.unwrap_or_else(|mistakes| panic!("{page:?}: {mistakes}\n{block}")).notices;
+            assert!(notices.is_empty(), "{page:?}: {notices:?}");
+            count += 1;
+        }
+    }
+    assert!(count >= 10, "{count}");
+}

@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Runs everything that must pass: tests/run.sh [deep] [STAGE...], all stages without arguments.
 #
-# deep      the long forms, before a release: half an hour of churn, layers of 1 GiB, and the stages fuzz (ten minutes for each
-#           target), compare, gc and costs (speeds: they need the machine for themselves). Takes hours.
+# deep      the long forms, before a release: half an hour of churn, layers of 1 GiB, and the stages releases (upgrades from
+#           each release), fuzz (ten minutes for each target), compare, gc and costs (speeds: they need the machine for
+#           themselves). Takes hours.
 #
 # On a Debian machine as root it installs what it lacks: Debian packages, the tools of `install_tool` below, oras and axe-core
 # into ~/.cache/flotilla. Elsewhere it runs what it can. What was left out is listed at the end, never counted as passed.
@@ -30,7 +31,7 @@ command -v npm >/dev/null || PACKAGES+=(npm)
 STAGES=(install fmt clippy deny doc build unit integration)
 if [ "${1:-}" = deep ]; then
     shift
-    STAGES+=(fuzz compare gc costs)
+    STAGES+=(releases fuzz compare gc costs)
     export FLOTILLA_LAYER_MIB=${FLOTILLA_LAYER_MIB:-1024} FLOTILLA_CHURN_SECONDS=${FLOTILLA_CHURN_SECONDS:-1800}
     export FLOTILLA_PULLS=${FLOTILLA_PULLS:-1000} FLOTILLA_EVENT_KILLS=${FLOTILLA_EVENT_KILLS:-20}
     export FLOTILLA_FAILOVERS=${FLOTILLA_FAILOVERS:-100}
@@ -233,6 +234,22 @@ stage_fuzz() {
 
 # Real clusters, which mostly wait: several at once, but for those that measure something (tests/nextest.toml).
 stage_integration() { run_tests --profile integration --test it; }
+
+# Builds each release that tests/golden has a folder for, once, and upgrades its clusters. They need not be fast.
+stage_releases() {
+    local folder release home
+    export FLOTILLA_RELEASES=$FLOTILLA_CACHE/releases
+    for folder in tests/golden/*/; do
+        release=$(basename "$folder") home=$FLOTILLA_RELEASES/$(basename "$folder")
+        [ -x "$home/bin/flotillactl" ] && continue
+        git cat-file -e "$release^{commit}" || { skip releases "the history lacks $release"; return 0; }
+        mkdir -p "$home/bin" && git archive "$release" | tar -x -C "$home" &&
+            (cd "$home" && CARGO_TARGET_DIR=$scratch/releases RUSTC_WORKSPACE_WRAPPER='' CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
+                CARGO_PROFILE_RELEASE_DEBUG=0 cargo build --locked --release -p flotilla-node -p flotilla-client --bins) &&
+            cp "$scratch"/releases/release/{flotilla,flotillactl} "$home/bin" || return 1
+    done
+    run_tests --profile releases --test it
+}
 
 # measure SCRIPT ARGUMENT...: a comparison of speeds, whose exit code is 3 where a program that it needs is missing. With the
 # binaries of the tests: those of a release differ in features, and their dependencies would be compiled again.

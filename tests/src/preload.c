@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
@@ -19,8 +20,16 @@ static void delay(void) {
     if (flag && access(flag, F_OK) == 0) usleep(400000);
 }
 
-int fsync(int file) { delay(); return REAL(fsync)(file); }
-int fdatasync(int file) { delay(); return REAL(fdatasync)(file); }
+// The process is killed at the step with the number KILL_AT among those that it takes while the folder KILL_IN exists.
+static void step(void) {
+    static int steps;
+    const char *folder = getenv("KILL_IN");
+    if (folder && access(folder, F_OK) == 0 && __sync_add_and_fetch(&steps, 1) == atoi(getenv("KILL_AT"))) raise(SIGKILL);
+}
+
+int unlinkat(int dir, const char *path, int flags) { step(); return REAL(unlinkat)(dir, path, flags); }
+int fsync(int file) { step(); delay(); return REAL(fsync)(file); }
+int fdatasync(int file) { step(); delay(); return REAL(fdatasync)(file); }
 
 // Below the folder NFS_ROOT, a name that was missing stays so for 30 s, unless this process creates it.
 enum { NAMES = 256 };
@@ -66,5 +75,5 @@ DIR *opendir(const char *path) {
     return result;
 }
 
-int mkdir(const char *path, mode_t mode) { is_missing(path, 1); return REAL(mkdir)(path, mode); }
-int rename(const char *from, const char *to) { is_missing(to, 1); return REAL(rename)(from, to); }
+int mkdir(const char *path, mode_t mode) { step(); is_missing(path, 1); return REAL(mkdir)(path, mode); }
+int rename(const char *from, const char *to) { step(); is_missing(to, 1); return REAL(rename)(from, to); }

@@ -1,4 +1,4 @@
-//! Slow disks, and the memory of NFS for missing names, by a library that replaces functions of the C library (`preload.c`).
+//! Slow disks, crashes, and the memory of NFS for missing names, by a library that replaces functions of the C library (`preload.c`).
 
 use crate::cluster::Node;
 use anyhow::{Result, ensure};
@@ -29,6 +29,13 @@ impl Preload {
     /// Lets a node that was not started yet remember for 30 s that a name below `root` was missing.
     pub fn nfs(&self, node: &mut Node, root: &Path) {
         self.set(node, "NFS_ROOT", root);
+    }
+
+    /// Kills a node that was not started yet before it syncs, creates, renames or removes something for the `step`th time while
+    /// `folder` exists.
+    pub fn kill_at(&self, node: &mut Node, folder: &Path, step: usize) {
+        self.set(node, "KILL_IN", folder);
+        node.environment.push(("KILL_AT".to_owned(), step.to_string()));
     }
 
     fn set(&self, node: &mut Node, name: &str, path: &Path) {

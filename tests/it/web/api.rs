@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::{garage, on_garage};
-use flotilla_tests::{cluster::server, skip};
 use rustix::process::Signal;
 
 impl Site {
@@ -208,40 +207,4 @@ async fn the_page_is_off_if_only_a_token_server_knows_the_users() {
         Cluster::builder().nodes(1).sections(&format!("auth: {{token: {{{token}}}}}\n")).start().await.unwrap();
     assert_eq!(page(&cluster.client(), "", "").await.0, 404);
     wait_for("the reason", LIMIT, || async { cluster.nodes[0].log_text().find("the web page is off") }).await;
-}
-
-/// `FLOTILLA_PREVIOUS_BIN` is a server with a feature level below 3.
-#[tokio::test]
-async fn images_from_before_an_upgrade_are_sorted_and_their_user_is_unknown() {
-    let Some(previous) = std::env::var_os("FLOTILLA_PREVIOUS_BIN") else {
-        return skip(
-            "images_from_before_an_upgrade_are_sorted_and_their_user_is_unknown",
-            "FLOTILLA_PREVIOUS_BIN is not set",
-        );
-    };
-    let mut site = Site { cluster: Cluster::builder().prepare().unwrap(), prefix: "", dir: TempDir::new().unwrap() };
-    site.cluster.nodes.iter_mut().for_each(|node| node.program = previous.clone().into());
-    site = site.start().await;
-    for number in 0..3 {
-        site.image("app", &format!("v{number}"), "amd64", number).await;
-        site.image("app", "gone", "amd64", number).await;
-        site.send("ann", Method::DELETE, "/v2/app/manifests/gone", "", "").await.expect(202).unwrap();
-        site.cluster.wait_equal_hash().await;
-        site.cluster.nodes[number].stop().await.unwrap();
-        site.cluster.nodes[number].program = server();
-        site.cluster.restart(number).await.unwrap();
-    }
-    assert_eq!(site.api("tags/app").await["order"], "name");
-    let node = &site.cluster.nodes[0];
-    wait_for("the upgrade", LIMIT, || async {
-        node.operate(&["cluster", "upgrade"], LIMIT).await.ok().filter(|ended| ended.status.success())
-    })
-    .await;
-    site.image("app", "v3", "amd64", 3).await;
-    let images = site.api("tags/app").await["images"].take();
-    assert_eq!(column(&images, "tag"), json!(["v3", "v2", "v1", "v0"]));
-    assert_eq!(column(&column(&images, "pushed"), "by"), json!(["anonymous", null, null, null]));
-    until_page_has(&node.client(), "", "app:v0", "by <b>unknown").await;
-    site.cluster.wait_equal_hash().await;
-    node.ask(&["verify"]).await;
 }

@@ -1,0 +1,114 @@
+//! Upgrades from the releases themselves. `tests/run.sh releases` builds them from the history, and runs these tests. With
+//! `FLOTILLA_GOLDEN=write`, they add the files that `tests/golden` lacks.
+
+use super::*;
+use crate::lifecycle::{Load, replace};
+use flotilla_tests::{cluster::server, haproxy::Haproxy, skip};
+
+/// Folder with the source of a release, and its programs in `bin`.
+fn built(release: &str) -> PathBuf {
+    PathBuf::from(std::env::var_os("FLOTILLA_RELEASES").expect("tests/run.sh releases sets it")).join(release)
+}
+
+/// Starts the cluster with a release and fills it. Returns the location of the open upload.
+async fn filled(cluster: &mut Cluster, release: &str) -> String {
+    cluster.nodes.iter_mut().for_each(|node| node.program = built(release).join("bin/flotilla"));
+    start_all(cluster).await;
+    fill(&cluster.client()).await
+}
+
+#[tokio::test]
+async fn each_release_is_upgraded_on_a_directory_and_on_s3() {
+    let garage = crate::garage("each_release_is_upgraded_on_a_directory_and_on_s3: S3").await;
+    for (release, nodes) in RELEASES.into_iter().flat_map(|release| [(release, 1), (release, 3)]) {
+        let mut clusters = vec![prepare(Cluster::builder(), nodes)];
+        if let Some(garage) = &garage {
+            clusters.push(crate::on_garage(garage).await.nodes(nodes).prepare().unwrap());
+        }
+        for mut cluster in clusters {
+            println!("{release} with {nodes} nodes on {:?}", cluster.storage);
+            let upload = filled(&mut cluster, release).await;
+            for node in &mut cluster.nodes {
+                node.stop().await.unwrap();
+                node.program = server();
+            }
+            start_all(&mut cluster).await;
+            complete_upgrade(&cluster, &upload).await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken_back() {
+    let mut cluster = prepare(Cluster::builder(), 3);
+    let upload = filled(&mut cluster, RELEASES[0]).await;
+    for number in [0, 0, 1, 2] {
+        let node = &mut cluster.nodes[number];
+        node.stop().await.unwrap();
+        let old = std::mem::replace(&mut node.program, server());
+        node.start().unwrap();
+        if number < 2 {
+            until_problem(node, "stop the old version at").await;
+        }
+        if number == 0 && old != server() {
+            node.stop().await.unwrap();
+            node.program = old;
+            cluster.restart(0).await.unwrap();
+            check(&cluster.client()).await;
+            cluster.nodes[0].program = server();
+        }
+    }
+    cluster.wait_ready().await;
+    complete_upgrade(&cluster, &upload).await;
+}
+
+#[tokio::test]
+async fn the_previous_release_is_upgraded_node_by_node_under_load() {
+    let (mut cluster, previous) = (prepare(Cluster::builder(), 3), RELEASES[RELEASES.len() - 1]);
+    let upload = filled(&mut cluster, previous).await;
+    let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
+        return skip("the_previous_release_is_upgraded_node_by_node_under_load", "haproxy is not installed");
+    };
+    let load = Load::start(&balancer);
+    for program in [server(), built(previous).join("bin/flotilla"), server()] {
+        for number in 0..3 {
+            replace(&mut cluster, number, program.clone()).await;
+        }
+    }
+    assert!(load.end().await > 0);
+    complete_upgrade(&cluster, &upload).await;
+}
+
+#[tokio::test]
+async fn each_release_has_its_golden_files() {
+    let writes = std::env::var_os("FLOTILLA_GOLDEN").is_some_and(|value| value == "write");
+    for release in RELEASES {
+        let is_due = |name: &str| {
+            let exists = golden(release, name).exists();
+            assert!(exists || writes, "{release} lacks {name}: run this with FLOTILLA_GOLDEN=write");
+            fs::create_dir_all(golden(release, "")).unwrap();
+            !exists
+        };
+        for nodes in [1, 3].into_iter().filter(|nodes| is_due(&format!("{nodes}.tar.gz"))) {
+            pack(release, nodes).await;
+        }
+        if is_due("interfaces.txt") {
+            let lines = interfaces::of(&built(release), &built(release).join("bin")).await;
+            fs::write(golden(release, "interfaces.txt"), Vec::from_iter(lines).join("\n") + "\n").unwrap();
+        }
+    }
+}
+
+async fn pack(release: &str, nodes: usize) {
+    // No test listens at these addresses when the data is used.
+    let mut cluster =
+        prepare(Cluster::builder().hosts((201..204).map(|host| format!("127.0.0.{host}")).collect()), nodes);
+    let upload = filled(&mut cluster, release).await;
+    fs::write(cluster.dir().join("upload"), upload).unwrap();
+    // The last changes of a killed node are only in its log. After a stop, the archive has them all.
+    for (number, node) in cluster.nodes.iter_mut().enumerate() {
+        if release == RELEASES[0] && number == 0 { node.kill() } else { node.stop().await.unwrap() }
+    }
+    let arguments = ["-cz", "--numeric-owner", "--exclude=./node?.*", "--exclude=*.sock", "."];
+    tar(&arguments, &golden(release, &format!("{nodes}.tar.gz")), cluster.dir());
+}

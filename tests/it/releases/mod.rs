@@ -1,0 +1,129 @@
+//! The two promises: what a release has stored opens, and its interfaces stay. `tests/golden` has the data and the lists of each
+//! release. The tests in `history` run the releases themselves, and write these files.
+
+mod content;
+mod format1;
+mod history;
+mod interfaces;
+
+use content::{check, fill};
+use flotilla_tests::{
+    cluster::{Builder, Cluster, Node},
+    wait_for,
+};
+use serde_json::{Value, json};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::Duration,
+};
+
+/// All releases, oldest first.
+const RELEASES: [&str; 2] = ["792525d", "a41fc3e"];
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
+}
+
+fn golden(release: &str, name: &str) -> PathBuf {
+    root().join("tests/golden").join(release).join(name)
+}
+
+fn tar(arguments: &[&str], file: &Path, dir: &Path) {
+    assert!(Command::new("tar").arg("-C").arg(dir).arg("-f").arg(file).args(arguments).status().unwrap().success());
+}
+
+/// A cluster that was not started, with a directory as its store. A single node has no section `cluster`, as after registry:2.
+fn prepare(builder: Builder, nodes: usize) -> Cluster {
+    let mut cluster = builder.nodes(nodes).prepare().unwrap();
+    if nodes == 1 {
+        let data = cluster.dir().join("store/flotilla");
+        let node = &mut cluster.nodes[0];
+        let text = fs::read_to_string(&node.config).unwrap();
+        fs::write(&node.config, &text[..text.find("cluster:\n").unwrap()]).unwrap();
+        node.data = data;
+    }
+    cluster
+}
+
+/// A cluster with the files of a release, and the location of its open upload.
+fn unpack(release: &str, nodes: usize) -> (Cluster, String) {
+    let cluster = prepare(Cluster::builder(), nodes);
+    tar(&["-xz", "--no-same-owner"], &golden(release, &format!("{nodes}.tar.gz")), cluster.dir());
+    let upload = fs::read_to_string(cluster.dir().join("upload")).unwrap();
+    (cluster, upload)
+}
+
+async fn start_all(cluster: &mut Cluster) {
+    cluster.nodes.iter_mut().for_each(|node| node.start().unwrap());
+    cluster.wait_ready().await;
+}
+
+async fn answer(node: &Node, arguments: &[&str]) -> Value {
+    serde_json::from_str(&node.ask(&[arguments, &["--json"]].concat()).await).unwrap()
+}
+
+/// Waits until the problem in the status of a node contains `text`.
+async fn until_problem(node: &Node, text: &str) {
+    wait_for(text, LIMIT, || async {
+        let status = node.operate(&["status", "--json"], LIMIT).await.ok()?.stdout;
+        serde_json::from_slice::<Value>(&status).ok()?["problem"].to_string().contains(text).then_some(())
+    })
+    .await;
+}
+
+/// Checks a cluster that this version has just started with the files of a release, then completes the upgrade.
+async fn complete_upgrade(cluster: &Cluster, upload: &str) {
+    let node = &cluster.nodes[0];
+    for node in &cluster.nodes {
+        check(&node.client()).await;
+    }
+    content::restore_trash(node).await;
+    content::finish_upload(&cluster.client(), upload).await;
+    assert_eq!(answer(node, &["gc", "status"]).await["mode"], "on");
+    assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0, "older nodes could not store them");
+
+    until_problem(node, "flotillactl cluster upgrade").await;
+    node.ask(&["cluster", "upgrade"]).await;
+    let verified = answer(node, &["verify", "--hash"]).await;
+    assert!(verified["new_checksums"].as_u64() > Some(0) && verified["differences_all"] == 0, "{verified}");
+    assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0, "all blobs have them");
+    check(&cluster.client()).await;
+    cluster.wait_equal_hash().await;
+    wait_for("a healthy cluster with all voters", LIMIT, || async {
+        let status = answer(node, &["status"]).await;
+        let voters = status["members"].as_array()?.iter().filter(|member| member["voter"] == true).count();
+        (status["problem"].is_null() && voters == cluster.nodes.len()).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_data_of_each_release_opens() {
+    for (release, nodes) in RELEASES.into_iter().flat_map(|release| [(release, 1), (release, 3)]) {
+        println!("{release} with {nodes} nodes");
+        let (mut cluster, upload) = unpack(release, nodes);
+        start_all(&mut cluster).await;
+        complete_upgrade(&cluster, &upload).await;
+        content::assert_two_flipped_bits_are_found(&cluster).await;
+        assert!(cluster.nodes.iter().all(|node| !node.data.join("damaged").exists()));
+    }
+}
+
+#[tokio::test]
+async fn the_archive_of_each_release_is_restored() {
+    // The first release has none.
+    for release in &RELEASES[1..] {
+        let (mut cluster, _) = unpack(release, 1);
+        let node = &cluster.nodes[0];
+        fs::remove_dir_all(&node.data).unwrap();
+        let (code, page) = node.command("restore", &[]).await;
+        assert_eq!(code, 0, "{page}");
+        start_all(&mut cluster).await;
+        check(&cluster.client()).await;
+        content::restore_trash(&cluster.nodes[0]).await;
+        cluster.nodes[0].ask(&["verify", "--hash"]).await;
+    }
+}

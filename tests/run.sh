@@ -1,19 +1,21 @@
 #!/usr/bin/env bash
-# Runs everything that must pass: tests/run.sh [deep] [STAGE...], all stages without arguments.
+# Runs the tests. docs/testing.md describes them.
 #
-# deep      the long forms, before a release: half an hour of churn, layers of 1 GiB, and the stages releases (upgrades from
-#           each release), fuzz (ten minutes for each target), compare, gc and costs (speeds: they need the machine for
-#           themselves). Takes hours.
+#   tests/run.sh [STAGE...]       everything that must pass, or some stages of it
+#   tests/run.sh quick            format, lints, the fast unit tests, and one story on three nodes
+#   tests/run.sh test NAME        the unit tests whose names contain NAME
+#   tests/run.sh it NAME          the integration tests whose names contain NAME
+#   tests/run.sh deep [STAGE...]  the long forms, before a release; takes hours. Its further stages are releases (upgrades from
+#                                 each release), fuzz (ten minutes for each target), and timing, compare, gc and costs, which
+#                                 need the machine for themselves
+#
+# quick, test and it use an incremental, lightly optimised build.
 #
 # On a Debian machine as root it installs what it lacks: Debian packages, the tools of `install_tool` below, oras and axe-core
 # into ~/.cache/flotilla. Elsewhere it runs what it can. What was left out is listed at the end, never counted as passed.
 #
-# Environment: FLOTILLA_CACHE (~/.cache/flotilla), FLOTILLA_NO_INSTALL=1 (install nothing), FLOTILLA_LAYER_MIB (layer size of
-# the memory tests; 256), FLOTILLA_CHURN_SECONDS (length of the churn; 120), FLOTILLA_CHURN_FAULTS (its smallest number of faults;
-# 0), FLOTILLA_CRASHES (number of power failures; 50), FLOTILLA_FAILOVERS (number of killed leaders; 5),
-# FLOTILLA_EVENT_KILLS (number of leaders that are killed while webhooks are sent; 3),
-# FLOTILLA_SIM_SEEDS (number of simulated clusters; 200), FLOTILLA_PULLS (number of simultaneous pulls of a new image through the
-# cache; 100) and FLOTILLA_CHURN_SEED (the seed of a run that is to be repeated).
+# Environment: FLOTILLA_CACHE (~/.cache/flotilla), FLOTILLA_NO_INSTALL=1 (install nothing), and the lengths in docs/testing.md.
+#
 # Job control: each stage is a process group of its own, so that all of it can be stopped.
 set -muo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
@@ -29,20 +31,34 @@ PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap d
     fonts-liberation)
 command -v npm >/dev/null || PACKAGES+=(npm)
 STAGES=(install fmt clippy deny doc build unit integration)
-if [ "${1:-}" = deep ]; then
+export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
+packages=(--workspace) # a single package would select other features, and compile the dependencies again
+case ${1:-} in
+deep)
     shift
-    STAGES+=(releases fuzz compare gc costs)
+    STAGES+=(releases fuzz timing compare gc costs)
     export FLOTILLA_LAYER_MIB=${FLOTILLA_LAYER_MIB:-1024} FLOTILLA_CHURN_SECONDS=${FLOTILLA_CHURN_SECONDS:-1800}
     export FLOTILLA_PULLS=${FLOTILLA_PULLS:-1000} FLOTILLA_EVENT_KILLS=${FLOTILLA_EVENT_KILLS:-20}
-    export FLOTILLA_FAILOVERS=${FLOTILLA_FAILOVERS:-100}
+    export FLOTILLA_FAILOVERS=${FLOTILLA_FAILOVERS:-100} FLOTILLA_CRASHES=${FLOTILLA_CRASHES:-100}
+    export FLOTILLA_WRITES=${FLOTILLA_WRITES:-10000} FLOTILLA_SIM_SEEDS=${FLOTILLA_SIM_SEEDS:-500}
     export FLOTILLA_CHURN_REST_MS=${FLOTILLA_CHURN_REST_MS:-0} FLOTILLA_CACHE_ON_S3=${FLOTILLA_CACHE_ON_S3:-1}
-fi
+    ;;
+quick | test | it)
+    export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/quick.sh CARGO_INCREMENTAL=1
+    packages+=(--exclude flotilla-benches)
+    case $1:$# in
+    quick:1) set -- fmt clippy fast story ;;
+    test:2 | it:2) wanted=$2 && set -- "$1" ;;
+    *) echo "usage: tests/run.sh quick | test NAME | it NAME" >&2 && exit 2 ;;
+    esac
+    ;;
+esac
 
 export FLOTILLA_CACHE=${FLOTILLA_CACHE:-$HOME/.cache/flotilla}
 export FLOTILLA_GARAGE=${FLOTILLA_GARAGE:-$FLOTILLA_CACHE/garage-$GARAGE_VERSION/bin/garage}
 export FLOTILLA_ORAS=${FLOTILLA_ORAS:-$FLOTILLA_CACHE/oras-$ORAS_VERSION/bin/python}
 export FLOTILLA_AXE=${FLOTILLA_AXE:-$FLOTILLA_CACHE/axe-core-$AXE_VERSION/package/axe.min.js}
-export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
+export AWS_EC2_METADATA_DISABLED=true
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 cargo_deny=$FLOTILLA_CACHE/cargo-deny-$DENY_VERSION/bin/cargo-deny
 PATH=$PATH:$FLOTILLA_CACHE/cargo-nextest-$NEXTEST_VERSION/bin
@@ -204,9 +220,8 @@ stage_build() {
 }
 
 # run_tests ARGUMENT...: `cargo nextest run`, whose lines with the time of each test are kept for the list of the slowest.
-# Always the whole workspace: a part of it would select other features, and compile dependencies again.
 run_tests() {
-    cargo nextest run --config-file tests/nextest.toml --locked --release --workspace "$@" 2>&1 | tee -a "$scratch/tests"
+    cargo nextest run --config-file tests/nextest.toml --locked --release "${packages[@]}" "$@" 2>&1 | tee -a "$scratch/tests"
 }
 
 # The contract suite of the S3 store runs when it is told of a store: a Garage for this stage.
@@ -232,8 +247,20 @@ stage_fuzz() {
         bash tests/fuzz/run.sh 600
 }
 
-# Real clusters, which mostly wait: several at once, but for those that measure something (tests/nextest.toml).
+# Real clusters, which mostly wait: several at once (tests/nextest.toml).
 stage_integration() { run_tests --profile integration --test it; }
+
+stage_fast() { run_tests --profile quick --lib --status-level fail; }
+
+stage_test() { run_tests --lib "$wanted"; }
+
+stage_it() {
+    cargo build --locked --release "${packages[@]}" --bins --test it && run_tests --profile integration --test it "$wanted"
+}
+
+stage_story() { wanted=linearizable:: stage_it; }
+
+stage_timing() { FLOTILLA_TIMING=1 run_tests --profile timing --test it; }
 
 # Builds each release that tests/golden has a folder for, once, and upgrades its clusters. They need not be fast.
 stage_releases() {

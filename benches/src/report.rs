@@ -14,11 +14,13 @@ pub struct Limits {
     pub p99_max: f64,
 }
 
-/// The limits of `row`. Rows are named by `compare.sh`.
+/// The limits of `row`, which only a regression of a half or more breaks. Rows are named by `compare.sh`.
 pub fn limits(row: &str) -> Limits {
     let every = Limits { cpu_max: 1.0, throughput_min: 0.95, p99_max: 1.25 };
     match row {
         "manifest GET by tag" | "manifest GET by digest" | "blob GET 4 KiB" => Limits { cpu_max: 0.125, ..every },
+        // Both sides copy bytes as fast as the kernel can.
+        "blob GET 64 MiB" => Limits { cpu_max: 1.5, throughput_min: 0.66, p99_max: 1.5 },
         "push 64 MiB" => Limits { throughput_min: 2.0, ..every },
         _ => every,
     }

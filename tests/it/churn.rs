@@ -30,9 +30,9 @@ pub fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().and_then(|text| text.parse().ok())
 }
 
-/// Duration of the load: `FLOTILLA_CHURN_SECONDS`, else 120 s; 1800 before a release.
+/// Duration of the load: `FLOTILLA_CHURN_SECONDS`, else 60 s; 1800 before a release.
 fn length() -> Duration {
-    Duration::from_secs(number("FLOTILLA_CHURN_SECONDS").unwrap_or(120))
+    Duration::from_secs(number("FLOTILLA_CHURN_SECONDS").unwrap_or(60))
 }
 
 /// Longest rest of a client: `FLOTILLA_CHURN_REST_MS`, else 200 ms. With 0, a run takes all cores of a small machine.

@@ -1,7 +1,7 @@
 //! `flotilla dev`.
 
 use crate::clients::check_tag;
-use flotilla_tests::{dev::Dev, http::Client, ports, process::Process, wait_for};
+use flotilla_tests::{dev::Dev, http::Client, in_time, ports, process::Process, wait_for};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
@@ -15,7 +15,7 @@ async fn dev_starts_within_three_seconds_twice_and_finds_everything_again() {
     let dev = Dev::start_on(&data, &listen, &[]).await.unwrap();
     let first = dev.description().unwrap();
     println!("first start: {:?}", dev.took);
-    assert!(dev.took < START_MAX, "first start took {:?}", dev.took);
+    assert!(dev.took < in_time(START_MAX), "first start took {:?}", dev.took);
     assert_eq!(first.listen, listen);
     assert_eq!(first.nodes.len(), 3);
     for node in &first.nodes {
@@ -34,7 +34,7 @@ async fn dev_starts_within_three_seconds_twice_and_finds_everything_again() {
 
     let dev = Dev::start_on(&data, &listen, &[]).await.unwrap();
     println!("second start: {:?}", dev.took);
-    assert!(dev.took < START_MAX, "second start took {:?}", dev.took);
+    assert!(dev.took < in_time(START_MAX), "second start took {:?}", dev.took);
     let second = dev.description().unwrap();
     for (before, after) in first.nodes.iter().zip(&second.nodes) {
         let ports = |node: &flotilla_tests::dev::DevNode| (node.http.clone(), node.ops.clone(), node.cluster.clone());

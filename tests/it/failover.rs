@@ -12,7 +12,7 @@ use flotilla_tests::{
     haproxy::Haproxy,
     http::{digest_of, full, manifest},
     images::Layout,
-    missing,
+    in_time, is_timed, missing,
     process::{Process, run},
     skip, wait_for,
 };
@@ -152,8 +152,8 @@ async fn writes_resume_within_two_seconds_of_losing_the_leader() {
          leader hung; {answered} requests on shared tags",
         times.len()
     );
-    assert!(worst.max(hung) < INTERRUPTED_MAX, "{worst:?}, {hung:?}");
-    assert!(times.len() < MANY || median <= MEDIAN && worst <= WORST, "{times:?}");
+    assert!(worst.max(hung) < in_time(INTERRUPTED_MAX), "{worst:?}, {hung:?}");
+    assert!(!is_timed() || times.len() < MANY || median <= MEDIAN && worst <= WORST, "{times:?}");
     assert!(report.violations().is_empty(), "{:#?}", report.violations());
     cluster.wait_equal_hash().await;
 }

@@ -5,7 +5,7 @@ use flotilla_tests::{
     churn::site::Site,
     cluster::Cluster,
     http::{Client, digest_of, manifest},
-    is_root, missing,
+    in_time, is_root, is_timed, missing,
     netns::{self, Network},
     process::run,
     skip, wait_for,
@@ -21,11 +21,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Clients that respect `/readyz` must be served again this long after a fault.
-const NOTICED: Duration = Duration::from_secs(3);
 /// Longest interruption of writes on the other nodes.
 const TAKEN_OVER: Duration = Duration::from_secs(5);
-const WATCHED: Duration = Duration::from_secs(9);
+
+/// Clients that respect `/readyz` must be served again this long after a fault.
+fn noticed() -> Duration {
+    Duration::from_secs(if is_timed() { 3 } else { 10 })
+}
+
+fn watched() -> Duration {
+    noticed() + Duration::from_secs(6)
+}
 
 async fn sh(program: &str, arguments: &[&str]) {
     run(Command::new(program).args(arguments), Duration::from_secs(30)).await.unwrap();
@@ -104,7 +110,7 @@ async fn on_own_disks() -> (Cluster, Disks) {
 }
 
 /// Pushes and pulls like clients behind a load balancer: only through nodes that were ready at the last check, four times a
-/// second. Requests that start later than [`NOTICED`] after the call must succeed, and there must be pushes among them.
+/// second. Requests that start later than [`noticed`] after the call must succeed, and there must be pushes among them.
 async fn follow(cluster: &Cluster) {
     let (fault, failures) = (Instant::now(), Arc::new(AtomicU64::new(0)));
     let pushes = Arc::new(AtomicU64::new(0));
@@ -113,7 +119,7 @@ async fn follow(cluster: &Cluster) {
         let ready = Arc::new(AtomicBool::new(true));
         let (ops, sees) = (node.ops.clone(), ready.clone());
         tasks.spawn(async move {
-            while fault.elapsed() < WATCHED {
+            while fault.elapsed() < watched() {
                 let mut probe = Client::new([ops.clone()]);
                 probe.limit = Duration::from_millis(500);
                 sees.store(probe.get("/readyz").await.is_ok(), Ordering::Relaxed);
@@ -125,10 +131,10 @@ async fn follow(cluster: &Cluster) {
             let (failures, pushes) = (failures.clone(), pushes.clone());
             tasks.spawn(async move {
                 let mut client = Client::new([http]);
-                client.limit = Duration::from_secs(5);
+                client.limit = Duration::from_secs(if is_timed() { 5 } else { 10 });
                 for round in 0.. {
                     let began = fault.elapsed();
-                    if began >= WATCHED {
+                    if began >= watched() {
                         return;
                     }
                     if !ready.load(Ordering::Relaxed) {
@@ -141,8 +147,8 @@ async fn follow(cluster: &Cluster) {
                         _ => client.get("/v2/team/app/manifests/v1").await.map(drop),
                     };
                     match result {
-                        Ok(()) if began >= NOTICED && round % 2 == 0 => _ = pushes.fetch_add(1, Ordering::Relaxed),
-                        Err(error) if began >= NOTICED => {
+                        Ok(()) if began >= noticed() && round % 2 == 0 => _ = pushes.fetch_add(1, Ordering::Relaxed),
+                        Err(error) if began >= noticed() => {
                             println!("node {number}, {began:?} after the fault: {error:#}");
                             failures.fetch_add(1, Ordering::Relaxed);
                         }
@@ -166,7 +172,7 @@ async fn write_elsewhere(cluster: &Cluster, fault: usize) {
     let other = cluster.nodes[(fault + 1) % 3].client();
     other.push_image("team/app", "after", "after").await.unwrap();
     println!("a push elsewhere took {:?} after the fault", began.elapsed());
-    assert!(began.elapsed() < TAKEN_OVER, "{:?}", began.elapsed());
+    assert!(began.elapsed() < in_time(TAKEN_OVER), "{:?}", began.elapsed());
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use flotilla_tests::{
     cluster::{Cluster, server},
     haproxy::Haproxy,
     http::{Client, Noise, digest_of, empty},
-    skip, wait_for,
+    is_timed, skip, wait_for,
 };
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
@@ -207,7 +207,8 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
         }
         None => skip(&format!("{test}: upgrade"), "there is no next version (FLOTILLA_NEXT_BIN)"),
     }
-    assert!(load.end().await >= 180, "the clients fell more than a tenth behind their pace");
+    let rate = load.end().await;
+    assert!(!is_timed() || rate >= 180, "the clients fell more than a tenth behind their pace");
     cluster.wait_equal_hash().await;
 }
 

@@ -1,5 +1,6 @@
 //! A tag written through one node is immediately visible on the others.
 
+use crate::churn::number;
 use flotilla_tests::{
     cluster::Cluster,
     history::History,
@@ -14,7 +15,6 @@ use std::{
 };
 use tokio::task::JoinSet;
 
-const WRITES: u64 = 10_000;
 /// Number of different manifests. The tag moves through them, so that a stale read returns another digest.
 const MANIFESTS: u64 = 500;
 
@@ -66,7 +66,8 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
         });
     }
     let client = cluster.nodes[writer].client();
-    for version in 1..=WRITES {
+    let writes = number("FLOTILLA_WRITES").unwrap_or(2_000);
+    for version in 1..=writes {
         history.begin(version);
         client.put_manifest("team/app", "moving", &body(version)).await.unwrap();
         history.acknowledge(version);
@@ -83,10 +84,10 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
                 }
             }
         }
-        if version == WRITES / 2 {
+        if version == writes / 2 {
             cluster.nodes[leader].kill();
         }
-        if version == WRITES * 3 / 4 {
+        if version == writes * 3 / 4 {
             cluster.restart(leader).await.unwrap();
         }
         if let Some(ended) = tasks.try_join_next() {
@@ -99,7 +100,7 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
         ended.unwrap();
     }
     let reads = reads.load(Ordering::Relaxed);
-    println!("{WRITES} writes on one node, {reads} reads on two others, one leader killed, no stale answer");
-    assert!(reads > WRITES / 10, "only {reads} reads");
+    println!("{writes} writes on one node, {reads} reads on two others, one leader killed, no stale answer");
+    assert!(reads > writes / 10, "only {reads} reads");
     cluster.wait_equal_hash().await;
 }

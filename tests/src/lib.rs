@@ -72,6 +72,16 @@ pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
+/// True if the test has the machine for itself, so that times mean something: `tests/run.sh timing` sets `FLOTILLA_TIMING`.
+pub fn is_timed() -> bool {
+    std::env::var_os("FLOTILLA_TIMING").is_some()
+}
+
+/// The time that a test allows for what must take at most `limit`. Beside other tests it allows five times as much.
+pub fn in_time(limit: Duration) -> Duration {
+    if is_timed() { limit } else { limit * 5 }
+}
+
 /// Size of large layers in MiB: `FLOTILLA_LAYER_MIB`, else 256.
 pub fn layer_mib() -> u64 {
     std::env::var("FLOTILLA_LAYER_MIB").ok().and_then(|text| text.parse().ok()).unwrap_or(256)

@@ -24,7 +24,7 @@ use process::{COMMAND, Simulator, number};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Number of simulations, unless `FLOTILLA_SIM_SEEDS` is set.
-const SEEDS: u64 = 200;
+const SEEDS: u64 = 60;
 /// Largest number of simulations until a planted bug is found.
 const SEARCH_MAX: u64 = 300;
 

@@ -1,6 +1,7 @@
 //! Large requests cost no memory. The test compares the peak of one node with the memory that it had before.
 
 use super::*;
+use flotilla_tests::in_time;
 use std::{
     process::{Command, Stdio},
     time::{Duration, Instant},
@@ -39,7 +40,10 @@ async fn pages(run: &Run) {
         for path in ["/v2/_catalog", "/v2/team/app/tags/list", &referrers] {
             let start = Instant::now();
             run.ask(get(format!("{path}?n={n}")), yes(200)).await;
-            run.expect(start.elapsed() < Duration::from_secs(1), format!("{path}?n={n}: {:?}", start.elapsed()));
+            run.expect(
+                start.elapsed() < in_time(Duration::from_secs(1)),
+                format!("{path}?n={n}: {:?}", start.elapsed()),
+            );
         }
     }
 }
@@ -116,7 +120,7 @@ async fn bombs(run: &Run) {
     ] {
         let began = Instant::now();
         run.ask(put_as(OCI_MANIFEST, "team/app bomb", &body), no(400, "MANIFEST_INVALID")).await;
-        run.expect(began.elapsed() < Duration::from_secs(3), format!("{body:.80}: {:?}", began.elapsed()));
+        run.expect(began.elapsed() < in_time(Duration::from_secs(3)), format!("{body:.80}: {:?}", began.elapsed()));
     }
     let script = "head -c 209715200 /dev/zero | tr '\\0' ' ' | gzip -1";
     let bomb = Command::new("sh").args(["-c", script]).stdin(Stdio::null()).output().unwrap().stdout;

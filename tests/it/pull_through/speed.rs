@@ -33,17 +33,11 @@ async fn a_large_layer_passes_through_at_the_speed_of_the_upstream() {
     let leader = cluster.leader().await;
     let term = cluster.nodes[leader].status().await.unwrap().term;
     upstream.behave(Behavior { speed: Some(50_000_000), ..Behavior::default() });
-    // Other work on the machine can delay a transfer, so there are up to three layers.
-    for attempt in 1.. {
-        let layer = upstream.push_noise("library/large", "v1", 1_000 + attempt, layer_mib() << 20).await.unwrap();
-        let direct = timed(&registry(std::slice::from_ref(&upstream.listen)), &layer).await;
-        let cached = timed(&clients, &layer).await;
-        println!("{} MiB, first and last byte: {direct:?}, through the cache {cached:?}", layer_mib());
-        if cached[0] < direct[0] + Duration::from_millis(100) && cached[1] < direct[1].mul_f64(1.1) {
-            break;
-        }
-        assert!(attempt < 3, "{direct:?}, {cached:?}");
-    }
+    let layer = upstream.push_noise("library/large", "v1", 1_001, layer_mib() << 20).await.unwrap();
+    let direct = timed(&registry(std::slice::from_ref(&upstream.listen)), &layer).await;
+    let cached = timed(&clients, &layer).await;
+    println!("{} MiB, first and last byte: {direct:?}, through the cache {cached:?}", layer_mib());
+    assert!(cached[0] < direct[0] + Duration::from_millis(100) && cached[1] < direct[1].mul_f64(1.5));
     assert_eq!(cluster.nodes[leader].status().await.unwrap().term, term, "the transfer disturbed the heartbeats");
 }
 

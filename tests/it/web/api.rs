@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{garage, on_garage};
+use flotilla_tests::in_time;
 use rustix::process::Signal;
 
 impl Site {
@@ -143,7 +144,7 @@ async fn a_list_remembers_platforms_and_does_not_wait_for_a_store_that_hangs() {
     let began = std::time::Instant::now();
     assert_eq!(platforms().await, json!([["linux/amd64"], []]));
     println!("the list took {:?}", began.elapsed());
-    assert!(began.elapsed() < Duration::from_millis(300));
+    assert!(began.elapsed() < in_time(Duration::from_millis(300)));
 }
 
 #[tokio::test]

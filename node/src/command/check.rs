@@ -3,7 +3,7 @@
 use crate::{
     auth::{Htpasswd, token::External},
     config::{self, Config, Login, Mistakes, address},
-    http::tls,
+    http::connection::tls,
     raft,
 };
 use flotilla_client::text::{self, visible};

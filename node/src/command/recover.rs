@@ -13,7 +13,7 @@ use crate::{
     raft::{
         self,
         offline::{Found, Survivor},
-        witness::{Finding, Unread},
+        replica::witness::{Finding, Unread},
     },
 };
 use anyhow::{Context, bail, ensure};

@@ -10,6 +10,7 @@ mod envelope;
 mod metrics;
 mod pull_line;
 mod pulls;
+pub mod settings;
 mod spool;
 #[cfg(test)]
 mod tests;

@@ -1,12 +1,9 @@
 //! The public HTTP server: its components and the authentication of callers. `router` handles the requests.
 
-use super::access_log::AccessLog;
-use super::audit::Who;
-use super::client::Client;
-use super::limits::Limits;
-use super::metrics::Metrics;
-use super::origin::Origins;
-use super::web::Web;
+use super::{
+    access_log::AccessLog, audit::Who, connection::client::Client, limits::Limits, metrics::Metrics, origin::Origins,
+    web::Web,
+};
 use crate::{
     audit::Audit,
     auth::{Access, Caller, NotVerified, Resource},

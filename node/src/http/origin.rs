@@ -1,8 +1,10 @@
 //! Public address of this registry: the start of `Location` and of other URLs in responses. It is determined once per request. Of
 //! the headers of an untrusted client only `Host` counts, except in [`Origin::realm_host`].
 
-use super::client::Connection;
-use super::forwarded::{self, Said};
+use super::{
+    connection::client::Connection,
+    forwarded::{self, Said},
+};
 use crate::config::{self, Host, Network, address, authority};
 use http::{HeaderMap, Uri, header};
 use std::net::IpAddr;

@@ -1,7 +1,6 @@
 //! Description of a request, as the events that it causes contain it.
 
-use super::client::Client;
-use super::origin::Origin;
+use super::{connection::client::Client, origin::Origin};
 use crate::{audit::cut, auth::Caller, events::Requester, metadata::RequestInfo};
 use flotilla_proto::metadata::REQUEST_BYTES_MAX;
 use http::{HeaderName, header, request::Parts};
@@ -51,7 +50,7 @@ pub(super) fn describe(head: &Parts, caller: &Caller, origin: &Origin<'_>) -> Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::{Origins, client::Connection};
+    use crate::http::{Origins, connection::client::Connection};
     use flotilla_proto::wire::metadata::{Actor, ActorKind};
     use http::Request;
 

@@ -1,19 +1,28 @@
 //! Handles one public request: finds its endpoint, adds the common response headers, and updates metrics and logs.
 
-use super::access_log::{CLIENT_GONE, Entry};
-use super::audit::{self, Who};
-use super::body::{Body, RequestBody};
-use super::client::{Client, Connection};
-use super::error::{self, Error, Refusal};
-use super::front::{Front, Setup, authorization};
-use super::limits::{self, Overloaded};
-use super::metrics::Answered;
-use super::origin::Origin;
-use super::query::Query;
-use super::request_info::RequestId;
-use super::route::{Route, is_read, route};
-use super::v2::{self, endpoint::Endpoint, endpoint::PathError};
-use super::{challenge, headers, ops, token, web};
+use super::{
+    access_log::{CLIENT_GONE, Entry},
+    audit::{self, Who},
+    body::{Body, RequestBody},
+    challenge,
+    connection::client::{Client, Connection},
+    error::{self, Error, Refusal},
+    front::{Front, Setup, authorization},
+    headers,
+    limits::{self, Overloaded},
+    metrics::Answered,
+    ops,
+    origin::Origin,
+    query::Query,
+    request_info::RequestId,
+    route::{Route, is_read, route},
+    token,
+    v2::{
+        self,
+        endpoint::{Endpoint, PathError},
+    },
+    web,
+};
 use crate::{
     lifecycle::{Lifecycle, Readiness},
     proxy::Image,

@@ -30,13 +30,15 @@ mod token;
 mod uploads;
 mod web;
 
-use super::{AccessLog, Front, Limits, Listener as Listening, Metrics, Setup, body::Body, server};
-use crate::audit::Audit;
-use crate::auth::Access;
-use crate::blobstore::{BlobStore, Hasher, memory::Memory};
-use crate::lifecycle::{Lifecycle, Readiness};
-use crate::metadata::{Command, MetadataStore, local::LocalStore};
-use crate::registry::{Registry, Settings};
+use super::{AccessLog, Front, Limits, Listener as Listening, Metrics, Setup, body::Body, connection::server};
+use crate::{
+    audit::Audit,
+    auth::Access,
+    blobstore::{BlobStore, Hasher, memory::Memory},
+    lifecycle::{Lifecycle, Readiness},
+    metadata::{Command, MetadataStore, local::LocalStore},
+    registry::{Registry, Settings},
+};
 use bytes::Bytes;
 use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::metadata as wire;

@@ -25,9 +25,9 @@ use crate::{
     backup::{self, Archiver},
     blobstore::BlobStore,
     config::{Config, Gc},
-    events::{Pulls, Webhooks},
+    events::{Pulls, Webhooks, settings::EventSettings},
     health::Health,
-    http,
+    http::{self, connection::server},
     lifecycle::{Lifecycle, Readiness},
     metadata::MetadataStore,
     operator::{self, Operators},
@@ -39,7 +39,6 @@ use crate::{
     workers::{
         Supervisor,
         audit_marks::{self, AuditMarks},
-        event_settings::EventSettings,
         gc::{self, Share, ShareOf},
         gc_settings::GcSettings,
         token_keys::{self, TokenKeys},
@@ -260,7 +259,7 @@ impl Node {
             let listener = listen::listen(ops)?;
             // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
             let serve = move |request| pages.clone().handle(request);
-            services.spawn(http::server::serve(listener, Lifecycle::new(), None, serve));
+            services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
         }
         let verifier = operator::Verifier::new(self.raft.clone(), self.blobs.clone(), self.lifecycle.clone());
         let (readiness, proxy, audit) = (self.readiness.subscribe(), self.proxy.clone(), self.audit.clone());
@@ -315,7 +314,7 @@ impl Node {
             pulls: self.pulls(),
             web: Some(web),
         });
-        let settings = http::server::Settings {
+        let settings = server::Settings {
             metrics: Some(self.http_figures.clone()),
             limits,
             headers,
@@ -327,7 +326,7 @@ impl Node {
         info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
         let requests = self.lifecycle.clone();
         let handle = move |request| front.clone().handle_detached(request, requests.clone());
-        Ok(self.lifecycle.spawn(http::server::serve_with(public, self.lifecycle.clone(), settings, handle)))
+        Ok(self.lifecycle.spawn(server::serve_with(public, self.lifecycle.clone(), settings, handle)))
     }
 
     fn start_workers(&self, settings_of_gc: GcSettings, gc_figures: gc::Metrics) {

@@ -10,7 +10,7 @@ use crate::{
     config::{Config, Driver},
     files::Refusal,
     health,
-    http::{AccessLog, tls},
+    http::{AccessLog, connection::tls},
     lifecycle::Lifecycle,
     ownership::establish,
     raft,

@@ -2,10 +2,8 @@
 
 use super::{Node, cache, is_new_store, readiness};
 use crate::{
-    lifecycle::Readiness,
-    metadata::MetadataStore as _,
-    ownership::establish,
-    workers::{event_settings::EventSettings, gc_settings::GcSettings},
+    events::settings::EventSettings, lifecycle::Readiness, metadata::MetadataStore as _, ownership::establish,
+    workers::gc_settings::GcSettings,
 };
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;

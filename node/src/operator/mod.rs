@@ -13,13 +13,12 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod upgrade;
-mod verify;
 
+pub use crate::workers::gc::verify::{Verifier, verify_copy};
 pub use desk::Desk;
 pub use metrics::Figures;
 pub use rehearsal::Rehearsal;
 pub use status::status;
-pub use verify::{Verifier, verify_copy};
 
 use crate::{
     audit::Audit,
@@ -222,7 +221,7 @@ impl Operators {
     }
 }
 
-async fn barrier(metadata: &dyn MetadataStore) -> anyhow::Result<()> {
+pub(crate) async fn barrier(metadata: &dyn MetadataStore) -> anyhow::Result<()> {
     metadata.barrier(Instant::now() + PATIENCE).await.context("read barrier failed")
 }
 

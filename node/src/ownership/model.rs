@@ -1,4 +1,4 @@
-//! Model check of the rules for a store, with the production code of `rules` and `raft::admission::step`. Two sites have the same
+//! Model check of the rules for a store, with the production code of `rules` and `raft::replica::step`. Two sites have the same
 //! store in their configuration. The checker tries every order of pushes, outages, stops, lost and old disks, old markers and
 //! commands. A mutant hides one fact from the rules.
 
@@ -6,7 +6,7 @@ use super::rules::{Empty, Found, Heard, Standing, may_replace, may_restore, stan
 use crate::{
     blobstore::Kind,
     raft::{
-        admission::{Log, Role, Step, step},
+        replica::step::{Log, Role, Step, step},
         types::{LeaderId, LogId},
     },
 };

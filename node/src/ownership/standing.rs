@@ -12,7 +12,7 @@ use crate::{
         read::{self, Archive},
     },
     blobstore::{BlobStore, Key, Marker},
-    raft::witness::{Objection, Testimony, Unread, Witness},
+    raft::replica::witness::{Objection, Testimony, Unread, Witness},
 };
 use async_trait::async_trait;
 use flotilla_proto::wire::metadata as wire;

@@ -6,7 +6,7 @@ use crate::{
     blobstore::Hasher,
     raft::{
         RaftStore,
-        transfer::{Content, Handler},
+        port::transfer::{Content, Handler},
     },
 };
 use async_trait::async_trait;

@@ -1,6 +1,6 @@
 //! Errors of the Raft part of a node.
 
-use super::tables::OtherFormat;
+use super::storage::tables::OtherFormat;
 use std::{io, path::PathBuf};
 
 /// Error that prevents the Raft part of a node from starting or running.

@@ -2,27 +2,28 @@
 //! has started.
 
 use super::{
-    admission::{self, Wait},
-    answerer::Answerer,
-    barrier::Barrier,
-    bootstrap, compare, elections,
     error::{Error, Failure},
-    handover,
-    identity::IdentityFile,
-    membership,
+    handlers::Answerer,
+    members,
     metrics::Metrics,
-    opened::Opened,
+    net::peers::Peers,
     options::Options,
-    peers::Peers,
-    propose::Proposer,
-    replica::{Member, Replica},
-    state_machine::{compaction, files},
-    succession, transfer,
+    port::transfer,
+    replica::{
+        Member, Replica, barrier::Barrier, compare, elections, handover, opened::Opened, propose::Proposer, succession,
+        upkeep,
+    },
+    start::{
+        admission::{self, Wait},
+        bootstrap,
+    },
+    storage::{
+        identity::IdentityFile,
+        state_machine::{compaction, files},
+    },
     types::NodeInfo,
-    upkeep,
 };
-use crate::config;
-use crate::files::Refusal;
+use crate::{config, files::Refusal};
 use flotilla_proto::wire::cluster as wire;
 use futures_util::FutureExt as _;
 use std::{
@@ -135,7 +136,7 @@ pub struct Parts {
     /// Confirms linearizable reads.
     pub barrier: Arc<Barrier>,
     /// Accepts requests to change the members.
-    pub membership: membership::Desk,
+    pub membership: members::Desk,
 }
 
 impl Host {
@@ -253,7 +254,7 @@ impl Host {
         self.spawn(succession::watch(replica.clone()));
         let leads = replica.clone();
         self.spawn(async move { handover::watch(&leads).await });
-        let (desk, work) = membership::open(replica.clone(), self.cluster.clone());
+        let (desk, work) = members::open(replica.clone(), self.cluster.clone());
         self.spawn(work);
         let parts = Parts {
             proposer: Proposer::start(replica.clone(), &self.tasks, &self.runtime),

@@ -5,74 +5,51 @@
 //! Writes go through `propose`, reads through `barrier`. `network` is the
 //! client side of the connections between nodes, `service` the server side. Only this module uses openraft.
 
+mod error;
+mod handlers;
+mod measures;
+mod metrics;
+mod threads;
 pub mod types;
 
-// The stores.
-mod history;
-pub mod log;
-pub mod snapshot;
-mod state_file;
-pub mod state_machine;
-pub mod tables;
+pub mod storage;
 
-// The nodes.
-mod accept;
-pub(crate) mod admission;
-mod answerer;
-mod archive;
-mod barrier;
-mod bootstrap;
-mod compare;
-mod confirmations;
-mod disk;
-mod elections;
-mod error;
-mod format1;
-mod handover;
-mod host;
-mod identity;
-mod judge;
-mod link;
-mod measures;
-mod membership;
-mod metrics;
-mod neighbour;
-mod network;
-pub mod offline;
-mod opened;
-mod operators;
+mod net;
+
 mod options;
-mod peers;
-mod private;
-mod propose;
-mod replica;
-mod seats;
-mod service;
+
+pub(crate) mod replica;
+
+mod members;
+
+pub mod offline;
+
+mod host;
+
+mod start;
+
 mod status;
+
+pub(crate) mod port;
+
 mod store;
-mod succession;
-mod threads;
-mod tls;
-pub mod transfer;
-mod upkeep;
-pub mod witness;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use answerer::{Answerer, Call};
-pub use archive::{Archived, StateCopy};
 pub use error::{Error, Failure};
-pub use link::{Accepted, Connection, Link, Users};
-pub use log::tail::Loss;
+pub use handlers::{Answerer, Call};
 pub use measures::{CLOCK_TOLERANCE_MS, SLOW};
-pub use membership::{ChangeError, NodeChange};
+pub use members::{ChangeError, NodeChange};
+pub use net::link::{Accepted, Connection, Link, Users};
+pub use net::tls::check as check_tls;
 pub use options::Options;
-pub use private::make_dir;
+pub use replica::archive::{Archived, StateCopy};
 pub use status::{Measured, Node, Status};
+pub use storage::dir::make_dir;
+pub use storage::log::tail::Loss;
 pub use store::{Health, RaftStore};
 pub use threads::Threads;
-pub use tls::check as check_tls;
 
 use crate::metadata;
 use std::sync::Arc;

@@ -1,6 +1,12 @@
 //! Timing and size limits of Raft. They are constants, except for `tick`; tests use smaller values for some.
 
-use super::{link::Link, log, offline::Origin, state_machine, threads::Threads, witness::Witness};
+use super::{
+    net::link::Link,
+    offline::Origin,
+    replica::witness::Witness,
+    storage::{log, state_machine},
+    threads::Threads,
+};
 use crate::config::Config;
 use std::{sync::Arc, time::Duration};
 

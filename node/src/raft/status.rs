@@ -1,11 +1,10 @@
 //! Status of a node, for operators.
 
 use super::{
-    compare,
     host::Host,
     measures::{SLOW, millis},
-    membership::wanted_voters,
-    replica::Replica,
+    members::wanted_voters,
+    replica::{Replica, compare},
     store::RaftStore,
     types::{DiskId, Membership, NodeInfo},
 };

@@ -5,7 +5,6 @@
 //! the due items, then proposes a change that is safe to repeat.
 
 pub mod audit_marks;
-pub mod event_settings;
 pub mod gc;
 pub mod gc_settings;
 mod metrics;

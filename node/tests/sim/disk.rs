@@ -2,7 +2,7 @@
 //! Changes of the state since the last checkpoint are lost anyway, because the file does not refer to them yet.
 
 use crate::bug::{Bug, forget_members, keep_only_identity};
-use flotilla_node::raft::log::{Answer, Delay};
+use flotilla_node::raft::storage::log::{Answer, Delay};
 use std::{
     collections::BTreeMap,
     ffi::OsString,

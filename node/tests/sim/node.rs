@@ -5,7 +5,7 @@ use flotilla_node::{
     config::{self, Config},
     lifecycle::Lifecycle,
     metadata::MetadataStore as _,
-    raft::{Failure, NodeChange, Options, RaftStore, Threads, log},
+    raft::{Failure, NodeChange, Options, RaftStore, Threads, storage::log},
 };
 use futures_util::future::{join, join_all};
 use prometheus_client::registry::Registry;

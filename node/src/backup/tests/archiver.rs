@@ -9,7 +9,8 @@ use crate::{
     },
     metadata::{Command, MetadataStore, Outcome},
     raft::{
-        Options, RaftStore, log,
+        Options, RaftStore,
+        storage::log,
         tests::cluster::{config_of, open_session, soon, start, until, write},
     },
     workers::Worker as _,

@@ -3,7 +3,7 @@ use crate::{
     audit::cut,
     auth::Caller,
     clock,
-    http::{body::Body, client::Client, headers, query::Query, route::Route, v2::endpoint::Endpoint},
+    http::{body::Body, connection::client::Client, headers, query::Query, route::Route, v2::endpoint::Endpoint},
 };
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 use http::{Method, Response, StatusCode, header, request::Parts};

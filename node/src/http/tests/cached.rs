@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     config,
     proxy::{self, Eviction, Limits, Nodes, Parts, Proxy, Uses},
-    raft::transfer::{Content, Handler},
+    raft::port::transfer::{Content, Handler},
     workers::Worker,
 };
 use flotilla_proto::{metadata::CACHE_LEVEL, oci::RepositoryName};

@@ -1,7 +1,7 @@
 //! Tests with malformed requests and with slow or greedy clients, as raw bytes over real connections.
 
 use super::*;
-use crate::http::server::Settings as Listener;
+use crate::http::connection::server::Settings as Listener;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

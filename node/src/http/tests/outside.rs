@@ -2,8 +2,13 @@
 //! untrusted proxies.
 
 use super::*;
-use crate::config;
-use crate::http::{AccessLog, Origins, client::Connection, server::Settings as Listener};
+use crate::{
+    config,
+    http::{
+        AccessLog, Origins,
+        connection::{client::Connection, server::Settings as Listener},
+    },
+};
 use http::{HeaderMap, Uri};
 
 /// The test clients connect from these addresses.

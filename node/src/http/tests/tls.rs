@@ -1,10 +1,12 @@
 //! Tests of TLS on the public address, also with clients that send plain HTTP.
 
 use super::*;
-use crate::config::{HttpTls, TlsVersion};
-use crate::http::{
-    server::Settings as Listener,
-    tls::{self, Acceptor, Reloader},
+use crate::{
+    config::{HttpTls, TlsVersion},
+    http::connection::{
+        server::Settings as Listener,
+        tls::{self, Acceptor, Reloader},
+    },
 };
 use std::{path::PathBuf, time::Duration};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,9 +1,13 @@
 //! Tests of the files of `http.tls`: accepted formats, admitted clients and error messages.
 
-use super::tls::{GET, Secure, config, serving};
-use super::*;
-use crate::config::{ClientCertificates, HttpTls, TlsVersion};
-use crate::http::tls::{Metrics, Reloader, check};
+use super::{
+    tls::{GET, Secure, config, serving},
+    *,
+};
+use crate::{
+    config::{ClientCertificates, HttpTls, TlsVersion},
+    http::connection::tls::{Metrics, Reloader, check},
+};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::{
     ClientConfig, RootCertStore,

@@ -1,9 +1,13 @@
 //! Tests of replacing the files of `http.tls` while clients are connected.
 
-use super::tls::{GET, Secure, config, serving};
-use super::*;
-use crate::config::TlsVersion;
-use crate::http::tls::{Look, Metrics, Reloader};
+use super::{
+    tls::{GET, Secure, config, serving},
+    *,
+};
+use crate::{
+    config::TlsVersion,
+    http::connection::tls::{Look, Metrics, Reloader},
+};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::{os::unix::fs::symlink, path::Path};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

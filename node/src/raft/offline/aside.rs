@@ -4,8 +4,10 @@ use crate::{
     clock,
     raft::{
         error::Error,
-        identity::IdentityFile,
-        private::{if_exists, replace_file, sync_dir},
+        storage::{
+            dir::{if_exists, replace_file, sync_dir},
+            identity::IdentityFile,
+        },
     },
 };
 use std::{

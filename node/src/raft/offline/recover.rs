@@ -13,16 +13,20 @@ pub(in crate::raft) use plan::ensure_whole;
 use crate::{
     config,
     raft::{
-        compare::DIVERGED,
         error::Error,
-        identity::{IdentityFile, Member},
-        log::LogStore,
         options::Options,
-        private::if_exists,
-        state_machine::files,
-        tables::{Database, Position},
+        replica::{
+            compare::DIVERGED,
+            witness::{self, Failure, Finding, Testimony, Unread},
+        },
+        storage::{
+            dir::if_exists,
+            identity::{IdentityFile, Member},
+            log::LogStore,
+            state_machine::files,
+            tables::{Database, Position},
+        },
         types::{Entry, LogId, NodeInfo},
-        witness::{self, Failure, Finding, Testimony, Unread},
     },
 };
 use flotilla_proto::wire::metadata as words;

@@ -91,8 +91,8 @@ async fn a_node_with_another_history_than_the_majority_stops_and_joins_anew() {
         // Simulate a node that has applied a different entry. Only its history shows it.
         let cluster_id = old.cluster_id.clone().unwrap();
         let dir = cluster.data_dir(odd).join("state");
-        let database = crate::raft::state_machine::files::open(&dir, &cluster_id, 1 << 20).unwrap();
-        let before = crate::raft::tables::Position::load(&database.begin_read().unwrap()).unwrap();
+        let database = crate::raft::storage::state_machine::files::open(&dir, &cluster_id, 1 << 20).unwrap();
+        let before = crate::raft::storage::tables::Position::load(&database.begin_read().unwrap()).unwrap();
         let mut after = before.clone();
         after.history.add(before.applied.unwrap(), [7; 32]);
         let txn = database.begin_write(false).unwrap();

@@ -3,8 +3,8 @@
 //! every order in which three nodes apply entries, and in which node 0 compares, restarts and sweeps. Any answer may be lost.
 
 use crate::raft::{
-    compare::judge,
-    history::{History, MARKS_MAX},
+    replica::compare::judge,
+    storage::history::{History, MARKS_MAX},
     store::AGREEMENT_TICKS,
     types::{LeaderId, LogId},
 };

@@ -4,8 +4,10 @@ use super::cluster::{Cluster, holds, open_session, soon, write};
 use crate::{
     metadata::MetadataStore as _,
     raft::{
-        link::Link,
-        peers::{Envelope, Lane, Peers},
+        net::{
+            link::Link,
+            peers::{Envelope, Lane, Peers},
+        },
         types::NodeInfo,
     },
 };

@@ -4,8 +4,10 @@ use super::cluster::{Cluster, holds, soon, until, write};
 use crate::{
     metadata::MetadataStore as _,
     raft::{
-        link::Link,
-        peers::{Envelope, Lane, Peers},
+        net::{
+            link::Link,
+            peers::{Envelope, Lane, Peers},
+        },
         types::{DiskId, NodeInfo},
     },
 };
@@ -159,13 +161,13 @@ async fn a_promise_to_a_disk_that_is_gone_does_not_keep_a_cluster_from_beginning
     let mut cluster = Cluster::new(3);
     for node in 0..3 {
         // Node 0 has promised to join a cluster with disks that no longer exist.
-        let file = crate::raft::identity::IdentityFile::open(&cluster.data_dir(node)).unwrap();
+        let file = crate::raft::storage::identity::IdentityFile::open(&cluster.data_dir(node)).unwrap();
         if node == 0 {
             let mut nodes = std::collections::BTreeMap::new();
             for (id, disk_id) in [(1, DiskId([0; 16])), (2, file.get().disk_id), (3, DiskId([9; 16]))] {
                 nodes.insert(id, NodeInfo { address: cluster.addresses[0].clone(), disk_id, name: String::new() });
             }
-            let promise = crate::raft::identity::Promise { cluster_id: "never".into(), nodes };
+            let promise = crate::raft::storage::identity::Promise { cluster_id: "never".into(), nodes };
             file.set(None, Some(promise)).unwrap();
         }
     }

@@ -4,7 +4,9 @@ use super::cluster::{Cluster, PATIENCE, config_of, cut, holds, is_no_quorum, ope
 use crate::{
     metadata::{Error, MetadataStore as _},
     raft::{
-        self, Options, bootstrap, log, offline,
+        self, Options, offline,
+        start::bootstrap,
+        storage::log,
         types::{Entry, LogId, NodeInfo},
     },
 };

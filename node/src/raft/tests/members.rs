@@ -5,9 +5,11 @@ use crate::{
     metadata::MetadataStore as _,
     raft::{
         ChangeError, NodeChange, RaftStore,
-        identity::{IdentityFile, Member},
-        service::Peer,
-        state_machine::files,
+        port::service::Peer,
+        storage::{
+            identity::{IdentityFile, Member},
+            state_machine::files,
+        },
         types::{DiskId, Membership, NodeInfo},
     },
 };

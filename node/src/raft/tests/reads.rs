@@ -3,7 +3,7 @@
 use super::cluster::{Cluster, holds, open_session, soon, until};
 use crate::{
     metadata::MetadataStore as _,
-    raft::link::{Connection, Dial, Link},
+    raft::net::link::{Connection, Dial, Link},
 };
 use futures_util::poll;
 use openraft::ReadPolicy;

@@ -180,7 +180,7 @@ async fn a_better_disk_can_replace_the_recovered_one() {
 async fn a_node_with_another_history_cannot_be_recovered() {
     let (mut cluster, _) = owners().await;
     cluster.kill(0).await;
-    raft::state_machine::files::mark_diverged(&cluster.data_dir(0).join("state")).unwrap();
+    raft::storage::state_machine::files::mark_diverged(&cluster.data_dir(0).join("state")).unwrap();
     let refusal = Survivor::open(&cluster.config(0)).await.err().expect("refused").to_string();
     assert!(refusal.contains("has a different history: use another node"), "{refusal}");
 }

@@ -7,11 +7,13 @@ use crate::{
     lifecycle::Lifecycle,
     raft::{
         Error, RaftStore,
-        accept::HANDSHAKES_MAX,
-        bootstrap,
-        link::Link,
-        peers::{Lane, Peers},
-        tls::{self, Client, Tls},
+        net::{
+            link::Link,
+            peers::{Lane, Peers},
+            tls::{self, Client, Tls},
+        },
+        port::accept::HANDSHAKES_MAX,
+        start::bootstrap,
     },
 };
 use flotilla_proto::wire::cluster::{DiscoverRequest, OperatorRequest, operator_client::OperatorClient};

@@ -17,6 +17,7 @@ mod share;
 mod sweep;
 #[cfg(test)]
 mod tests;
+pub mod verify;
 
 pub use metrics::Metrics;
 pub(crate) use pace::Pace;

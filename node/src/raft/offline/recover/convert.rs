@@ -8,9 +8,11 @@ use crate::{
         records,
     },
     raft::{
-        identity::Member,
-        state_machine::apply_entry,
-        tables::{Database, Position, WriteTables, io_error, set_cluster_id},
+        storage::{
+            identity::Member,
+            state_machine::apply_entry,
+            tables::{Database, Position, WriteTables, io_error, set_cluster_id},
+        },
         types::{Entry, LogId, Malformed, Membership, NodeInfo, StoredMembership},
     },
 };

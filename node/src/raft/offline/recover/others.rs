@@ -1,7 +1,10 @@
 //! Search for running nodes of the old cluster.
 
 use super::Survivor;
-use crate::raft::{error::Error, link::Link, peers::Peers, tls::Tls};
+use crate::raft::{
+    error::Error,
+    net::{link::Link, peers::Peers, tls::Tls},
+};
 use flotilla_proto::wire::cluster as wire;
 use futures_util::future::join_all;
 use std::{collections::BTreeSet, time::Duration};

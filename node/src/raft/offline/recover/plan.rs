@@ -2,7 +2,7 @@
 
 use crate::raft::{
     error::Error,
-    private::{if_exists, replace_file, sync_dir},
+    storage::dir::{if_exists, replace_file, sync_dir},
 };
 use flotilla_proto::wire::metadata as words;
 use serde::{Deserialize, Serialize};

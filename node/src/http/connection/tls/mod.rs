@@ -1,0 +1,90 @@
+//! TLS of the public address. `material` builds the configuration for handshakes from the files, and this module performs the
+//! handshakes. `failures` warns about clients whose handshake fails.
+
+mod failures;
+mod material;
+
+#[cfg(test)]
+pub(in crate::http) use crate::files::Look;
+pub use crate::files::tls::Metrics;
+
+use super::transport::{Stream, Transport};
+use crate::{
+    config::HttpTls,
+    files::{self, tls::Settings},
+};
+use failures::Failures;
+use std::{sync::Arc, time::Duration};
+use tokio::{net::TcpStream, sync::watch, time::timeout};
+use tokio_rustls::TlsAcceptor;
+
+/// Maximum time from accepting a connection to the end of its handshake.
+const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// First byte of a TLS connection.
+const HANDSHAKE_RECORD: u8 = 0x16;
+/// Response to a client that sends plain HTTP to the TLS port.
+pub(crate) const PLAIN_HTTP: &[u8] = b"HTTP/1.0 400 Bad Request\r\ncontent-type: text/plain; charset=utf-8\r\n\
+    content-length: 48\r\nconnection: close\r\n\r\nclient sent an HTTP request to an HTTPS server.\n";
+
+/// Reads and checks the files. Returns flaws with which a node starts, but which clients may not accept. Blocks.
+///
+/// # Errors
+/// If a file cannot be read or used, or if certificate and key do not match.
+pub fn check(config: &HttpTls) -> anyhow::Result<Vec<String>> {
+    files::tls::check(&material::source(config.clone()))
+}
+
+/// Detects changed files of `http.tls` and updates every [`Acceptor`].
+pub type Reloader = files::tls::Reloader<TlsAcceptor>;
+
+impl Reloader {
+    /// Reads the files for the first time. Blocks.
+    ///
+    /// # Errors
+    /// As for [`check`].
+    pub fn open(config: HttpTls, metrics: Metrics) -> anyhow::Result<Self> {
+        Self::new(material::source(config), metrics)
+    }
+
+    /// Acceptor for a listener. It uses reloaded files, too.
+    pub fn acceptor(&self) -> Acceptor {
+        Acceptor { current: self.subscribe(), failures: Arc::default() }
+    }
+}
+
+/// Performs handshakes with the current configuration, which can change between two of them. Cheap to clone.
+#[derive(Clone)]
+pub struct Acceptor {
+    current: watch::Receiver<Arc<Settings<TlsAcceptor>>>,
+    failures: Arc<Failures>,
+}
+
+/// A connection after its handshake, a connection with plain HTTP that gets an error response, or nothing.
+pub(crate) enum Opened {
+    Transport(Transport),
+    PlainHttp(Transport),
+    Nothing,
+}
+
+/// Performs the TLS handshake, if there is an `acceptor`.
+pub(crate) async fn open(stream: TcpStream, acceptor: Option<&Acceptor>) -> Opened {
+    let Some(acceptor) = acceptor else { return Opened::Transport(Transport::new(Stream::Plain(stream))) };
+    let handshake = async {
+        let mut first = [0];
+        match stream.peek(&mut first).await {
+            Ok(1) if first[0] == HANDSHAKE_RECORD => {}
+            Ok(1) => return Opened::PlainHttp(Transport::new(Stream::Plain(stream))),
+            _ => return Opened::Nothing,
+        }
+        let peer = stream.peer_addr().ok();
+        let current = acceptor.current.borrow().value.clone();
+        match current.accept(stream).await {
+            Ok(stream) => Opened::Transport(Transport::new(Stream::Tls(Box::new(stream)))),
+            Err(error) => {
+                acceptor.failures.report(peer, &error);
+                Opened::Nothing
+            }
+        }
+    };
+    timeout(HANDSHAKE_LIMIT, handshake).await.unwrap_or(Opened::Nothing)
+}

@@ -1,0 +1,8 @@
+//! Connections between nodes, and the client side of their calls. `port` is the server side.
+
+pub(super) mod confirmations;
+pub(super) mod link;
+mod local_user;
+pub(super) mod network;
+pub(super) mod peers;
+pub(super) mod tls;

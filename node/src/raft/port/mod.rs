@@ -1,0 +1,6 @@
+//! The server side of the cluster port: calls of other nodes and of operators, and transfers of content.
+
+pub(super) mod accept;
+mod operators;
+pub(super) mod service;
+pub mod transfer;

@@ -1,0 +1,158 @@
+//! Interface of Raft for the archive of the metadata (`backup`): committed entries and states without secrets, and the answers that
+//! wait for it (`backup.sync`).
+
+use super::Replica;
+use crate::{
+    metadata,
+    raft::{
+        storage::snapshot::{Chunks, SnapshotView},
+        store::{RaftStore, not_yet},
+        types::log_id_to_wire,
+    },
+};
+use bytes::Bytes;
+use flotilla_proto::{
+    metadata::secret::erase_secrets,
+    wire::{
+        cluster::{self as wire, entry::Payload},
+        metadata as words,
+    },
+};
+use prost::Message as _;
+use std::{io, sync::Arc};
+use tokio::sync::{Notify, watch};
+use words::command::Kind;
+
+/// Last log entry in the archive, for clients that wait for it.
+#[derive(Debug, Default)]
+pub struct Archived {
+    last: watch::Sender<u64>,
+    wanted: Notify,
+}
+
+impl Archived {
+    /// Reports that the cluster can be restored from the archive up to entry `index`.
+    pub fn reach(&self, index: u64) {
+        // Reports may arrive in another order.
+        self.last.send_if_modified(|last| {
+            let is_later = index > *last;
+            *last = index.max(*last);
+            is_later
+        });
+    }
+
+    /// True if entry `index` was reported.
+    pub fn has(&self, index: u64) -> bool {
+        *self.last.borrow() >= index
+    }
+
+    /// Returns when clients have begun to wait since the last call.
+    pub async fn wanted(&self) {
+        self.wanted.notified().await;
+    }
+
+    /// Waits until the archive has the entry `index`.
+    pub(crate) async fn wait(&self, index: u64) {
+        let mut last = self.last.subscribe();
+        self.wanted.notify_one();
+        // The sender is part of `self`, so this cannot fail.
+        drop(last.wait_for(|last| *last >= index).await);
+    }
+}
+
+/// True for an encoded `Operation` that changes what clients can pull.
+pub(crate) fn is_awaited(operation: &Bytes) -> bool {
+    words::Operation::decode(operation.clone()).is_ok_and(changes_content)
+}
+
+/// True for a log entry with such an operation.
+pub(crate) fn has_awaited(entry: &wire::Entry) -> bool {
+    let Some(Payload::Normal(batch)) = &entry.payload else { return false };
+    words::Batch::decode(batch.clone()).is_ok_and(|batch| batch.operations.into_iter().any(changes_content))
+}
+
+fn changes_content(operation: words::Operation) -> bool {
+    matches!(
+        operation.command.and_then(|command| command.kind),
+        Some(
+            Kind::CommitBlob(_)
+                | Kind::MountBlob(_)
+                | Kind::DeleteBlobLink(_)
+                | Kind::PutManifest(_)
+                | Kind::DeleteManifest(_)
+                | Kind::DeleteTag(_)
+                | Kind::UndeleteManifest(_)
+                | Kind::UndeleteTag(_)
+                | Kind::DeleteRepository(_)
+        )
+    )
+}
+
+/// A state for the archive. Holds old pages of the database, so drop it soon.
+pub struct StateCopy {
+    /// Last entry that the state contains.
+    pub last: wire::LogId,
+    /// Record of the cluster, with the replicated time and the wall time of the state.
+    pub cluster: words::Cluster,
+    chunks: Chunks,
+    // Dropped last: this may delete the file.
+    _view: SnapshotView,
+}
+
+impl StateCopy {
+    /// Copy of the state in `view`. Fails if it contains no log entry.
+    pub(crate) fn of(view: SnapshotView) -> io::Result<Self> {
+        let last = view.position.applied.ok_or_else(|| io::Error::other("the state is empty"))?;
+        let (last, cluster) = (log_id_to_wire(&last), view.cluster()?);
+        Ok(Self { last, cluster, chunks: view.archived_chunks()?, _view: view })
+    }
+
+    /// The next message: header, frames, footer. Reads from the disk, so call it where blocking is allowed.
+    pub fn chunk(&mut self) -> io::Result<Option<wire::SnapshotChunk>> {
+        self.chunks.next().transpose()
+    }
+}
+
+impl RaftStore {
+    /// Committed entries after the one with index `after`, about 1 MiB of them. If they were purged, later ones.
+    pub async fn committed_after(&self, after: u64) -> Result<Vec<wire::Entry>, metadata::Error> {
+        self.read_for_archive(move |replica| {
+            let entries = replica.log.page(after + 1, replica.state.applied_index() + 1)?;
+            entries.into_iter().map(without_secrets).collect()
+        })
+        .await
+    }
+
+    /// The current state, without secrets.
+    pub async fn copy_state(&self) -> Result<StateCopy, metadata::Error> {
+        let view = self.host.parts().ok_or_else(not_yet)?.replica.state.durable_view().await;
+        self.read_for_archive(|_| StateCopy::of(view?)).await
+    }
+
+    /// Progress of the archive. `None` before this node belongs to a cluster.
+    pub fn archived(&self) -> Option<&Archived> {
+        self.host.parts().map(|parts| &parts.replica.archived)
+    }
+
+    async fn read_for_archive<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Replica) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, metadata::Error> {
+        let replica = self.host.parts().ok_or_else(not_yet)?.replica.clone();
+        let result = replica.options.threads.block(move || read(&replica)).await;
+        let result = result.map_err(|_| metadata::Error::Stopping)?;
+        result.map_err(|error| metadata::Error::Storage(Arc::new(error)))
+    }
+}
+
+/// The entry as the archive has it.
+pub(crate) fn without_secrets(mut entry: wire::Entry) -> io::Result<wire::Entry> {
+    if let Some(Payload::Normal(batch)) = &mut entry.payload {
+        let mut erased = batch.to_vec();
+        if !erase_secrets("Batch", &mut erased) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a log entry is damaged"));
+        }
+        *batch = erased.into();
+    }
+    Ok(entry)
+}

@@ -1,0 +1,239 @@
+//! Compares running nodes with each other: the hashes of their histories, and their last committed entries. `admission` does the
+//! same for a starting node.
+//!
+//! The majority is right: a node with a different history stops and joins as a new node. Nodes that differ accept no calls from each
+//! other, and serve nothing until a majority has decided. Without a recent agreement, no objects are deleted from the store.
+//!
+//! The answers also show if nodes can reach each other: a leader's heartbeats may arrive although its own port does not respond.
+
+mod agreement;
+mod committed;
+
+pub use agreement::Agreement;
+
+use super::{Member, Replica, opened::Opened};
+use crate::{
+    clock,
+    raft::{
+        error::Failure,
+        host::Host,
+        measures::millis,
+        members,
+        net::peers::{Lane, Peers},
+        storage::{history::History, state_machine::files},
+        types::{NodeInfo, StoredMembership, log_id_to_wire, vote_to_wire},
+    },
+};
+use agreement::lock;
+use committed::Committed;
+use flotilla_proto::{metadata::FEATURE_LEVEL, wire::cluster as wire};
+use futures_util::future::join_all;
+use openraft::{RaftLogReader as _, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _};
+use std::{collections::BTreeMap, io, sync::atomic::Ordering, time::Duration};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval between two comparisons.
+pub const INTERVAL: Duration = Duration::from_millis(500);
+/// Time for which an answer counts as recent.
+pub const LATELY: Duration = Duration::from_millis(1500);
+/// Number of consecutive comparisons in which this node must count as removed before it stops. A time would also count while the
+/// process is paused.
+const REFUSALS: u32 = 6;
+
+/// Reason why the state of a node must not be used.
+pub const DIVERGED: &str = "a majority of the nodes has a different history";
+
+/// Answers a comparison request of the node `asker`.
+pub async fn answer(
+    host: &Host,
+    opened: &Opened,
+    asker: u64,
+    request: wire::CompareRequest,
+) -> io::Result<wire::CompareResponse> {
+    let (mut log, parts) = (opened.log.clone(), host.parts());
+    let (vote, committed) = (log.read_vote().await?, Committed::of(opened).await?);
+    let position = opened.state.position()?;
+    let (disk_free, disk_size) = parts.map(|parts| parts.replica.disk.space()).unwrap_or_default();
+    let role = parts.map(|parts| parts.replica.raft.server_metrics().borrow_watched().state);
+    Ok(wire::CompareResponse {
+        vote: vote.as_ref().map(vote_to_wire),
+        committed: committed.last.as_ref().map(log_id_to_wire),
+        history: Some(position.history.to_wire()),
+        feature_level: FEATURE_LEVEL,
+        cluster_level: opened.state.feature_level()?,
+        // A node that has just started has not tried to reach others yet.
+        reaches_you: parts
+            .is_none_or(|parts| parts.replica.elapsed() < LATELY || parts.replica.agreement.reaches(asker)),
+        is_fit: parts.is_some_and(|parts| parts.replica.is_fit()) && !host.leaving.is_cancelled(),
+        serves: parts.is_some_and(|parts| parts.barrier.fresh_age().is_some_and(|age| age < LATELY)),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        applied: position.applied.map_or(0, |id| id.index),
+        disk_free,
+        disk_size,
+        role: role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
+        certificate_expiry: parts.and_then(|parts| parts.replica.peers.certificate_expiry()).unwrap_or_default(),
+        is_spent: parts.is_some_and(|parts| parts.replica.disk.is_spent()),
+        fingerprint: committed.fingerprint,
+        has_same_entry: committed.has(request.fingerprint),
+        last_log: log.get_log_state().await?.last_log_id.as_ref().map(log_id_to_wire),
+        is_unchecked: !opened.is_checked.load(Ordering::Relaxed),
+        problem: host.problem().unwrap_or_default(),
+        is_held: host.is_held(),
+        wall: clock::wall_ms(),
+        sync_ms: millis(log.sync_time()),
+    })
+}
+
+/// Answer of one node.
+pub struct Heard {
+    /// The answer.
+    pub answer: wire::CompareResponse,
+    history: History,
+    /// True if the node has committed the same entries as this one. `None` if the logs could not be compared.
+    has_same_log: Option<bool>,
+}
+
+/// Asks `nodes` once. Returns the answers.
+pub async fn ask_all(
+    opened: &Opened,
+    peers: &Peers,
+    agreement: &Agreement,
+    nodes: &BTreeMap<u64, NodeInfo>,
+) -> BTreeMap<u64, Heard> {
+    if nodes.is_empty() {
+        return BTreeMap::new();
+    }
+    // A log that cannot be read stops openraft.
+    let committed = Committed::of(opened).await.ok();
+    let request = wire::CompareRequest { fingerprint: committed.as_ref().and_then(|ours| ours.fingerprint) };
+    let answers =
+        join_all(nodes.iter().map(|(id, info)| ask(&opened.me, peers, agreement, (*id, info), request))).await;
+    let heard = nodes.keys().zip(answers).filter_map(|(id, answer)| {
+        let answer = answer?;
+        opened.has_seen_held.fetch_or(answer.is_held, Ordering::Relaxed);
+        let history = History::from_wire(answer.history.as_ref()?).ok()?;
+        let has_same_log = committed.as_ref().and_then(|ours| ours.agrees_with(&answer));
+        Some((*id, Heard { answer, history, has_same_log }))
+    });
+    heard.collect()
+}
+
+async fn ask(
+    me: &Member,
+    peers: &Peers,
+    agreement: &Agreement,
+    (node, info): (u64, &NodeInfo),
+    request: wire::CompareRequest,
+) -> Option<wire::CompareResponse> {
+    let seal = me.seal(node, info).ok()?;
+    let address = peers.locate(node, &info.address);
+    let (mut client, asked) = (peers.raft(&address, &seal, Lane::Control).ok()?, Instant::now());
+    let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.compare(request)).await.ok()?;
+    // A refused connection is a response too: the network works, and only that node has stopped.
+    if answer.as_ref().err().is_none_or(is_refusal) {
+        *lock(&agreement.contact) = Some(Instant::now());
+    }
+    if let Err(status) = &answer
+        && status.code() == Code::PermissionDenied
+    {
+        *lock(&agreement.refused) = Some((Instant::now(), status.message().to_owned()));
+    }
+    let answer = answer.ok()?.into_inner();
+    // This process may have been paused.
+    if asked.elapsed() <= ANSWER_TIMEOUT {
+        agreement.measures.note(node, asked, answer.wall);
+    }
+    Some(answer)
+}
+
+fn is_refusal(status: &Status) -> bool {
+    let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    let mut errors = causes.filter_map(|cause| cause.downcast_ref::<io::Error>());
+    errors.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// The other members.
+pub fn others(me: &Member, membership: &StoredMembership) -> BTreeMap<u64, NodeInfo> {
+    let nodes = membership.membership().nodes().map(|(id, info)| (*id, info.clone()));
+    nodes.filter(|(id, _)| *id != me.node_id).collect()
+}
+
+/// Result of comparing this node's history with the others: `true` if a majority, including this node, has the same history,
+/// `false` if a majority has a different one, and `None` if too few nodes could be compared.
+pub(crate) fn judge(voters: usize, i_vote: bool, opinions: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
+    let opinions = opinions.into_iter().flatten().chain(i_vote.then_some(true));
+    let (same, other): (Vec<bool>, Vec<bool>) = opinions.partition(|same| *same);
+    if other.len() * 2 > voters {
+        return Some(false);
+    }
+    (same.len() * 2 > voters).then_some(true)
+}
+
+/// Compares this node with all members until it stops. Returns the failure if this node must not continue.
+pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
+    let failed = |reason: String| Some(Failure { reason, lasts: false });
+    let mut timer = tokio::time::interval(INTERVAL);
+    timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let (mut server, agreement) = (replica.raft.server_metrics(), &replica.agreement);
+    let (mut refusals, mut members) = (0_u32, 0);
+    loop {
+        // New members are asked at once: their clocks count, and they wait for this call before they are ready.
+        let grown = async {
+            while server.borrow_watched().membership_config.nodes().count() <= members {
+                if server.changed().await.is_err() {
+                    return std::future::pending().await;
+                }
+            }
+        };
+        tokio::select! {
+            _ = timer.tick() => {}
+            () = grown => {}
+            () = replica.stopping.cancelled() => return None,
+        }
+        let membership = server.borrow_watched().membership_config.clone();
+        members = membership.nodes().count();
+        let heard = ask_all(opened, &replica.peers, agreement, &others(&replica.me, &membership)).await;
+        agreement.note(&heard);
+        // Read after the answers have arrived: nodes that were ahead of this one then still have the marks that it has now.
+        let history = match replica.state.position() {
+            Ok(position) => position.history,
+            Err(error) => return failed(error.to_string()),
+        };
+        match agreement.weigh(&replica.me, &membership, &history, &heard) {
+            Some(true) => *lock(&agreement.at) = Some(Instant::now()),
+            Some(false) => {
+                let dir = opened.dir.join("state");
+                // If this fails, the comparison at the next start can still find the difference.
+                _ = replica.options.threads.block(move || files::mark_diverged(&dir)).await;
+                return failed(DIVERGED.to_owned());
+            }
+            None => {}
+        }
+        agreement.note_committed(&heard);
+        let expelled = agreement.expelled();
+        refusals = if expelled.is_some() { refusals + 1 } else { 0 };
+        if let Some(reason) = expelled {
+            replica.refusals.warn(|| format!("this node is not a member of the cluster: {reason}"));
+        }
+        if refusals >= REFUSALS {
+            return Some(members::removal(replica.me.node_id));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_majority_decides_which_history_is_right() {
+        assert_eq!(judge(1, true, []), Some(true));
+        assert_eq!(judge(3, true, [Some(true), Some(false)]), Some(true));
+        assert_eq!(judge(3, true, [Some(false), Some(false)]), Some(false));
+        assert_eq!(judge(3, true, [Some(false), None]), None);
+        assert_eq!(judge(3, false, [Some(true), None, None]), None, "a learner has no voice");
+        assert_eq!(judge(3, false, [Some(false), Some(false), Some(true)]), Some(false));
+    }
+}

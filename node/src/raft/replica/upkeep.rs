@@ -1,0 +1,131 @@
+//! Background tasks: the leader advances replicated time, and every node publishes metrics. `compaction` purges the log.
+
+use super::{Replica, compare, propose};
+use crate::metadata::Command;
+use flotilla_proto::{
+    metadata::{FEATURE_LEVEL, NODE_ID_BASE},
+    wire::metadata as words,
+};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, MissedTickBehavior};
+
+/// Time between two checks from which the process is considered to have been paused.
+const PAUSED: Duration = Duration::from_secs(2);
+
+/// On the leader, writes a `Tick` every `options.tick` and at the start of a term, with the time passed on this node's monotonic
+/// clock. openraft refuses the entry if this node has lost leadership, or if its quorum has not answered for the duration of a
+/// lease. So time without a quorum does not count.
+pub(crate) async fn tick(replica: Arc<Replica>) {
+    let mut server = replica.raft.server_metrics();
+    let mut last: Option<(u64, Instant)> = None;
+    loop {
+        let leader =
+            replica.raft.as_leader().ok().filter(|_| !replica.disk.is_full() && !replica.followers_lack_room());
+        if let Some(leader) = &leader {
+            let term = leader.leader_id().term;
+            let now = Instant::now();
+            let due = match last {
+                Some((of, at)) if of == term => (now - at >= replica.options.tick).then(|| now - at),
+                Some(_) | None => Some(Duration::ZERO),
+            };
+            if let Some(elapsed) = due {
+                let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+                let tick = propose::bare_batch(&replica, Command::Tick(words::Tick { elapsed_ms, term }));
+                if replica.raft.write(tick).with_leader(leader.to_committed_leader_id()).await.is_err() {
+                    return;
+                }
+                last = Some((term, now));
+            }
+        }
+        let wait = match last {
+            Some((_, at)) if leader.is_some() => replica.options.tick.saturating_sub(at.elapsed()),
+            _ => replica.options.tick,
+        };
+        tokio::select! {
+            () = tokio::time::sleep(wait) => {}
+            changed = server.changed() => if changed.is_err() { return },
+            () = replica.stopping.cancelled() => return,
+        }
+    }
+}
+
+/// Waits until a read finds damage in the state, and returns it.
+pub(crate) async fn damage(replica: &Replica) -> String {
+    loop {
+        if let Some(damage) = replica.state.damage() {
+            return damage;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+/// On the leader, raises the cluster's feature level to the highest one that all members support. Without `auto`
+/// (`cluster.autoupgrade`), this happens only in a new cluster, which nobody wants to run with an older version.
+pub(crate) async fn raise_feature_level(replica: &Replica, auto: bool) {
+    // True if this process has taken part in forming the cluster.
+    let is_new = !replica.me.log_seen && replica.me.node_id < NODE_ID_BASE;
+    let Some(known) = common_level(replica).filter(|_| auto || is_new && replica.options.upgrade_new) else { return };
+    let now = replica.state.view().ok().and_then(|view| view.cluster().ok()).map(|cluster| cluster.feature_level);
+    if now.is_none_or(|now| now.max(1) >= known) {
+        return;
+    }
+    let raise = Command::RaiseFeatureLevel(words::RaiseFeatureLevel { level: known });
+    match propose::write_command(replica, raise).await {
+        Ok(Some(_)) => tracing::info!("all nodes support feature level {known}: the cluster uses it from now on"),
+        Ok(None) => {}
+        Err(error) => tracing::warn!(%error, "the feature level could not be raised; it will be tried again"),
+    }
+}
+
+/// Highest feature level that all members support. `None` if one of them has not answered recently.
+fn common_level(replica: &Replica) -> Option<u32> {
+    let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
+    let recent = |id: u64| replica.agreement.last(id).filter(|(ago, _)| *ago < compare::LATELY);
+    let others = compare::others(&replica.me, &membership).into_keys();
+    let levels: Option<Vec<u32>> = others.map(|id| Some(recent(id)?.1.feature_level)).collect();
+    levels?.into_iter().chain([FEATURE_LEVEL]).min()
+}
+
+/// Publishes metrics and logs changes of the leader.
+pub(crate) async fn observe(replica: Arc<Replica>) {
+    let mut timer = tokio::time::interval(Duration::from_millis(500));
+    timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut server = replica.raft.server_metrics();
+    let (mut known, mut looked) = (None, Instant::now());
+    loop {
+        // A paused process cannot hear its leader. The pause does not count as time without a leader.
+        if looked.elapsed() > PAUSED {
+            replica.hear();
+        }
+        looked = Instant::now();
+        let (term, leader, last_log) = {
+            let metrics = replica.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (metrics.current_term, metrics.current_leader, metrics.last_log_index.unwrap_or(0))
+        };
+        replica.hear_quorum();
+        let applied = replica.state.applied_index();
+        if leader != known {
+            if let Some(leader) = leader {
+                replica.metrics.leader_changes.inc();
+                tracing::info!(raft.term = term, raft.leader = leader, "node {leader} is the leader");
+            } else {
+                tracing::warn!(raft.term = term, "no leader is known");
+            }
+            known = leader;
+        }
+        let figure = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
+        replica.metrics.term.set(figure(term));
+        replica.metrics.leader.set(figure(leader.unwrap_or(0)));
+        replica.metrics.is_leader.set(i64::from(replica.is_leader()));
+        replica.metrics.applied_index.set(figure(applied));
+        replica.metrics.lag.set(figure(last_log.saturating_sub(applied)));
+        replica.metrics.log_bytes.set(figure(replica.log.disk_bytes()));
+        tokio::select! {
+            _ = timer.tick() => {}
+            changed = server.changed() => if changed.is_err() { return },
+            () = replica.stopping.cancelled() => return,
+        }
+    }
+}

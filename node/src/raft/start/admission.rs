@@ -1,0 +1,373 @@
+//! Checks of a starting node before it votes. openraft trusts the local disk, but that can be an old copy.
+//!
+//! The node asks all others. It adopts the highest vote that any of them knows, because it may have given that vote before. It also
+//! remembers the last entry that any of them knows to be committed. It does not campaign while it lacks this entry, and gives no
+//! vote to a candidate that lacks it. So entries that an old disk had acknowledged are not lost as long as one node has them.
+//!
+//! If the cluster has no leader, all disks may be old. The node then also asks the archive (`witness`). If no node has the last
+//! archived entry, one of them completes its log from the archive, and passes the entries on as the leader.
+
+use crate::raft::replica::step::{Log, Role, Step, step};
+
+use super::bootstrap;
+use crate::raft::{
+    error::Error,
+    host::Host,
+    replica::{
+        compare::{self, Agreement, DIVERGED, Heard},
+        opened::Opened,
+        witness::{self, Failure, Finding, Objection, Testimony, Unread},
+    },
+    status,
+    storage::state_machine::files,
+    types::{log_id_from_wire, vote_from_wire},
+};
+use flotilla_proto::metadata::FEATURE_LEVEL;
+use futures_util::future::join_all;
+use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Time for which a starting node waits for nodes that do not answer. They may be starting too, or be gone.
+const START_PATIENCE: Duration = Duration::from_secs(2);
+/// The same before a log is completed from the archive. The missing node may have changes that were not archived yet.
+const COMPLETE_PATIENCE: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(50);
+/// Pause between two rounds of questions while the node waits.
+const PAUSE: Duration = Duration::from_millis(200);
+/// Time after which a waiting node asks the blob store again.
+const CONSULT_AGAIN: Duration = Duration::from_secs(2);
+
+/// Reason why a node has not started Raft.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// Cause and next step.
+    pub reason: String,
+    /// True if the node starts as soon as enough others do.
+    pub is_for_others: bool,
+}
+
+impl Wait {
+    fn because(reason: String) -> Self {
+        Self { reason, is_for_others: false }
+    }
+}
+
+/// Returns when this node may vote. Fails if a majority has a different history, or if the blob store is not that of this cluster.
+pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, Error> {
+    let mut check = Check {
+        host,
+        opened,
+        agreement: Agreement::default(),
+        begun: Instant::now(),
+        consulted: None,
+        led_since: None,
+    };
+    let mut heard = check.ask(START_PATIENCE).await;
+    while let Some(wait) = check.round(&heard).await? {
+        if host.wait.get().is_none_or(|before| *before != wait) && !wait.is_for_others {
+            tracing::error!("this node serves nothing: {}", wait.reason);
+        }
+        opened.has_seen_held.fetch_or(!wait.is_for_others, Ordering::Relaxed);
+        host.wait.store(Some(Arc::new(wait)));
+        sleep(PAUSE).await;
+        heard = check.ask(Duration::ZERO).await;
+    }
+    check.adopt(&heard).await.map_err(unreadable)?;
+    if host.options.witness.is_some() {
+        opened.set_running(true);
+    }
+    Ok(check.agreement)
+}
+
+struct Check<'a> {
+    host: &'a Arc<Host>,
+    opened: &'a Arc<Opened>,
+    agreement: Agreement,
+    begun: Instant,
+    /// Time since which other nodes name a leader.
+    led_since: Option<Instant>,
+    /// Last answer of the blob store, and its time.
+    consulted: Option<(Instant, Consulted)>,
+}
+
+/// Answer of the blob store.
+#[derive(Clone)]
+enum Consulted {
+    /// It has no objection.
+    Agrees,
+    /// The log lacks the entries of this archive after an index.
+    IsAhead(Arc<Testimony>, u64),
+    /// The log has another entry than the archive at this index, or before.
+    Differs(u64),
+    /// The node must wait.
+    Objects(String),
+}
+
+impl Check<'_> {
+    /// Asks the other members, and those that do not answer again for `patience`.
+    async fn ask(&self, patience: Duration) -> BTreeMap<u64, Heard> {
+        let Opened { me, membership, .. } = &**self.opened;
+        let (mut silent, mut heard) = (compare::others(me, membership), BTreeMap::new());
+        let deadline = Instant::now() + patience;
+        loop {
+            heard.extend(compare::ask_all(self.opened, &self.host.peers, &self.agreement, &silent).await);
+            silent.retain(|id, _| !heard.contains_key(id));
+            if silent.is_empty() || Instant::now() >= deadline {
+                return heard;
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Reason to wait, if there is one.
+    async fn round(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Option<Wait>, Error> {
+        // This version would refuse the leader's entries forever.
+        let ahead = heard.values().filter(|heard| heard.answer.cluster_level > FEATURE_LEVEL).count();
+        if ahead * 2 > heard.len() {
+            return Err(Error::Newer("the cluster".to_owned()));
+        }
+        let (opened, dir) = (self.opened, self.opened.dir.join("state"));
+        let history = opened.state.position().map_err(unreadable)?.history;
+        if self.agreement.weigh(&opened.me, &opened.membership, &history, heard) == Some(false) {
+            files::mark_diverged(&dir).map_err(|error| Error::Unusable(dir.clone(), error))?;
+        }
+        if files::has_diverged(&dir) {
+            if self.has_own_changes().await {
+                files::mark_lost(&dir).map_err(|error| Error::Unusable(dir.clone(), error))?;
+            }
+            return Err(Error::damaged(dir, DIVERGED));
+        }
+        if !opened.is_checked.load(Ordering::Relaxed) {
+            if let Some(address) = self.original().await {
+                let advice = "stop this node";
+                return Ok(Some(Wait::because(format!(
+                    "this data directory is a copy of that of the node at {address}: {advice}"
+                ))));
+            }
+            if let Some(wait) = self.check_archive(heard).await? {
+                return Ok(Some(wait));
+            }
+            opened.is_checked.store(true, Ordering::Relaxed);
+        }
+        Ok(self.agreement.dispute().map(Wait::because))
+    }
+
+    /// Address of this node in the membership, if it has another one now.
+    fn old_address(&self) -> Option<&String> {
+        let Opened { me, membership, .. } = &**self.opened;
+        Some(&membership.membership().get_node(&me.node_id)?.address)
+            .filter(|old| !old.is_empty() && **old != me.info.address)
+    }
+
+    /// The old address of this node, if another process with its disk id runs there.
+    async fn original(&self) -> Option<String> {
+        let (answer, me) = (bootstrap::ask(self.host, self.old_address()?).await?, &self.opened.me.info);
+        (answer.disk_id == me.disk_id.0.as_slice() && answer.address != me.address).then_some(answer.address)
+    }
+
+    /// Compares the log with the archive, unless the cluster has a leader. Returns the reason to wait, if there is one.
+    async fn check_archive(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Option<Wait>, Error> {
+        if self.host.options.witness.is_none() || self.opened.store.is_none() || self.has_leader(heard).await {
+            return Ok(None);
+        }
+        let (archive, after) = match self.consult(heard).await? {
+            Consulted::Agrees => return Ok(None),
+            Consulted::Objects(reason) => return Ok(Some(Wait::because(reason))),
+            Consulted::Differs(index) => {
+                let right = heard.iter().find(|(id, heard)| !heard.answer.is_unchecked && self.agreement.differs(**id));
+                let outvoted = |(id, _)| {
+                    format!(
+                        "this node has a different history than node {id} and the archive: start the other voters. This node \
+                         then keeps its data in the folder `damaged`, and joins them again"
+                    )
+                };
+                return Ok(Some(Wait::because(right.map_or_else(|| diverged(index), outvoted))));
+            }
+            Consulted::IsAhead(archive, after) => (archive, after),
+        };
+        let (end, logs) = (log_id_from_wire(&archive.end), self.logs(heard).await.map_err(unreadable)?);
+        let (members, me) = (self.opened.membership.membership(), self.opened.me.node_id);
+        let answers = |id: u64| logs.iter().any(|log| log.id == id);
+        let lacking = status::no_majority(members, answers);
+        let is_late = self.begun.elapsed() >= COMPLETE_PATIENCE;
+        let are_enough = lacking.is_none() && (is_late || members.voter_ids().all(answers));
+        // A node that has joined since may need the vote of this one.
+        match if self.opened.was_called_by_newer() { Step::Follow } else { step(me, end, &logs, are_enough) } {
+            Step::Follow => {
+                self.agreement.note_archived(end);
+                Ok(None)
+            }
+            Step::Complete => self.complete(archive, after).await,
+            Step::Wait => {
+                let behind = || {
+                    let stuck = heard.iter().find(|(_, heard)| heard.answer.is_held);
+                    stuck.map_or_else(
+                        || "the disks are older than the archive: waiting for a node to take its changes".to_owned(),
+                        |(id, heard)| format!("node {id} does not vote: {}", heard.answer.problem),
+                    )
+                };
+                Ok(Some(Wait { reason: lacking.unwrap_or_else(behind), is_for_others: true }))
+            }
+        }
+    }
+
+    /// True if another node serves. The members may have changed since this node ran, so `cluster.peers` count, too.
+    async fn has_leader(&mut self, heard: &BTreeMap<u64, Heard>) -> bool {
+        if heard.values().any(|heard| heard.answer.serves) {
+            return true;
+        }
+        if self.consulted.is_none() {
+            return false;
+        }
+        let members = self.opened.membership.membership().nodes().map(|(_, info)| &info.address);
+        let peers = self.host.cluster.iter().flat_map(|cluster| &cluster.peers);
+        let addresses: BTreeSet<&String> = members.chain(peers).filter(|address| !address.is_empty()).collect();
+        let asked = Instant::now();
+        let answers = join_all(addresses.into_iter().map(|address| bootstrap::ask(self.host, address))).await;
+        let ours = Some(&self.opened.me.cluster_id);
+        let is_led =
+            answers.iter().flatten().any(|answer| answer.cluster_id.as_ref() == ours && answer.leader.is_some());
+        // A node names its last leader for a while after its start, and after the quorum was lost.
+        self.led_since = is_led.then(|| self.led_since.unwrap_or_else(Instant::now));
+        self.led_since.is_some_and(|since| asked.saturating_duration_since(since) > self.host.options.leader_memory())
+    }
+
+    /// The logs of the members that answer, and that of this node.
+    async fn logs(&self, heard: &BTreeMap<u64, Heard>) -> io::Result<Vec<Log>> {
+        let last = self.opened.log.clone().get_log_state().await?.last_log_id;
+        let me = Log { id: self.opened.me.node_id, last, role: Role::Waiting };
+        Ok(heard.iter().map(|(id, heard)| Log::of(*id, &heard.answer)).chain([me]).collect())
+    }
+
+    /// Asks the blob store, unless its last answer is recent.
+    async fn consult(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Consulted, Error> {
+        if let Some((_, consulted)) = self.consulted.as_ref().filter(|(at, _)| at.elapsed() < CONSULT_AGAIN) {
+            return Ok(consulted.clone());
+        }
+        let (witness, opened) = (self.host.options.witness.clone(), self.opened.clone());
+        if self.consulted.is_none() {
+            let reason = "comparing the metadata with the blob store; nothing is served until the store answers";
+            self.host.wait.store(Some(Arc::new(Wait { reason: reason.to_owned(), is_for_others: true })));
+        }
+        // Otherwise a member that runs would answer the call.
+        let have_all_moved = self.old_address().is_some() && heard.values().all(|heard| heard.answer.role.is_empty());
+        let consult = async move {
+            let (Some(witness), Some(store)) = (witness, &opened.store) else { return Ok(Consulted::Agrees) };
+            let archive = match witness.consult(store).await {
+                Ok(archive) => archive,
+                Err(Objection::Wait(reason)) => return Ok(Consulted::Objects(reason)),
+                Err(Objection::Fail(reason)) => return Err(Error::WrongStore(reason)),
+            };
+            let Some(archive) = archive else { return Ok(Consulted::Agrees) };
+            let applied = opened.state.position().map_err(unreadable)?.applied;
+            let consulted = match witness::examine(&opened.log, applied, &archive).await {
+                Ok(Finding::Current) => Consulted::Agrees,
+                Ok(Finding::Behind(after)) => Consulted::IsAhead(Arc::new(archive), after),
+                Ok(Finding::Diverged(index)) => Consulted::Differs(index),
+                Err(failure) => return obstacle(failure).map(Consulted::Objects),
+            };
+            // A copy of a cluster that still runs was made while it ran, or is behind it.
+            let may_be_copy = opened.was_running || !matches!(consulted, Consulted::Agrees);
+            if may_be_copy && (have_all_moved || opened.membership.nodes().count() == 1) {
+                return Ok(witness.ensure_alone(store).await.map_or_else(Consulted::Objects, |()| consulted));
+            }
+            Ok(consulted)
+        };
+        let consulted = self.outside(consult).await?;
+        self.consulted = Some((Instant::now(), consulted.clone()));
+        Ok(consulted)
+    }
+
+    /// Completes the log from the archive. Returns the reason to wait if that fails.
+    async fn complete(&mut self, archive: Arc<Testimony>, after: u64) -> Result<Option<Wait>, Error> {
+        let (log, applied) = (self.opened.log.clone(), *self.opened.state.applied().borrow());
+        let complete = async move {
+            match witness::complete(&log, applied, after, &archive).await {
+                Ok(last) => Ok(Ok(last)),
+                Err(failure) => obstacle(failure).map(Err),
+            }
+        };
+        match self.outside(complete).await? {
+            Ok(last) => {
+                let first = after + 1;
+                tracing::warn!("the disks are older than the archive: took the log entries {first} to {last} from it");
+                Ok(None)
+            }
+            Err(reason) => {
+                self.consulted = Some((Instant::now(), Consulted::Objects(reason.clone())));
+                Ok(Some(Wait::because(reason)))
+            }
+        }
+    }
+
+    /// True unless the archive shows that the other history has all pushes and deletions of this one.
+    async fn has_own_changes(&self) -> bool {
+        let (witness, opened) = (self.host.options.witness.clone(), self.opened.clone());
+        let compare = async move {
+            let archive = witness?.consult(opened.store.as_ref()?).await.ok()??;
+            let applied = *opened.state.applied().borrow();
+            witness::has_own_changes(&opened.log, applied, &archive).await.ok()
+        };
+        self.outside(async move { Ok(compare.await) }).await.ok().flatten().unwrap_or(true)
+    }
+
+    /// Runs work that uses the blob store. Its connections must not belong to the runtime of Raft.
+    async fn outside<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        AbortOnDropHandle::new(self.host.outside.spawn(work)).await.map_err(|error| Error::Raft(error.to_string()))?
+    }
+
+    /// Adopts the highest vote, and the last entry that is known to be committed.
+    async fn adopt(&self, heard: &BTreeMap<u64, Heard>) -> io::Result<()> {
+        let mut log = self.opened.log.clone();
+        let mine = log.read_vote().await?;
+        let votes = heard.values().map(|heard| vote_from_wire(heard.answer.vote.as_ref()).ok());
+        let highest = votes.fold(mine, |known, vote| if vote > known { vote } else { known });
+        if let Some(vote) = highest.filter(|_| highest != mine) {
+            log.save_vote(&vote).await?;
+        }
+        self.agreement.note_committed(heard);
+        let last = log.get_log_state().await?.last_log_id;
+        if !self.agreement.is_complete(last) {
+            let ends = last.map_or(0, |id| id.index);
+            let known = self.agreement.committed().map_or(0, |id| id.index);
+            tracing::warn!(
+                "the log ends at entry {ends}, but entry {known} is committed: not campaigning before it arrives"
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Advice if the log and the archive have different entries at `index`.
+pub fn diverged(index: u64) -> String {
+    format!(
+        "the disks and the archive have different histories, from entry {index} or earlier. Both are kept: to continue with the \
+         archive, run `flotillactl store yield` on every node; to continue with the disks, see docs/backup.md"
+    )
+}
+
+/// Reason to wait after a failure, or the error that ends the node.
+fn obstacle(failure: Failure) -> Result<String, Error> {
+    match failure {
+        Failure::Local(error) => Err(error),
+        Failure::Archive(Unread::Away(reason)) => Ok(reason),
+        Failure::Archive(Unread::Lacks { reason, .. }) => Ok(format!(
+            "the disks are older than the archive, and cannot be completed from it ({reason}): run `flotillactl store yield` on \
+             every node to restore the archive; see docs/backup.md"
+        )),
+    }
+}
+
+fn unreadable(error: io::Error) -> Error {
+    Error::Io("the log or the state could not be read", error)
+}

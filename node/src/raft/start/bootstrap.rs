@@ -1,0 +1,571 @@
+//! Assigns a node its id. If a cluster is running, the node joins it. A new cluster is formed only if exactly the expected number
+//! of disks is found and none of them belongs to a cluster. The node with the smallest disk id then proposes the list of first
+//! voters, every other node promises on disk to be part of this list and no other, and the proposer initializes the cluster. A
+//! disk makes only one promise, so two lists can never both become clusters.
+//!
+//! If the blob store has the metadata of an earlier cluster, the node with the smallest disk id restores it instead
+//! (`offline::Origin`), and the others join it.
+
+use crate::raft::{
+    error::{Error, Failure},
+    host::Host,
+    members,
+    offline::{self, format1},
+    replica::{Replica, compare},
+    storage::identity::{Member, Promise},
+    types::{DiskId, NodeInfo, node_info_from_wire, node_info_to_wire},
+};
+use flotilla_proto::wire::cluster::{self as wire, join_response::Result as Answer};
+use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use openraft::{
+    async_runtime::watch::WatchReceiver as _,
+    errors::{InitializeError, RaftError},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+const DISCOVER_TIMEOUT: Duration = Duration::from_millis(500);
+/// Longer than for other calls, because a join waits for a change of the membership.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause between two rounds of requests to the peers.
+const POLL: Duration = Duration::from_millis(50);
+/// Number of rounds after which the pause is [`POLL_SLOW`].
+const POLLS_QUICK: u32 = 200;
+const POLL_SLOW: Duration = Duration::from_millis(500);
+/// Pause between two searches for members that do not answer.
+const SEEK_PAUSE: Duration = Duration::from_secs(2);
+
+/// Number of consecutive rounds in which a planned cluster could not be formed, after which this node gives it up.
+const HOPELESS_ROUNDS: u32 = 6;
+
+/// Assigns this node its id and starts its replica. Returns when that is done or the node stops. A node with a damaged disk joins
+/// as a new node, if there is a cluster to join.
+pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
+    match host.stopping.run_until_cancelled(format1::upgrade(&host)).await {
+        Some(upgraded) => upgraded?,
+        None => return Ok(()),
+    }
+    let damage = match host.identity.damage() {
+        Some(damage) => damage,
+        None => match begin_or_go_on(&host).await {
+            Err(error @ Error::Damaged { .. }) => error,
+            done => return done,
+        },
+    };
+    let Some(cluster) = host.cluster.as_ref().filter(|cluster| cluster.peers.len() > 1) else { return Err(damage) };
+    tracing::error!(
+        "{damage}: this node will move its data aside and join as a new node once the other nodes have a leader"
+    );
+    let damage = Arc::new(damage);
+    host.damage.store(Some(damage.clone()));
+    let (mut rounds, mut led_since) = (0_u32, None::<Instant>);
+    loop {
+        let asked = Instant::now();
+        let answers = join_all(cluster.peers.iter().map(|peer| ask(&host, peer))).await;
+        let answers: Vec<_> = answers.into_iter().flatten().collect();
+        led_since = has_leader(&answers).then(|| led_since.unwrap_or_else(Instant::now));
+        // Nodes name their last leader for a while after the quorum was lost, and after a start. Without a quorum, this node could
+        // not join, and its data would be needed for a repair.
+        if led_since.is_some_and(|since| asked.saturating_duration_since(since) > host.options.leader_memory()) {
+            break;
+        }
+        rounds = rounds.saturating_add(1);
+        if rounds.is_multiple_of(20) {
+            tracing::error!("{damage}: still waiting for the other nodes to have a leader; see docs/damage.md");
+        }
+        if host.stopping.run_until_cancelled(tokio::time::sleep(POLL_SLOW)).await.is_none() {
+            return Ok(());
+        }
+    }
+    {
+        let _turn = host.turn.lock().await;
+        start_over(&host).await?;
+    }
+    host.damage.store(None);
+    tracing::warn!("moved the damaged data to the folder `damaged` of the data directory; joining as a new node");
+    discover(&host).await
+}
+
+/// True if a node names a leader. If that leader has answered, it must agree: only it knows if it has a quorum.
+fn has_leader(answers: &[wire::DiscoverResponse]) -> bool {
+    let agrees = |leader| answers.iter().all(|answer| answer.node_id != leader || answer.leader == Some(leader));
+    answers.iter().filter_map(|answer| answer.leader).any(agrees)
+}
+
+/// Moves the old data aside and creates a new disk id. The caller holds `turn`.
+async fn start_over(host: &Arc<Host>) -> Result<(), Error> {
+    let host = host.clone();
+    let started = host.options.threads.block(move || host.identity.start_over()).await;
+    let started = started.map_err(std::io::Error::other).and_then(|started| started);
+    started.map_err(|error| Error::Io("the damaged data could not be moved to the folder `damaged`", error))
+}
+
+async fn begin_or_go_on(host: &Arc<Host>) -> Result<(), Error> {
+    let identity = host.identity.get();
+    if let Some(member) = identity.member {
+        let _turn = host.turn.lock().await;
+        let replica = host.start_replica(&member.cluster_id, member.node_id, member.log_seen).await?;
+        if member.log_seen {
+            return Ok(());
+        }
+        if host.cluster.is_none() {
+            return resume_alone(host, &replica).await;
+        }
+        tracing::info!("this node has no log yet; waiting for the leader to send it");
+        settle_later(host, replica);
+        return Ok(());
+    }
+    if let Some(promise) = identity.promise {
+        return resume(host, promise).await;
+    }
+    match &host.cluster {
+        None => {
+            if restore(host, BTreeSet::new()).await? {
+                return Ok(());
+            }
+            let _turn = host.turn.lock().await;
+            begin_alone(host).await
+        }
+        Some(_) => discover(host).await,
+    }
+}
+
+/// Forms a cluster of this node alone.
+async fn begin_alone(host: &Arc<Host>) -> Result<(), Error> {
+    let member = Member { cluster_id: uuid::Uuid::new_v4().to_string(), node_id: 1, log_seen: false };
+    write_identity(host, Some(member.clone()), None).await?;
+    let replica = host.start_replica(&member.cluster_id, member.node_id, false).await?;
+    resume_alone(host, &replica).await
+}
+
+async fn resume_alone(host: &Arc<Host>, replica: &Arc<Replica>) -> Result<(), Error> {
+    initialize(replica, [(replica.me.node_id, host.info())].into()).await?;
+    settle_later(host, replica.clone());
+    Ok(())
+}
+
+/// Continues with a promise that is on disk: the first node of the list initializes the cluster, the others wait for it.
+async fn resume(host: &Arc<Host>, promise: Promise) -> Result<(), Error> {
+    let disk_id = host.identity.get().disk_id;
+    let node_id = promise.node_of(disk_id).ok_or_else(|| Error::Raft("this disk is not in the promise".to_owned()))?;
+    let replica = {
+        let _turn = host.turn.lock().await;
+        host.start_replica(&promise.cluster_id, node_id, false).await?
+    };
+    host.spawn(withdraw(host.clone(), replica.clone(), promise.clone()));
+    let is_first = promise.nodes.keys().next() == Some(&node_id);
+    if is_first && !replica.raft.is_initialized().await.map_err(|fatal| Error::Raft(fatal.to_string()))? {
+        gather_promises(host, &promise).await;
+        if host.stopping.is_cancelled() {
+            return Ok(());
+        }
+        initialize(&replica, promise.nodes.clone()).await?;
+    }
+    settle_later(host, replica);
+    Ok(())
+}
+
+fn settle_later(host: &Arc<Host>, replica: Arc<Replica>) {
+    host.spawn(settle(host.clone(), replica));
+}
+
+/// Waits until this node has the cluster's log. Then replaces the promise by a membership with `log_seen`, so that a log that is
+/// missing later counts as lost.
+async fn settle(host: Arc<Host>, replica: Arc<Replica>) {
+    let mut server = replica.raft.server_metrics();
+    while server.borrow_watched().committed_membership_config.membership().nodes().next().is_none() {
+        tokio::select! {
+            changed = server.changed() => if changed.is_err() { return },
+            () = host.stopping.cancelled() => return,
+        }
+    }
+    let _turn = host.turn.lock().await;
+    let member = Member { cluster_id: replica.me.cluster_id.clone(), node_id: replica.me.node_id, log_seen: true };
+    if let Err(error) = write_identity(&host, Some(member), None).await {
+        tracing::warn!(%error, "cannot record in the identity files that this node has received the log");
+    }
+}
+
+/// Asks all peers until this node joins a cluster, forms one, or has promised to be part of one.
+async fn discover(host: &Arc<Host>) -> Result<(), Error> {
+    let Some(cluster) = host.cluster.clone() else { return Ok(()) };
+    {
+        // This may change the disk id. Another node may have started this one's replica already.
+        let (_turn, identity) = (host.turn.lock().await, host.identity.get());
+        if host.options.origin.is_some() && identity.promise.is_none() && identity.member.is_none() {
+            offline::clear(&host.dir, &host.identity)?;
+        }
+    }
+    let me = host.info();
+    let others: Vec<_> = cluster.peers.iter().filter(|peer| **peer != me.address).cloned().collect();
+    let mut rounds = 0_u32;
+    loop {
+        if host.stopping.is_cancelled() {
+            return Ok(());
+        }
+        let answers = join_all(others.iter().map(|peer| ask(host, peer))).await;
+        let silent = others.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
+        let silent: Vec<&str> = silent.map(|(peer, _)| peer.as_str()).collect();
+        host.silent_peers.store((!silent.is_empty()).then(|| Arc::new(silent.join(", "))));
+        if host.identity.get().promise.is_some() {
+            // `promise` has started the replica, or is about to.
+            return Ok(());
+        }
+        let seen: Vec<_> =
+            answers.iter().flatten().filter(|answer| answer.disk_id != me.disk_id.0.as_slice()).collect();
+        let waits = seen.iter().find(|answer| !answer.obstacle.is_empty());
+        let waits = waits.map(|answer| Arc::new(format!("the node at {} waits: {}", answer.address, answer.obstacle)));
+        host.peer_obstacle.store(waits);
+        let running = seen.iter().any(|answer| answer.initialized);
+        if running {
+            if join(host, &others, &me).await? {
+                return Ok(());
+            }
+        } else if answers.iter().all(Option::is_some) {
+            let mut disks: BTreeMap<DiskId, NodeInfo> = [(me.disk_id, me.clone())].into();
+            let fresh = seen.iter().all(|answer| answer.cluster_id.is_none() && answer.promise.is_none());
+            disks.extend(seen.iter().filter_map(|answer| {
+                let (disk_id, address) = (DiskId::from_bytes(&answer.disk_id)?, answer.address.clone());
+                Some((disk_id, NodeInfo { name: address.clone(), address, disk_id }))
+            }));
+            let count = disks.len();
+            let expected = count == cluster.bootstrap_expect;
+            let smallest = disks.keys().next() == Some(&me.disk_id);
+            if fresh && expected && smallest {
+                // Without peers, the address says nothing about the machine.
+                let group = disks.values().map(|info| info.address.clone()).filter(|_| !cluster.peers.is_empty());
+                if restore(host, group.collect()).await? || begin(host, disks).await? {
+                    return Ok(());
+                }
+            }
+            if !expected && rounds % 100 == 20 {
+                tracing::warn!(
+                    seen = count,
+                    expected = cluster.bootstrap_expect,
+                    "cannot form a cluster: the number of nodes is not cluster.bootstrapexpect; check cluster.peers"
+                );
+            }
+        }
+        rounds = rounds.saturating_add(1);
+        let pause = if rounds < POLLS_QUICK { POLL } else { POLL_SLOW };
+        if host.stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+/// Restores the metadata of an earlier cluster, and starts as the only member of its successor. Returns `false` if there is
+/// nothing to restore. `group` has the addresses of the empty nodes that form the cluster.
+async fn restore(host: &Arc<Host>, group: BTreeSet<String>) -> Result<bool, Error> {
+    let Some(origin) = &host.options.origin else { return Ok(false) };
+    offline::clear(&host.dir, &host.identity)?;
+    host.is_restoring.store(true, Ordering::Relaxed);
+    let restored = host.stopping.run_until_cancelled(origin.restore(&host.dir, host.info(), group)).await;
+    let Some(restored) = restored.transpose()?.flatten() else {
+        host.is_restoring.store(false, Ordering::Relaxed);
+        return Ok(host.stopping.is_cancelled());
+    };
+    let _turn = host.turn.lock().await;
+    let identity = host.identity.get();
+    if identity.promise.is_none() && identity.member.is_none() {
+        let member = restored.install(&host.dir, &host.identity).await?;
+        host.start_replica(&member.cluster_id, member.node_id, member.log_seen).await?;
+    }
+    Ok(true)
+}
+
+/// Proposes a cluster of `disks` and forms it. Returns `false` if this disk has joined or promised to join another cluster in the
+/// meantime.
+async fn begin(host: &Arc<Host>, disks: BTreeMap<DiskId, NodeInfo>) -> Result<bool, Error> {
+    let promise =
+        Promise { cluster_id: uuid::Uuid::new_v4().to_string(), nodes: (1..).zip(disks.into_values()).collect() };
+    {
+        let _turn = host.turn.lock().await;
+        let identity = host.identity.get();
+        if identity.promise.is_some() || identity.member.is_some() {
+            return Ok(false);
+        }
+        write_identity(host, None, Some(promise.clone())).await?;
+    }
+    tracing::info!(raft.cluster = promise.cluster_id, "forming a cluster of {} nodes", promise.nodes.len());
+    resume(host, promise).await?;
+    Ok(true)
+}
+
+/// Waits until every other node of the list has promised or this node stops.
+async fn gather_promises(host: &Arc<Host>, promise: &Promise) {
+    let me = host.identity.get().disk_id;
+    let request = wire::PromiseRequest {
+        cluster_id: promise.cluster_id.clone(),
+        nodes: promise.nodes.iter().map(|(id, info)| node_info_to_wire(*id, info)).collect(),
+        cluster_name: host.cluster_name().to_owned(),
+    };
+    let request = &request;
+    let asked = promise.nodes.values().filter(|info| info.disk_id != me).map(|info| async move {
+        let mut attempts = 0_u32;
+        while !host.stopping.is_cancelled() {
+            match ask_promise(host, &info.address, request.clone()).await {
+                Ok(()) => return,
+                Err(reason) if attempts % 20 == 19 => {
+                    tracing::warn!(reason, "{} has not agreed to be part of the new cluster yet", info.address);
+                }
+                Err(_) => {}
+            }
+            attempts = attempts.saturating_add(1);
+            tokio::time::sleep(POLL).await;
+        }
+    });
+    asked.collect::<FuturesUnordered<_>>().collect::<()>().await;
+}
+
+async fn ask_promise(host: &Host, address: &str, request: wire::PromiseRequest) -> Result<(), String> {
+    let mut client = host.peers.join(address).map_err(|status| status.message().to_owned())?;
+    let answer = tokio::time::timeout(JOIN_TIMEOUT, client.promise(request)).await.map_err(|_| "no answer")?;
+    let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
+    if answer.promised { Ok(()) } else { Err(answer.reason) }
+}
+
+/// Writes the promise to be part of this list to disk and starts the replica with the id that the list gives this disk.
+pub async fn promise(host: &Arc<Host>, request: wire::PromiseRequest) -> Result<(), String> {
+    let expected = host.cluster.as_ref().map(|cluster| cluster.bootstrap_expect);
+    if request.cluster_name != host.cluster_name() {
+        return Err(format!("cluster.name is {:?} here", host.cluster_name()));
+    }
+    if expected != Some(request.nodes.len()) {
+        return Err(format!("cluster.bootstrapexpect is {} here", expected.unwrap_or(0)));
+    }
+    let nodes = request.nodes.iter().map(node_info_from_wire).collect::<Result<BTreeMap<_, _>, _>>();
+    let nodes = nodes.map_err(|error| error.to_string())?;
+    let promise = Promise { cluster_id: request.cluster_id, nodes };
+    let _turn = host.turn.lock().await;
+    let identity = host.identity.get();
+    let node_id = promise.node_of(identity.disk_id).ok_or("this disk is not in the list of first voters")?;
+    match (&identity.member, &identity.promise) {
+        (Some(member), _) if member.cluster_id == promise.cluster_id => return Ok(()),
+        (Some(member), _) => return Err(format!("this disk belongs to cluster {}", member.cluster_id)),
+        (None, Some(made)) if *made == promise => {}
+        (None, Some(made)) => return Err(format!("this disk has promised to be part of cluster {}", made.cluster_id)),
+        (None, None) => {
+            write_identity(host, None, Some(promise.clone())).await.map_err(|error| error.to_string())?;
+        }
+    }
+    let replica = host.start_replica(&promise.cluster_id, node_id, false).await.map_err(|error| error.to_string())?;
+    host.spawn(withdraw(host.clone(), replica.clone(), promise));
+    settle_later(host, replica);
+    Ok(())
+}
+
+/// Withdraws this node from a planned cluster that can never be formed because a disk of the list is gone: all peers answer, none
+/// has the cluster's log, and a disk of the list is not among them. This is safe: if the cluster had acknowledged anything, one
+/// of the peers would have its log, unless a majority of its disks is lost.
+async fn withdraw(host: Arc<Host>, replica: Arc<Replica>, promise: Promise) {
+    let Some(cluster) = host.cluster.clone() else { return };
+    let mut hopeless = 0_u32;
+    while hopeless < HOPELESS_ROUNDS {
+        if host.stopping.run_until_cancelled(tokio::time::sleep(POLL_SLOW)).await.is_none() || !is_empty(&replica) {
+            return;
+        }
+        let answers = join_all(cluster.peers.iter().map(|peer| ask(&host, peer))).await;
+        let Some(answers) = answers.into_iter().collect::<Option<Vec<_>>>() else {
+            hopeless = 0;
+            continue;
+        };
+        let is_there = |disk: &DiskId| answers.iter().any(|answer| answer.disk_id == disk.0.as_slice());
+        let is_hopeless = answers.iter().all(|answer| !answer.initialized)
+            && promise.nodes.values().any(|info| !is_there(&info.disk_id));
+        hopeless = if is_hopeless { hopeless + 1 } else { 0 };
+    }
+    let _turn = host.turn.lock().await;
+    // The cluster may have been formed since the last check.
+    if !is_empty(&replica) {
+        return;
+    }
+    match start_over(&host).await {
+        Ok(()) => host.fail("a disk of the planned cluster is gone: this node starts over".to_owned(), false),
+        Err(error) => tracing::warn!(%error, "cannot withdraw from a planned cluster whose disk is gone"),
+    }
+}
+
+/// Asks the running cluster to add this node. Returns `false` if the caller should try again.
+async fn join(host: &Arc<Host>, others: &[String], me: &NodeInfo) -> Result<bool, Error> {
+    let mut addresses: Vec<String> = others.to_vec();
+    let mut asked = 0;
+    // A node that is not the leader answers with the address of the leader.
+    while let Some(address) = addresses.get(asked).cloned() {
+        asked += 1;
+        match ask_to_join(host, &address, me).await {
+            Some(Answer::Joined(joined)) => {
+                let _turn = host.turn.lock().await;
+                let identity = host.identity.get();
+                if identity.promise.is_some() || identity.member.is_some() {
+                    return Ok(true);
+                }
+                let member = Member { cluster_id: joined.cluster_id, node_id: joined.node_id, log_seen: false };
+                write_identity(host, Some(member.clone()), None).await?;
+                settle_later(host, host.start_replica(&member.cluster_id, member.node_id, false).await?);
+                return Ok(true);
+            }
+            Some(Answer::NotLeader(wire::NotLeader { address, .. }))
+                if !address.is_empty() && !addresses.contains(&address) =>
+            {
+                addresses.push(address);
+            }
+            Some(Answer::Refused(reason)) if host.refusal.get().is_none_or(|last| *last != reason) => {
+                tracing::warn!(reason, "the cluster refused this node");
+                host.refusal.store(Some(Arc::new(reason)));
+            }
+            Some(Answer::Refused(_) | Answer::NotLeader(_)) | None => {}
+        }
+    }
+    Ok(false)
+}
+
+/// Searches for members that do not answer, at the addresses in `cluster.peers` and in the membership. If the addresses of a
+/// majority have changed, no leader could be elected otherwise, and only a leader can update the membership. The search begins
+/// before this node votes, so that it can compare its log and vote with the others.
+pub async fn seek(host: Arc<Host>) {
+    let Some(cluster) = host.cluster.clone() else { return };
+    while let Some(silent) = silent(&host) {
+        if !silent.is_empty() {
+            let mut addresses: BTreeSet<String> = cluster.peers.iter().cloned().collect();
+            addresses.extend(silent.values().map(|info| info.address.clone()));
+            let answers = join_all(addresses.iter().map(|address| ask(&host, address))).await;
+            let cluster_id = host.identity.get().member.map(|member| member.cluster_id);
+            for answer in answers.into_iter().flatten().filter(|answer| answer.cluster_id == cluster_id) {
+                let found = silent.iter().find(|(_, info)| answer.disk_id == info.disk_id.0.as_slice());
+                if let Some((node_id, _)) = found {
+                    host.peers.place(*node_id, &answer.address);
+                }
+            }
+        }
+        let pause = if host.parts().is_some() { SEEK_PAUSE } else { POLL_SLOW };
+        if host.stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Members that have not answered recently. `None` if the state is not open.
+fn silent(host: &Host) -> Option<BTreeMap<u64, NodeInfo>> {
+    let opened = host.opened.get()?;
+    let mut silent = match host.parts() {
+        Some(_) => compare::others(&opened.me, &opened.state.position().ok()?.membership),
+        None => compare::others(&opened.me, &opened.membership),
+    };
+    silent.retain(|id, _| !host.parts().is_some_and(|parts| parts.replica.agreement.reaches(*id)));
+    Some(silent)
+}
+
+/// Sends this node's address to the leader until the membership contains it. Ends early if the node stops.
+pub async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
+    let (me, node_id) = (host.info(), replica.me.node_id);
+    loop {
+        let members = replica.raft.server_metrics().borrow_watched().committed_membership_config.clone();
+        let listed = members.membership().get_node(&node_id);
+        if listed.is_some_and(|info| info.address == me.address) {
+            return;
+        }
+        // A node that has joined and waits for the log knows no members. If it was removed, only the leader can tell it.
+        let waits = is_empty(&replica) && host.identity.get().member.is_some();
+        if listed.is_some() || waits {
+            let leader = replica.leader().map(|(_, info)| info.address);
+            let peers = host.cluster.iter().flat_map(|cluster| cluster.peers.clone());
+            // This node may lead.
+            let addresses: Vec<_> = leader.into_iter().chain(peers).chain([me.address.clone()]).collect();
+            for address in addresses {
+                match ask_to_join(&host, &address, &me).await {
+                    Some(Answer::Joined(_)) => break,
+                    Some(Answer::Refused(reason)) if waits && reason == members::removed(node_id) => {
+                        let Failure { reason, lasts } = members::removal(node_id);
+                        return host.fail(reason, lasts);
+                    }
+                    Some(Answer::Refused(reason)) => {
+                        let text = || format!("the cluster does not accept address {}: {reason}", me.address);
+                        replica.refusals.warn(text);
+                    }
+                    Some(Answer::NotLeader(_)) | None => {}
+                }
+            }
+        }
+        if host.stopping.run_until_cancelled(tokio::time::sleep(POLL_SLOW)).await.is_none() {
+            return;
+        }
+    }
+}
+
+/// Asks the node at `address` to add this node to the cluster, or to update its address there. `None` if it does not answer.
+async fn ask_to_join(host: &Host, address: &str, me: &NodeInfo) -> Option<Answer> {
+    let member = host.identity.get().member;
+    let request = wire::JoinRequest {
+        cluster_name: host.cluster_name().to_owned(),
+        disk_id: me.disk_id.to_bytes(),
+        address: me.address.clone(),
+        name: me.name.clone(),
+        node_id: member.as_ref().map_or(0, |member| member.node_id),
+        cluster_id: member.map(|member| member.cluster_id).unwrap_or_default(),
+    };
+    let mut client = host.peers.join(address).ok()?;
+    tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await.ok()?.ok()?.into_inner().result
+}
+
+/// Answer to a discovery request.
+pub fn describe(host: &Host) -> wire::DiscoverResponse {
+    let identity = host.identity.get();
+    let replica = host.parts().map(|parts| &parts.replica);
+    let member = identity.member.as_ref();
+    let promise = identity.promise.as_ref().map(|promise| promise.cluster_id.clone().into_bytes().into());
+    // Other nodes wait as for a promise, even a new one with a smaller disk id.
+    let is_restoring = host.is_restoring.load(Ordering::Relaxed);
+    let waits_for_others = host.wait.get().is_some_and(|wait| wait.is_for_others);
+    wire::DiscoverResponse {
+        disk_id: identity.disk_id.to_bytes(),
+        address: host.info().address,
+        cluster_id: member.map(|member| member.cluster_id.clone()),
+        node_id: replica.map_or(0, |replica| replica.me.node_id),
+        promise: promise.or_else(|| is_restoring.then(Default::default)),
+        initialized: replica.is_some_and(|replica| !is_empty(replica)),
+        leader: replica.and_then(|replica| replica.live_leader()),
+        cluster_name: host.cluster_name().to_owned(),
+        obstacle: host.obstacle().unwrap_or_default(),
+        waiting_voter: member.map(|member| member.node_id).filter(|_| waits_for_others),
+        data_format: identity.format,
+        unconverted: host.unconverted.get().map(|unconverted| *unconverted),
+    }
+}
+
+/// Sends a discovery request to the node at `address`. `None` if it does not answer or its cluster has another name.
+pub async fn ask(host: &Host, address: &str) -> Option<wire::DiscoverResponse> {
+    let me = host.info();
+    let request = wire::DiscoverRequest {
+        cluster_name: host.cluster_name().to_owned(),
+        disk_id: me.disk_id.to_bytes(),
+        address: me.address,
+    };
+    let mut client = host.peers.join(address).ok()?;
+    Some(tokio::time::timeout(DISCOVER_TIMEOUT, client.discover(request)).await.ok()?.ok()?.into_inner())
+}
+
+/// True if this replica has never received the cluster's log.
+fn is_empty(replica: &Replica) -> bool {
+    replica.raft.server_metrics().borrow_watched().membership_config.membership().nodes().next().is_none()
+}
+
+async fn initialize(replica: &Replica, nodes: BTreeMap<u64, NodeInfo>) -> Result<(), Error> {
+    match replica.raft.initialize(nodes).await {
+        // `NotAllowed`: this node initialized the cluster before a restart.
+        Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
+        Err(error) => Err(Error::Raft(error.to_string())),
+    }
+}
+
+/// Writes and syncs the identity. The caller holds `turn`.
+async fn write_identity(host: &Arc<Host>, member: Option<Member>, promise: Option<Promise>) -> Result<(), Error> {
+    let host = host.clone();
+    let written = host.options.threads.block(move || host.identity.set(member, promise)).await;
+    let written = written.map_err(std::io::Error::other).and_then(|written| written);
+    written.map_err(|error| Error::Io("the identity could not be written", error))
+}

@@ -1,0 +1,11 @@
+//! The data directory: the log, the state with its snapshots, and the identity.
+
+pub(super) mod dir;
+pub(super) mod disk;
+pub(super) mod history;
+pub(super) mod identity;
+pub mod log;
+pub mod snapshot;
+mod state_file;
+pub mod state_machine;
+pub mod tables;

@@ -1,0 +1,97 @@
+//! Selects the file that contains the state. `CURRENT` contains its name and is only replaced by renaming. So after a crash,
+//! either the old or the new file is the current one.
+
+use crate::raft::{
+    storage::{dir, tables::Database},
+    types::LogId,
+};
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+const CURRENT: &str = "CURRENT";
+const DIVERGED: &str = "DIVERGED";
+const LOST: &str = "LOST";
+
+/// Name of a file that was created with the state at `log_id`.
+pub(in crate::raft) fn file_name(log_id: Option<LogId>) -> String {
+    let id = log_id.map_or((0, 0, 0), |id| (id.leader_id.term, id.leader_id.node_id, id.index));
+    format!("state.{}-{}-{}.redb", id.0, id.1, id.2)
+}
+
+/// Path of the current state file in `dir`.
+pub(in crate::raft) fn current(dir: &Path) -> io::Result<PathBuf> {
+    Ok(dir.join(fs::read_to_string(dir.join(CURRENT))?))
+}
+
+/// Calls `read` on a file that may be damaged and turns a panic into an error.
+pub(in crate::raft) fn guarded<T>(read: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let read = std::panic::catch_unwind(std::panic::AssertUnwindSafe(read));
+    read.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::InvalidData, "it cannot be read")))
+}
+
+/// Opens the state of `cluster_id` in `dir`, or creates it if there is none. Deletes files left behind by a crash.
+pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize) -> io::Result<Database> {
+    dir::close_dir(dir)?;
+    let mut names = Vec::new();
+    for item in fs::read_dir(dir)? {
+        names.extend(item?.file_name().into_string().ok().filter(|name| name.starts_with("state.")));
+    }
+    let current = dir::if_exists(fs::read(dir.join(CURRENT)))?;
+    let mut current = current.map(|name| String::from_utf8_lossy(&name).into_owned());
+    // If `CURRENT` is missing or names no existing file, no file is deleted. A single state file is then the current one.
+    let whole: Vec<_> = names.iter().filter(|name| name.ends_with(".redb")).collect();
+    if current.as_ref().map_or(!whole.is_empty(), |name| !whole.contains(&name)) {
+        let [only] = whole.as_slice() else {
+            let reason = format!("{CURRENT} names none of the {} state files", whole.len());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        };
+        tracing::warn!("{CURRENT} in {} was damaged: using {only}, the only state file there", dir.display());
+        dir::replace_file(dir, CURRENT, only.as_bytes())?;
+        current = Some((*only).clone());
+    }
+    for stale in names.iter().filter(|name| Some(*name) != current.as_ref()) {
+        fs::remove_file(dir.join(stale))?;
+    }
+    if let Some(name) = current {
+        return Database::open(&dir.join(name), cluster_id, cache_bytes_max);
+    }
+    // Only a complete file gets the name of a state file.
+    let staged = dir.join(file_name(None)).with_extension("tmp");
+    let mut database = Database::create(&staged, cluster_id, cache_bytes_max)?;
+    database.keep_at(install(dir, &staged, None)?);
+    Ok(database)
+}
+
+/// Records that a majority has another history than the state in `dir`. Later, the histories may be too far apart to compare.
+pub(in crate::raft) fn mark_diverged(dir: &Path) -> io::Result<()> {
+    dir::replace_file(dir, DIVERGED, b"")
+}
+
+/// True after [`mark_diverged`].
+pub(in crate::raft) fn has_diverged(dir: &Path) -> bool {
+    dir.join(DIVERGED).exists()
+}
+
+/// Records that the state in `dir` may have acknowledged changes that the majority lacks.
+pub(in crate::raft) fn mark_lost(dir: &Path) -> io::Result<()> {
+    dir::replace_file(dir, LOST, b"")
+}
+
+/// True after [`mark_lost`].
+pub(in crate::raft) fn has_lost(dir: &Path) -> bool {
+    dir.join(LOST).exists()
+}
+
+/// Makes the complete, durable file at `staged` the current one, named after `log_id`. Returns its new path.
+pub(in crate::raft) fn install(dir: &Path, staged: &Path, log_id: Option<LogId>) -> io::Result<PathBuf> {
+    let name = file_name(log_id);
+    let path = dir.join(&name);
+    File::open(staged)?.sync_all()?;
+    fs::rename(staged, &path)?;
+    dir::sync_dir(dir)?;
+    dir::replace_file(dir, CURRENT, name.as_bytes())?;
+    Ok(path)
+}

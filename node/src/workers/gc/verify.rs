@@ -1,0 +1,418 @@
+//! Verifies the invariants S1 to S5 of a running cluster and its store, while requests and workers continue. Metadata is read
+//! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
+//! reported.
+
+use crate::{
+    blobstore::{BlobStore, Hasher, Key},
+    lifecycle::Lifecycle,
+    metadata::{
+        MetadataStore, View,
+        query::Blob,
+        state::{
+            invariants::violations,
+            tables::{Pair, Tables, TablesError},
+        },
+    },
+    operator::{Refused, barrier},
+    registry::Renewal,
+    workers::gc::ensure_ours,
+};
+use anyhow::Context;
+use flotilla_proto::admin::{Verification, Verify};
+use flotilla_proto::{oci::Digest, wire::metadata as wire};
+use futures_util::{StreamExt, stream};
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+/// Number of blobs that are read from one view.
+const PAGE: usize = 200;
+/// Number of blobs that are checked in parallel.
+const LOOKS: usize = 8;
+/// Maximum number of differences in a report; further ones are only counted.
+const DIFFERENCES_MAX: usize = 1_000;
+/// Number of blobs that cannot be checked after which the run ends: the store itself seems to fail.
+const UNREADABLE_MAX: usize = 20;
+/// Time between the first and the second check. Requests that were running have ended or are recorded by then.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// Runs one verification at a time.
+pub struct Verifier {
+    run: Arc<Run>,
+    lifecycle: Lifecycle,
+}
+
+struct Run {
+    metadata: Arc<dyn MetadataStore>,
+    store: Arc<dyn BlobStore>,
+    seen: Mutex<Verification>,
+    /// True if no cluster uses the metadata. The store may then have further objects.
+    is_copy: bool,
+}
+
+impl Verifier {
+    /// Verifier for this metadata and store.
+    pub fn new(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, lifecycle: Lifecycle) -> Self {
+        Self { run: Arc::new(Run { metadata, store, seen: Mutex::default(), is_copy: false }), lifecycle }
+    }
+
+    /// The blob store.
+    pub(crate) fn store(&self) -> &Arc<dyn BlobStore> {
+        &self.run.store
+    }
+
+    /// Progress of the current verification, or result of the last one.
+    pub fn look(&self) -> Verification {
+        self.run.seen().clone()
+    }
+
+    /// Starts a verification, unless one is running. It ends by itself, or when the node drains.
+    pub fn start(&self, verify: Verify) -> Result<Verification, Refused> {
+        let hash = verify.hash;
+        if verify.rate == Some(0) {
+            return Err(Refused("the rate must be at least 1 byte per second".to_owned()));
+        }
+        let mut seen = self.run.seen();
+        if seen.running {
+            return Err(Refused("a verification is already running".to_owned()));
+        }
+        let id = format!("{:016x}", rand::random::<u64>());
+        *seen = Verification { run: id, running: true, hash, phase: "metadata".to_owned(), ..Verification::default() };
+        let begun = seen.clone();
+        drop(seen);
+        let (run, draining) = (self.run.clone(), self.lifecycle.draining().clone());
+        self.lifecycle.spawn(async move {
+            let reading = verify.hash.then(|| Reading { per_second: verify.rate, next: Mutex::new(Instant::now()) });
+            let ended = draining.run_until_cancelled(run.all(reading.as_ref(), &draining)).await;
+            let error = match ended {
+                Some(Ok(())) => None,
+                Some(Err(error)) => Some(format!("{error:#}")),
+                None => Some("the node is stopping".to_owned()),
+            };
+            run.end(error);
+        });
+        Ok(begun)
+    }
+}
+
+/// Checks metadata that no cluster uses, and that `store` has its blobs. With `hash`, compares these with their digests.
+pub async fn verify_copy(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, hash: bool) -> Verification {
+    let seen = Mutex::new(Verification { hash, ..Verification::default() });
+    let run = Run { metadata, store, seen, is_copy: true };
+    let reading = hash.then(|| Reading { per_second: None, next: Mutex::new(Instant::now()) });
+    let result = run.all(reading.as_ref(), &CancellationToken::new()).await;
+    run.end(result.err().map(|error| format!("{error:#}")));
+    run.seen.into_inner().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Limit for the read rate of all parallel checks together.
+struct Reading {
+    per_second: Option<u64>,
+    next: Mutex<Instant>,
+}
+
+impl Reading {
+    /// Waits until the rate allows the next read after one of `bytes`.
+    async fn pay(&self, bytes: usize) {
+        let Some(per_second) = self.per_second else { return };
+        let takes = Duration::from_secs_f64(bytes as f64 / per_second.max(1) as f64);
+        let until = {
+            let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+            *next = (*next).max(Instant::now()) + takes;
+            *next
+        };
+        sleep_until(until).await;
+    }
+}
+
+/// Tables that fail once the node drains: a scan on a blocking thread cannot be cancelled in any other way.
+struct Until<'a> {
+    tables: &'a (dyn Tables + Send + Sync),
+    stop: CancellationToken,
+}
+
+impl Until<'_> {
+    fn check(&self) -> Result<(), TablesError> {
+        match self.stop.is_cancelled() {
+            true => Err(TablesError("the node is stopping".into())),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Tables for Until<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
+        self.check()?;
+        self.tables.get(key)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
+        self.check()?;
+        self.tables.scan(start, end, limit)
+    }
+}
+
+impl Run {
+    fn seen(&self) -> MutexGuard<'_, Verification> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn differs(&self, difference: String) {
+        let mut seen = self.seen();
+        seen.differences_all += 1;
+        if seen.differences.len() < DIFFERENCES_MAX {
+            seen.differences.push(difference);
+        }
+    }
+
+    fn end(&self, error: Option<String>) {
+        let mut seen = self.seen();
+        seen.running = false;
+        if error.is_none() {
+            seen.phase = "done".to_owned();
+        }
+        seen.error = error;
+        let (blobs, differences) = (seen.blobs, seen.differences_all);
+        match &seen.error {
+            None if differences == 0 => info!(blobs, "verified {blobs} blobs: no differences"),
+            None => warn!(blobs, differences, "verified {blobs} blobs: {differences} differences"),
+            Some(error) => warn!("the verification ended early: {error}"),
+        }
+    }
+
+    async fn all(&self, reading: Option<&Reading>, stop: &CancellationToken) -> anyhow::Result<()> {
+        barrier(&*self.metadata).await?;
+        let view = self.metadata.view()?;
+        self.seen().blobs_all = view.cluster()?.blobs;
+        // A view is consistent, so a violation in it needs no second check.
+        let until = stop.clone();
+        let look = move || violations(&Until { tables: view.tables(), stop: until });
+        match tokio::task::spawn_blocking(look).await.context("the check of the metadata could not be completed")? {
+            Ok(found) => found.into_iter().for_each(|violation| self.differs(violation)),
+            Err(error) if stop.is_cancelled() => return Err(error.into()),
+            // A record that cannot be decoded is as bad as a wrong one.
+            Err(error) => self.differs(format!("unreadable: {:#}", anyhow::Error::new(error))),
+        }
+
+        self.seen().phase = "blobs".to_owned();
+        let unreadable = self.blobs(reading).await?;
+
+        if !self.is_copy {
+            self.seen().phase = "store".to_owned();
+            self.store().await?;
+        }
+        anyhow::ensure!(unreadable.is_empty(), "some blobs could not be checked: {}", unreadable.join("; "));
+        Ok(())
+    }
+
+    /// S1: the store has all segments of every blob with their recorded lengths and, if they are read, with the digest of the
+    /// blob. Returns the blobs that could not be checked, with the reasons.
+    async fn blobs(&self, reading: Option<&Reading>) -> anyhow::Result<Vec<String>> {
+        let (mut after, mut unreadable): (Option<Digest>, _) = (None, Vec::new());
+        loop {
+            let page = self.metadata.view()?.blobs(after.as_ref(), PAGE)?;
+            let Some((last, _)) = page.last() else { return Ok(unreadable) };
+            after = Some(*last);
+            let mut doubtful = Vec::new();
+            let mut looks = stream::iter(page)
+                .map(|(digest, blob)| async move { (digest, self.blob(&digest, &blob, reading).await) })
+                .buffer_unordered(LOOKS);
+            while let Some((digest, look)) = looks.next().await {
+                self.seen().blobs += 1;
+                if !matches!(look, Ok(None)) {
+                    doubtful.push(digest);
+                }
+            }
+            drop(looks);
+            self.look_again(&doubtful, reading, &mut unreadable).await?;
+        }
+    }
+
+    /// Checks blobs a second time. Reports those that still differ, and adds those that cannot be checked to `unreadable`.
+    async fn look_again(
+        &self,
+        doubtful: &[Digest],
+        reading: Option<&Reading>,
+        unreadable: &mut Vec<String>,
+    ) -> anyhow::Result<()> {
+        if doubtful.is_empty() {
+            return Ok(());
+        }
+        sleep(PAUSE).await;
+        barrier(&*self.metadata).await?;
+        for digest in doubtful {
+            let Some(blob) = self.metadata.view()?.blob_anywhere(digest)? else { continue };
+            match self.blob(digest, &blob, reading).await {
+                Ok(None) => {}
+                Ok(Some(difference)) => {
+                    self.differs(difference);
+                    if !self.is_copy {
+                        self.mark(digest, blob).await?;
+                    }
+                }
+                Err(error) => {
+                    unreadable.push(format!("{digest} ({error:#})"));
+                    anyhow::ensure!(
+                        unreadable.len() < UNREADABLE_MAX,
+                        "too many blobs could not be checked: {}",
+                        unreadable.join("; ")
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Marks a blob as suspect, so that the next push uploads it again.
+    async fn mark(&self, digest: &Digest, blob: Blob) -> anyhow::Result<()> {
+        ensure_ours(&*self.metadata, &*self.store).await?;
+        let mark = wire::MarkSuspect { digest: digest.to_bytes().into(), segment_list: blob.segment_list };
+        self.metadata.change(mark).await?;
+        self.seen().suspects += 1;
+        Ok(())
+    }
+
+    /// Difference between a blob and its objects in the store, if any.
+    async fn blob(&self, digest: &Digest, blob: &Blob, reading: Option<&Reading>) -> anyhow::Result<Option<String>> {
+        if blob.suspect {
+            self.seen().suspects += 1;
+            return Ok(None);
+        }
+        let view = self.metadata.view()?;
+        let segments = view.segments(&blob.segment_list, blob.segments)?;
+        let mut renewal = Renewal::new(&view, blob, &segments)?;
+        drop(view);
+        if segments.len() != blob.segments as usize {
+            return Ok(Some(format!("S1: {digest} has lost its segment list")));
+        }
+        let mut hasher = Hasher::new(digest.algorithm());
+        for segment in segments {
+            let key: Key = segment.key.parse().with_context(|| format!("invalid key {} of {digest}", segment.key))?;
+            match self.store.length(&key).await.with_context(|| format!("cannot get the length of {key}"))? {
+                None => return Ok(Some(format!("S1: {digest}: object {key} is missing"))),
+                Some(length) if length != segment.length => {
+                    return Ok(Some(format!("S1: {digest}: object {key} has {length} bytes, not {}", segment.length)));
+                }
+                Some(_) => {}
+            }
+            if let Some(reading) = reading {
+                let mut bytes =
+                    self.store.read(&key, 0..segment.length).await.with_context(|| format!("cannot read {key}"))?;
+                while let Some(part) = bytes.next().await {
+                    let part = part.with_context(|| format!("cannot read {key}"))?;
+                    hasher.update(&part);
+                    renewal.update(&part);
+                    self.seen().bytes += part.len() as u64;
+                    reading.pay(part.len()).await;
+                }
+            }
+        }
+        let actual = hasher.finish();
+        if reading.is_some() && actual != *digest {
+            return Ok(Some(format!("S1: {digest}: its bytes have the digest {actual}")));
+        }
+        if !self.is_copy && renewal.store(&*self.metadata).await.context("cannot store its new checksums")? {
+            self.seen().new_checksums += 1;
+        }
+        Ok(None)
+    }
+
+    /// S5: every object in the store under this cluster's prefixes is recorded, or its session bucket is still to be swept.
+    async fn store(&self) -> anyhow::Result<()> {
+        let places = self.metadata.view()?.places()?;
+        anyhow::ensure!(!places.is_empty(), "the store has no marker flotilla.json yet");
+        for (cluster_id, incarnation) in places {
+            self.place(&Key::prefix(&cluster_id, &incarnation)).await?;
+        }
+        Ok(())
+    }
+
+    async fn place(&self, prefix: &str) -> anyhow::Result<()> {
+        let mut after = None;
+        loop {
+            let page =
+                self.store.list(prefix, after.as_deref()).await.context("cannot list the objects in the store")?;
+            let keys: Vec<String> = page.objects.into_iter().map(|object| object.key).collect();
+            after = keys.last().cloned();
+            self.listed(keys, unrecorded, |key| async move { self.is_there(&key).await }).await?;
+            if !page.more || after.is_none() {
+                break;
+            }
+        }
+        let uploads = async || -> anyhow::Result<Vec<String>> {
+            let uploads = self.store.uploads(prefix).await.context("cannot list the uploads in the store")?;
+            Ok(uploads.into_iter().map(|upload| upload.key.to_string()).collect())
+        };
+        let begun = uploads().await?;
+        self.listed(begun, left_over, |key| async move { Ok(uploads().await?.contains(&key)) }).await
+    }
+
+    /// Reports the keys that are `wrong` in two checks and `still` in the store after the second one.
+    async fn listed<F>(&self, keys: Vec<String>, wrong: Wrong, still: impl Fn(String) -> F) -> anyhow::Result<()>
+    where
+        F: Future<Output = anyhow::Result<bool>>,
+    {
+        self.seen().keys += keys.len() as u64;
+        let view = self.metadata.view()?;
+        let mut doubtful = Vec::new();
+        for key in keys {
+            if wrong(&view, &key)?.is_some() {
+                doubtful.push(key);
+            }
+        }
+        drop(view);
+        if doubtful.is_empty() {
+            return Ok(());
+        }
+        // After a barrier, the state contains what other nodes recorded or deleted in the meantime.
+        sleep(PAUSE).await;
+        barrier(&*self.metadata).await?;
+        for key in doubtful {
+            let difference = wrong(&self.metadata.view()?, &key)?;
+            if let Some(difference) = difference
+                && still(key).await?
+            {
+                self.differs(difference);
+            }
+        }
+        Ok(())
+    }
+
+    /// True if a listed object still exists. A key that is not a valid object key cannot be looked up, and counts as existing.
+    async fn is_there(&self, key_text: &str) -> anyhow::Result<bool> {
+        let Ok(key) = key_text.parse::<Key>() else { return Ok(true) };
+        Ok(self.store.length(&key).await.with_context(|| format!("cannot get the length of {key}"))?.is_some())
+    }
+}
+
+/// Check of a key in the store. Returns the difference, if any.
+type Wrong = fn(&View, &str) -> anyhow::Result<Option<String>>;
+
+/// Difference of an unfinished upload in the store, if any. A recorded object must not have one once its session bucket is over.
+fn left_over(view: &View, key_text: &str) -> anyhow::Result<Option<String>> {
+    let over = match key_text.parse::<Key>() {
+        Ok(key) => view.hour_is_over(key.hour())?,
+        Err(_) => false,
+    };
+    match view.object(key_text)? {
+        Some(_) if over => Ok(Some(format!("S5: an unfinished upload to {key_text} was left in the store"))),
+        Some(_) => Ok(None),
+        None => unrecorded(view, key_text),
+    }
+}
+
+/// Difference of a key in the store, if any.
+fn unrecorded(view: &View, key_text: &str) -> anyhow::Result<Option<String>> {
+    if view.object(key_text)?.is_some() {
+        return Ok(None);
+    }
+    match key_text.parse::<Key>() {
+        Ok(key) if !view.hour_is_over(key.hour())? => Ok(None),
+        Ok(_) => Ok(Some(format!("S5: {key_text} is in the store but not recorded, and its session bucket was swept"))),
+        Err(_) => Ok(Some(format!("S5: {key_text} is in the store but is not a valid object key"))),
+    }
+}

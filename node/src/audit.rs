@@ -6,7 +6,7 @@ mod chain;
 
 use crate::{
     clock, config,
-    telemetry::{AppendFile, LogWriter},
+    telemetry::{AppendFile, LogWriter, Throttle},
 };
 use anyhow::Context;
 use chain::{Chain, Shared, WriteLines};
@@ -15,10 +15,10 @@ use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use std::{
     io::{self, Write},
     path::Path,
-    sync::{Arc, Mutex, atomic::Ordering::Relaxed},
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::task::spawn_blocking;
 use tracing::error;
 
 /// Longest wait of a request for room in the queue. Then its line is lost, because it would be worse if a full disk blocked the
@@ -26,8 +26,6 @@ use tracing::error;
 const ROOM_LIMIT: Duration = Duration::from_secs(1);
 /// Longest wait for the last lines when the process ends.
 const FLUSH_LIMIT: Duration = Duration::from_secs(5);
-/// Lost lines are reported at most once in this time.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Writer of the audit log. Cheap to clone.
 #[derive(Clone)]
@@ -35,7 +33,7 @@ pub struct Audit {
     writer: LogWriter,
     chain: Arc<Shared>,
     lost: Counter,
-    reported: Arc<Mutex<Option<Instant>>>,
+    reported: Arc<Throttle>,
 }
 
 impl Audit {
@@ -75,9 +73,7 @@ impl Audit {
             return;
         }
         self.lost.inc();
-        let mut reported = self.reported.lock().expect("no holder panics");
-        if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            *reported = Some(Instant::now());
+        if self.reported.allows() {
             error!(lost = self.lost.get(), "the audit log is not written fast enough: lines are lost");
         }
     }

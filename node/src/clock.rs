@@ -1,13 +1,18 @@
 //! The only access to the wall clock. Deadlines use `tokio::time::Instant`. The state machine decides by replicated monotonic
 //! time, never by the wall clock.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Unix milliseconds, for display and for the times in tokens and certificates.
 #[expect(clippy::disallowed_methods, reason = "the only access to the wall clock")]
 pub fn wall_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A duration in whole milliseconds.
+pub fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Days from 1970-01-01 to a date of the Gregorian calendar; `None` if the date does not exist, or is before 1970 or after 9999.

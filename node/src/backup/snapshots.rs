@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     blobstore::Key,
+    clock::millis,
     metadata::MetadataStore as _,
     workers::{
         Report, Worker,
@@ -179,8 +180,4 @@ impl Expiry {
         }
         Ok(more)
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

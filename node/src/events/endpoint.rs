@@ -1,7 +1,7 @@
 //! An endpoint of the section `notifications`: sends one event at a time, again and again until the receiver accepts it.
 
 use super::metrics::{Metrics, Outcome};
-use crate::config;
+use crate::{config, telemetry::Throttle};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use flotilla_client::http::{Body, Client, Reply};
@@ -21,8 +21,6 @@ use tracing::{error, info, warn};
 const REDIRECTS_MAX: usize = 10;
 /// Pause after the first failure of an event. It doubles after each further one, up to `backoff`.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Lost events are logged at most once in this time. While a receiver is down, each new event can replace an old one.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Headers that the client sets itself. As in registry:2, those of the configuration have no effect.
 const OWN_HEADERS: [HeaderName; 5] =
     [header::HOST, header::CONTENT_LENGTH, header::TRANSFER_ENCODING, header::TRAILER, header::CONNECTION];
@@ -38,7 +36,7 @@ pub struct Endpoint {
     headers: HeaderMap,
     failures: Mutex<Failures>,
     /// Time of the last message about lost events.
-    reported: Mutex<Option<Instant>>,
+    reported: Throttle,
     /// While the endpoint fails, there is only one attempt at a time.
     turn: Semaphore,
 }
@@ -60,7 +58,7 @@ impl Endpoint {
                 headers.append(name, value);
             }
         }
-        let (failures, reported, turn) = (Mutex::default(), Mutex::default(), Semaphore::new(1));
+        let (failures, reported, turn) = (Mutex::default(), Throttle::default(), Semaphore::new(1));
         Ok(Arc::new(Self {
             added: metrics.added(&config.name),
             config,
@@ -89,9 +87,7 @@ impl Endpoint {
     pub(super) fn lost(&self, events: u64) {
         let (name, lost) = (&self.config.name, self.metrics.dropped(&self.config.name));
         lost.inc_by(events);
-        let mut reported = self.reported.lock().expect("no holder panics");
-        if reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            *reported = Some(Instant::now());
+        if self.reported.allows() {
             error!(
                 lost = lost.get(),
                 "notifications: endpoint {name} loses events: it did not accept them within the limits in `events`"

@@ -97,9 +97,9 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     // Otherwise a node with an empty data directory begins an empty registry.
     let restores = config.backup.is_some() && !is_new_store(&config);
     let origin = restores.then(|| -> Arc<dyn raft::offline::Origin> { Arc::new(ownership.clone()) });
-    let options =
-        raft::Options { origin, witness: Some(Arc::new(ownership.clone())), store_owner, ..raft::Options::of(&config) };
-    let raft = RaftStore::start_with(&config, &lifecycle, &mut figures, options).await.context("cluster")?;
+    let (options, sources) =
+        (raft::Options::of(&config), raft::Sources { origin, witness: Some(Arc::new(ownership.clone())), store_owner });
+    let raft = RaftStore::start_with(&config, &lifecycle, &mut figures, options, sources).await.context("cluster")?;
     let leads = {
         let raft = raft.clone();
         Arc::new(move || raft.is_leader())

@@ -4,10 +4,7 @@
 use super::{Blob, Error, Found, Image, Place, Proxy};
 use crate::{
     blobstore::Hasher,
-    raft::{
-        RaftStore,
-        port::transfer::{Content, Handler},
-    },
+    raft::{Content, Handler, RaftStore},
 };
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -6,16 +6,17 @@
 
 use super::{Error, RETRY, metrics::Metrics, names::Image};
 use crate::{
+    clock::millis,
     config::{self, Login},
     metadata::MetadataStore,
 };
 use anyhow::Context as _;
-use flotilla_client::text;
 use flotilla_client::{
     self as client,
     error::Refusal,
     http::Settings,
     registry::{Blob, Credentials, Manifest, Referrer, digest_of},
+    text,
 };
 use flotilla_proto::{
     metadata::CACHE_LEVEL,
@@ -402,10 +403,6 @@ impl Upstream {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no holder panics")
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Errors of the Raft part of a node.
 
-use super::storage::tables::OtherFormat;
-use std::{io, path::PathBuf};
+use crate::metadata;
+use std::{io, path::PathBuf, sync::Arc};
 
 /// Error that prevents the Raft part of a node from starting or running.
 #[derive(Debug, thiserror::Error)]
@@ -94,9 +94,9 @@ impl Error {
     /// permissions.
     pub(super) fn of_store(place: impl Into<PathBuf>, error: io::Error) -> Self {
         if let Some(older) = error.get_ref().and_then(|cause| cause.downcast_ref::<OtherFormat>())
-            && !older.is_newer()
+            && older.found < older.known
         {
-            return Self::UnknownFormat(place.into(), older.0.into());
+            return Self::UnknownFormat(place.into(), older.found.into());
         }
         match () {
             () if is_newer(&error) => Self::Newer(place.into().display().to_string()),
@@ -115,4 +115,40 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
     use io::ErrorKind::{NotFound, OutOfMemory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
     let excuses = [NotFound, OutOfMemory, PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull];
     error.raw_os_error().is_none() && !excuses.contains(&error.kind()) && !is_newer(error)
+}
+
+/// Answer to a node that was removed.
+pub fn removed(node: u64) -> String {
+    format!("node {node} was removed from the cluster")
+}
+
+/// Failure with which a node stops when it learns that it was removed.
+pub fn removal(node: u64) -> Failure {
+    let reason = format!("{}: to let it join as a new node, empty its data directory", removed(node));
+    Failure { reason, lasts: true }
+}
+
+/// Metadata error of a node that has no id yet.
+pub fn not_yet() -> metadata::Error {
+    metadata::Error::NoQuorum("this node is not part of a cluster yet".to_owned())
+}
+
+/// Metadata error for a failure of the local stores or of openraft.
+pub fn storage_error(reason: impl ToString) -> metadata::Error {
+    metadata::Error::Storage(Arc::new(Error::Raft(reason.to_string())))
+}
+
+/// The state file has another format than the one that its reader knows.
+#[derive(Debug, thiserror::Error)]
+#[error("the state file has format {found}")]
+pub struct OtherFormat {
+    found: u32,
+    known: u32,
+}
+
+impl OtherFormat {
+    /// The error of a reader for the format `known`.
+    pub fn error(found: u32, known: u32) -> io::Error {
+        io::Error::new(io::ErrorKind::Unsupported, Self { found, known })
+    }
 }

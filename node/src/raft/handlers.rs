@@ -1,8 +1,9 @@
-//! Operator requests received on the cluster port.
+//! Handlers that the rest of the node gives to the cluster port: for operator requests, and for transfers of content.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use std::{net::IpAddr, sync::Arc};
+use futures_util::{future::BoxFuture, stream::BoxStream};
+use http::{Request, Response};
+use std::{io, net::IpAddr, sync::Arc};
 
 /// An operator request and its sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,3 +18,9 @@ pub struct Call {
 
 /// Handler that answers a call with an HTTP status and JSON.
 pub type Answerer = Arc<dyn Fn(Call) -> BoxFuture<'static, (u16, Bytes)> + Send + Sync>;
+
+/// Content of a response. An error breaks it off.
+pub type Content = BoxStream<'static, io::Result<Bytes>>;
+
+/// Handler for the requests of other nodes.
+pub type Handler = Arc<dyn Fn(Request<()>) -> BoxFuture<'static, Response<Content>> + Send + Sync>;

@@ -3,24 +3,15 @@
 
 use super::{
     error::{Error, Failure},
-    handlers::Answerer,
+    handlers::{Answerer, Handler},
     members,
     metrics::Metrics,
     net::peers::Peers,
+    offline::Origin,
     options::Options,
-    port::transfer,
-    replica::{
-        Member, Replica, barrier::Barrier, compare, elections, handover, opened::Opened, propose::Proposer, succession,
-        upkeep,
-    },
-    start::{
-        admission::{self, Wait},
-        bootstrap,
-    },
-    storage::{
-        identity::IdentityFile,
-        state_machine::{compaction, files},
-    },
+    replica::{Replica, barrier::Barrier, opened::Opened, propose::Proposer, witness::Witness},
+    slot::Slot,
+    storage::{identity::IdentityFile, state_machine::files},
     types::NodeInfo,
 };
 use crate::{config, files::Refusal};
@@ -29,7 +20,7 @@ use futures_util::FutureExt as _;
 use std::{
     path::PathBuf,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -38,6 +29,34 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+/// What a starting node can learn from the blob store.
+#[derive(Clone, Debug, Default)]
+pub struct Sources {
+    /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.
+    pub origin: Option<Arc<dyn Origin>>,
+    /// The blob store, which a node asks before it starts a cluster without a leader. `None`: the disks are trusted.
+    pub witness: Option<Arc<dyn Witness>>,
+    /// Cluster that owned the blob store before the start, if that is known. A member of another cluster starts with its fence
+    /// closed, so that it does not help a leader that has not noticed a recovery.
+    pub store_owner: Option<String>,
+}
+
+/// Reason why a node has not started Raft.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// Cause and next step.
+    pub reason: String,
+    /// True if the node starts as soon as enough others do.
+    pub is_for_others: bool,
+}
+
+impl Wait {
+    /// A wait that the start of other nodes does not end.
+    pub fn because(reason: String) -> Self {
+        Self { reason, is_for_others: false }
+    }
+}
 
 /// State shared by the services, the bootstrap and the store.
 pub struct Host {
@@ -51,6 +70,8 @@ pub struct Host {
     pub peers: Arc<Peers>,
     /// Timing and size limits.
     pub options: Options,
+    /// The blob store.
+    pub sources: Sources,
     /// Metrics.
     pub metrics: Arc<Metrics>,
     /// Runtime for all tasks of Raft and the cluster port.
@@ -70,7 +91,7 @@ pub struct Host {
     /// Handler of operator requests, once it is set.
     pub operators: OnceLock<Answerer>,
     /// Handler for transfers to other nodes, once it is set.
-    pub transfers: OnceLock<transfer::Handler>,
+    pub transfers: OnceLock<Handler>,
     /// The log and the state, while they are open. Other nodes compare their history with them even before `parts` is set.
     pub opened: Slot<Opened>,
     /// Damage to this disk, while the node waits for the other nodes to have a leader before it starts over.
@@ -106,27 +127,6 @@ pub struct Host {
 /// Returns the reason why a node does not serve clients, or why their pushes are not safe.
 pub type Problem = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// Optional value that can be replaced at any time.
-pub struct Slot<T>(Mutex<Option<Arc<T>>>);
-
-impl<T> Default for Slot<T> {
-    fn default() -> Self {
-        Self(Mutex::default())
-    }
-}
-
-impl<T> Slot<T> {
-    /// Current value.
-    pub fn get(&self) -> Option<Arc<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// Replaces the value.
-    pub fn store(&self, new: Option<Arc<T>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = new;
-    }
-}
-
 /// Parts that run once the node has an id.
 pub struct Parts {
     /// openraft and its stores.
@@ -161,7 +161,7 @@ impl Host {
     /// Reason why this node has not started Raft, if it waits for the blob store, for an operator or for other voters.
     pub fn obstacle(&self) -> Option<String> {
         let waits = self.wait.get().map(|wait| wait.reason.clone());
-        waits.or_else(|| self.options.origin.as_ref()?.obstacle().filter(|_| self.parts().is_none()))
+        waits.or_else(|| self.sources.origin.as_ref()?.obstacle().filter(|_| self.parts().is_none()))
     }
 
     /// Reason why this node does not serve clients, or why their pushes are not safe.
@@ -211,82 +211,9 @@ impl Host {
         }
     }
 
-    /// Starts the replica with an id that is already on disk. Fails if this node had a log before (`log_seen`) and it is missing
-    /// now. The caller holds `turn`.
-    pub async fn start_replica(
-        self: &Arc<Self>,
-        cluster_id: &str,
-        node_id: u64,
-        log_seen: bool,
-    ) -> Result<Arc<Replica>, Error> {
-        if let Some(parts) = self.parts.get() {
-            return Ok(parts.replica.clone());
-        }
-        let me = Member {
-            cluster_id: cluster_id.to_owned(),
-            cluster_name: self.cluster_name().to_owned(),
-            node_id,
-            info: self.info(),
-            log_seen,
-        };
-        let (opened, machine) = Opened::open(&self.dir, me, &self.options).await?;
-        let opened = Arc::new(opened);
-        self.opened.store(Some(opened.clone()));
-        self.spawn(bootstrap::seek(self.clone()));
-        let (peers, options, metrics) = (self.peers.clone(), self.options.clone(), self.metrics.clone());
-        let admitted = self.stopping.run_until_cancelled(admission::pass(self, &opened)).await;
-        self.wait.store(None);
-        let replica = match admitted.unwrap_or_else(|| Err(Error::Raft("the node is stopping".to_owned()))) {
-            Ok(agreement) => {
-                Replica::start(&opened, machine, agreement, peers, options, metrics, self.stopping.clone()).await
-            }
-            Err(error) => Err(error),
-        };
-        // Close the log and the state: this disk may start over, which moves them away.
-        let replica = replica.inspect_err(|_| self.opened.store(None))?;
-        self.spawn(upkeep::tick(replica.clone()));
-        let compaction = compaction::run(replica.raft.clone(), replica.log.clone(), replica.state.clone());
-        let stopping = self.stopping.clone();
-        self.spawn(async move { _ = stopping.run_until_cancelled(compaction).await });
-        self.spawn(upkeep::observe(replica.clone()));
-        self.spawn(watch_for_failure(self.clone(), replica.clone(), opened));
-        self.spawn(elections::watch(replica.clone()));
-        self.spawn(succession::watch(replica.clone()));
-        let leads = replica.clone();
-        self.spawn(async move { handover::watch(&leads).await });
-        let (desk, work) = members::open(replica.clone(), self.cluster.clone());
-        self.spawn(work);
-        let parts = Parts {
-            proposer: Proposer::start(replica.clone(), &self.tasks, &self.runtime),
-            barrier: Barrier::new(replica.clone(), self.tasks.clone(), self.runtime.clone()),
-            membership: desk,
-            replica: replica.clone(),
-        };
-        tracing::info!(raft.node = node_id, raft.cluster = cluster_id, "raft started as node {node_id}");
-        let _first_counts = self.parts.set(parts);
-        Ok(replica)
-    }
-
     /// Reports a fatal failure of the Raft part.
     pub fn fail(&self, reason: String, lasts: bool) {
         tracing::error!(reason, "raft stopped after a fatal error");
         self.failed.send_replace(Some(Failure { reason, lasts }));
-    }
-}
-
-async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>, opened: Arc<Opened>) {
-    let passing = |reason| Failure { reason, lasts: false };
-    let failure = tokio::select! {
-        failure = replica.failure() => failure.map(passing),
-        damage = upkeep::damage(&replica) => Some(passing(format!("the state is damaged: {damage}"))),
-        difference = compare::watch(&replica, &opened) => difference,
-        () = host.stopping.cancelled() => None,
-    };
-    if let Some(Failure { reason, lasts }) = failure {
-        match replica.state.refusal() {
-            // The refusal is more specific than openraft's error.
-            Some(refusal) => host.fail(format!("{refusal}; see docs/damage.md"), true),
-            None => host.fail(reason, lasts),
-        }
     }
 }

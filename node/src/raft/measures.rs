@@ -1,7 +1,7 @@
 //! Measured delays and clocks. Elections wait longer if disks or the network are slow, and changes get the time on which most
 //! nodes agree.
 
-use crate::clock;
+use crate::clock::{self, millis};
 use std::{
     collections::BTreeMap,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -91,11 +91,6 @@ fn agree(own: u64, mut clocks: Vec<u64>, last: impl FnOnce() -> u64) -> u64 {
     let is_behind = late - early > CLOCK_TOLERANCE_MS && early.saturating_add(CLOCK_TOLERANCE_MS) < last();
     let median = if is_behind { late } else { early };
     if own.abs_diff(median) > CLOCK_TOLERANCE_MS { median } else { own }
-}
-
-/// A duration in whole milliseconds.
-pub fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

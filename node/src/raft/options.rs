@@ -2,13 +2,11 @@
 
 use super::{
     net::link::Link,
-    offline::Origin,
-    replica::witness::Witness,
     storage::{log, state_machine},
     threads::Threads,
 };
 use crate::config::Config;
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 /// Timing and size limits.
 #[derive(Clone, Debug)]
@@ -37,13 +35,6 @@ pub struct Options {
     pub upgrade_new: bool,
     /// True if clients get the answer to a change only when the archive has it (`backup.sync`).
     pub await_archive: bool,
-    /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.
-    pub origin: Option<Arc<dyn Origin>>,
-    /// The blob store, which a node asks before it starts a cluster without a leader. `None`: the disks are trusted.
-    pub witness: Option<Arc<dyn Witness>>,
-    /// Cluster that owned the blob store before the start, if that is known. A member of another cluster starts with its fence
-    /// closed, so that it does not help a leader that has not noticed a recovery.
-    pub store_owner: Option<String>,
     /// Connections to other nodes.
     pub link: Link,
     /// Threads for Raft, for the state, and for work that blocks.
@@ -66,9 +57,6 @@ impl Default for Options {
             state_cache_bytes_max: state_machine::CACHE_BYTES_MAX,
             upgrade_new: true,
             await_archive: false,
-            origin: None,
-            witness: None,
-            store_owner: None,
             link: Link::default(),
             threads: Threads::default(),
         }

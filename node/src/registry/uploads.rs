@@ -8,13 +8,18 @@ use super::{
     blocks::Sums,
     session::{Received, Session},
 };
-use crate::auth::{Everything, Grant, Pull, Push};
-use crate::blobstore::{Hasher, Key, ObjectWriter, read_objects};
-use crate::metadata::RequestInfo;
+use crate::{
+    auth::{Everything, Grant, Pull, Push},
+    blobstore::{Hasher, Key, ObjectWriter, read_objects},
+    clock::millis,
+    metadata::RequestInfo,
+};
 use bytes::Bytes;
-use flotilla_proto::metadata::changes::{CancelOutcome, Change, ChunkOutcome, CommitOutcome, MountOutcome};
-use flotilla_proto::oci::{Algorithm, Digest};
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{
+    metadata::changes::{CancelOutcome, Change, ChunkOutcome, CommitOutcome, MountOutcome},
+    oci::{Algorithm, Digest},
+    wire::metadata as wire,
+};
 use futures_util::{StreamExt, stream};
 use std::{future::Future, time::Duration};
 use tokio::time::{Instant, timeout};
@@ -398,8 +403,4 @@ fn id_bytes(id: Uuid) -> Bytes {
 /// Id for a repository that a command may have to create.
 pub(super) fn new_id() -> Bytes {
     id_bytes(Uuid::new_v4())
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,24 +1,21 @@
 //! A log file that other programs may rotate.
 
+use super::Throttle;
 use prometheus_client::metrics::counter::Counter;
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
     os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
-    time::{Duration, Instant},
 };
 use tracing::error;
-
-/// Write errors are reported at most once in this time, not for each line.
-const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Appends whole lines to a file, and creates a new one if it was renamed or removed. Lines that cannot be written are counted.
 pub struct AppendFile {
     path: PathBuf,
     file: File,
     lost: Counter,
-    reported: Option<Instant>,
+    reported: Throttle,
     /// True if the file ends with an incomplete line.
     torn: bool,
 }
@@ -32,7 +29,7 @@ impl AppendFile {
         let file = open(path)?;
         // A process that was killed may have written a part of its last line.
         let torn = ends_incomplete(path).unwrap_or(false);
-        Ok(Self { path: path.to_owned(), file, lost, reported: None, torn })
+        Ok(Self { path: path.to_owned(), file, lost, reported: Throttle::default(), torn })
     }
 
     /// Writes whole lines. Returns the length of the lines that were written completely; the others are lost.
@@ -103,8 +100,7 @@ impl AppendFile {
     }
 
     fn report(&mut self, lost: u64, error: &io::Error) {
-        if self.reported.is_none_or(|at| at.elapsed() >= REPORT_INTERVAL) {
-            self.reported = Some(Instant::now());
+        if self.reported.allows() {
             let path = self.path.display();
             match lost {
                 0 => {

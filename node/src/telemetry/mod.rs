@@ -7,10 +7,12 @@ mod fields;
 pub mod metrics;
 mod repeats;
 mod tally;
+mod throttle;
 mod writer;
 
 pub use append::AppendFile;
 pub use tally::{Counts, Tally};
+pub use throttle::Throttle;
 pub use writer::LogWriter;
 
 use crate::config::{Formatter, Level, Log};

@@ -13,9 +13,9 @@ use crate::{
     metadata::MetadataStore,
     ownership::{Ownership, SILENCE},
     raft::{
-        Options, RaftStore,
+        Options, RaftStore, Sources,
         offline::{Origin as _, Vacant},
-        tests::cluster::{Cluster, config_of, soon, start, until, write},
+        tests::cluster::{Cluster, config_of, soon, start, start_from, until, write},
     },
 };
 use flotilla_proto::wire::metadata as words;
@@ -251,7 +251,7 @@ async fn the_last_attempt_to_restore_knows_the_objects_of_all_others_and_the_ear
 /// Three nodes that use the archive in `store`.
 fn three(store: &Arc<dyn BlobStore>) -> Cluster {
     let mut cluster = Cluster::new(3);
-    cluster.options.origin = Some(Arc::new(Ownership::new(&cluster.config(0), store.clone(), None)));
+    cluster.sources.origin = Some(Arc::new(Ownership::new(&cluster.config(0), store.clone(), None)));
     cluster
 }
 
@@ -299,8 +299,8 @@ async fn a_node_waits_until_an_owner_without_a_volume_is_silent() {
     let ownership = || Ownership::new(&config_of(dir.path().to_owned(), None), world.store.clone(), None);
     let (old, new, raft) = (ownership(), ownership(), world.raft.clone());
     answers.spawn(async move { old.watch(&raft, &Lifecycle::new(), |_| {}).await });
-    let options = Options { origin: Some(Arc::new(new.clone())), ..Options::default() };
-    let node = start(&config_of(dir.path().to_owned(), None), options).await;
+    let sources = Sources { origin: Some(Arc::new(new.clone())), ..Sources::default() };
+    let node = start_from(&config_of(dir.path().to_owned(), None), Options::default(), sources).await;
     until("an answer to the new node", || new.obstacle().filter(|reason| reason.contains("waiting until it stops")))
         .await;
     assert_eq!(Marker::read(&*world.store).await.unwrap(), Some(owner()));

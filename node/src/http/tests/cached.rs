@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     config,
     proxy::{self, Eviction, Limits, Nodes, Parts, Proxy, Uses},
-    raft::port::transfer::{Content, Handler},
+    raft::{Content, Handler},
     workers::Worker,
 };
 use flotilla_proto::{metadata::CACHE_LEVEL, oci::RepositoryName};

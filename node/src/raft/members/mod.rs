@@ -7,10 +7,9 @@
 mod seats;
 
 use super::{
-    error::Failure,
-    host::Parts,
+    error::removed,
+    quorum::{self, was_removed},
     replica::{Replica, handover, propose, upkeep},
-    store::RaftStore,
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
 use crate::{
@@ -18,7 +17,7 @@ use crate::{
     metadata::{Command, Outcome},
 };
 use flotilla_proto::{
-    metadata::{NODE_ID_BASE, VOTERS_LEVEL, VOTERS_MAX},
+    metadata::{VOTERS_LEVEL, VOTERS_MAX},
     wire::{cluster as wire, metadata as words},
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
@@ -34,18 +33,16 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, MissedTickBehavior},
 };
-use tonic::{Code, Response, Status};
+use tonic::Status;
 
 /// Largest number of calls that wait for the task.
 const CALLS_MAX: usize = 64;
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// Requests of operators wait for so long for members that do not answer.
-const PATIENCE: Duration = Duration::from_secs(3);
-/// Pause before a request of an operator is sent to the leader again.
-const PAUSE: Duration = Duration::from_millis(100);
+const SILENT_WAIT: Duration = Duration::from_secs(3);
 /// Longest time for one change. If no majority confirms it, the task continues with the next call: it may come from a member with
 /// a new address, which the majority needs.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Change of the members that an operator requests. Nodes are given by their ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +76,7 @@ pub enum ChangeError {
 }
 
 impl NodeChange {
-    fn to_wire(self) -> wire::ChangeNodesRequest {
+    pub(super) fn to_wire(self) -> wire::ChangeNodesRequest {
         use wire::change_nodes_request::Change;
         wire::ChangeNodesRequest {
             change: Some(match self {
@@ -104,82 +101,6 @@ impl NodeChange {
             Change::Resign(node) => Self::Resign(node),
         })
     }
-}
-
-impl RaftStore {
-    /// Asks the leader to change the members, and repeats this until `deadline`. Every change can be repeated without harm.
-    pub async fn change_nodes(&self, change: NodeChange, deadline: Instant) -> Result<(), ChangeError> {
-        if let Some(reason) = self.fence() {
-            return Err(ChangeError::Unavailable(reason));
-        }
-        let late = "no leader has confirmed the change in time; it may still take effect: see flotillactl node list";
-        let Some(parts) = self.host.parts_by(deadline).await else {
-            return Err(ChangeError::Unavailable("this node is not part of a cluster yet".to_owned()));
-        };
-        let changed = tokio::time::timeout_at(deadline, ask_leaders(parts, change)).await;
-        changed.unwrap_or_else(|_| Err(ChangeError::Unavailable(late.to_owned())))
-    }
-
-    /// Gives this node's seat to a learner, if there is one. Otherwise the cluster would be a voter short until `cluster.deadafter`
-    /// has passed, and the next stop could end its majority.
-    pub async fn resign(&self) {
-        let Some(Parts { replica, .. }) = self.host.parts() else { return };
-        let (me, nodes) = (replica.me.node_id, self.status().nodes);
-        let is_voter = nodes.iter().any(|node| node.id == me && node.voter);
-        if is_voter
-            && nodes.iter().any(|node| !node.voter && replica.agreement.could_lead(node.id))
-            && let Err(error) = self.change_nodes(NodeChange::Resign(me), Instant::now() + CHANGE_TIMEOUT).await
-        {
-            tracing::warn!("this node stops, and keeps its seat: {error}");
-        }
-    }
-}
-
-/// Sends a change to the leader, and to each later one, until one has completed or refused it.
-async fn ask_leaders(parts: &Parts, change: NodeChange) -> Result<(), ChangeError> {
-    use wire::change_nodes_response::Result as Answer;
-    let mut first = None;
-    loop {
-        if let Some((leader, node)) = parts.replica.leader() {
-            // Otherwise the new leader would hand over, too.
-            if change == NodeChange::Transfer(None) && *first.get_or_insert(leader) != leader {
-                return Ok(());
-            }
-            let answer = tokio::select! {
-                answer = ask_leader(parts, leader, &node, change) => answer,
-                () = parts.replica.leader_is_not(leader) => Err(Status::unavailable("it has lost leadership")),
-            };
-            match answer.map(|answer| answer.result) {
-                Ok(Some(Answer::Done(_))) => return Ok(()),
-                Ok(Some(Answer::Refused(reason))) => return Err(ChangeError::Refused(reason)),
-                Ok(Some(Answer::NotLeader(_)) | None) => {}
-                Err(status) if status.code() == Code::Unimplemented => {
-                    let reason = "the leader runs an older version: upgrade it first";
-                    return Err(ChangeError::Unavailable(reason.to_owned()));
-                }
-                // The leader's fence is closed.
-                Err(status) if status.code() == Code::Aborted => {
-                    return Err(ChangeError::Unavailable(status.message().to_owned()));
-                }
-                Err(status) => tracing::debug!("leader {leader} has not confirmed {change:?}: {}", status.message()),
-            }
-        }
-        tokio::time::sleep(PAUSE).await;
-    }
-}
-
-async fn ask_leader(
-    parts: &Parts,
-    leader: u64,
-    node: &NodeInfo,
-    change: NodeChange,
-) -> Result<wire::ChangeNodesResponse, Status> {
-    let (replica, request) = (&parts.replica, change.to_wire());
-    if leader == replica.me.node_id {
-        return parts.membership.change(request).await;
-    }
-    let seal = replica.me.seal(leader, node)?;
-    replica.peers.forward(node, &seal)?.change_nodes(request).await.map(Response::into_inner)
 }
 
 /// Accepts requests to change the members.
@@ -315,7 +236,7 @@ impl Task {
             Ok(Some(step)) => step,
             Ok(None) => return Ok(true),
             // After its start, this node has not heard everybody yet.
-            Err(_) if self.silent.values().any(|silence| *silence < PATIENCE) => return Ok(false),
+            Err(_) if self.silent.values().any(|silence| *silence < SILENT_WAIT) => return Ok(false),
             Err(reason) => return Err(reason),
         };
         match self.make(&facts, &step, &metrics.membership_config).await {
@@ -510,25 +431,6 @@ fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
         && metrics.last_applied.is_some_and(|applied| applied.leader_id == metrics.vote.leader_id)
 }
 
-/// True if `node` was removed before this membership, which must be committed. An id that is newer than the membership may belong
-/// to a node that was added after it.
-pub fn was_removed(members: &StoredMembership, node: u64) -> bool {
-    let decided = members.log_id().map(|id| id.index);
-    members.membership().get_node(&node).is_none()
-        && decided.is_some_and(|decided| node <= NODE_ID_BASE.saturating_add(decided))
-}
-
-/// Answer to a node that was removed.
-pub fn removed(node: u64) -> String {
-    format!("node {node} was removed from the cluster")
-}
-
-/// Failure with which a node stops when it learns that it was removed.
-pub fn removal(node: u64) -> Failure {
-    let reason = format!("{}: to let it join as a new node, empty its data directory", removed(node));
-    Failure { reason, lasts: true }
-}
-
 /// Makes one change, unless the membership has changed since it was observed. Voters that lose their seats become learners if
 /// `retain`; otherwise they are removed.
 async fn change(
@@ -550,7 +452,7 @@ async fn majority_answers(replica: &Replica, voters: &BTreeSet<u64>, members: &S
         answers.push(async move { *id == replica.me.node_id || node_at(replica, info).await == Some(*id) });
     }
     let mut count = 0;
-    while count * 2 <= voters.len() {
+    while !quorum::is_majority(count, voters.len()) {
         let Some(has_answered) = answers.next().await else { return false };
         count += usize::from(has_answered);
     }

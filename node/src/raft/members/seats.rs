@@ -5,7 +5,7 @@
 //! and only if a majority of the voters answers, before and after the change.
 
 use super::NodeChange;
-use crate::raft::replica::compare::LATELY;
+use crate::raft::{quorum, replica::compare::LATELY};
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
@@ -78,7 +78,7 @@ impl Facts {
     fn check(&self, after: &BTreeSet<u64>) -> Result<(), String> {
         for voters in [&self.voters, after] {
             let answering = voters.iter().copied().filter(|id| !self.silent.contains_key(id)).count();
-            if answering * 2 <= voters.len() {
+            if !quorum::is_majority(answering, voters.len()) {
                 return Err(format!(
                     "only {answering} of {} voters would answer: start the others first",
                     voters.len()
@@ -88,7 +88,7 @@ impl Facts {
         // If most voters are unfit already, replacing them one by one is a way out. Removing one is not: it may be the one that
         // still accepts entries.
         let fit = |voters: &BTreeSet<u64>| voters.iter().filter(|id| self.is_fit(**id)).count();
-        if fit(after) * 2 <= after.len() && fit(after) <= fit(&self.voters) {
+        if !quorum::is_majority(fit(after), after.len()) && fit(after) <= fit(&self.voters) {
             return Err("writes would depend on a voter whose disk is full or hangs: repair it first".to_owned());
         }
         Ok(())
@@ -208,7 +208,7 @@ pub fn count_silence(
     heard: &BTreeMap<u64, Option<Duration>>,
 ) -> BTreeMap<u64, Duration> {
     let is_silent = |id: &u64| heard.get(id).copied().flatten().is_none_or(|ago| ago >= LATELY);
-    let hears_majority = voters.iter().filter(|id| !is_silent(id)).count() * 2 > voters.len();
+    let hears_majority = quorum::has_majority(voters, |id| !is_silent(&id));
     let passed = if hears_majority { passed.min(passed_max) } else { Duration::ZERO };
     let count = |(id, ago): (&u64, &Option<Duration>)| {
         let counted = before.get(id).copied().unwrap_or_default() + passed;

@@ -4,9 +4,9 @@
 //! later request without entries. So a leader that was paused and replaced can take the answers that waited in its sockets for
 //! new ones. Here, `network` matches them by their order in the stream.
 
-use crate::raft::types::Membership;
+use crate::raft::{quorum, types::Membership};
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     sync::atomic::{AtomicU64, Ordering},
 };
 use tokio::sync::watch;
@@ -57,9 +57,9 @@ impl Confirmations {
     /// Waits until a majority of `members` has accepted `me` as the leader of `term` since `round`. That may never happen.
     pub async fn wait(&self, me: u64, term: u64, round: Round, members: &Membership) {
         let is_confirmed = |answered: &Answered| {
-            let accepts = |id: &&u64| **id == me || answered.term == term && answered.rounds.get(id) >= Some(&round);
-            let is_majority = |voters: &BTreeSet<u64>| voters.iter().filter(accepts).count() * 2 > voters.len();
-            members.get_joint_config().iter().all(is_majority)
+            quorum::has_quorum(members, |id| {
+                id == me || answered.term == term && answered.rounds.get(&id) >= Some(&round)
+            })
         };
         // The sender lives as long as `self`.
         let _ = self.answered.subscribe().wait_for(is_confirmed).await;

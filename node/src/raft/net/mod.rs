@@ -1,5 +1,6 @@
 //! Connections between nodes, and the client side of their calls. `port` is the server side.
 
+pub(super) mod ballots;
 pub(super) mod confirmations;
 pub(super) mod link;
 mod local_user;

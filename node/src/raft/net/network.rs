@@ -5,11 +5,11 @@ mod late;
 mod snapshot;
 
 use super::{
+    ballots::Ballots,
     confirmations::Confirmations,
-    peers::{Lane, Peers, Sealed},
+    peers::{Lane, LocalNode, Peers, Sealed},
 };
 use crate::raft::{
-    replica::{Member, elections::Ballots},
     storage::snapshot::{Snapshot, SnapshotData},
     threads::Threads,
     types::{
@@ -56,7 +56,7 @@ impl From<Malformed> for RpcError {
 /// Creates clients for openraft.
 pub struct Network {
     /// This node.
-    pub me: Member,
+    pub me: LocalNode,
     /// Its connections.
     pub peers: Arc<Peers>,
     /// Takes note of the answers to appends.
@@ -105,7 +105,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
 /// Client for one peer.
 pub struct Client {
-    me: Member,
+    me: LocalNode,
     target: u64,
     node: NodeInfo,
     peers: Arc<Peers>,

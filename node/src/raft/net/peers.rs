@@ -60,6 +60,35 @@ pub struct Envelope {
     pub to_disk: DiskId,
 }
 
+/// Identity of this node in its cluster.
+#[derive(Clone, Debug)]
+pub struct LocalNode {
+    /// Id of the cluster.
+    pub cluster_id: String,
+    /// Name of the cluster.
+    pub cluster_name: String,
+    /// Node id that it votes with.
+    pub node_id: u64,
+    /// Its address, disk id and name.
+    pub info: NodeInfo,
+    /// True if it had a log before.
+    pub log_seen: bool,
+}
+
+impl LocalNode {
+    /// Headers for calls to another member. Fails if the cluster id is not a valid header value.
+    pub fn seal(&self, to_node: u64, to: &NodeInfo) -> Result<Seal, Status> {
+        let envelope = Envelope {
+            cluster_id: self.cluster_id.clone(),
+            from_node: self.node_id,
+            from_disk: self.info.disk_id,
+            to_node,
+            to_disk: to.disk_id,
+        };
+        envelope.sealed()
+    }
+}
+
 /// Header with the id of the cluster.
 pub const CLUSTER: &str = "flotilla-cluster";
 const FROM_NODE: &str = "flotilla-from-node";

@@ -12,7 +12,8 @@ use crate::{
         self, Contents, pem,
         tls::{Metrics, Settings, Source},
     },
-    raft::{error::Error, host::Slot, replica::Seldom},
+    raft::{error::Error, slot::Slot},
+    telemetry::Throttle,
 };
 use anyhow::Context as _;
 use rustls::{
@@ -57,7 +58,7 @@ pub type Reloader = files::tls::Reloader<Sides>;
 #[derive(Clone)]
 pub struct Tls {
     current: watch::Receiver<Arc<Settings<Sides>>>,
-    failures: Arc<Seldom>,
+    failures: Arc<Throttle>,
     last_failure: Arc<Slot<Instant>>,
 }
 

@@ -3,4 +3,4 @@
 pub(super) mod accept;
 mod operators;
 pub(super) mod service;
-pub mod transfer;
+mod transfer;

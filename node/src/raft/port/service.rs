@@ -4,11 +4,13 @@
 mod snapshot;
 
 use crate::raft::{
+    error,
     host::Host,
-    members,
-    net::peers::{Envelope, MESSAGE_BYTES_MAX},
-    replica::{Member, Replica, barrier, compare, propose, validate},
-    start::bootstrap,
+    net::peers::{Envelope, LocalNode, MESSAGE_BYTES_MAX},
+    quorum,
+    replica::{Replica, barrier, propose, validate},
+    start::{bootstrap, discovery},
+    status,
     types::{
         Entry, LogId, TypeConfig, entry_from_wire, log_id_from_wire, log_id_to_wire, vote_from_wire, vote_to_wire,
     },
@@ -126,7 +128,7 @@ impl Peer {
             Some(info) if info.disk_id == envelope.from_disk => {}
             Some(info) => return Err(refuse(format!("node {from} votes with disk {}", info.disk_id))),
             None if strangers == Strangers::Welcome => {}
-            None if members::was_removed(members, from) => return Err(refuse(members::removed(from))),
+            None if quorum::was_removed(members, from) => return Err(refuse(error::removed(from))),
             None => {}
         }
         Ok((replica.clone(), from))
@@ -169,7 +171,7 @@ fn unavailable(error: impl std::fmt::Display) -> Status {
 }
 
 /// Envelope of a call. Fails if the call is not for this node.
-fn addressed_to(me: &Member, metadata: &MetadataMap) -> Result<Envelope, String> {
+fn addressed_to(me: &LocalNode, metadata: &MetadataMap) -> Result<Envelope, String> {
     let envelope = Envelope::read(metadata).ok_or("the call has no valid sender and receiver")?;
     if envelope.cluster_id != me.cluster_id {
         return Err(format!("this node belongs to cluster {}, not {}", me.cluster_id, envelope.cluster_id));
@@ -249,7 +251,7 @@ impl Raft for Peer {
             admitted.map_err(|refusal| Status::permission_denied(refusal.message()))?;
         }
         opened.note_caller(envelope.from_node);
-        let answer = compare::answer(&self.0, &opened, envelope.from_node, request.into_inner()).await;
+        let answer = status::answer(&self.0, &opened, envelope.from_node, request.into_inner()).await;
         answer.map(Response::new).map_err(|error| Status::internal(error.to_string()))
     }
 }
@@ -291,7 +293,7 @@ impl Join for Peer {
         if request.get_ref().cluster_name != self.0.cluster_name() {
             return Err(Status::failed_precondition(format!("cluster.name is {:?} here", self.0.cluster_name())));
         }
-        Ok(Response::new(bootstrap::describe(&self.0)))
+        Ok(Response::new(discovery::describe(&self.0)))
     }
 
     async fn promise(&self, request: Request<wire::PromiseRequest>) -> Result<Response<wire::PromiseResponse>, Status> {

@@ -1,14 +1,9 @@
 //! Interface of Raft for the archive of the metadata (`backup`): committed entries and states without secrets, and the answers that
 //! wait for it (`backup.sync`).
 
-use super::Replica;
-use crate::{
-    metadata,
-    raft::{
-        storage::snapshot::{Chunks, SnapshotView},
-        store::{RaftStore, not_yet},
-        types::log_id_to_wire,
-    },
+use crate::raft::{
+    storage::snapshot::{Chunks, SnapshotView},
+    types::log_id_to_wire,
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -19,7 +14,7 @@ use flotilla_proto::{
     },
 };
 use prost::Message as _;
-use std::{io, sync::Arc};
+use std::io;
 use tokio::sync::{Notify, watch};
 use words::command::Kind;
 
@@ -110,38 +105,6 @@ impl StateCopy {
     /// The next message: header, frames, footer. Reads from the disk, so call it where blocking is allowed.
     pub fn chunk(&mut self) -> io::Result<Option<wire::SnapshotChunk>> {
         self.chunks.next().transpose()
-    }
-}
-
-impl RaftStore {
-    /// Committed entries after the one with index `after`, about 1 MiB of them. If they were purged, later ones.
-    pub async fn committed_after(&self, after: u64) -> Result<Vec<wire::Entry>, metadata::Error> {
-        self.read_for_archive(move |replica| {
-            let entries = replica.log.page(after + 1, replica.state.applied_index() + 1)?;
-            entries.into_iter().map(without_secrets).collect()
-        })
-        .await
-    }
-
-    /// The current state, without secrets.
-    pub async fn copy_state(&self) -> Result<StateCopy, metadata::Error> {
-        let view = self.host.parts().ok_or_else(not_yet)?.replica.state.durable_view().await;
-        self.read_for_archive(|_| StateCopy::of(view?)).await
-    }
-
-    /// Progress of the archive. `None` before this node belongs to a cluster.
-    pub fn archived(&self) -> Option<&Archived> {
-        self.host.parts().map(|parts| &parts.replica.archived)
-    }
-
-    async fn read_for_archive<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&Replica) -> io::Result<T> + Send + 'static,
-    ) -> Result<T, metadata::Error> {
-        let replica = self.host.parts().ok_or_else(not_yet)?.replica.clone();
-        let result = replica.options.threads.block(move || read(&replica)).await;
-        let result = result.map_err(|_| metadata::Error::Stopping)?;
-        result.map_err(|error| metadata::Error::Storage(Arc::new(error)))
     }
 }
 

@@ -3,7 +3,7 @@
 //! in the meantime share the next one, because the running round may have got its index before a change they know of.
 
 use super::{Replica, propose::AttemptError};
-use crate::metadata::Error;
+use crate::{metadata::Error, raft::error::storage_error};
 use flotilla_proto::wire::cluster as wire;
 use openraft::{
     ReadPolicy,
@@ -191,7 +191,7 @@ async fn leader_read_index(replica: &Replica) -> Result<Option<u64>, AttemptErro
         Err(RaftError::Fatal(_)) if replica.stopping.is_cancelled() => {
             return Err(AttemptError::Fatal(Error::Stopping));
         }
-        Err(RaftError::Fatal(fatal)) => return Err(AttemptError::Fatal(crate::raft::storage_error(fatal))),
+        Err(RaftError::Fatal(fatal)) => return Err(AttemptError::Fatal(storage_error(fatal))),
     };
     // openraft has sent the heartbeats, but may have taken older answers for theirs. `read` is an entry of its term.
     let (me, members) = (replica.me.node_id, replica.raft.server_metrics().borrow_watched().membership_config.clone());

@@ -7,28 +7,23 @@
 //! The answers also show if nodes can reach each other: a leader's heartbeats may arrive although its own port does not respond.
 
 mod agreement;
-mod committed;
+pub(crate) mod committed;
 
 pub use agreement::Agreement;
 
-use super::{Member, Replica, opened::Opened};
-use crate::{
-    clock,
-    raft::{
-        error::Failure,
-        host::Host,
-        measures::millis,
-        members,
-        net::peers::{Lane, Peers},
-        storage::{history::History, state_machine::files},
-        types::{NodeInfo, StoredMembership, log_id_to_wire, vote_to_wire},
-    },
+use super::{Replica, opened::Opened};
+use crate::raft::{
+    error::{self, Failure},
+    net::peers::{Lane, LocalNode, Peers},
+    quorum,
+    storage::{history::History, state_machine::files},
+    types::{NodeInfo, StoredMembership},
 };
 use agreement::lock;
 use committed::Committed;
-use flotilla_proto::{metadata::FEATURE_LEVEL, wire::cluster as wire};
+use flotilla_proto::wire::cluster as wire;
 use futures_util::future::join_all;
-use openraft::{RaftLogReader as _, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _};
+use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{collections::BTreeMap, io, sync::atomic::Ordering, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -44,47 +39,6 @@ const REFUSALS: u32 = 6;
 
 /// Reason why the state of a node must not be used.
 pub const DIVERGED: &str = "a majority of the nodes has a different history";
-
-/// Answers a comparison request of the node `asker`.
-pub async fn answer(
-    host: &Host,
-    opened: &Opened,
-    asker: u64,
-    request: wire::CompareRequest,
-) -> io::Result<wire::CompareResponse> {
-    let (mut log, parts) = (opened.log.clone(), host.parts());
-    let (vote, committed) = (log.read_vote().await?, Committed::of(opened).await?);
-    let position = opened.state.position()?;
-    let (disk_free, disk_size) = parts.map(|parts| parts.replica.disk.space()).unwrap_or_default();
-    let role = parts.map(|parts| parts.replica.raft.server_metrics().borrow_watched().state);
-    Ok(wire::CompareResponse {
-        vote: vote.as_ref().map(vote_to_wire),
-        committed: committed.last.as_ref().map(log_id_to_wire),
-        history: Some(position.history.to_wire()),
-        feature_level: FEATURE_LEVEL,
-        cluster_level: opened.state.feature_level()?,
-        // A node that has just started has not tried to reach others yet.
-        reaches_you: parts
-            .is_none_or(|parts| parts.replica.elapsed() < LATELY || parts.replica.agreement.reaches(asker)),
-        is_fit: parts.is_some_and(|parts| parts.replica.is_fit()) && !host.leaving.is_cancelled(),
-        serves: parts.is_some_and(|parts| parts.barrier.fresh_age().is_some_and(|age| age < LATELY)),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        applied: position.applied.map_or(0, |id| id.index),
-        disk_free,
-        disk_size,
-        role: role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
-        certificate_expiry: parts.and_then(|parts| parts.replica.peers.certificate_expiry()).unwrap_or_default(),
-        is_spent: parts.is_some_and(|parts| parts.replica.disk.is_spent()),
-        fingerprint: committed.fingerprint,
-        has_same_entry: committed.has(request.fingerprint),
-        last_log: log.get_log_state().await?.last_log_id.as_ref().map(log_id_to_wire),
-        is_unchecked: !opened.is_checked.load(Ordering::Relaxed),
-        problem: host.problem().unwrap_or_default(),
-        is_held: host.is_held(),
-        wall: clock::wall_ms(),
-        sync_ms: millis(log.sync_time()),
-    })
-}
 
 /// Answer of one node.
 pub struct Heard {
@@ -121,7 +75,7 @@ pub async fn ask_all(
 }
 
 async fn ask(
-    me: &Member,
+    me: &LocalNode,
     peers: &Peers,
     agreement: &Agreement,
     (node, info): (u64, &NodeInfo),
@@ -155,7 +109,7 @@ fn is_refusal(status: &Status) -> bool {
 }
 
 /// The other members.
-pub fn others(me: &Member, membership: &StoredMembership) -> BTreeMap<u64, NodeInfo> {
+pub fn others(me: &LocalNode, membership: &StoredMembership) -> BTreeMap<u64, NodeInfo> {
     let nodes = membership.membership().nodes().map(|(id, info)| (*id, info.clone()));
     nodes.filter(|(id, _)| *id != me.node_id).collect()
 }
@@ -165,10 +119,10 @@ pub fn others(me: &Member, membership: &StoredMembership) -> BTreeMap<u64, NodeI
 pub(crate) fn judge(voters: usize, i_vote: bool, opinions: impl IntoIterator<Item = Option<bool>>) -> Option<bool> {
     let opinions = opinions.into_iter().flatten().chain(i_vote.then_some(true));
     let (same, other): (Vec<bool>, Vec<bool>) = opinions.partition(|same| *same);
-    if other.len() * 2 > voters {
+    if quorum::is_majority(other.len(), voters) {
         return Some(false);
     }
-    (same.len() * 2 > voters).then_some(true)
+    quorum::is_majority(same.len(), voters).then_some(true)
 }
 
 /// Compares this node with all members until it stops. Returns the failure if this node must not continue.
@@ -218,7 +172,7 @@ pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
             replica.refusals.warn(|| format!("this node is not a member of the cluster: {reason}"));
         }
         if refusals >= REFUSALS {
-            return Some(members::removal(replica.me.node_id));
+            return Some(error::removal(replica.me.node_id));
         }
     }
 }

@@ -17,50 +17,35 @@ use super::{
     error::Error,
     metrics::Metrics,
     net::{
+        ballots::Ballots,
         confirmations::Confirmations,
         network::Network,
-        peers::{Envelope, Peers, Seal},
+        peers::{LocalNode, Peers},
     },
     options::Options,
+    quorum::{self, is_sole_voter},
     storage::{
         disk::Disk,
         log::LogStore,
         state_machine::{StateHandle, StateMachine},
     },
-    types::{LogId, NodeInfo, StoredMembership, TypeConfig},
+    types::{LogId, NodeInfo, TypeConfig},
 };
-use crate::clock;
+use crate::{clock, telemetry::Throttle};
 use archive::Archived;
 use compare::{Agreement, LATELY};
-use elections::Ballots;
 use opened::Opened;
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _, errors::Fatal};
 use propose::LargeTurn;
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
-
-/// Rate limit for a warning about something that may happen many times a second.
-#[derive(Default)]
-pub struct Seldom(Mutex<Option<Instant>>);
-
-impl Seldom {
-    /// Logs a warning, unless the last one is less than 30 s old.
-    pub fn warn(&self, text: impl FnOnce() -> String) {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(30)) {
-            *last = Some(Instant::now());
-            tracing::warn!("{}", text());
-        }
-    }
-}
 
 /// Time without progress after which a disk counts as hung.
 pub const STALLED_MAX: Duration = Duration::from_millis(2500);
@@ -68,39 +53,10 @@ pub const STALLED_MAX: Duration = Duration::from_millis(2500);
 /// openraft with our types.
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// Identity of a replica.
-#[derive(Clone, Debug)]
-pub struct Member {
-    /// Id of the cluster.
-    pub cluster_id: String,
-    /// Name of the cluster.
-    pub cluster_name: String,
-    /// Node id that it votes with.
-    pub node_id: u64,
-    /// Its address, disk id and name.
-    pub info: NodeInfo,
-    /// True if it had a log before.
-    pub log_seen: bool,
-}
-
-impl Member {
-    /// Headers for calls to another member. Fails if the cluster id is not a valid header value.
-    pub fn seal(&self, to_node: u64, to: &NodeInfo) -> Result<Seal, Status> {
-        let envelope = Envelope {
-            cluster_id: self.cluster_id.clone(),
-            from_node: self.node_id,
-            from_disk: self.info.disk_id,
-            to_node,
-            to_disk: to.disk_id,
-        };
-        envelope.sealed()
-    }
-}
-
 /// A running voter or learner.
 pub struct Replica {
     /// Its identity.
-    pub me: Member,
+    pub me: LocalNode,
     /// openraft.
     pub raft: Raft,
     /// The applied state.
@@ -120,7 +76,7 @@ pub struct Replica {
     /// Votes that this node has received as a candidate.
     pub ballots: Arc<Ballots>,
     /// Rate limit for warnings about refusals.
-    pub refusals: Seldom,
+    pub refusals: Throttle,
     /// Limits large changes while this node is the leader.
     pub large_turn: LargeTurn,
     /// Progress of the archive while this node is the leader.
@@ -176,7 +132,7 @@ impl Replica {
             agreement,
             confirmations,
             ballots,
-            refusals: Seldom::default(),
+            refusals: Throttle::default(),
             large_turn: LargeTurn::default(),
             archived: Archived::default(),
             disk,
@@ -223,10 +179,8 @@ impl Replica {
     /// On the leader: true if a new entry would not be committed, because it needs a voter that has no disk space for it.
     pub fn followers_lack_room(&self) -> bool {
         let Some(with_room) = self.agreement.with_room() else { return false };
-        let accepts = |id: &&u64| **id == self.me.node_id || with_room.contains(id);
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        let configs = membership.membership().get_joint_config();
-        configs.iter().any(|voters| voters.iter().filter(accepts).count() * 2 <= voters.len())
+        !quorum::has_quorum(membership.membership(), |id| id == self.me.node_id || with_room.contains(&id))
     }
 
     fn elapsed_ms(&self) -> u64 {
@@ -332,10 +286,4 @@ impl Replica {
             Err(fatal) => Some(fatal.to_string()),
         }
     }
-}
-
-/// True if `node_id` is the only voter.
-pub fn is_sole_voter(membership: &StoredMembership, node_id: u64) -> bool {
-    let configs = membership.membership().get_joint_config();
-    matches!(configs.as_slice(), [voters] if voters.len() == 1 && voters.contains(&node_id))
 }

@@ -1,10 +1,10 @@
 //! The open log and state of a node.
 
-use super::{Member, is_sole_voter};
 use crate::raft::{
     error::{Error, is_damage},
-    members::was_removed,
+    net::peers::LocalNode,
     options::Options,
+    quorum::{is_sole_voter, was_removed},
     storage::{
         log::LogStore,
         state_machine::{self, StateHandle, StateMachine, files},
@@ -33,7 +33,7 @@ pub struct Opened {
     /// The data directory.
     pub dir: PathBuf,
     /// Identity of this node in the cluster.
-    pub me: Member,
+    pub me: LocalNode,
     /// The log.
     pub log: LogStore,
     /// The applied state.
@@ -54,7 +54,7 @@ pub struct Opened {
 
 impl Opened {
     /// Opens the log and the state in `dir`. Fails if one is damaged, if the log is missing, or if it lacks its last entries.
-    pub async fn open(dir: &Path, me: Member, options: &Options) -> Result<(Self, StateMachine), Error> {
+    pub async fn open(dir: &Path, me: LocalNode, options: &Options) -> Result<(Self, StateMachine), Error> {
         let (log_dir, state_dir) = (dir.join("log"), dir.join("state"));
         let (log_options, state_options) = (options.log.clone(), options.state(state_dir.clone(), &me.cluster_id));
         let stores = options.threads.block(move || {

@@ -6,6 +6,7 @@ use super::{Replica, archive, validate};
 use crate::{
     metadata::{Command, Error, Outcome, RequestInfo},
     raft::{
+        error::storage_error,
         measures::CLOCK_TOLERANCE_MS,
         types::{Proposal, TypeConfig},
     },
@@ -13,8 +14,7 @@ use crate::{
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flotilla_proto::{
     metadata::{EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL, operation},
-    wire::cluster as wire,
-    wire::metadata as words,
+    wire::{cluster as wire, metadata as words},
 };
 use openraft::errors::{ClientWriteError, RaftError};
 use prost::Message as _;
@@ -335,7 +335,7 @@ async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<By
             Ok(None)
         }
         Err(RaftError::Fatal(_)) if replica.stopping.is_cancelled() => Err(Error::Stopping),
-        Err(RaftError::Fatal(fatal)) => Err(crate::raft::storage_error(fatal)),
+        Err(RaftError::Fatal(fatal)) => Err(storage_error(fatal)),
     }
 }
 
@@ -399,14 +399,14 @@ fn batch_of(operations: &[Bytes]) -> Bytes {
 }
 
 fn decode(outcome: &Bytes) -> Result<Outcome, Error> {
-    let outcome = words::Outcome::decode(outcome.clone()).map_err(crate::raft::storage_error)?;
-    outcome.kind.ok_or_else(|| crate::raft::storage_error("unknown outcome: this version is too old"))
+    let outcome = words::Outcome::decode(outcome.clone()).map_err(storage_error)?;
+    outcome.kind.ok_or_else(|| storage_error("unknown outcome: this version is too old"))
 }
 
 fn answer_each(batch: Vec<Change>, outcomes: Vec<Bytes>) {
     let mut outcomes = outcomes.into_iter();
     for change in batch {
-        let outcome = outcomes.next().ok_or_else(|| crate::raft::storage_error("the leader returned too few outcomes"));
+        let outcome = outcomes.next().ok_or_else(|| storage_error("the leader returned too few outcomes"));
         let result = outcome.and_then(|outcome| decode(&outcome));
         // Sending fails if the caller has given up.
         let _ = change.answer.send(result);

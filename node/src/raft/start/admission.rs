@@ -7,18 +7,17 @@
 //! If the cluster has no leader, all disks may be old. The node then also asks the archive (`witness`). If no node has the last
 //! archived entry, one of them completes its log from the archive, and passes the entries on as the leader.
 
-use crate::raft::replica::step::{Log, Role, Step, step};
-
-use super::bootstrap;
+use super::discovery;
 use crate::raft::{
     error::Error,
-    host::Host,
+    host::{Host, Wait},
+    quorum,
     replica::{
         compare::{self, Agreement, DIVERGED, Heard},
         opened::Opened,
+        step::{Log, Role, Step, step},
         witness::{self, Failure, Finding, Objection, Testimony, Unread},
     },
-    status,
     storage::state_machine::files,
     types::{log_id_from_wire, vote_from_wire},
 };
@@ -44,21 +43,6 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Time after which a waiting node asks the blob store again.
 const CONSULT_AGAIN: Duration = Duration::from_secs(2);
 
-/// Reason why a node has not started Raft.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Wait {
-    /// Cause and next step.
-    pub reason: String,
-    /// True if the node starts as soon as enough others do.
-    pub is_for_others: bool,
-}
-
-impl Wait {
-    fn because(reason: String) -> Self {
-        Self { reason, is_for_others: false }
-    }
-}
-
 /// Returns when this node may vote. Fails if a majority has a different history, or if the blob store is not that of this cluster.
 pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, Error> {
     let mut check = Check {
@@ -80,7 +64,7 @@ pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, E
         heard = check.ask(Duration::ZERO).await;
     }
     check.adopt(&heard).await.map_err(unreadable)?;
-    if host.options.witness.is_some() {
+    if host.sources.witness.is_some() {
         opened.set_running(true);
     }
     Ok(check.agreement)
@@ -130,7 +114,7 @@ impl Check<'_> {
     async fn round(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Option<Wait>, Error> {
         // This version would refuse the leader's entries forever.
         let ahead = heard.values().filter(|heard| heard.answer.cluster_level > FEATURE_LEVEL).count();
-        if ahead * 2 > heard.len() {
+        if quorum::is_majority(ahead, heard.len()) {
             return Err(Error::Newer("the cluster".to_owned()));
         }
         let (opened, dir) = (self.opened, self.opened.dir.join("state"));
@@ -168,13 +152,13 @@ impl Check<'_> {
 
     /// The old address of this node, if another process with its disk id runs there.
     async fn original(&self) -> Option<String> {
-        let (answer, me) = (bootstrap::ask(self.host, self.old_address()?).await?, &self.opened.me.info);
+        let (answer, me) = (discovery::ask(self.host, self.old_address()?).await?, &self.opened.me.info);
         (answer.disk_id == me.disk_id.0.as_slice() && answer.address != me.address).then_some(answer.address)
     }
 
     /// Compares the log with the archive, unless the cluster has a leader. Returns the reason to wait, if there is one.
     async fn check_archive(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Option<Wait>, Error> {
-        if self.host.options.witness.is_none() || self.opened.store.is_none() || self.has_leader(heard).await {
+        if self.host.sources.witness.is_none() || self.opened.store.is_none() || self.has_leader(heard).await {
             return Ok(None);
         }
         let (archive, after) = match self.consult(heard).await? {
@@ -195,7 +179,7 @@ impl Check<'_> {
         let (end, logs) = (log_id_from_wire(&archive.end), self.logs(heard).await.map_err(unreadable)?);
         let (members, me) = (self.opened.membership.membership(), self.opened.me.node_id);
         let answers = |id: u64| logs.iter().any(|log| log.id == id);
-        let lacking = status::no_majority(members, answers);
+        let lacking = quorum::no_majority(members, answers);
         let is_late = self.begun.elapsed() >= COMPLETE_PATIENCE;
         let are_enough = lacking.is_none() && (is_late || members.voter_ids().all(answers));
         // A node that has joined since may need the vote of this one.
@@ -230,7 +214,7 @@ impl Check<'_> {
         let peers = self.host.cluster.iter().flat_map(|cluster| &cluster.peers);
         let addresses: BTreeSet<&String> = members.chain(peers).filter(|address| !address.is_empty()).collect();
         let asked = Instant::now();
-        let answers = join_all(addresses.into_iter().map(|address| bootstrap::ask(self.host, address))).await;
+        let answers = join_all(addresses.into_iter().map(|address| discovery::ask(self.host, address))).await;
         let ours = Some(&self.opened.me.cluster_id);
         let is_led =
             answers.iter().flatten().any(|answer| answer.cluster_id.as_ref() == ours && answer.leader.is_some());
@@ -251,7 +235,7 @@ impl Check<'_> {
         if let Some((_, consulted)) = self.consulted.as_ref().filter(|(at, _)| at.elapsed() < CONSULT_AGAIN) {
             return Ok(consulted.clone());
         }
-        let (witness, opened) = (self.host.options.witness.clone(), self.opened.clone());
+        let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
         if self.consulted.is_none() {
             let reason = "comparing the metadata with the blob store; nothing is served until the store answers";
             self.host.wait.store(Some(Arc::new(Wait { reason: reason.to_owned(), is_for_others: true })));
@@ -309,7 +293,7 @@ impl Check<'_> {
 
     /// True unless the archive shows that the other history has all pushes and deletions of this one.
     async fn has_own_changes(&self) -> bool {
-        let (witness, opened) = (self.host.options.witness.clone(), self.opened.clone());
+        let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
         let compare = async move {
             let archive = witness?.consult(opened.store.as_ref()?).await.ok()??;
             let applied = *opened.state.applied().borrow();

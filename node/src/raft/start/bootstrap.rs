@@ -6,12 +6,16 @@
 //! If the blob store has the metadata of an earlier cluster, the node with the smallest disk id restores it instead
 //! (`offline::Origin`), and the others join it.
 
+use super::{
+    conversion,
+    discovery::{JOIN_TIMEOUT, POLL_SLOW, ask, ask_to_join, is_empty},
+    launch::start_replica,
+};
 use crate::raft::{
-    error::{Error, Failure},
+    error::Error,
     host::Host,
-    members,
-    offline::{self, format1},
-    replica::{Replica, compare},
+    offline::{self},
+    replica::Replica,
     storage::identity::{Member, Promise},
     types::{DiskId, NodeInfo, node_info_from_wire, node_info_to_wire},
 };
@@ -28,16 +32,10 @@ use std::{
 };
 use tokio::time::Instant;
 
-const DISCOVER_TIMEOUT: Duration = Duration::from_millis(500);
-/// Longer than for other calls, because a join waits for a change of the membership.
-const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two rounds of requests to the peers.
 const POLL: Duration = Duration::from_millis(50);
 /// Number of rounds after which the pause is [`POLL_SLOW`].
 const POLLS_QUICK: u32 = 200;
-const POLL_SLOW: Duration = Duration::from_millis(500);
-/// Pause between two searches for members that do not answer.
-const SEEK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Number of consecutive rounds in which a planned cluster could not be formed, after which this node gives it up.
 const HOPELESS_ROUNDS: u32 = 6;
@@ -45,7 +43,7 @@ const HOPELESS_ROUNDS: u32 = 6;
 /// Assigns this node its id and starts its replica. Returns when that is done or the node stops. A node with a damaged disk joins
 /// as a new node, if there is a cluster to join.
 pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
-    match host.stopping.run_until_cancelled(format1::upgrade(&host)).await {
+    match host.stopping.run_until_cancelled(conversion::upgrade(&host)).await {
         Some(upgraded) => upgraded?,
         None => return Ok(()),
     }
@@ -108,7 +106,7 @@ async fn begin_or_go_on(host: &Arc<Host>) -> Result<(), Error> {
     let identity = host.identity.get();
     if let Some(member) = identity.member {
         let _turn = host.turn.lock().await;
-        let replica = host.start_replica(&member.cluster_id, member.node_id, member.log_seen).await?;
+        let replica = start_replica(host, &member.cluster_id, member.node_id, member.log_seen).await?;
         if member.log_seen {
             return Ok(());
         }
@@ -138,7 +136,7 @@ async fn begin_or_go_on(host: &Arc<Host>) -> Result<(), Error> {
 async fn begin_alone(host: &Arc<Host>) -> Result<(), Error> {
     let member = Member { cluster_id: uuid::Uuid::new_v4().to_string(), node_id: 1, log_seen: false };
     write_identity(host, Some(member.clone()), None).await?;
-    let replica = host.start_replica(&member.cluster_id, member.node_id, false).await?;
+    let replica = start_replica(host, &member.cluster_id, member.node_id, false).await?;
     resume_alone(host, &replica).await
 }
 
@@ -154,7 +152,7 @@ async fn resume(host: &Arc<Host>, promise: Promise) -> Result<(), Error> {
     let node_id = promise.node_of(disk_id).ok_or_else(|| Error::Raft("this disk is not in the promise".to_owned()))?;
     let replica = {
         let _turn = host.turn.lock().await;
-        host.start_replica(&promise.cluster_id, node_id, false).await?
+        start_replica(host, &promise.cluster_id, node_id, false).await?
     };
     host.spawn(withdraw(host.clone(), replica.clone(), promise.clone()));
     let is_first = promise.nodes.keys().next() == Some(&node_id);
@@ -196,7 +194,7 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
     {
         // This may change the disk id. Another node may have started this one's replica already.
         let (_turn, identity) = (host.turn.lock().await, host.identity.get());
-        if host.options.origin.is_some() && identity.promise.is_none() && identity.member.is_none() {
+        if host.sources.origin.is_some() && identity.promise.is_none() && identity.member.is_none() {
             offline::clear(&host.dir, &host.identity)?;
         }
     }
@@ -261,7 +259,7 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
 /// Restores the metadata of an earlier cluster, and starts as the only member of its successor. Returns `false` if there is
 /// nothing to restore. `group` has the addresses of the empty nodes that form the cluster.
 async fn restore(host: &Arc<Host>, group: BTreeSet<String>) -> Result<bool, Error> {
-    let Some(origin) = &host.options.origin else { return Ok(false) };
+    let Some(origin) = &host.sources.origin else { return Ok(false) };
     offline::clear(&host.dir, &host.identity)?;
     host.is_restoring.store(true, Ordering::Relaxed);
     let restored = host.stopping.run_until_cancelled(origin.restore(&host.dir, host.info(), group)).await;
@@ -273,7 +271,7 @@ async fn restore(host: &Arc<Host>, group: BTreeSet<String>) -> Result<bool, Erro
     let identity = host.identity.get();
     if identity.promise.is_none() && identity.member.is_none() {
         let member = restored.install(&host.dir, &host.identity).await?;
-        host.start_replica(&member.cluster_id, member.node_id, member.log_seen).await?;
+        start_replica(host, &member.cluster_id, member.node_id, member.log_seen).await?;
     }
     Ok(true)
 }
@@ -353,7 +351,7 @@ pub async fn promise(host: &Arc<Host>, request: wire::PromiseRequest) -> Result<
             write_identity(host, None, Some(promise.clone())).await.map_err(|error| error.to_string())?;
         }
     }
-    let replica = host.start_replica(&promise.cluster_id, node_id, false).await.map_err(|error| error.to_string())?;
+    let replica = start_replica(host, &promise.cluster_id, node_id, false).await.map_err(|error| error.to_string())?;
     host.spawn(withdraw(host.clone(), replica.clone(), promise));
     settle_later(host, replica);
     Ok(())
@@ -406,7 +404,7 @@ async fn join(host: &Arc<Host>, others: &[String], me: &NodeInfo) -> Result<bool
                 }
                 let member = Member { cluster_id: joined.cluster_id, node_id: joined.node_id, log_seen: false };
                 write_identity(host, Some(member.clone()), None).await?;
-                settle_later(host, host.start_replica(&member.cluster_id, member.node_id, false).await?);
+                settle_later(host, start_replica(host, &member.cluster_id, member.node_id, false).await?);
                 return Ok(true);
             }
             Some(Answer::NotLeader(wire::NotLeader { address, .. }))
@@ -422,136 +420,6 @@ async fn join(host: &Arc<Host>, others: &[String], me: &NodeInfo) -> Result<bool
         }
     }
     Ok(false)
-}
-
-/// Searches for members that do not answer, at the addresses in `cluster.peers` and in the membership. If the addresses of a
-/// majority have changed, no leader could be elected otherwise, and only a leader can update the membership. The search begins
-/// before this node votes, so that it can compare its log and vote with the others.
-pub async fn seek(host: Arc<Host>) {
-    let Some(cluster) = host.cluster.clone() else { return };
-    while let Some(silent) = silent(&host) {
-        if !silent.is_empty() {
-            let mut addresses: BTreeSet<String> = cluster.peers.iter().cloned().collect();
-            addresses.extend(silent.values().map(|info| info.address.clone()));
-            let answers = join_all(addresses.iter().map(|address| ask(&host, address))).await;
-            let cluster_id = host.identity.get().member.map(|member| member.cluster_id);
-            for answer in answers.into_iter().flatten().filter(|answer| answer.cluster_id == cluster_id) {
-                let found = silent.iter().find(|(_, info)| answer.disk_id == info.disk_id.0.as_slice());
-                if let Some((node_id, _)) = found {
-                    host.peers.place(*node_id, &answer.address);
-                }
-            }
-        }
-        let pause = if host.parts().is_some() { SEEK_PAUSE } else { POLL_SLOW };
-        if host.stopping.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
-            return;
-        }
-    }
-}
-
-/// Members that have not answered recently. `None` if the state is not open.
-fn silent(host: &Host) -> Option<BTreeMap<u64, NodeInfo>> {
-    let opened = host.opened.get()?;
-    let mut silent = match host.parts() {
-        Some(_) => compare::others(&opened.me, &opened.state.position().ok()?.membership),
-        None => compare::others(&opened.me, &opened.membership),
-    };
-    silent.retain(|id, _| !host.parts().is_some_and(|parts| parts.replica.agreement.reaches(*id)));
-    Some(silent)
-}
-
-/// Sends this node's address to the leader until the membership contains it. Ends early if the node stops.
-pub async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
-    let (me, node_id) = (host.info(), replica.me.node_id);
-    loop {
-        let members = replica.raft.server_metrics().borrow_watched().committed_membership_config.clone();
-        let listed = members.membership().get_node(&node_id);
-        if listed.is_some_and(|info| info.address == me.address) {
-            return;
-        }
-        // A node that has joined and waits for the log knows no members. If it was removed, only the leader can tell it.
-        let waits = is_empty(&replica) && host.identity.get().member.is_some();
-        if listed.is_some() || waits {
-            let leader = replica.leader().map(|(_, info)| info.address);
-            let peers = host.cluster.iter().flat_map(|cluster| cluster.peers.clone());
-            // This node may lead.
-            let addresses: Vec<_> = leader.into_iter().chain(peers).chain([me.address.clone()]).collect();
-            for address in addresses {
-                match ask_to_join(&host, &address, &me).await {
-                    Some(Answer::Joined(_)) => break,
-                    Some(Answer::Refused(reason)) if waits && reason == members::removed(node_id) => {
-                        let Failure { reason, lasts } = members::removal(node_id);
-                        return host.fail(reason, lasts);
-                    }
-                    Some(Answer::Refused(reason)) => {
-                        let text = || format!("the cluster does not accept address {}: {reason}", me.address);
-                        replica.refusals.warn(text);
-                    }
-                    Some(Answer::NotLeader(_)) | None => {}
-                }
-            }
-        }
-        if host.stopping.run_until_cancelled(tokio::time::sleep(POLL_SLOW)).await.is_none() {
-            return;
-        }
-    }
-}
-
-/// Asks the node at `address` to add this node to the cluster, or to update its address there. `None` if it does not answer.
-async fn ask_to_join(host: &Host, address: &str, me: &NodeInfo) -> Option<Answer> {
-    let member = host.identity.get().member;
-    let request = wire::JoinRequest {
-        cluster_name: host.cluster_name().to_owned(),
-        disk_id: me.disk_id.to_bytes(),
-        address: me.address.clone(),
-        name: me.name.clone(),
-        node_id: member.as_ref().map_or(0, |member| member.node_id),
-        cluster_id: member.map(|member| member.cluster_id).unwrap_or_default(),
-    };
-    let mut client = host.peers.join(address).ok()?;
-    tokio::time::timeout(JOIN_TIMEOUT, client.join(request)).await.ok()?.ok()?.into_inner().result
-}
-
-/// Answer to a discovery request.
-pub fn describe(host: &Host) -> wire::DiscoverResponse {
-    let identity = host.identity.get();
-    let replica = host.parts().map(|parts| &parts.replica);
-    let member = identity.member.as_ref();
-    let promise = identity.promise.as_ref().map(|promise| promise.cluster_id.clone().into_bytes().into());
-    // Other nodes wait as for a promise, even a new one with a smaller disk id.
-    let is_restoring = host.is_restoring.load(Ordering::Relaxed);
-    let waits_for_others = host.wait.get().is_some_and(|wait| wait.is_for_others);
-    wire::DiscoverResponse {
-        disk_id: identity.disk_id.to_bytes(),
-        address: host.info().address,
-        cluster_id: member.map(|member| member.cluster_id.clone()),
-        node_id: replica.map_or(0, |replica| replica.me.node_id),
-        promise: promise.or_else(|| is_restoring.then(Default::default)),
-        initialized: replica.is_some_and(|replica| !is_empty(replica)),
-        leader: replica.and_then(|replica| replica.live_leader()),
-        cluster_name: host.cluster_name().to_owned(),
-        obstacle: host.obstacle().unwrap_or_default(),
-        waiting_voter: member.map(|member| member.node_id).filter(|_| waits_for_others),
-        data_format: identity.format,
-        unconverted: host.unconverted.get().map(|unconverted| *unconverted),
-    }
-}
-
-/// Sends a discovery request to the node at `address`. `None` if it does not answer or its cluster has another name.
-pub async fn ask(host: &Host, address: &str) -> Option<wire::DiscoverResponse> {
-    let me = host.info();
-    let request = wire::DiscoverRequest {
-        cluster_name: host.cluster_name().to_owned(),
-        disk_id: me.disk_id.to_bytes(),
-        address: me.address,
-    };
-    let mut client = host.peers.join(address).ok()?;
-    Some(tokio::time::timeout(DISCOVER_TIMEOUT, client.discover(request)).await.ok()?.ok()?.into_inner())
-}
-
-/// True if this replica has never received the cluster's log.
-fn is_empty(replica: &Replica) -> bool {
-    replica.raft.server_metrics().borrow_watched().membership_config.membership().nodes().next().is_none()
 }
 
 async fn initialize(replica: &Replica, nodes: BTreeMap<u64, NodeInfo>) -> Result<(), Error> {

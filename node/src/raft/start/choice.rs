@@ -3,7 +3,10 @@
 //! All voters must answer in this version, so the old cluster has ended, and their logs no longer change. The best log among those
 //! of a majority has every committed entry, as in an election. Each node sees all voters, so all choose the same one.
 
-use crate::raft::types::{Membership, log_id_from_wire};
+use crate::raft::{
+    quorum,
+    types::{Membership, log_id_from_wire},
+};
 use flotilla_proto::wire::cluster as wire;
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -53,11 +56,7 @@ pub(crate) fn choose(
             "start this version at {absent}; with an empty data directory if the disk is lost"
         ));
     }
-    if members
-        .get_joint_config()
-        .iter()
-        .any(|voters| voters.iter().filter(|id| has_log(id)).count() * 2 <= voters.len())
-    {
+    if !quorum::has_quorum(members, |id| has_log(&id)) {
         return Choice::Wait(
             "most voters lack their data, so pushes could be lost: start them with their disks".to_owned(),
         );

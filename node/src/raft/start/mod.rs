@@ -1,5 +1,10 @@
-//! The start of a node: `bootstrap` gives it an id, and `admission` checks its disk before it votes.
+//! The start of a node. `conversion` handles data of format 1, `bootstrap` gives the node an id, `admission` checks its disk, and
+//! `launch` starts Raft. Read `bootstrap` next.
 
+pub(super) mod addresses;
 pub(super) mod admission;
 pub(super) mod bootstrap;
-pub(super) mod choice;
+mod choice;
+mod conversion;
+pub(super) mod discovery;
+mod launch;

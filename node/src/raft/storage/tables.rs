@@ -8,9 +8,12 @@ use super::{
 };
 use crate::{
     metadata::state::tables::{Pair, Tables, TablesError, TablesMut},
-    raft::types::{
-        LogId, StoredMembership, log_id_from_wire, log_id_to_wire, stored_membership_from_wire,
-        stored_membership_to_wire,
+    raft::{
+        error::OtherFormat,
+        types::{
+            LogId, StoredMembership, log_id_from_wire, log_id_to_wire, stored_membership_from_wire,
+            stored_membership_to_wire,
+        },
     },
 };
 use flotilla_proto::wire::cluster as wire;
@@ -37,7 +40,7 @@ const KEYS_PER_TURN: usize = 128;
 const YIELDING_MAX: Duration = Duration::from_millis(200);
 
 /// Version of the file's layout. Files of other versions are refused.
-const FORMAT: u32 = 2;
+pub(crate) const FORMAT: u32 = 2;
 
 /// Size of the checksum at the end of each value, in bytes.
 const CHECK_BYTES: usize = 4;
@@ -47,7 +50,7 @@ pub(crate) const RAFT: TableDefinition<'_, &'static str, &'static [u8]> = TableD
 
 const APPLIED: &str = "applied";
 const CLUSTER_ID: &str = "cluster_id";
-const FORMAT_KEY: &str = "format";
+pub(crate) const FORMAT_KEY: &str = "format";
 const MEMBERSHIP: &str = "membership";
 
 /// An open state file, shared by its readers. After [`Database::doom`], it is deleted when the last reader is dropped.
@@ -57,18 +60,6 @@ pub(crate) struct Database {
     doomed: AtomicBool,
     /// First damage found by a read.
     damage: OnceLock<String>,
-}
-
-/// A state file with another layout. This is no damage: its pages have their checksums.
-#[derive(Debug, thiserror::Error)]
-#[error("the state file has format {0}")]
-pub(crate) struct OtherFormat(pub(crate) u32);
-
-impl OtherFormat {
-    /// True if a later version has written the file.
-    pub(crate) fn is_newer(&self) -> bool {
-        self.0 > FORMAT
-    }
 }
 
 /// Appends the checksum to a value.
@@ -124,7 +115,7 @@ impl Database {
         let format = raft.get(FORMAT_KEY).map_err(io_error)?.and_then(|format| format.value().try_into().ok());
         match format.map(u32::from_be_bytes) {
             Some(FORMAT) => {}
-            Some(other) => return Err(io::Error::new(io::ErrorKind::Unsupported, OtherFormat(other))),
+            Some(other) => return Err(OtherFormat::error(other, FORMAT)),
             None => return Err(invalid("the state file does not name its format")),
         }
         if get_sealed(&raft, CLUSTER_ID)?.as_deref() != Some(cluster_id.as_bytes()) {

@@ -1,17 +1,24 @@
 //! [`RaftStore`]: the metadata store used by the rest of the node.
 
+mod archive;
+mod members;
+mod status;
+mod transfer;
+
+pub use status::Measured;
+
 use super::{
-    error::{Error, Failure},
+    error::{Error, Failure, not_yet},
     handlers::Answerer,
-    host::{Host, Parts, Problem},
+    host::{Host, Parts, Problem, Sources},
     metrics::Metrics,
     net::{peers::Peers, tls::Tls},
     offline,
     options::Options,
     port::accept,
     replica::{STALLED_MAX, handover},
-    start::{admission, bootstrap},
-    status::{self, Status},
+    start::{addresses, admission, bootstrap},
+    status::Status,
     storage::identity::IdentityFile,
     types::LogId,
 };
@@ -70,10 +77,10 @@ impl RaftStore {
         lifecycle: &'a Lifecycle,
         registry: &'a mut Registry,
     ) -> LocalBoxFuture<'a, Result<Arc<Self>, Error>> {
-        Self::start_with(config, lifecycle, registry, Options::of(config))
+        Self::start_with(config, lifecycle, registry, Options::of(config), Sources::default())
     }
 
-    /// Like [`RaftStore::start`], with the given options.
+    /// Like [`RaftStore::start`], with the given options and a blob store.
     ///
     /// The future is boxed so that it is compiled with this library and not again with each program that awaits it.
     pub fn start_with<'a>(
@@ -81,8 +88,9 @@ impl RaftStore {
         lifecycle: &'a Lifecycle,
         registry: &'a mut Registry,
         options: Options,
+        sources: Sources,
     ) -> LocalBoxFuture<'a, Result<Arc<Self>, Error>> {
-        Box::pin(Self::open(config, lifecycle, registry, options))
+        Box::pin(Self::open(config, lifecycle, registry, options, sources))
     }
 
     async fn open(
@@ -90,6 +98,7 @@ impl RaftStore {
         lifecycle: &Lifecycle,
         registry: &mut Registry,
         options: Options,
+        sources: Sources,
     ) -> Result<Arc<Self>, Error> {
         let dir = config.data_dir.clone();
         let identity = IdentityFile::open_or_format_1(&dir)?;
@@ -109,6 +118,7 @@ impl RaftStore {
             identity,
             peers: Arc::new(Peers::new(options.link.clone(), tls.clone(), handle.clone())),
             options,
+            sources,
             metrics: Arc::new(Metrics::register(registry)),
             runtime: handle.clone(),
             outside: Handle::current(),
@@ -136,7 +146,7 @@ impl RaftStore {
             parts: Default::default(),
         });
         let store = Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime) });
-        if let (Some(owner), Some(member)) = (&host.options.store_owner, host.identity.get().member)
+        if let (Some(owner), Some(member)) = (&host.sources.store_owner, host.identity.get().member)
             && *owner != member.cluster_id
         {
             store.set_fence(Some(format!("the blob store now belongs to cluster {owner}")));
@@ -160,7 +170,7 @@ impl RaftStore {
             if host.cluster.is_some()
                 && let Some(parts) = host.parts_by(Instant::now() + Duration::from_secs(3600)).await
             {
-                bootstrap::announce(host.clone(), parts.replica.clone()).await;
+                addresses::announce(host.clone(), parts.replica.clone()).await;
             }
         };
         store.host.spawn(establish);
@@ -179,7 +189,7 @@ impl RaftStore {
 
     /// This node's view of the cluster.
     pub fn status(&self) -> Status {
-        status::of(&self.host)
+        super::status::of(&self.host)
     }
 
     /// Damage to this disk, while the node waits for a cluster that it can join as a new node.
@@ -381,8 +391,4 @@ impl MetadataStore for RaftStore {
     fn view(&self) -> Result<View, metadata::Error> {
         self.host.parts().ok_or_else(not_yet)?.replica.state.view()
     }
-}
-
-pub(super) fn not_yet() -> metadata::Error {
-    metadata::Error::NoQuorum("this node is not part of a cluster yet".to_owned())
 }

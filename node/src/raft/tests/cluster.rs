@@ -4,7 +4,7 @@ use crate::{
     config,
     lifecycle::Lifecycle,
     metadata::{Command, Error, MetadataStore as _, Outcome},
-    raft::{Options, RaftStore},
+    raft::{Options, RaftStore, Sources},
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as words;
@@ -26,6 +26,7 @@ pub struct Cluster {
     pub addresses: Vec<String>,
     pub stores: Vec<Option<Arc<RaftStore>>>,
     pub options: Options,
+    pub sources: Sources,
     pub tls: Option<config::ClusterTls>,
     /// `cluster.bootstrapexpect`
     pub expect: usize,
@@ -40,7 +41,16 @@ impl Cluster {
         let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
         let (dir, stores) = (tempfile::tempdir().unwrap(), (0..count).map(|_| None).collect());
         let options = Options { tick: Duration::from_millis(200), ..Options::default() };
-        Self { dir, addresses, stores, options, tls: None, expect: count, dead_after: None }
+        Self {
+            dir,
+            addresses,
+            stores,
+            options,
+            sources: Sources::default(),
+            tls: None,
+            expect: count,
+            dead_after: None,
+        }
     }
 
     /// Adds a node with an address of its own, not running. Returns its number.
@@ -88,7 +98,7 @@ impl Cluster {
 
     pub async fn start(&mut self, node: usize) {
         let config = self.config(node);
-        self.stores[node] = Some(start(&config, self.options.clone()).await);
+        self.stores[node] = Some(start_from(&config, self.options.clone(), self.sources.clone()).await);
     }
 
     pub fn store(&self, node: usize) -> &Arc<RaftStore> {
@@ -158,11 +168,23 @@ pub fn config_of(data_dir: PathBuf, cluster: Option<config::Cluster>) -> config:
     config::Config { cluster, data_dir, ..config }
 }
 
-/// Starts a store. Waits if a previous one, which is still stopping, holds the lock or the port.
 pub async fn start(config: &config::Config, options: Options) -> Arc<RaftStore> {
+    start_from(config, options, Sources::default()).await
+}
+
+/// Starts a store. Waits if a previous one, which is still stopping, holds the lock or the port.
+pub async fn start_from(config: &config::Config, options: Options, sources: Sources) -> Arc<RaftStore> {
     let deadline = soon();
     loop {
-        match RaftStore::start_with(config, &Lifecycle::new(), &mut Registry::default(), options.clone()).await {
+        match RaftStore::start_with(
+            config,
+            &Lifecycle::new(),
+            &mut Registry::default(),
+            options.clone(),
+            sources.clone(),
+        )
+        .await
+        {
             Ok(store) => return store,
             Err(crate::raft::Error::Locked(_) | crate::raft::Error::Listen { .. }) if Instant::now() < deadline => {
                 tokio::time::sleep(Duration::from_millis(10)).await;

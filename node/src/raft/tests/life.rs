@@ -1,11 +1,13 @@
 //! Normal operation of a cluster: bootstrap, writes and reads on any node, lost leaders, nodes that return.
 
-use super::cluster::{Cluster, PATIENCE, config_of, cut, holds, is_no_quorum, open_session, soon, start, until, write};
+use super::cluster::{
+    Cluster, PATIENCE, config_of, cut, holds, is_no_quorum, open_session, soon, start, start_from, until, write,
+};
 use crate::{
     metadata::{Error, MetadataStore as _},
     raft::{
-        self, Options, offline,
-        start::bootstrap,
+        self, Options, Sources, offline,
+        start::discovery,
         storage::log,
         types::{Entry, LogId, NodeInfo},
     },
@@ -60,9 +62,9 @@ impl offline::Origin for Endless {
 #[tokio::test(flavor = "multi_thread")]
 async fn while_a_node_restores_metadata_other_nodes_wait_as_for_a_promise() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options { origin: Some(Arc::new(Endless)), ..Options::default() };
-    let store = start(&config_of(dir.path().to_owned(), None), options).await;
-    until("the restore to begin", || bootstrap::describe(&store.host).promise).await;
+    let sources = Sources { origin: Some(Arc::new(Endless)), ..Sources::default() };
+    let store = start_from(&config_of(dir.path().to_owned(), None), Options::default(), sources).await;
+    until("the restore to begin", || discovery::describe(&store.host).promise).await;
     store.shutdown().await;
 }
 

@@ -74,7 +74,8 @@ async fn a_recovery_continues_after_a_crash_between_any_two_steps() {
         }
         drop(survivor);
         let (lifecycle, mut figures) = (Lifecycle::new(), Registry::default());
-        let started = RaftStore::start_with(&config, &lifecycle, &mut figures, Options::default()).await;
+        let started =
+            RaftStore::start_with(&config, &lifecycle, &mut figures, Options::default(), Default::default()).await;
         assert!(matches!(started, Err(raft::Error::HalfRecovered)), "after {steps} steps");
         assert!(matches!(offline::repair(&config, true).await, Err(raft::Error::HalfRecovered)));
 
@@ -191,7 +192,7 @@ async fn a_node_that_starts_beside_the_store_of_another_cluster_acknowledges_not
     let leader = cluster.leader().await;
     let (returns, away) = ((leader + 1) % 3, (leader + 2) % 3);
     cluster.kill(returns).await;
-    cluster.options.store_owner = Some("other".to_owned());
+    cluster.sources.store_owner = Some("other".to_owned());
     cluster.start(returns).await;
     until("the node follows", || cluster.store(returns).status().leader).await;
     cluster.kill(away).await;

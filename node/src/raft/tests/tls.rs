@@ -13,7 +13,7 @@ use crate::{
             tls::{self, Client, Tls},
         },
         port::accept::HANDSHAKES_MAX,
-        start::bootstrap,
+        start::discovery,
     },
 };
 use flotilla_proto::wire::cluster::{DiscoverRequest, OperatorRequest, operator_client::OperatorClient};
@@ -52,16 +52,16 @@ async fn nodes_agree_over_mutual_tls_and_others_are_not_heard() {
     write(cluster.store(0), 1).await;
     cluster.assert_same_state().await;
     let asker = cluster.store(0).host.clone();
-    assert!(bootstrap::ask(&asker, &cluster.addresses[1]).await.is_some());
+    assert!(discovery::ask(&asker, &cluster.addresses[1]).await.is_some());
 
     let mut plain = Cluster::new(1);
     plain.start(0).await;
-    assert!(bootstrap::ask(&plain.store(0).host, &cluster.addresses[1]).await.is_none(), "plain text");
+    assert!(discovery::ask(&plain.store(0).host, &cluster.addresses[1]).await.is_none(), "plain text");
 
     let mut stranger = Cluster::new(1);
     stranger.tls = Some(make_files(&stranger.dir.path().join("tls")));
     stranger.start(0).await;
-    assert!(bootstrap::ask(&stranger.store(0).host, &cluster.addresses[1]).await.is_none(), "another authority");
+    assert!(discovery::ask(&stranger.store(0).host, &cluster.addresses[1]).await.is_none(), "another authority");
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ mod tests;
 
 use super::{Claims, Parts, Resource, TokenError};
 use crate::{
-    clock,
+    clock::{self, millis},
     metadata::{self, MetadataStore},
 };
 use flotilla_proto::{
@@ -219,10 +219,6 @@ impl Issuer {
         self.metadata.barrier(Instant::now() + ASK_PATIENCE).await.map_err(unavailable)?;
         self.look().map_err(unavailable)
     }
-}
-
-fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn unavailable(error: metadata::Error) -> TokenError {

@@ -2,8 +2,7 @@
 
 use super::{Client, RpcError, VoteResult, append_answer, append_to_wire, vote_answer, vote_request_to_wire};
 use crate::raft::{
-    net::peers::Lane,
-    replica::elections::PATIENCE_MAX,
+    net::{ballots::VOTE_WAIT_MAX, peers::Lane},
     types::{TypeConfig, Vote},
 };
 use futures_util::{FutureExt as _, future::BoxFuture, stream};
@@ -84,7 +83,7 @@ impl Client {
         let mut call =
             async move { client.request_vote(wire).await.map(|answer| vote_answer(answer.get_ref())) }.boxed();
         let Ok(answer) = timeout(limit, &mut call).await else {
-            linger(call, PATIENCE_MAX, move |answer| answer.iter().for_each(|answer| note(answer, true)));
+            linger(call, VOTE_WAIT_MAX, move |answer| answer.iter().for_each(|answer| note(answer, true)));
             return Err(self.timeout(RPCTypes::Vote, limit));
         };
         let answer = answer.map_err(|status| self.error(RPCTypes::Vote, limit, &status))?;

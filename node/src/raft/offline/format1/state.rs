@@ -6,9 +6,10 @@ use crate::{
         keys::{Table, key},
     },
     raft::{
+        error::OtherFormat,
         storage::{
             state_machine::{CACHE_BYTES_MAX, files},
-            tables::{Database, METADATA, OtherFormat, Position, RAFT, WriteTables, io_error},
+            tables::{Database, FORMAT, METADATA, Position, RAFT, WriteTables, io_error},
         },
         types::{log_id_from_wire, stored_membership_from_wire},
     },
@@ -53,7 +54,7 @@ impl State {
         let get = |key: &str| io::Result::Ok(raft.get(key).map_err(io_error)?.map(|value| value.value().to_vec()));
         match get("format")?.and_then(|format| format.try_into().ok()).map(u32::from_be_bytes) {
             Some(1) => {}
-            Some(other) => return Err(io::Error::new(io::ErrorKind::Unsupported, OtherFormat(other))),
+            Some(other) => return Err(OtherFormat::error(other, FORMAT)),
             None => return Err(invalid("the state file does not name its format")),
         }
         if get("cluster_id")?.as_deref() != Some(cluster_id.as_bytes()) {

@@ -22,13 +22,13 @@ const KEPT: &str = "format-1";
 const STORES: [&str; 2] = ["log", "state"];
 
 /// A switch that has begun.
-pub(super) struct Switch<'a> {
+pub(crate) struct Switch<'a> {
     dir: &'a Path,
 }
 
 impl<'a> Switch<'a> {
     /// Begins a switch in the data directory `dir`, after [`settle`].
-    pub(super) fn begin(dir: &'a Path) -> io::Result<Self> {
+    pub(crate) fn begin(dir: &'a Path) -> io::Result<Self> {
         make_dir(&dir.join(OLD))?;
         replace_file(&dir.join(OLD), FILES[0], &fs::read(dir.join(FILES[0]))?)?;
         [&dir.join(STAGE), dir].into_iter().try_for_each(sync_dir)?;
@@ -36,12 +36,12 @@ impl<'a> Switch<'a> {
     }
 
     /// Place at which the new `log` or `state` is prepared.
-    pub(super) fn staged(&self, store: &str) -> PathBuf {
+    pub(crate) fn staged(&self, store: &str) -> PathBuf {
         self.dir.join(STAGE).join(store)
     }
 
     /// Puts the prepared files, if there are any, in the place of the old ones. Returns the folder with these.
-    pub(super) fn finish(self, write_identity: impl FnOnce() -> io::Result<()>) -> io::Result<PathBuf> {
+    pub(crate) fn finish(self, write_identity: impl FnOnce() -> io::Result<()>) -> io::Result<PathBuf> {
         // An operator who went back to format 1 may have left the copy of a later identity.
         if_exists(fs::remove_file(self.dir.join(FILES[1])))?;
         for store in STORES {
@@ -56,7 +56,7 @@ impl<'a> Switch<'a> {
 }
 
 /// Undoes or completes a switch that was interrupted. `is_old` is true if the identity has format 1.
-pub(super) fn settle(dir: &Path, is_old: bool) -> io::Result<()> {
+pub(crate) fn settle(dir: &Path, is_old: bool) -> io::Result<()> {
     if !dir.join(STAGE).try_exists()? {
         return Ok(());
     }

@@ -4,6 +4,7 @@ use super::Survivor;
 use crate::raft::{
     error::Error,
     net::{link::Link, peers::Peers, tls::Tls},
+    quorum::is_majority,
 };
 use flotilla_proto::wire::cluster as wire;
 use futures_util::future::join_all;
@@ -55,7 +56,7 @@ impl Survivor {
 /// Reason to start this node again, if the `running` nodes, which include it, are a quorum.
 fn quorum(voters: &[BTreeSet<u64>], running: &BTreeSet<u64>) -> Option<String> {
     let (count, last) = (|set: &BTreeSet<u64>| set.intersection(running).count(), voters.last()?);
-    let is_quorum = voters.iter().all(|set| count(set) * 2 > set.len());
+    let is_quorum = voters.iter().all(|set| is_majority(count(set), set.len()));
     is_quorum.then(|| format!("with this node, {} of {} voters run: start it again", count(last), last.len()))
 }
 

@@ -3,7 +3,7 @@
 use super::{Heard, LATELY, judge};
 use crate::raft::{
     measures::Measures,
-    replica::Member,
+    net::peers::LocalNode,
     replica::step::{Log, Role},
     storage::history::History,
     types::{LogId, StoredMembership, log_id_from_wire},
@@ -81,7 +81,7 @@ impl Agreement {
     /// Compares this node's `history` with the answers, and records who differs. Returns the verdict of [`judge`].
     pub(in crate::raft) fn weigh(
         &self,
-        me: &Member,
+        me: &LocalNode,
         membership: &StoredMembership,
         history: &History,
         heard: &BTreeMap<u64, Heard>,

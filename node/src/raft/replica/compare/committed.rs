@@ -17,15 +17,15 @@ fn fingerprint(entry: wire::Entry) -> io::Result<wire::Fingerprint> {
 }
 
 /// The committed part of a log.
-pub(super) struct Committed<'a> {
+pub(crate) struct Committed<'a> {
     log: &'a LogStore,
-    pub(super) last: Option<LogId>,
+    pub(crate) last: Option<LogId>,
     /// Of the last entry. `None` if the log does not have it; after a snapshot it may still have entries that were never committed.
-    pub(super) fingerprint: Option<wire::Fingerprint>,
+    pub(crate) fingerprint: Option<wire::Fingerprint>,
 }
 
 impl<'a> Committed<'a> {
-    pub(super) async fn of(opened: &'a Opened) -> io::Result<Self> {
+    pub(crate) async fn of(opened: &'a Opened) -> io::Result<Self> {
         let log = &opened.log;
         let applied = *opened.state.applied().borrow();
         let last = log.clone().read_committed().await?.max(applied);
@@ -35,13 +35,13 @@ impl<'a> Committed<'a> {
     }
 
     /// True if it has the entry of another node, false if it has another one at this index. `None` if it has neither.
-    pub(super) fn has(&self, theirs: Option<wire::Fingerprint>) -> Option<bool> {
+    pub(crate) fn has(&self, theirs: Option<wire::Fingerprint>) -> Option<bool> {
         let theirs = theirs.filter(|theirs| self.fingerprint.is_some_and(|ours| theirs.index <= ours.index))?;
         Some(fingerprint(self.log.entry(theirs.index).ok()??).ok()? == theirs)
     }
 
     /// True if the node that gave `answer` has committed the same entries, as far as both logs reach.
-    pub(super) fn agrees_with(&self, answer: &wire::CompareResponse) -> Option<bool> {
+    pub(crate) fn agrees_with(&self, answer: &wire::CompareResponse) -> Option<bool> {
         // Within one history, the order of the leaders is that of the entries.
         let ids = self.last.zip(answer.committed.as_ref().map(log_id_from_wire));
         let is_crossed = ids.is_some_and(|(ours, theirs)| ours.cmp(&theirs) != ours.index.cmp(&theirs.index));

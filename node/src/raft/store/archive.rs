@@ -1,0 +1,50 @@
+//! What the archive of the metadata (`backup`) reads from Raft.
+
+use super::RaftStore;
+use crate::{
+    metadata,
+    raft::{
+        error::not_yet,
+        replica::{
+            Replica,
+            archive::{Archived, StateCopy, without_secrets},
+        },
+    },
+};
+use flotilla_proto::wire::{
+    cluster::{self as wire},
+    metadata as words,
+};
+use std::{io, sync::Arc};
+
+impl RaftStore {
+    /// Committed entries after the one with index `after`, about 1 MiB of them. If they were purged, later ones.
+    pub async fn committed_after(&self, after: u64) -> Result<Vec<wire::Entry>, metadata::Error> {
+        self.read_for_archive(move |replica| {
+            let entries = replica.log.page(after + 1, replica.state.applied_index() + 1)?;
+            entries.into_iter().map(without_secrets).collect()
+        })
+        .await
+    }
+
+    /// The current state, without secrets.
+    pub async fn copy_state(&self) -> Result<StateCopy, metadata::Error> {
+        let view = self.host.parts().ok_or_else(not_yet)?.replica.state.durable_view().await;
+        self.read_for_archive(|_| StateCopy::of(view?)).await
+    }
+
+    /// Progress of the archive. `None` before this node belongs to a cluster.
+    pub fn archived(&self) -> Option<&Archived> {
+        self.host.parts().map(|parts| &parts.replica.archived)
+    }
+
+    async fn read_for_archive<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Replica) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, metadata::Error> {
+        let replica = self.host.parts().ok_or_else(not_yet)?.replica.clone();
+        let result = replica.options.threads.block(move || read(&replica)).await;
+        let result = result.map_err(|_| metadata::Error::Stopping)?;
+        result.map_err(|error| metadata::Error::Storage(Arc::new(error)))
+    }
+}

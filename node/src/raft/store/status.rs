@@ -1,0 +1,217 @@
+//! Reasons why a node does not serve, and what it knows about the other members.
+
+use super::RaftStore;
+use crate::{
+    clock::{self, millis},
+    raft::{
+        measures::SLOW,
+        members::wanted_voters,
+        quorum::no_majority,
+        replica::{Replica, compare},
+        status,
+        types::Membership,
+    },
+};
+use flotilla_proto::wire::cluster as wire;
+use openraft::async_runtime::watch::WatchReceiver as _;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Time after its start for which a node stays unready while a voter that answers it has not reached it. It covers the 30 s for
+/// which the DNS of Kubernetes may return an old address.
+const UNREACHED_MAX: Duration = Duration::from_secs(45);
+
+/// Measures of a member, as this node sees it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Measured {
+    /// Time that it takes to answer.
+    pub round_trip: Option<Duration>,
+    /// Milliseconds by which its clock is ahead of the time on which most nodes agree.
+    pub clock_ahead_ms: Option<i64>,
+}
+
+impl RaftStore {
+    /// Time without an answer after which a member counts as silent.
+    pub const SILENT: Duration = Duration::from_secs(2);
+
+    /// Reason why this node cannot read or write, and what to do about it. `None` if it follows a leader.
+    pub fn obstacle(&self) -> Option<String> {
+        if let Some(damage) = self.damage() {
+            return Some(format!("{damage}; no other node has a leader: see docs/damage.md"));
+        }
+        if let Some(reason) = self.host.obstacle().or_else(|| self.fence()) {
+            return Some(reason);
+        }
+        if let Some(parts) = self.host.parts()
+            && let Some(leader) = parts.replica.live_leader()
+        {
+            let text = || format!("this node is catching up with the leader, node {leader}: wait for it");
+            return is_catching_up(&parts.replica, leader).then(text);
+        }
+        if self.host.peers.certificate_expiry().is_some_and(|expiry| expiry <= clock::wall_ms() / 1_000) {
+            return Some("the certificate of this node has expired, and other nodes refuse it: renew it".to_owned());
+        }
+        let reason = self.wait_without_leader();
+        // Without the details: they change with each attempt, and each new reason is logged.
+        Some(match self.host.peers.has_tls_failures() {
+            true => {
+                format!("TLS handshakes on the cluster port fail: see the log, and check the certificates; {reason}")
+            }
+            false => reason,
+        })
+    }
+
+    /// Reason why a node without a leader waits.
+    fn wait_without_leader(&self) -> String {
+        let Some(parts) = self.host.parts() else {
+            if let Some(reason) = self.host.peer_obstacle.get() {
+                return Arc::unwrap_or_clone(reason);
+            }
+            return match (self.host.refusal.get(), self.host.silent_peers.get()) {
+                (Some(reason), _) => format!("the cluster refused this node: {reason}"),
+                (None, Some(peers)) => format!("waiting for {peers}, listed in cluster.peers"),
+                (None, None) => "waiting to become a member of a cluster".to_owned(),
+            };
+        };
+        let replica = &parts.replica;
+        let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
+        let answers = |id: u64| {
+            id == replica.me.node_id || replica.agreement.last(id).is_some_and(|(since, _)| since < Self::SILENT)
+        };
+        let last = |id: u64| Some((id, replica.agreement.last(id).filter(|_| answers(id))?.1));
+        let answered: Vec<_> = membership.voter_ids().filter_map(last).collect();
+        if let Some((id, answer)) = answered.iter().find(|(_, answer)| answer.is_held) {
+            return format!("node {id} does not vote: {}", answer.problem);
+        }
+        let reason = no_leader(membership.membership(), answers);
+        let syncs = answered.iter().map(|(id, answer)| (Duration::from_millis(answer.sync_ms), *id));
+        let sync = syncs.chain([(replica.log.sync_time(), replica.me.node_id)]).max().unwrap_or_default();
+        let trips = answered.iter().filter_map(|(id, _)| Some((replica.agreement.measures.round_trip(*id)?, *id)));
+        // Rounded, because each new reason is logged.
+        let about = |time: Duration| (millis(time) + 25) / 50 * 50;
+        match (sync, trips.max().unwrap_or_default()) {
+            ((time, id), _) if time >= SLOW => {
+                format!("{reason}; the disk of node {id} is slow: it takes about {} ms to sync", about(time))
+            }
+            (_, (time, id)) if time >= SLOW => {
+                format!("{reason}; the network is slow: node {id} takes about {} ms to answer", about(time))
+            }
+            _ => reason,
+        }
+    }
+
+    /// Reason why no other node should be stopped yet, although this one has read through the leader: the others have not reached
+    /// it, or it lacks the seat that it is to take.
+    pub fn unsettled(&self) -> Option<String> {
+        let (replica, opened) = (&self.host.parts()?.replica, self.host.opened.get()?);
+        let (me, server) = (replica.me.node_id, replica.raft.server_metrics().borrow_watched().clone());
+        let members = server.committed_membership_config.membership();
+        let is_needed = |id: &u64| {
+            server.current_leader == Some(*id) || replica.agreement.reaches(*id) && replica.elapsed() < UNREACHED_MAX
+        };
+        if let Some(id) = members.voter_ids().filter(is_needed).find(|id| *id != me && !opened.was_called_by(*id)) {
+            let address = &replica.me.info.address;
+            return Some(format!(
+                "waiting for node {id} to reach this node at {address}: its DNS may have an old address"
+            ));
+        }
+        if replica.agreement.is_cut_off() {
+            return Some("waiting for the other nodes to reach this one".to_owned());
+        }
+        let voters: BTreeSet<u64> = members.voter_ids().collect();
+        let set = replica.state.view().and_then(|view| view.cluster()).map_or(0, |cluster| cluster.voters);
+        let is_replaced =
+            |id: &u64| *id < me && members.get_node(id).is_some_and(|info| info.address == replica.me.info.address);
+        let is_due = match members.get_joint_config().as_slice() {
+            // The next change may be for this node.
+            [before, _] => !before.contains(&me),
+            _ if voters.contains(&me) => false,
+            _ => {
+                voters.len() < wanted_voters(set, self.host.cluster.as_ref(), voters.len())
+                    || voters.iter().any(is_replaced)
+            }
+        };
+        is_due.then(|| "waiting for the leader to give this node its seat".to_owned())
+    }
+
+    /// Measures of a member, which may be this node.
+    pub fn measured(&self, node: u64) -> Measured {
+        let Some(parts) = self.host.parts() else { return Measured::default() };
+        let (replica, measures) = (&parts.replica, &parts.replica.agreement.measures);
+        let clock = if node == replica.me.node_id { Some(clock::wall_ms()) } else { measures.clock(node) };
+        let agreed = Some(replica.wall_ms()).filter(|agreed| *agreed > 0);
+        let clock_ahead_ms = clock.zip(agreed).and_then(|(clock, agreed)| clock.checked_signed_diff(agreed));
+        Measured { round_trip: measures.round_trip(node), clock_ahead_ms }
+    }
+
+    /// Reason why this node does not serve clients, or why their pushes are not safe.
+    pub fn problem(&self) -> Option<String> {
+        self.host.problem()
+    }
+
+    /// Last answer of each member to a comparison, and the time since it arrived. Contains this node, too. Members that have not
+    /// answered since this node started are missing.
+    pub async fn answers(&self) -> BTreeMap<u64, (Duration, wire::CompareResponse)> {
+        let (Some(parts), Some(opened)) = (self.host.parts(), self.host.opened.get()) else { return BTreeMap::new() };
+        let (me, agreement) = (parts.replica.me.node_id, &parts.replica.agreement);
+        let others = self.status().nodes.into_iter().filter_map(|node| Some((node.id, agreement.last(node.id)?)));
+        let mut answers: BTreeMap<_, _> = others.collect();
+        // A problem may have ended since, and a node that has just become ready must not be reported.
+        let mut troubled =
+            compare::others(&opened.me, &parts.replica.raft.server_metrics().borrow_watched().membership_config);
+        troubled.retain(|id, _| {
+            agreement.reaches(*id) && answers.get(id).is_some_and(|(_, answer)| !answer.problem.is_empty())
+        });
+        let again = compare::ask_all(&opened, &self.host.peers, agreement, &troubled).await;
+        answers.extend(again.into_iter().map(|(id, heard)| (id, (Duration::ZERO, heard.answer))));
+        if let Ok(answer) = status::answer(&self.host, &opened, me, wire::CompareRequest::default()).await {
+            answers.insert(me, (Duration::ZERO, answer));
+        }
+        answers
+    }
+
+    /// `cluster.deadafter`. `None` if it is off, or if this node has no section `cluster`.
+    pub fn dead_after(&self) -> Option<Duration> {
+        self.host.cluster.as_ref()?.dead_after
+    }
+}
+
+/// True if this node is far behind its leader, and has the disk space to follow it.
+fn is_catching_up(replica: &Replica, leader: u64) -> bool {
+    // A new node does not know the leader as a member before it has a snapshot or enough of the log.
+    let is_new = replica.leader().is_none();
+    let applied = replica.agreement.last(leader).map_or(0, |(_, answer)| answer.applied);
+    let lag = applied.saturating_sub(replica.state.applied_index());
+    (is_new || lag > replica.options.lag_max) && !replica.disk.is_full()
+}
+
+/// Reason why there is no leader. `answers` returns true for nodes that answer.
+fn no_leader(membership: &Membership, answers: impl Fn(u64) -> bool) -> String {
+    if membership.nodes().next().is_none() {
+        return "waiting for the log of the cluster".to_owned();
+    }
+    no_majority(membership, answers).unwrap_or_else(|| "an election is in progress".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_a_leader_says_what_is_missing() {
+        let info = |id: u64| NodeInfo { name: String::new(), address: format!("n{id}:1"), disk_id: DiskId::default() };
+        let nodes: BTreeMap<u64, NodeInfo> = (1..=4).map(|id| (id, info(id))).collect();
+        let joint = Membership::new(vec![[1, 2, 3].into(), [1, 2, 4].into()], nodes).unwrap();
+        assert_eq!(no_leader(&joint, |id| id < 3), "an election is in progress");
+        let text = "no majority: node 2 (n2:1) and node 4 (n4:1) do not answer: start them; if their disks are lost, \
+                    see flotilla recover";
+        assert_eq!(no_leader(&joint, |id| id == 1 || id == 3), text);
+        let two = Membership::new(vec![[1, 2].into()], BTreeMap::from([(1, info(1)), (2, info(2))])).unwrap();
+        let text = "no majority: node 2 (n2:1) does not answer: start it; if its disk is lost, see flotilla recover";
+        assert_eq!(no_leader(&two, |id| id == 1), text);
+        assert_eq!(no_leader(&Membership::default(), |_| true), "waiting for the log of the cluster");
+    }
+}

@@ -2,6 +2,7 @@
 //! time, never by the wall clock.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use time::{Date, Month, UtcDateTime};
 
 /// Unix milliseconds, for display and for the times in tokens and certificates.
 #[expect(clippy::disallowed_methods, reason = "the only access to the wall clock")]
@@ -17,30 +18,16 @@ pub fn millis(duration: Duration) -> u64 {
 
 /// Days from 1970-01-01 to a date of the Gregorian calendar; `None` if the date does not exist, or is before 1970 or after 9999.
 pub fn days_to(year: u64, month: u64, day: u64) -> Option<u64> {
-    if !(1970..=9999).contains(&year) || !(1..=12).contains(&month) || !(1..=month_days(year, month)).contains(&day) {
-        return None;
-    }
-    // Whole years, then the leap days in them, then months.
-    let leap_days = |years: u64| years / 4 - years / 100 + years / 400;
-    let years = (year - 1970) * 365 + leap_days(year - 1) - leap_days(1969);
-    Some(years + (1..month).map(|month| month_days(year, month)).sum::<u64>() + day - 1)
+    let month = Month::try_from(u8::try_from(month).ok()?).ok()?;
+    let date = Date::from_calendar_date(year.try_into().ok()?, month, day.try_into().ok()?).ok()?;
+    (date - UtcDateTime::UNIX_EPOCH.date()).whole_days().try_into().ok()
 }
 
-/// Formats Unix milliseconds as RFC 3339 time in UTC.
+/// Formats Unix milliseconds as RFC 3339 time in UTC. Times after the year 9999 become its last moment.
 pub fn rfc3339(ms: u64) -> String {
-    let (mut days, in_day) = (ms / 86_400_000, ms % 86_400_000);
-    let mut year = 1970 + days / 366;
-    while days_to(year + 1, 1, 1).is_some_and(|first| first <= days) {
-        year += 1;
-    }
-    days -= days_to(year, 1, 1).unwrap_or_default();
-    let mut month = 1;
-    while days >= month_days(year, month) && month < 12 {
-        days -= month_days(year, month);
-        month += 1;
-    }
-    let (hour, minute, second) = (in_day / 3_600_000, in_day / 60_000 % 60, in_day / 1000 % 60);
-    format!("{year:04}-{month:02}-{:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", days + 1, in_day % 1000)
+    let at = UtcDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).unwrap_or(UtcDateTime::MAX);
+    let ((year, month, day), (hour, minute, second, milli)) = (at.to_calendar_date(), at.as_hms_milli());
+    format!("{year:04}-{:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z", u8::from(month))
 }
 
 /// Parses a UTC time as Unix milliseconds: `2025-12-31T23:59:59.999Z`, also without the `Z`, the milliseconds or the seconds.
@@ -59,15 +46,6 @@ pub fn parse(text: &str) -> Option<u64> {
     };
     let ms = number(format!("{fraction:0<3}").get(..3)?)?;
     Some(days_to(year, month, day)? * 86_400_000 + seconds * 1_000 + ms)
-}
-
-fn month_days(year: u64, month: u64) -> u64 {
-    let leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-    match month {
-        2 => 28 + u64::from(leap),
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
 }
 
 #[cfg(test)]

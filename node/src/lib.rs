@@ -1,8 +1,4 @@
-//! The Flotilla server. [`node`] is the composition root; `docs/ARCHITECTURE.md` describes all modules.
-//!
-//! Dependencies: `http` → `proxy` → `registry` → `metadata`, `blobstore`. `http` and `registry` also use `auth`, which depends on
-//! `metadata` for the keys of the cluster's own tokens. `raft` implements `metadata::MetadataStore`. `workers` and `operator` use
-//! `metadata` and `blobstore` directly.
+//! The Flotilla server. [`node`] is the composition root. `docs/ARCHITECTURE.md` describes all modules and their order.
 
 pub mod audit;
 pub mod auth;
@@ -17,6 +13,7 @@ mod files;
 pub mod health;
 pub mod http;
 pub mod lifecycle;
+mod marker;
 pub mod metadata;
 pub mod node;
 pub mod operator;

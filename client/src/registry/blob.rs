@@ -1,9 +1,9 @@
 //! Blobs.
 
-use super::{ANSWER_BYTES_MAX, Registry, digest::Hasher, refused, required};
+use super::{ANSWER_BYTES_MAX, Registry, digest::compare, refused, required};
 use crate::{Error, http::Reply, retry};
 use bytes::{Buf as _, Bytes};
-use flotilla_proto::oci::{Digest, RepositoryName};
+use flotilla_proto::oci::{Digest, Hasher, RepositoryName};
 use http::{HeaderMap, Method, StatusCode, header};
 use std::{ops::Range, time::Duration};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -98,7 +98,7 @@ impl Blob {
     }
 
     fn verify(&mut self) -> Result<(), Error> {
-        self.hasher.take().map_or(Ok(()), |hasher| hasher.verify(&self.digest))
+        self.hasher.take().map_or(Ok(()), |hasher| compare(&self.digest, hasher.finish()))
     }
 
     /// Continues after `error`. Returns it if nothing has arrived on the last connections. A 429 is not retried: the limit also

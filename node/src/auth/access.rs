@@ -1,6 +1,5 @@
 use super::{
-    Caller, Policy,
-    htpasswd::Htpasswd,
+    Caller, Policy, Users,
     token::{Claims, Resource, TOKEN_BYTES_MAX, TokenError, own::Issuer},
 };
 use async_trait::async_trait;
@@ -26,7 +25,7 @@ pub struct Passwords {
     /// Realm of the challenge. Some clients show it to the user.
     pub realm: String,
     /// Users and passwords.
-    pub users: Htpasswd,
+    pub users: Box<dyn Users>,
 }
 
 /// Authentication by bearer token.
@@ -114,8 +113,8 @@ impl Access {
     }
 
     /// Users with passwords, if there are any.
-    pub fn htpasswd(&self) -> Option<&Htpasswd> {
-        self.passwords.as_ref().map(|passwords| &passwords.users)
+    pub fn known_users(&self) -> Option<&dyn Users> {
+        self.passwords.as_ref().map(|passwords| &*passwords.users)
     }
 
     /// The policy.

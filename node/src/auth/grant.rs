@@ -49,12 +49,19 @@ pub enum Cache {}
 pub struct Grant<K> {
     repository: RepositoryName,
     request: Option<Arc<RequestInfo>>,
+    /// False for the permissions of operators and of the cache.
+    is_for_client: bool,
     kind: PhantomData<K>,
 }
 
 impl<K: Kind> Grant<K> {
     pub(super) fn new(repository: RepositoryName) -> Self {
-        Self { repository, request: None, kind: PhantomData }
+        Self { repository, request: None, is_for_client: true, kind: PhantomData }
+    }
+
+    /// Only for the requests of operators, who may do everything.
+    pub(crate) fn of_operator(repository: RepositoryName, request: Option<RequestInfo>) -> Self {
+        Self { repository, request: request.map(Arc::new), is_for_client: false, kind: PhantomData }
     }
 
     /// Adds the request that got this permission, for the events of its changes.
@@ -69,6 +76,11 @@ impl<K> Grant<K> {
         &self.repository
     }
 
+    /// True if the policy has given this permission to a caller.
+    pub(crate) fn is_for_client(&self) -> bool {
+        self.is_for_client
+    }
+
     /// The request that got this permission, if its changes cause events.
     pub(crate) fn request(&self) -> Option<Arc<RequestInfo>> {
         self.request.clone()
@@ -80,12 +92,17 @@ impl Grant<Cache> {
     pub(crate) fn of_upstream(repository: RepositoryName) -> Self {
         let actor = Some(Actor { kind: ActorKind::Cache.into(), name: String::new() });
         let request = Some(Arc::new(RequestInfo { actor, ..RequestInfo::default() }));
-        Self { repository, request, kind: PhantomData }
+        Self { repository, request, is_for_client: false, kind: PhantomData }
     }
 
     /// Permission for an operation of the registry that the cache uses.
     pub(crate) fn to<K: Kind>(&self) -> Grant<K> {
-        Grant { repository: self.repository.clone(), request: self.request.clone(), kind: PhantomData }
+        Grant {
+            repository: self.repository.clone(),
+            request: self.request.clone(),
+            is_for_client: false,
+            kind: PhantomData,
+        }
     }
 }
 

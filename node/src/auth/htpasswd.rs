@@ -4,9 +4,10 @@
 //! outside the async threads, with limited parallelism. An unknown user takes the same time as a wrong password. Failed attempts
 //! of a user delay the next ones.
 
-use super::{NotVerified, delay::Delays};
+use super::{NotVerified, Users, delay::Delays};
 use crate::files::{OnDemand, Refusal, Watched};
 use anyhow::Context;
+use async_trait::async_trait;
 use base64::Engine;
 use futures_util::future::BoxFuture;
 use sha2::{Digest, Sha256};
@@ -44,7 +45,7 @@ const IGNORED_NAMED: usize = 10;
 
 /// The users of one file.
 pub struct Htpasswd {
-    users: OnDemand<Users>,
+    users: OnDemand<Hashes>,
     /// Secret key of the hashes in memory: they are useless outside this process.
     key: [u8; 32],
     verified: Mutex<HashMap<[u8; 32], Verified>>,
@@ -55,7 +56,7 @@ pub struct Htpasswd {
     delays: Delays,
 }
 
-struct Users {
+struct Hashes {
     /// Hashes by user.
     hashes: HashMap<String, String>,
     /// Hash that is verified for unknown users.
@@ -69,38 +70,9 @@ struct Verified {
     matches: Arc<OnceCell<bool>>,
 }
 
-impl Htpasswd {
-    /// Opens a file. At most `parallel` passwords are verified at once.
-    pub fn open(path: &Path, parallel: usize) -> anyhow::Result<Self> {
-        let own = path.to_owned();
-        let users = Watched::open(vec![path.to_owned()], FILE_BYTES_MAX, move |files| {
-            files.parse_text(&own, |text| Ok(Users::parse(text))).context("cannot read the password file")
-        })?;
-        Ok(Self {
-            users: OnDemand::new(users),
-            key: rand::random(),
-            verified: Mutex::default(),
-            verifying: Arc::new(Semaphore::new(parallel)),
-            asking: Semaphore::new(ASKING_MAX),
-            waiting: Semaphore::new(WAITING_MAX),
-            delayed: Semaphore::new(WAITING_MAX),
-            delays: Delays::default(),
-        })
-    }
-
-    /// See [`OnDemand::watch`].
-    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
-        self.users.watch()
-    }
-
-    /// True if the file had this user when it was last read.
-    pub fn had(&self, user: &str) -> bool {
-        self.users.last().0.hashes.contains_key(user)
-    }
-
-    /// Verifies the password of `user`. Each failed attempt makes the next ones wait longer. Fails with [`NotVerified::Busy`] if
-    /// too many attempts are waiting.
-    pub async fn verify(&self, user: &str, password: &str, client: Option<IpAddr>) -> Result<(), NotVerified> {
+#[async_trait]
+impl Users for Htpasswd {
+    async fn verify(&self, user: &str, password: &str, client: Option<IpAddr>) -> Result<(), NotVerified> {
         let users = self.users.get().await;
         let (hash, known) = match users.hashes.get(user) {
             Some(hash) => (hash, true),
@@ -144,15 +116,43 @@ impl Htpasswd {
         matches.then_some(()).ok_or(NotVerified::Wrong)
     }
 
-    /// True if the user exists.
-    pub async fn knows(&self, user: &str) -> bool {
+    async fn knows(&self, user: &str) -> bool {
         self.users.get().await.hashes.contains_key(user)
     }
 
-    /// A text that changes with the user's password; `None` if there is no such user. Without the salt in the file, it does not help
-    /// to guess the password.
-    pub(super) async fn stamp(&self, user: &str) -> Option<String> {
+    async fn stamp(&self, user: &str) -> Option<String> {
+        // Of no use without the salt in the file.
         Some(hex::encode(&Sha256::digest(self.users.get().await.hashes.get(user)?)[..16]))
+    }
+}
+
+impl Htpasswd {
+    /// Opens a file. At most `parallel` passwords are verified at once.
+    pub fn open(path: &Path, parallel: usize) -> anyhow::Result<Self> {
+        let own = path.to_owned();
+        let users = Watched::open(vec![path.to_owned()], FILE_BYTES_MAX, move |files| {
+            files.parse_text(&own, |text| Ok(Hashes::parse(text))).context("cannot read the password file")
+        })?;
+        Ok(Self {
+            users: OnDemand::new(users),
+            key: rand::random(),
+            verified: Mutex::default(),
+            verifying: Arc::new(Semaphore::new(parallel)),
+            asking: Semaphore::new(ASKING_MAX),
+            waiting: Semaphore::new(WAITING_MAX),
+            delayed: Semaphore::new(WAITING_MAX),
+            delays: Delays::default(),
+        })
+    }
+
+    /// See [`OnDemand::watch`].
+    pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
+        self.users.watch()
+    }
+
+    /// True if the file had this user when it was last read.
+    pub fn had(&self, user: &str) -> bool {
+        self.users.last().0.hashes.contains_key(user)
     }
 
     fn remembered(&self, key: [u8; 32]) -> Arc<OnceCell<bool>> {
@@ -188,7 +188,7 @@ impl Htpasswd {
     }
 }
 
-impl Users {
+impl Hashes {
     /// Reads lines of the form `user:hash` or `user:hash:comment`. Other lines are ignored, so that they keep no change from
     /// taking effect.
     fn parse(text: &str) -> Self {

@@ -2,7 +2,7 @@
 //! registry's API refuses it.
 
 use super::{
-    Htpasswd, NotVerified, Resource,
+    NotVerified, Resource, Users,
     token::{
         TokenError,
         own::{Issuer, Settings},
@@ -45,7 +45,7 @@ impl Logins {
     /// Verifies a password, and returns the token of a new login. Writes nothing to the log.
     pub async fn begin(
         &self,
-        users: &Htpasswd,
+        users: &dyn Users,
         user: &str,
         password: &str,
         client: Option<IpAddr>,
@@ -61,7 +61,7 @@ impl Logins {
     }
 
     /// The login of a token; `None` if it is not valid or has ended. Reads the local state, so pass a barrier first.
-    pub async fn check(&self, users: &Htpasswd, token: &str) -> Result<Option<Login>, NotVerified> {
+    pub async fn check(&self, users: &dyn Users, token: &str) -> Result<Option<Login>, NotVerified> {
         let claims = match self.issuer.verify(token).await {
             Ok(claims) => claims,
             Err(TokenError::Unavailable) => return Err(NotVerified::Unavailable),

@@ -9,6 +9,7 @@ mod htpasswd;
 mod login;
 mod policy;
 pub mod token;
+mod users;
 
 pub use access::{Access, NotVerified, Passwords, Realm, Signer, TOKEN_PATH, Tokens, Verify};
 pub use caller::Caller;
@@ -18,3 +19,4 @@ pub use login::{Login, Logins};
 pub(crate) use policy::matches;
 pub use policy::{Denied, Policy, Rule, Who};
 pub use token::Resource;
+pub use users::Users;

@@ -21,7 +21,7 @@ pub use metrics::Metrics;
 pub use status::status;
 pub use worker::Archiver;
 
-use crate::workers::Supervisor;
+use crate::{blobstore::BlobStore, config::Config, raft::RaftStore, workers::Supervisor};
 use snapshots::{Expiry, Snapshots};
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -30,6 +30,16 @@ use tokio::task::JoinSet;
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits of the time between two searches for old parts.
 const EXPIRY_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+
+/// Opens the archive of a node that belongs to a cluster, unless the archive is disabled.
+pub fn open(
+    config: &Config,
+    raft: &Arc<RaftStore>,
+    blobs: &Arc<dyn BlobStore>,
+    metrics: Metrics,
+) -> anyhow::Result<Option<Arc<Archiver>>> {
+    config.backup.map(|backup| Archiver::new(raft.clone(), blobs.clone(), backup.window, metrics)).transpose()
+}
 
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].
 pub fn run(archiver: &Arc<Archiver>, services: &mut JoinSet<()>, supervisor: &Supervisor) {

@@ -15,7 +15,8 @@ use super::{
     write,
 };
 use crate::{
-    blobstore::{BlobStore, Key, Kind, Marker},
+    blobstore::{BlobStore, Key},
+    marker::{Kind, Marker},
     raft::{
         self,
         offline::{Restored, new_store},

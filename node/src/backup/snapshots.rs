@@ -10,10 +10,11 @@ use super::{
 use crate::{
     blobstore::Key,
     clock::millis,
+    marker::ensure_ours,
     metadata::MetadataStore as _,
     workers::{
         Report, Worker,
-        gc::{Pace, ensure_ours, keeps_everything},
+        gc::{Pace, keeps_everything},
     },
 };
 use anyhow::Context;

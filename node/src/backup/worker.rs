@@ -16,9 +16,9 @@ use super::{
 use crate::{
     blobstore::{BlobStore, Key},
     clock,
+    marker::ensure_ours,
     metadata::MetadataStore as _,
     raft::RaftStore,
-    workers::gc::ensure_ours,
 };
 use anyhow::Context;
 use flotilla_proto::wire::metadata::{self as words, command::Kind};

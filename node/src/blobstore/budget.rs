@@ -1,6 +1,7 @@
-use super::{Error, FastHasher, Metrics};
+use super::{Error, Metrics};
 use bytes::Bytes;
 use flotilla_proto::oci::Algorithm;
+use flotilla_proto::oci::Hasher;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -54,7 +55,7 @@ impl Budget {
     pub(super) fn buffer(&self) -> Buffer {
         Buffer {
             budget: self.clone(),
-            hasher: FastHasher::new(Algorithm::Sha256),
+            hasher: Hasher::new(Algorithm::Sha256),
             length: 0,
             segments: Vec::new(),
             page: None,
@@ -130,7 +131,7 @@ impl Drop for Page {
 /// exhausted.
 pub(super) struct Buffer {
     budget: Budget,
-    hasher: FastHasher,
+    hasher: Hasher,
     length: usize,
     segments: Vec<Segment>,
     page: Option<Page>,
@@ -373,7 +374,7 @@ mod tests {
         assert_eq!(buffer.len(), bytes.len());
         let payload = buffer.freeze().await.unwrap();
         assert!(content(&payload) == bytes);
-        let mut hasher = FastHasher::new(Algorithm::Sha256);
+        let mut hasher = Hasher::new(Algorithm::Sha256);
         hasher.update(&bytes);
         assert_eq!(payload.sha256(), hasher.finish().hex());
     }

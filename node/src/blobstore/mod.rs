@@ -9,19 +9,17 @@ mod budget;
 pub mod contract;
 pub mod fs;
 mod key;
-mod marker;
 pub mod memory;
 mod metrics;
 mod open;
+mod resumable;
 pub mod s3;
-mod verify;
 
 pub use budget::Budget;
 pub use key::{Key, KeyError};
-pub(crate) use marker::{Kind, Marker};
 pub use metrics::{Metrics, Operation};
 pub use open::open;
-pub use verify::{FastHasher, Hasher, StateError};
+pub use resumable::{ResumableHasher, StateError};
 
 use async_trait::async_trait;
 use bytes::Bytes;

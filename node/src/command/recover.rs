@@ -5,10 +5,11 @@ use crate::{
         format::Place,
         lineage::{self, Parent},
     },
-    blobstore::{self, BlobStore, Kind, Marker},
+    blobstore::{self, BlobStore},
     clock,
     config::{Config, Driver},
     lifecycle::Lifecycle,
+    marker::{Kind, Marker},
     ownership::{self, call::Caller},
     raft::{
         self,

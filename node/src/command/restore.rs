@@ -9,9 +9,10 @@ use crate::{
         read::{Archive, Moment, Point},
         restore::{HOLD, Source, Successor},
     },
-    blobstore::{BlobStore, Marker},
+    blobstore::BlobStore,
     clock,
     config::Config,
+    marker::Marker,
     ownership::{self, NOTICE, call::Caller},
     raft::offline::Vacant,
 };

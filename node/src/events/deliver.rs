@@ -4,7 +4,7 @@
 
 use super::{Endpoint, Setup, envelope};
 use crate::{
-    metadata,
+    metadata::{self, Terms},
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
@@ -162,7 +162,7 @@ impl Deliveries {
         let cursors = vec![wire::EndpointCursor { endpoint, cursor }];
         outbox.unsaved = 0;
         let metadata = self.setup.metadata.clone();
-        async move { metadata.change_by(wire::MoveCursors { cursors }, Instant::now() + PATIENCE).await.map(drop) }
+        async move { metadata.change_with(wire::MoveCursors { cursors }, Terms::within(PATIENCE)).await.map(drop) }
     }
 }
 

@@ -12,12 +12,14 @@ mod pull_line;
 mod pulls;
 pub mod settings;
 mod spool;
+mod start;
 #[cfg(test)]
 mod tests;
 
 pub use envelope::Source;
 pub use pull_line::{Pulled, Requester};
 pub use pulls::Pulls;
+pub use start::open;
 
 use crate::{config::Notifications, metadata::MetadataStore, workers::Supervisor};
 use anyhow::Context;

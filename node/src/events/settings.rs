@@ -1,78 +1,49 @@
-//! Writes the leader's sections `events` and `notifications` into the replicated state: which events are stored, and which
-//! endpoints need them.
+//! The sections `events` and `notifications` as a replicated setting: which events are stored, and which endpoints need them.
 
 use crate::{
-    metadata::{self, MetadataStore},
-    workers::{Report, Worker},
+    clock::millis,
+    config::Config,
+    metadata::{self, View},
+    workers::settings::Setting,
 };
-use async_trait::async_trait;
-use flotilla_proto::{
-    metadata::{ENDPOINTS_MAX, EVENTS_LEVEL},
-    wire::metadata as wire,
-};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
-use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use flotilla_proto::{metadata::ENDPOINTS_MAX, wire::metadata as wire};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::Instant;
 
-/// Wait before the next check of a state that does not have the settings yet.
-const POLL: Duration = Duration::from_millis(20);
-/// Wait after a failed change.
-const POLL_FAILED: Duration = Duration::from_secs(1);
-/// Longest wait for the settings when a node starts. A leader with another configuration, or of an older version, never writes
-/// them.
-const PATIENCE: Duration = Duration::from_secs(5);
 /// Time for which a leader keeps events on, and keeps endpoints, that its configuration lacks. During a rolling restart, other nodes
 /// may have a newer configuration.
 const GRACE: Duration = Duration::from_secs(3_600);
 
-/// Worker that keeps the settings of the state equal to those of the leader's configuration.
+/// The settings and endpoints of this node's configuration.
 pub struct EventSettings {
-    metadata: Arc<dyn MetadataStore>,
     wanted: wire::ConfigureEvents,
     /// Time since which the state has more than `wanted`.
     surplus: Option<Instant>,
-    warned: bool,
 }
 
 impl EventSettings {
-    /// Creates the worker; `wanted` are the settings and endpoints of this node's configuration.
-    pub fn new(metadata: Arc<dyn MetadataStore>, mut wanted: wire::ConfigureEvents) -> Self {
+    /// The settings of a node with this configuration.
+    pub fn of(Config { events, notifications, .. }: &Config) -> Self {
+        let settings = wire::EventSettings { on: events.enabled, keep_ms: millis(events.keep), bytes_max: events.size };
+        let endpoints = notifications.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
+        Self::new(wire::ConfigureEvents { settings: Some(settings), endpoints })
+    }
+
+    fn new(mut wanted: wire::ConfigureEvents) -> Self {
         // The state has them in this order.
         wanted.endpoints.sort_unstable();
-        Self { metadata, wanted, surplus: None, warned: false }
+        Self { wanted, surplus: None }
     }
+}
 
-    /// Waits until the state has the settings. Call it before the node serves: changes from before have no events.
-    pub async fn settle(
-        &mut self,
-        leads: &(dyn Fn() -> bool + Send + Sync),
-        stop: &CancellationToken,
-    ) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        while self.change()?.is_some() && !stop.is_cancelled() {
-            if Instant::now() >= deadline {
-                warn!(
-                    "the cluster does not use the sections events and notifications of this node: write the same ones \
-                     on all nodes, and run flotillactl cluster upgrade if all nodes have this version"
-                );
-                break;
-            }
-            let written = if leads() && self.is_supported()? { self.pass(stop).await.map(drop) } else { Ok(()) };
-            match written {
-                Ok(()) => sleep(POLL).await,
-                Err(error) => {
-                    warn!("failed to write the event settings, will retry: {error:#}");
-                    sleep(POLL_FAILED).await;
-                }
-            }
-        }
-        Ok(())
-    }
+impl Setting for EventSettings {
+    const NAME: &'static str = "event_settings";
+    const WHAT: &'static str = "sections events and notifications";
+    /// Changes from before have no events. But a leader with another configuration, or of an older version, never writes them.
+    const WAIT_MAX: Option<Duration> = Some(Duration::from_secs(5));
+    type Command = wire::ConfigureEvents;
 
-    /// Command that brings the state up to date; `None` if it is.
-    fn change(&mut self) -> Result<Option<wire::ConfigureEvents>, metadata::Error> {
-        let view = self.metadata.view()?;
+    fn change(&mut self, view: &View) -> Result<Option<Self::Command>, metadata::Error> {
         let on = |settings: Option<wire::EventSettings>| settings.filter(|settings| settings.on);
         let settings = on(view.event_state()?.and_then(|events| events.settings));
         let endpoints: Vec<_> = view.endpoints()?.into_iter().map(|endpoint| endpoint.name).collect();
@@ -86,35 +57,18 @@ impl EventSettings {
         let next = if keeps { both } else { self.wanted.clone() };
         Ok((on(next.settings) != settings || next.endpoints != endpoints).then_some(next))
     }
-
-    fn is_supported(&self) -> Result<bool, metadata::Error> {
-        Ok(self.metadata.view()?.cluster()?.feature_level >= EVENTS_LEVEL)
-    }
-}
-
-#[async_trait]
-impl Worker for EventSettings {
-    const NAME: &'static str = "event_settings";
-
-    async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
-        let Some(change) = self.change()? else { return Ok(Report::default()) };
-        if !self.is_supported()? {
-            if !self.warned {
-                warn!("events are not stored until all nodes have this version: run flotillactl cluster upgrade then");
-                self.warned = true;
-            }
-            return Ok(Report::default());
-        }
-        self.metadata.change(change).await?;
-        info!("the cluster now uses the sections events and notifications of this node's configuration");
-        Ok(Report { done: 1, more: false })
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, Outcome, RequestInfo, View, local::LocalStore};
+    use crate::metadata::{Command, MetadataStore, Outcome, RequestInfo, local::LocalStore};
+    use crate::workers::{Report, Worker as _, settings::Replicated};
+    use async_trait::async_trait;
+    use flotilla_proto::metadata::EVENTS_LEVEL;
+    use std::sync::Arc;
+    use tokio::time::sleep;
+    use tokio_util::sync::CancellationToken;
 
     const HOUR_MS: u64 = 3_600_000;
 
@@ -149,10 +103,15 @@ mod tests {
         }
     }
 
-    fn worker(metadata: &Arc<impl MetadataStore>, on: bool, keep_ms: u64, endpoints: &[&str]) -> EventSettings {
+    fn worker(
+        metadata: &Arc<impl MetadataStore>,
+        on: bool,
+        keep_ms: u64,
+        endpoints: &[&str],
+    ) -> Replicated<EventSettings> {
         let settings = Some(wire::EventSettings { on, keep_ms, bytes_max: 1 << 20 });
         let endpoints = endpoints.iter().map(|name| (*name).to_owned()).collect();
-        EventSettings::new(metadata.clone(), wire::ConfigureEvents { settings, endpoints })
+        Replicated::new(metadata.clone(), EventSettings::new(wire::ConfigureEvents { settings, endpoints }))
     }
 
     fn upgraded() -> Arc<LocalStore> {
@@ -222,7 +181,7 @@ mod tests {
     async fn a_node_does_not_wait_for_ever_for_a_leader_with_another_configuration() {
         let (metadata, stop, began) = (upgraded(), CancellationToken::new(), Instant::now());
         worker(&metadata, true, HOUR_MS, &[]).settle(&|| false, &stop).await.unwrap();
-        assert!(began.elapsed() >= PATIENCE);
+        assert!(began.elapsed() >= EventSettings::WAIT_MAX.unwrap());
         worker(&metadata, true, HOUR_MS, &[]).settle(&|| true, &stop).await.unwrap();
         assert!(metadata.view().unwrap().event_state().unwrap().is_some());
     }

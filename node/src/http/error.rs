@@ -6,7 +6,7 @@ use super::headers;
 use super::v2::endpoint::PathError;
 use crate::{auth, blobstore, metadata, proxy, registry};
 use bytes::Bytes;
-use flotilla_proto::oci::{DigestError, ErrorCode, ManifestError, ReferenceError, RepositoryName};
+use flotilla_proto::oci::{DigestError, ErrorCode, ManifestError, ReferenceError};
 use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 use std::{collections::BTreeMap, iter::successors};
@@ -75,14 +75,11 @@ pub enum Error {
     /// The policy denies the request.
     #[error(transparent)]
     Denied(#[from] auth::Denied),
-    /// The repository caches an image of an upstream, so it cannot be changed.
-    #[error("{0} is an image of another registry, which this one caches: push to a local name (proxy.local)")]
-    Cached(RepositoryName),
     /// An image of an upstream could not be served. If the upstream does not have the content, the code says so.
     #[error("{0}")]
     Upstream(#[source] proxy::Error, ErrorCode),
     /// The registry is read-only.
-    #[error("the registry is in read-only mode")]
+    #[error("{}", registry::Error::ReadOnly)]
     ReadOnly {
         /// Value of the `Allow` header.
         allow: &'static str,
@@ -162,7 +159,6 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         Error::NotVerified(auth::NotVerified::Busy | auth::NotVerified::Unavailable) | Error::Unhealthy(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable)
         }
-        Error::Cached(_) => (StatusCode::METHOD_NOT_ALLOWED, ErrorCode::Unsupported),
         Error::Upstream(error, unknown) => match error {
             proxy::Error::Absent(_) | proxy::Error::Denied(_) => (StatusCode::NOT_FOUND, *unknown),
             proxy::Error::Away { limited: true, .. } => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
@@ -226,7 +222,9 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
         Error::BlobDamaged(_) | Error::CommitRunning(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
         Error::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
         Error::Busy => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
-        Error::DeletesDisabled => (StatusCode::METHOD_NOT_ALLOWED, ErrorCode::Unsupported),
+        Error::Cached(_) | Error::ReadOnly | Error::DeletesDisabled => {
+            (StatusCode::METHOD_NOT_ALLOWED, ErrorCode::Unsupported)
+        }
         Error::Metadata(error) => match error {
             metadata::Error::TooLarge => (StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::ManifestInvalid),
             metadata::Error::Unexpected(_) => (StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Unknown),
@@ -363,6 +361,14 @@ impl Refusal {
             Self::HeadLate | Self::BodyLate => (StatusCode::REQUEST_TIMEOUT, ErrorCode::Unsupported),
             Self::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
         }
+    }
+}
+
+/// The refusal of a write by `Registry::check_write`. `allow` are the methods that work in read-only mode.
+pub(super) fn refused_write(error: registry::Error, allow: &'static str) -> Error {
+    match error {
+        registry::Error::ReadOnly => Error::ReadOnly { allow },
+        error => error.into(),
     }
 }
 

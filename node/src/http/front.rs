@@ -37,8 +37,6 @@ pub struct Setup {
     pub readiness: watch::Receiver<Readiness>,
     /// Health checks, which can take this node out of service.
     pub health: Health,
-    /// True if writes are refused with 405.
-    pub read_only: bool,
     /// Counts requests.
     pub metrics: Metrics,
     /// Logs every response.
@@ -62,14 +60,13 @@ impl Setup {
     pub fn new(registry: Registry, readiness: watch::Receiver<Readiness>, metrics: Metrics) -> Self {
         let (access, limits) = (Arc::new(Access::open()), Limits::default());
         let (access_log, origins, headers) = (AccessLog::Off, Origins::default(), HeaderMap::new());
-        let (proxy, health, read_only, audit, pulls) = (None, Health::default(), false, None, None);
+        let (proxy, health, audit, pulls) = (None, Health::default(), None, None);
         Self {
             registry,
             proxy,
             access,
             readiness,
             health,
-            read_only,
             metrics,
             access_log,
             origins,

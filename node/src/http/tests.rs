@@ -34,12 +34,13 @@ use super::{AccessLog, Front, Limits, Listener as Listening, Metrics, Setup, bod
 use crate::{
     audit::Audit,
     auth::Access,
-    blobstore::{BlobStore, Hasher, memory::Memory},
+    blobstore::{BlobStore, memory::Memory},
     lifecycle::{Lifecycle, Readiness},
     metadata::{Command, MetadataStore, local::LocalStore},
     registry::{Registry, Settings},
 };
 use bytes::Bytes;
+use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::metadata as wire;
 use http::{Method, Request, StatusCode, header};

@@ -14,6 +14,7 @@ pub mod local;
 pub mod query;
 pub mod state;
 
+use anyhow::Context as _;
 use async_trait::async_trait;
 use flotilla_proto::metadata::{WEB_LEVEL, changes::Change};
 use std::{sync::Arc, time::Duration};
@@ -78,6 +79,11 @@ pub trait MetadataStore: Send + Sync + 'static {
     /// Waits until this node has applied every change that any node acknowledged before the call (linearizable reads).
     async fn barrier(&self, deadline: Instant) -> Result<(), Error>;
 
+    /// Like [`MetadataStore::barrier`], for operators and workers. Waits up to 20 s.
+    async fn catch_up(&self) -> anyhow::Result<()> {
+        self.barrier(Instant::now() + LEADER_WAIT).await.context("read barrier failed")
+    }
+
     /// Time since the start of the last successful barrier. [`MetadataStore::view`] contains every change acknowledged before
     /// that. `None` if no barrier has succeeded since the process started.
     fn fresh_age(&self) -> Option<Duration>;
@@ -90,8 +96,32 @@ pub trait MetadataStore: Send + Sync + 'static {
     fn view(&self) -> Result<View, Error>;
 }
 
-/// Time limit for changes that no client is waiting for.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Time limit for changes and barriers that no client is waiting for.
+const LEADER_WAIT: Duration = Duration::from_secs(20);
+
+/// Time limit and origin of a change.
+#[derive(Clone, Copy, Debug)]
+pub struct Terms<'a> {
+    /// Time at which the caller gives up.
+    pub deadline: Instant,
+    /// Request that leads to the change. It is only stored while events are on.
+    pub request: Option<&'a RequestInfo>,
+    /// True if the actor of the request is also stored while events are off.
+    pub keeps_actor: bool,
+}
+
+impl Terms<'_> {
+    /// Terms of a change without a request.
+    pub fn within(limit: Duration) -> Self {
+        Self { deadline: Instant::now() + limit, request: None, keeps_actor: false }
+    }
+}
+
+impl Default for Terms<'_> {
+    fn default() -> Self {
+        Self::within(LEADER_WAIT)
+    }
+}
 
 impl dyn MetadataStore {
     /// Proposes a change with typed outcomes and waits up to 20 s for the result.
@@ -99,49 +129,23 @@ impl dyn MetadataStore {
     /// # Errors
     /// As [`MetadataStore::propose`], and [`Error::Unexpected`].
     pub async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, Error> {
-        self.change_by(change, Instant::now() + PATIENCE).await
+        self.change_with(change, Terms::default()).await
     }
 
-    /// Like `change`, with a deadline.
-    pub async fn change_by<C: Change>(&self, change: C, deadline: Instant) -> Result<C::Outcome, Error> {
-        self.change_for(None, change, deadline).await
-    }
-
-    /// Like `change_by`, for the request that leads to the change. It is only stored while events are on.
-    pub async fn change_for<C: Change>(
-        &self,
-        request: Option<&RequestInfo>,
-        change: C,
-        deadline: Instant,
-    ) -> Result<C::Outcome, Error> {
-        let is_stored = request.is_some() && self.view()?.has_events()?;
-        let request = request.filter(|_| is_stored).cloned();
-        self.change_with(request, change, deadline).await
-    }
-
-    /// Like `change_for`, but the actor is also stored while events are off.
-    pub async fn change_as<C: Change>(
-        &self,
-        request: &RequestInfo,
-        change: C,
-        deadline: Instant,
-    ) -> Result<C::Outcome, Error> {
-        let cluster = self.view()?.cluster()?;
-        let request = match state::has_events(&cluster) {
-            true => Some(request.clone()),
-            false if cluster.feature_level < WEB_LEVEL => None,
-            false => Some(RequestInfo { actor: request.actor.clone(), ..RequestInfo::default() }),
-        };
-        self.change_with(request, change, deadline).await
-    }
-
-    async fn change_with<C: Change>(
-        &self,
-        request: Option<RequestInfo>,
-        change: C,
-        deadline: Instant,
-    ) -> Result<C::Outcome, Error> {
-        let outcome = self.propose_for(request, change.into_command(), deadline).await?;
+    /// Like `change`, on other terms.
+    pub async fn change_with<C: Change>(&self, change: C, terms: Terms<'_>) -> Result<C::Outcome, Error> {
+        let outcome = self.propose_for(self.stored_request(terms)?, change.into_command(), terms.deadline).await?;
         C::outcome(outcome).map_err(|outcome| Error::Unexpected(format!("{outcome:?}")))
+    }
+
+    /// The part of the request that goes into the log.
+    fn stored_request(&self, terms: Terms<'_>) -> Result<Option<RequestInfo>, Error> {
+        let Some(request) = terms.request else { return Ok(None) };
+        let cluster = self.view()?.cluster()?;
+        if state::has_events(&cluster) {
+            return Ok(Some(request.clone()));
+        }
+        let actor = || RequestInfo { actor: request.actor.clone(), ..RequestInfo::default() };
+        Ok((terms.keeps_actor && cluster.feature_level >= WEB_LEVEL).then(actor))
     }
 }

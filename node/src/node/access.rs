@@ -21,17 +21,18 @@ const SERVICE: &str = "flotilla";
 
 /// Opens the files with users and with token keys, and watches them until the node drains. Also returns their refusals.
 pub(super) fn open(config: &Config, lifecycle: &Lifecycle) -> anyhow::Result<(Access, Vec<Refusal>)> {
-    let passwords = config.htpasswd.as_ref().map(passwords).transpose()?;
+    let users = config.htpasswd.as_ref().map(users).transpose()?;
     let keys = config.token.as_ref().map(External::open).transpose().context("auth.token")?;
-    let users = passwords.as_ref().map(|passwords| &passwords.users);
-    if let Some(unknown) = users.and_then(|users| config.access.unknown_users(|user| users.had(user))) {
+    if let Some(unknown) = users.as_ref().and_then(|users| config.access.unknown_users(|user| users.had(user))) {
         tracing::warn!("{unknown}");
     }
     let mut refusals = Vec::new();
-    for (refusal, checks) in users.map(Htpasswd::watch).into_iter().chain(keys.as_ref().map(External::watch)) {
+    for (refusal, checks) in users.as_ref().map(Htpasswd::watch).into_iter().chain(keys.as_ref().map(External::watch)) {
         refusals.push(refusal);
         lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(checks));
     }
+    let passwords = config.htpasswd.as_ref().zip(users);
+    let passwords = passwords.map(|(config, users)| Passwords { realm: config.realm.clone(), users: Box::new(users) });
     let tokens = config.token.as_ref().zip(keys).map(|(config, keys)| tokens(config, keys));
     let policy = match &config.access.rules {
         Some(rules) => Policy::new(rules.clone()),
@@ -54,8 +55,7 @@ pub(super) fn issuer(config: &Config, metadata: &Arc<dyn MetadataStore>, cluster
 }
 
 /// Password checks use at most half of the processors, so that password guessing does not block other requests.
-fn passwords(htpasswd: &config::Htpasswd) -> anyhow::Result<Passwords> {
+fn users(htpasswd: &config::Htpasswd) -> anyhow::Result<Htpasswd> {
     let parallel = std::thread::available_parallelism().map_or(1, |processors| processors.get().div_ceil(2));
-    let users = Htpasswd::open(&htpasswd.path, parallel).context("auth.htpasswd")?;
-    Ok(Passwords { realm: htpasswd.realm.clone(), users })
+    Htpasswd::open(&htpasswd.path, parallel).context("auth.htpasswd")
 }

@@ -9,71 +9,54 @@
 //! checkpoint → end.
 
 mod access;
-mod cache;
 pub(crate) mod listen;
 mod open;
+mod ports;
 mod problem;
 mod readiness;
 mod start;
+mod stop;
 #[cfg(test)]
 mod tests;
 mod web;
-mod webhooks;
 
 use crate::{
     audit::Audit,
     backup::{self, Archiver},
     blobstore::BlobStore,
     config::{Config, Gc},
-    events::{Pulls, Webhooks, settings::EventSettings},
+    events::{self, Pulls, Webhooks, settings::EventSettings},
     health::Health,
-    http::{self, connection::server},
+    http::{self},
     lifecycle::{Lifecycle, Readiness},
     metadata::MetadataStore,
-    operator::{self, Operators},
+    operator::{self},
     ownership::{Ownership, establish},
-    proxy::Proxy,
+    proxy::{self, Proxy},
     raft::{self, RaftStore, offline::Aside},
-    registry::{LayerUrls, Registry, Settings},
+    registry::{Registry, Settings},
     telemetry,
     workers::{
         Supervisor,
         audit_marks::{self, AuditMarks},
-        gc::{self, Share, ShareOf},
-        gc_settings::GcSettings,
-        token_keys::{self, TokenKeys},
+        gc::{self, Share, ShareOf, settings::Delays},
+        settings::{self, Replicated},
         upload_reaper::UploadReaper,
     },
 };
 use anyhow::Context;
-use flotilla_client::admin::SOCKET;
-use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use futures_util::future::LocalBoxFuture;
 use open::Opened;
-use prometheus_client::{metrics::gauge::Gauge, registry::Registry as Figures};
+use prometheus_client::metrics::gauge::Gauge;
 use std::{
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
-use tokio::{
-    net::TcpSocket,
-    sync::watch,
-    task::{JoinHandle, JoinSet},
-    time::Instant,
-};
+use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tracing::{debug, info, warn};
 
-/// Time between two passes of the workers that end expired sessions and compare the settings in the state.
+/// Time between two passes of the worker that ends expired sessions.
 const REAP_INTERVAL: Duration = Duration::from_secs(5);
-/// Divisor of the drain time: a node of a cluster that stops first reports that it is unready, and keeps serving for this share
-/// of the drain time, at most [`LEAD_MAX`]. So load balancers notice before its port closes.
-const LEAD_SHARE: u32 = 5;
-const LEAD_MAX: Duration = Duration::from_secs(2);
-
-/// Longest wait for the last lines of the access log.
-const FLUSH_MAX: Duration = Duration::from_secs(2);
-/// Longest wait for the last mark of the audit log. There may be no leader if all nodes stop at once.
-const MARK_MAX: Duration = Duration::from_secs(2);
 
 /// Runs a node until it is asked to stop, or fails.
 ///
@@ -104,9 +87,14 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         let raft = raft.clone();
         Arc::new(move || raft.is_leader())
     };
-    let registry = Registry::new(raft.clone(), opened.blobs.clone(), lifecycle.clone(), settings(&config));
-    let proxy = cache::open(&config, &raft, &registry, &lifecycle, &mut figures)?;
-    let webhooks = webhooks::open(&config, &raft, &mut figures)?;
+    let registry = Registry::new(
+        raft.clone(),
+        opened.blobs.clone(),
+        lifecycle.clone(),
+        Settings::of(&config, proxy::upstreams(&config)),
+    );
+    let proxy = proxy::open(&config, &raft, &registry, &lifecycle, &mut figures)?;
+    let webhooks = events::open(&config, &raft, &mut figures)?;
     let node = Node {
         health: Health::new(&mut figures),
         http_figures: http::Metrics::new(&mut figures),
@@ -140,14 +128,16 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         ownership.watch(&raft, &lifecycle, fence).await;
     });
 
-    let mut settings_of_gc = GcSettings::new(node.raft.clone(), delays(&node.config.gc));
-    let mut settings_of_events = EventSettings::new(node.raft.clone(), event_settings(&node.config));
+    let mut settings_of_gc = Replicated::new(node.raft.clone(), Delays::of(&node.config.gc));
+    let mut settings_of_events = Replicated::new(node.raft.clone(), EventSettings::of(&node.config));
     let established = tokio::select! {
         established = node.establish(&mut settings_of_gc, &mut settings_of_events) => established.map(Some),
         failure = node.raft.failed() => Err(failure.into()),
         () = node.lifecycle.leaving().cancelled() => Ok(None),
     };
-    let serve = |id| anyhow::Ok((node.archiver(backup_figures)?, node.accept(opened, id)?));
+    let serve = |id| {
+        anyhow::Ok((backup::open(&node.config, &node.raft, &node.blobs, backup_figures)?, node.accept(opened, id)?))
+    };
     let (archiver, accepting) = match established.and_then(|id| id.map(serve).transpose()) {
         Ok(Some(serving)) => serving,
         ended => {
@@ -157,7 +147,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     };
     node.say(Readiness::Ready);
     node.start_workers(settings_of_gc, gc_figures);
-    node.supervisor.run(settings_of_events, REAP_INTERVAL);
+    node.supervisor.run(settings_of_events, settings::INTERVAL);
     if let Some(archiver) = &archiver {
         node.archiver.get_or_init(|| Arc::downgrade(archiver));
         backup::run(archiver, &mut services, &node.supervisor);
@@ -170,53 +160,6 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
 /// `cluster.newstore`
 fn is_new_store(config: &Config) -> bool {
     config.cluster.as_ref().is_some_and(|cluster| cluster.new_store)
-}
-
-/// GC delays as the state stores them.
-fn delays(gc: &Gc) -> wire::GcDelays {
-    let ms = |delay: Duration| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-    wire::GcDelays {
-        grace_ms: ms(gc.grace),
-        promise_ms: ms(gc.promise),
-        delete_ms: ms(gc.delete_delay),
-        sweep_ms: ms(gc.sweep_delay),
-        hour_ms: HOUR_MS.min(ms(gc.sweep_delay)),
-        untagged_ms: gc.delete_untagged.map_or(0, ms),
-        breaker_permille: gc.breaker.permille,
-        breaker_floor: gc.breaker.floor,
-    }
-}
-
-/// Event settings and webhook endpoints as the state stores them.
-fn event_settings(Config { events, notifications, .. }: &Config) -> wire::ConfigureEvents {
-    let keep_ms = u64::try_from(events.keep.as_millis()).unwrap_or(u64::MAX);
-    let settings = wire::EventSettings { on: events.enabled, keep_ms, bytes_max: events.size };
-    let endpoints = notifications.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect();
-    wire::ConfigureEvents { settings: Some(settings), endpoints }
-}
-
-/// Settings of the registry's operations.
-fn settings(config: &Config) -> Settings {
-    let Config { storage, validation, pages, gc, .. } = config;
-    let defaults = Settings::default();
-    Settings {
-        delete: storage.delete,
-        actors: config.web.ui || config.web.api,
-        redirect: storage.redirect,
-        sparse_indexes: validation.sparse_indexes,
-        layer_urls: LayerUrls { allow: validation.allowed_urls.clone(), deny: validation.denied_urls.clone() },
-        upload_age: storage.upload_age,
-        upload_idle: defaults.upload_idle.min(storage.upload_age),
-        // Half of the time that the check of `gc.sweepdelay` allows, because the session is first read a little before the
-        // upload starts.
-        freshness: defaults.freshness.min(gc.sweep_delay / 8),
-        // Only tests configure GC delays that are shorter than these defaults. Then the GC delays are the limit.
-        degraded_age: defaults.degraded_age.min(gc.grace.saturating_sub(gc.promise)),
-        url_life: defaults.url_life.min(gc.delete_delay),
-        catalog_page: pages.catalog,
-        tags_page: pages.tags,
-        ..defaults
-    }
 }
 
 /// This node's share of the objects to delete, by its position among the members.
@@ -248,93 +191,12 @@ struct Node {
 }
 
 impl Node {
-    /// Starts the ops address and the operators' socket.
-    fn serve_operators(&self, ops: Option<TcpSocket>, figures: Arc<Figures>) -> anyhow::Result<JoinSet<()>> {
-        let socket =
-            operator::socket::bind(&self.config.data_dir.join(SOCKET)).context("cannot open the operators' socket")?;
-        let mut services = JoinSet::new();
-        if let Some(ops) = ops {
-            let path = self.config.http.metrics_path.as_deref();
-            let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), figures, path);
-            let listener = listen::listen(ops)?;
-            // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
-            let serve = move |request| pages.clone().handle(request);
-            services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
-        }
-        let verifier = operator::Verifier::new(self.raft.clone(), self.blobs.clone(), self.lifecycle.clone());
-        let (readiness, proxy, audit) = (self.readiness.subscribe(), self.proxy.clone(), self.audit.clone());
-        let operators = Operators::new(
-            self.raft.clone(),
-            self.ownership.clone(),
-            readiness,
-            verifier,
-            proxy,
-            audit,
-            self.lifecycle.clone(),
-        );
-        self.raft.serve_operators(operator::at_port(&operators));
-        let answer = move |from, json| operators.clone().answer(from, json);
-        services.spawn(operator::socket::serve(socket, self.lifecycle.clone(), answer));
-        Ok(services)
-    }
-
-    /// Starts to accept clients at the public address.
-    fn accept(&self, opened: Opened, cluster_id: String) -> anyhow::Result<JoinHandle<()>> {
-        let Opened { checks, mut access, public, tls, .. } = opened;
+    fn start_workers(&self, settings_of_gc: Replicated<Delays>, gc_figures: gc::Metrics) {
         let metadata: Arc<dyn MetadataStore> = self.raft.clone();
-        self.health.run(checks, &self.lifecycle);
-        let web = self.web(&cluster_id);
-        if let Some(issuer) = access::issuer(&self.config, &metadata, cluster_id) {
-            self.supervisor.run(TokenKeys::new(issuer.clone()), token_keys::INTERVAL);
-            access = access.with_issuer(issuer);
-        } else if let Some(logins) = &web.logins {
-            self.supervisor.run(TokenKeys::new(logins.issuer()), token_keys::INTERVAL);
-        }
-        let limits = http::Limits {
-            connections: listen::connections(self.config.limits.connections),
-            requests: self.config.limits.requests,
-            progress: self.config.limits.body_progress,
-            idle: self.config.limits.idle,
-            ..http::Limits::default()
-        };
-        let headers = self.config.http.headers.clone();
-        let front = http::Front::new(http::Setup {
-            registry: self.registry.clone(),
-            proxy: self.proxy.clone(),
-            access: Arc::new(access),
-            readiness: self.readiness.subscribe(),
-            health: self.health.clone(),
-            read_only: self.config.storage.read_only,
-            metrics: self.http_figures.clone(),
-            access_log: self.access_log.clone(),
-            origins: http::Origins::from(&self.config.http),
-            headers: headers.clone(),
-            limits,
-            audit: self.audit.clone(),
-            pulls: self.pulls(),
-            web: Some(web),
-        });
-        let settings = server::Settings {
-            metrics: Some(self.http_figures.clone()),
-            limits,
-            headers,
-            http1_only: !self.config.http.http2,
-            tls,
-        };
-        let public = public.listen()?;
-        // Scripts for registry:2 wait for these words.
-        info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
-        let requests = self.lifecycle.clone();
-        let handle = move |request| front.clone().handle_detached(request, requests.clone());
-        Ok(self.lifecycle.spawn(server::serve_with(public, self.lifecycle.clone(), settings, handle)))
-    }
-
-    fn start_workers(&self, settings_of_gc: GcSettings, gc_figures: gc::Metrics) {
-        let metadata: Arc<dyn MetadataStore> = self.raft.clone();
-        self.supervisor.run(settings_of_gc, REAP_INTERVAL);
+        self.supervisor.run(settings_of_gc, settings::INTERVAL);
         self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
-        self.supervisor.run(operator::Rehearsal::new(metadata.clone()), operator::Rehearsal::INTERVAL);
-        self.run_cache_workers();
+        self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
+        proxy::run(self.proxy.as_ref(), metadata.clone(), &self.supervisor);
         if let Some(webhooks) = &self.webhooks {
             webhooks.run(&self.supervisor);
         }
@@ -350,33 +212,9 @@ impl Node {
         );
     }
 
-    /// Archive of the metadata, unless it is disabled.
-    fn archiver(&self, figures: backup::Metrics) -> anyhow::Result<Option<Arc<Archiver>>> {
-        let Some(backup) = self.config.backup else { return Ok(None) };
-        Archiver::new(self.raft.clone(), self.blobs.clone(), backup.window, figures).map(Some)
-    }
-
-    /// Ends a node that does not serve clients yet.
-    async fn end(&self) {
-        self.lifecycle.stop();
-        self.raft.shutdown().await;
-        self.close_logs().await;
-    }
-
     /// Queues for events about pulls, if an endpoint wants them.
     fn pulls(&self) -> Option<Pulls> {
         self.webhooks.as_ref()?.pulls()
-    }
-
-    /// Writes the last lines of the access log and the audit log, and the last events about pulls.
-    async fn close_logs(&self) {
-        self.access_log.flush(FLUSH_MAX);
-        if let Some(pulls) = self.pulls() {
-            pulls.flush(FLUSH_MAX).await;
-        }
-        if let Some(audit) = &self.audit {
-            audit.close().await;
-        }
     }
 
     /// Worker for the audit log of this node, if there is one.
@@ -442,40 +280,5 @@ impl Node {
             }
         };
         tokio::join!(read, decide);
-    }
-
-    async fn stop(&self, accepting: JoinHandle<()>, archiver: Option<&Archiver>) {
-        self.say(Readiness::Unready("stopping".into()));
-        let limit = self.config.http.drain_timeout;
-        let deadline = Instant::now() + limit;
-        if self.config.cluster.is_some() {
-            let lead = (limit / LEAD_SHARE).min(LEAD_MAX);
-            self.lifecycle.draining().run_until_cancelled(tokio::time::sleep(lead)).await;
-            self.lifecycle.draining().run_until_cancelled(self.raft.resign()).await;
-        }
-        self.lifecycle.drain();
-        // When this returns, the listener is closed. Accepted connections continue.
-        let _ = accepting.await;
-        // Requests may run for minutes, but the workers of this node have stopped: another node should lead.
-        self.raft.transfer_leadership().await;
-        let left = deadline.saturating_duration_since(Instant::now());
-        tokio::select! {
-            done = self.lifecycle.drained(left) => {
-                if !done {
-                    warn!("the drain timeout has passed: aborting the remaining requests");
-                }
-            }
-            () = self.lifecycle.stopping().cancelled() => {}
-        }
-        if let Some(marks) = self.audit_marks()
-            && let Some(Err(error)) = self.lifecycle.stopping().run_until_cancelled(marks.leave(MARK_MAX)).await
-        {
-            warn!("{error:#}");
-        }
-        if let Some(archiver) = archiver {
-            self.lifecycle.stopping().run_until_cancelled(archiver.close()).await;
-        }
-        self.raft.shutdown().await;
-        self.lifecycle.stop();
     }
 }

@@ -1,9 +1,13 @@
 //! The steps of a node between the start of Raft and the opening of its public port.
 
-use super::{Node, cache, is_new_store, readiness};
+use super::{Node, is_new_store, readiness};
 use crate::{
-    events::settings::EventSettings, lifecycle::Readiness, metadata::MetadataStore as _, ownership::establish,
-    workers::gc_settings::GcSettings,
+    events::settings::EventSettings,
+    lifecycle::Readiness,
+    metadata::MetadataStore as _,
+    ownership::establish,
+    proxy,
+    workers::{gc::settings::Delays, settings::Replicated},
 };
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
@@ -21,8 +25,8 @@ impl Node {
     /// Waits for the cluster, compares the blob store's marker, and waits for the settings in the state. Returns the cluster's id.
     pub(super) async fn establish(
         &self,
-        settings_of_gc: &mut GcSettings,
-        settings_of_events: &mut EventSettings,
+        settings_of_gc: &mut Replicated<Delays>,
+        settings_of_events: &mut Replicated<EventSettings>,
     ) -> anyhow::Result<String> {
         while self.raft.cluster_id().is_none() {
             if let Some(reason) = self.raft.obstacle() {
@@ -72,8 +76,7 @@ impl Node {
         self.say(Readiness::Starting("waiting for the garbage collection delays".into()));
         settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
         if let Some(proxy) = &self.proxy {
-            cache::check_names(proxy, &*self.raft)?;
-            cache::check_level(&*self.raft)?;
+            proxy::check(proxy)?;
         }
         while let Some(reason) = self.unsettled().await {
             self.say(Readiness::Starting(reason));

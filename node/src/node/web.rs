@@ -26,7 +26,7 @@ impl Node {
             browser: Browser::new(self.registry.clone()),
             logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(raft.clone(), cluster_id)),
             observers: (!is_open).then(|| web.observers.clone()),
-            desk: Desk::new(raft.clone()),
+            desk: Desk::new(self.registry.clone()),
             status: Box::new(move || {
                 let (raft, readiness) = (raft.clone(), readiness.borrow().clone());
                 Box::pin(async move { operator::status(&raft, &readiness, false).await })

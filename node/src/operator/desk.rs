@@ -1,20 +1,28 @@
-use super::{PATIENCE, Refused, barrier};
-use crate::blobstore::Key;
-use crate::metadata::{self, MetadataStore, RequestInfo};
-use crate::registry;
+use crate::{
+    auth::{Delete, Grant},
+    blobstore::Key,
+    metadata::{self, MetadataStore, RequestInfo, Terms},
+    registry::{self, Registry},
+};
 use anyhow::{Context, bail};
-use flotilla_proto::admin::{Collect, Collected, Collection, Delays, Deleted, Undeleted, Why};
-use flotilla_proto::metadata::changes::{Change, DeleteRepositoryOutcome, ModeOutcome};
-use flotilla_proto::metadata::{START_DELETE_MAX, WORK_MAX};
-use flotilla_proto::oci::{Digest, Reference, RepositoryName};
-use flotilla_proto::wire::metadata as wire;
-use std::sync::Arc;
+use flotilla_proto::{
+    admin::{Collect, Collected, Collection, Delays, Deleted, Refused, Undeleted, Why},
+    metadata::{
+        START_DELETE_MAX, WORK_MAX,
+        changes::{Change, ModeOutcome},
+    },
+    oci::{Digest, Reference, RepositoryName},
+    wire::metadata as wire,
+};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::info;
 use wire::GcMode;
 
 /// Maximum number of entries of a queue that are counted for one answer.
 const COUNTED_MAX: usize = 10_000;
+/// Longest time for which one request releases objects.
+const RELEASE_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of rounds in a dry run, of 1,000 items each.
 const ROUNDS: usize = 10;
 /// Approximate maximum number of digests in one answer.
@@ -23,15 +31,16 @@ const LISTED_MAX: usize = 50_000;
 /// Answers operators' queries and makes their changes.
 #[derive(Clone)]
 pub struct Desk {
+    registry: Registry,
     metadata: Arc<dyn MetadataStore>,
     /// Request of the operator, for the events of its changes.
     request: Option<RequestInfo>,
 }
 
 impl Desk {
-    /// Desk for this metadata.
-    pub fn new(metadata: Arc<dyn MetadataStore>) -> Self {
-        Self { metadata, request: None }
+    /// Desk for this registry.
+    pub fn new(registry: Registry) -> Self {
+        Self { metadata: registry.metadata().clone(), registry, request: None }
     }
 
     /// Adds the request that the desk will answer.
@@ -40,7 +49,11 @@ impl Desk {
     }
 
     async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, metadata::Error> {
-        self.metadata.change_for(self.request.as_ref(), change, Instant::now() + PATIENCE).await
+        self.metadata.change_with(change, Terms { request: self.request.as_ref(), ..Terms::default() }).await
+    }
+
+    fn grant(&self, repository: &str) -> anyhow::Result<Grant<Delete>> {
+        Ok(Grant::of_operator(repository_name(repository)?, self.request.clone()))
     }
 
     /// Status of collection in this node's copy of the state.
@@ -71,7 +84,7 @@ impl Desk {
 
     /// Collects what is due now. A dry run only returns what would be collected.
     pub async fn collect(&self, collect: Collect) -> anyhow::Result<Collected> {
-        barrier(&*self.metadata).await?;
+        self.metadata.catch_up().await?;
         if collect.dry_run {
             return self.would_collect(collect.delete_untagged).await;
         }
@@ -158,11 +171,11 @@ impl Desk {
         Ok(round)
     }
 
-    /// Moves the objects of due segment lists to the queue `deleting`, until no list is due or `PATIENCE` is over. Returns the
+    /// Moves the objects of due segment lists to the queue `deleting`, until no list is due or `RELEASE_MAX` is over. Returns the
     /// number of these lists, their bytes, and true if many more lists are still due.
     async fn start_deletes(&self) -> anyhow::Result<(u64, u64, bool)> {
         let (before, bytes_before, _) = self.metadata.view()?.due_lists()?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + RELEASE_MAX;
         while Instant::now() < until && self.change(wire::StartDelete { limit: START_DELETE_MAX }).await?.count > 0 {}
         let (after, bytes_after, more) = self.metadata.view()?.due_lists()?;
         Ok((before.saturating_sub(after), bytes_before.saturating_sub(bytes_after), more))
@@ -184,7 +197,7 @@ impl Desk {
     /// Everything that references a digest or, without a repository, an object key.
     pub async fn why(&self, repository: Option<&str>, what: &str) -> anyhow::Result<Why> {
         let name = repository.map(repository_name).transpose()?;
-        barrier(&*self.metadata).await?;
+        self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
         let what = what.to_owned();
         // This searches every repository.
@@ -204,7 +217,7 @@ impl Desk {
     /// Manifests and tags of a repository that can be undeleted.
     pub async fn trash(&self, repository: &str) -> anyhow::Result<Deleted> {
         let name = repository_name(repository)?;
-        barrier(&*self.metadata).await?;
+        self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
         let trash = tokio::task::spawn_blocking(move || view.trash(&name)).await.context("the query failed")??;
         Ok(trash.ok_or_else(|| Refused(format!("there is no repository {repository}")))?)
@@ -212,26 +225,17 @@ impl Desk {
 
     /// Restores a deleted tag, or a deleted manifest by its digest.
     pub async fn undelete(&self, repository: &str, reference: &str) -> anyhow::Result<Undeleted> {
-        let repository = repository_name(repository)?;
+        let grant = self.grant(repository)?;
         let reference: Reference = reference.parse().map_err(|error| Refused(format!("{reference:?}: {error}")))?;
-        let has_events = self.metadata.view()?.has_events()?;
-        let request = self.request.as_ref().filter(|_| has_events);
-        let tags = match registry::undelete(&*self.metadata, request, &repository, &reference).await {
-            Err(registry::Error::Conflict(reason)) => bail!(Refused(reason)),
-            Err(registry::Error::NameUnknown(_)) => bail!(no_repository(repository.as_str())),
-            undeleted => undeleted?,
-        };
+        let tags = self.registry.restore(&grant, &reference).await.map_err(refusal)?;
         info!(tags, "an operator undeleted {reference} of {repository}");
         Ok(Undeleted { tags })
     }
 
     /// Deletes a repository. Its name is free at once; its contents are removed in the background. It cannot be undeleted.
     pub async fn delete_repository(&self, repository: &str) -> anyhow::Result<()> {
-        let repository = repository_name(repository)?.to_string();
-        match self.change(wire::DeleteRepository { repository: repository.clone() }).await? {
-            DeleteRepositoryOutcome::Done(_) => info!("an operator deleted the repository {repository}"),
-            DeleteRepositoryOutcome::RepositoryUnknown(_) => bail!(no_repository(&repository)),
-        }
+        self.registry.delete_repository(&self.grant(repository)?).await.map_err(refusal)?;
+        info!("an operator deleted the repository {repository}");
         Ok(())
     }
 }
@@ -248,6 +252,11 @@ fn repository_name(name: &str) -> anyhow::Result<RepositoryName> {
     Ok(name.parse().map_err(|_| Refused(format!("{name:?} is not a valid repository name")))?)
 }
 
-fn no_repository(repository: &str) -> Refused {
-    Refused(format!("there is no repository {repository}"))
+fn refusal(error: registry::Error) -> anyhow::Error {
+    match error {
+        registry::Error::Conflict(reason) => Refused(reason).into(),
+        registry::Error::NameUnknown(name) => Refused(format!("there is no repository {name}")).into(),
+        registry::Error::Metadata(error) => error.into(),
+        error => error.into(),
+    }
 }

@@ -1,13 +1,12 @@
 //! The feed: stored events for `flotillactl events`. A cursor means the same on every node.
 
-use super::{Refused, barrier};
 use crate::{
     auth, clock,
     metadata::{MetadataStore, View},
 };
 use anyhow::{Context, bail};
 use flotilla_proto::{
-    admin::{Actor, Event, Events, Gap, ask::GetEvents},
+    admin::{Actor, Event, Events, Gap, Refused, ask::GetEvents},
     oci::{Digest, RepositoryName},
     wire::metadata::{self as wire, EventKind},
 };
@@ -19,7 +18,7 @@ const PAGE: usize = 1_000;
 
 /// Events that follow a cursor or a time. Includes every change that was acknowledged before.
 pub(super) async fn events(metadata: &dyn MetadataStore, asked: GetEvents) -> anyhow::Result<Events> {
-    barrier(metadata).await?;
+    metadata.catch_up().await?;
     let view = metadata.view()?;
     spawn_blocking(move || read(&view, &asked)).await.context("the query failed")?
 }

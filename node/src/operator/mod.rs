@@ -14,7 +14,6 @@ mod status;
 mod tests;
 mod upgrade;
 
-pub use crate::workers::gc::verify::{Verifier, verify_copy};
 pub use desk::Desk;
 pub use metrics::Figures;
 pub use rehearsal::Rehearsal;
@@ -28,35 +27,32 @@ use crate::{
     ownership::Ownership,
     proxy::Proxy,
     raft::{self, RaftStore},
+    workers::gc::verify::Verifier,
 };
 use anyhow::Context;
 use bytes::Bytes;
-use flotilla_proto::admin::{
-    Collect, Decided, Verify,
-    ask::{
-        Ask, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents, GetProxy, GetStatus,
-        GetTrash, GetVerification, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection, SetVoters,
-        TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
+use flotilla_proto::{
+    admin::{
+        Collect, Decided, Refused, Verify,
+        ask::{
+            Ask, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents, GetProxy, GetStatus,
+            GetTrash, GetVerification, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection,
+            SetVoters, TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
+        },
     },
+    wire::metadata::{Actor, ActorKind},
 };
-use flotilla_proto::wire::metadata::{Actor, ActorKind};
 use http::StatusCode;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, watch},
-    time::Instant,
 };
 
 /// Maximum number of concurrent requests.
 const REQUESTS_MAX: usize = 64;
-/// Longest wait for a barrier, or for objects to be released.
-const PATIENCE: Duration = Duration::from_secs(20);
-
-/// The request is not possible in the current state; nothing was changed.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Refused(pub String);
+/// Longest wait for the leader.
+const LEADER_WAIT: Duration = Duration::from_secs(20);
 
 /// Sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,12 +105,12 @@ impl Operators {
         raft: Arc<RaftStore>,
         ownership: Ownership,
         readiness: watch::Receiver<Readiness>,
-        verifier: Verifier,
+        (desk, verifier): (Desk, Verifier),
         proxy: Option<Proxy>,
         audit: Option<Audit>,
         lifecycle: Lifecycle,
     ) -> Arc<Self> {
-        let (desk, places) = (Desk::new(raft.clone()), Arc::new(Semaphore::new(REQUESTS_MAX)));
+        let places = Arc::new(Semaphore::new(REQUESTS_MAX));
         Arc::new(Self {
             raft,
             ownership,
@@ -206,10 +202,12 @@ impl Operators {
                 message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
             }),
             Ask::GetProxy(_) => reply::<GetProxy>(self.proxy()?.status().await?),
-            Ask::PurgeProxy(PurgeProxy { name }) => reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref()).await?),
+            Ask::PurgeProxy(PurgeProxy { name }) => {
+                reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), Some(from.request())).await?)
+            }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
             Ask::GetAuditMarks(_) => {
-                barrier(&*self.raft).await?;
+                self.raft.catch_up().await?;
                 reply::<GetAuditMarks>(self.raft.view()?.audit_marks()?)
             }
         }
@@ -219,10 +217,6 @@ impl Operators {
         let absent = || Refused("the configuration of this node has no upstreams: set `proxy.remoteurl`".to_owned());
         self.proxy.as_ref().ok_or_else(absent)
     }
-}
-
-pub(crate) async fn barrier(metadata: &dyn MetadataStore) -> anyhow::Result<()> {
-    metadata.barrier(Instant::now() + PATIENCE).await.context("read barrier failed")
 }
 
 /// Encodes the answer to a request, which must have the type that clients expect.

@@ -1,11 +1,12 @@
 //! Requests that change the members of the cluster. The leader makes the changes, whichever node is asked.
 
-use super::{PATIENCE, Refused};
+use super::LEADER_WAIT;
 use crate::{
     metadata::MetadataStore,
     raft::{ChangeError, Node, NodeChange, RaftStore},
 };
 use anyhow::{Context, anyhow, bail};
+use flotilla_proto::admin::Refused;
 use flotilla_proto::{admin::Seats, metadata::VOTERS_LEVEL, wire::metadata as wire};
 use tokio::time::Instant;
 use tracing::info;
@@ -59,7 +60,7 @@ pub(super) async fn set_voters(raft: &RaftStore, count: u32) -> anyhow::Result<S
 
 /// The members, including every change that was acknowledged before the call.
 pub(super) async fn members(raft: &RaftStore) -> anyhow::Result<Vec<Node>> {
-    let read = raft.barrier(Instant::now() + PATIENCE).await;
+    let read = raft.barrier(Instant::now() + LEADER_WAIT).await;
     read.map_err(|error| anyhow!(raft.obstacle().unwrap_or_else(|| error.to_string())))?;
     Ok(raft.status().nodes)
 }
@@ -79,7 +80,7 @@ fn find<'a>(nodes: &'a [Node], text: &str) -> Result<&'a Node, Refused> {
 }
 
 async fn change(raft: &RaftStore, change: NodeChange) -> anyhow::Result<Seats> {
-    raft.change_nodes(change, Instant::now() + PATIENCE).await.map_err(|error| match error {
+    raft.change_nodes(change, Instant::now() + LEADER_WAIT).await.map_err(|error| match error {
         ChangeError::Refused(reason) => anyhow!(Refused(reason)),
         ChangeError::Unavailable(reason) => anyhow!(reason),
     })?;

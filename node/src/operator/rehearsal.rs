@@ -3,17 +3,18 @@
 use super::Desk;
 use crate::{
     metadata::MetadataStore,
+    registry::Registry,
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
 use flotilla_proto::{admin::Collected, wire::metadata::GcMode};
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 /// Worker that logs what would be collected, whenever that changes.
 pub struct Rehearsal {
-    metadata: Arc<dyn MetadataStore>,
+    registry: Registry,
     told: Option<Collected>,
 }
 
@@ -21,18 +22,18 @@ impl Rehearsal {
     /// Time between two passes. A pass runs the state machine on the due records, at most 10,000 of each kind.
     pub const INTERVAL: Duration = Duration::from_secs(60);
 
-    /// Creates the worker for this metadata.
-    pub fn new(metadata: Arc<dyn MetadataStore>) -> Self {
-        Self { metadata, told: None }
+    /// Creates the worker for this registry.
+    pub fn new(registry: Registry) -> Self {
+        Self { registry, told: None }
     }
 
     /// Data that would be collected now; `None` if it was already logged or the mode is another one.
     pub(super) async fn news(&mut self) -> anyhow::Result<Option<Collected>> {
-        if self.metadata.view()?.gc()?.1.mode() != GcMode::Verify {
+        if self.registry.metadata().view()?.gc()?.1.mode() != GcMode::Verify {
             self.told = None;
             return Ok(None);
         }
-        let would = Desk::new(self.metadata.clone()).would_collect(false).await?;
+        let would = Desk::new(self.registry.clone()).would_collect(false).await?;
         if self.told.as_ref() == Some(&would) {
             return Ok(None);
         }

@@ -1,13 +1,16 @@
 //! Tests of operators' requests on in-memory stores.
 
 use super::*;
-use crate::auth::{Caller, Grant, Policy, Push};
-use crate::blobstore::{BlobStore, Hasher, Key, memory::Memory};
-use crate::lifecycle::Lifecycle;
-use crate::metadata::{Command, MetadataStore, local::LocalStore, state::hand_over};
-use crate::registry::{Chunk, Registry, Settings};
+use crate::{
+    auth::{Caller, Grant, Policy, Push},
+    blobstore::{BlobStore, Key, memory::Memory},
+    lifecycle::Lifecycle,
+    metadata::{Command, MetadataStore, local::LocalStore, state::hand_over},
+    registry::{Chunk, Registry, Settings},
+};
 use bytes::Bytes;
 use flotilla_proto::admin::{Collect, Collected, ManifestHolders, Verification, Verify};
+use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt, stream};
@@ -42,7 +45,7 @@ impl World {
         metadata.apply(Command::ConfigureGc(wire::ConfigureGc { delays: Some(DELAYS) })).unwrap();
         let registry = Registry::new(metadata.clone(), store.clone(), Lifecycle::new(), Settings::default());
         let grant = Policy::open().grant(&Caller::Anonymous, &NAME.parse().unwrap()).expect("open to all");
-        let desk = Desk::new(metadata.clone());
+        let desk = Desk::new(registry.clone());
         Self { metadata, store, registry, grant, desk }
     }
 
@@ -156,7 +159,7 @@ async fn while_collection_is_paused_a_run_is_refused_with_the_reason_and_a_dry_r
 #[tokio::test]
 async fn mode_verify_tells_what_would_go_whenever_that_changes_and_nothing_goes() {
     let world = World::new();
-    let mut rehearsal = Rehearsal::new(world.metadata.clone());
+    let mut rehearsal = Rehearsal::new(world.registry.clone());
     let dead = world.push(b"dead").await;
     world.wait(61);
     assert_eq!(rehearsal.news().await.unwrap(), None, "collection is on");

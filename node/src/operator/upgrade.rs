@@ -1,11 +1,12 @@
 //! Upgrade of the cluster to a new feature level. Older versions cannot start after it, so operators decide when it happens.
 
-use super::{Refused, nodes};
+use super::nodes;
 use crate::{
     metadata::MetadataStore,
     raft::{Node, RaftStore},
 };
 use anyhow::bail;
+use flotilla_proto::admin::Refused;
 use flotilla_proto::{
     admin::Upgrade,
     metadata::IMPROVEMENTS,

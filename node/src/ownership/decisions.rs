@@ -12,13 +12,14 @@ use crate::{
         lineage::{self, Lineage},
         read::{self, Archive},
     },
-    blobstore::{BlobStore, Marker},
+    blobstore::BlobStore,
     lifecycle::Lifecycle,
+    marker::Marker,
     metadata::MetadataStore as _,
-    operator::Refused,
     raft::{RaftStore, offline::Aside},
 };
 use anyhow::{Context, bail, ensure};
+use flotilla_proto::admin::Refused;
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{TryStreamExt as _, future::try_join_all};
 use std::{collections::BTreeSet, time::Duration};

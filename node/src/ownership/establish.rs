@@ -14,11 +14,12 @@ use crate::{
         format::{Place, SnapshotName},
         lineage,
     },
-    blobstore::{BlobStore, Key, Kind, Marker},
+    blobstore::{BlobStore, Key},
+    marker::{Kind, Marker},
     metadata::{self, MetadataStore},
-    operator::Refused,
 };
 use anyhow::{anyhow, bail, ensure};
+use flotilla_proto::admin::Refused;
 use flotilla_proto::wire::metadata as wire;
 use std::{path::Path, time::Duration};
 use tokio::time::Instant;

@@ -21,8 +21,9 @@ pub(crate) use standing::testimony;
 pub(crate) use watch::NOTICE;
 
 use crate::{
-    blobstore::{BlobStore, Kind},
+    blobstore::BlobStore,
     config::{Config, Driver},
+    marker::Kind,
     raft::offline::Aside,
 };
 use std::{

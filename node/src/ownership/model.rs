@@ -4,7 +4,7 @@
 
 use super::rules::{Empty, Found, Heard, Standing, may_replace, may_restore, standing, steps_back};
 use crate::{
-    blobstore::Kind,
+    marker::Kind,
     raft::{
         replica::step::{Log, Role, Step, step},
         types::{LeaderId, LogId},

@@ -13,7 +13,8 @@ use crate::{
         read::Moment,
         restore::{HOLD, Loaded, Source, Successor, is_damage},
     },
-    blobstore::{Key, Kind, Marker},
+    blobstore::Key,
+    marker::{Kind, Marker},
     raft::{
         self,
         offline::{self, Restored},

@@ -2,7 +2,7 @@
 //!
 //! Silence proves nothing: an owner that does not answer may only have lost its way to the store.
 
-use crate::blobstore::Kind;
+use crate::marker::Kind;
 
 /// Knowledge of a node without metadata about the store that it would restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,7 +11,8 @@ use crate::{
         lineage::{self, Lineage},
         read::{self, Archive},
     },
-    blobstore::{BlobStore, Key, Marker},
+    blobstore::{BlobStore, Key},
+    marker::Marker,
     raft::replica::witness::{Objection, Testimony, Unread, Witness},
 };
 use async_trait::async_trait;

@@ -8,8 +8,8 @@ use super::{
 };
 use crate::{
     backup::lineage::Lineage,
-    blobstore::{Kind, Marker},
     lifecycle::Lifecycle,
+    marker::{Kind, Marker},
     raft::{RaftStore, offline::Aside},
 };
 use flotilla_proto::wire::metadata as wire;

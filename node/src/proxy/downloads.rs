@@ -3,13 +3,11 @@
 
 use super::{Error, Image, Kind, Proxy};
 use crate::{
-    blobstore::{
-        FastHasher,
-        fs::spool::{Spool, Writer},
-    },
+    blobstore::fs::spool::{Spool, Writer},
     registry::{self, BodyError, Committed},
 };
 use bytes::Bytes;
+use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Digest, RepositoryName};
 use futures_util::{
     StreamExt as _, TryStreamExt as _,
@@ -114,7 +112,7 @@ struct Download<'a> {
 /// The part that has arrived.
 struct Begun {
     size: u64,
-    hasher: FastHasher,
+    hasher: Hasher,
     writer: Writer,
 }
 
@@ -200,13 +198,13 @@ impl Download<'_> {
     async fn begin(&mut self, size: u64) -> Result<&mut Begun, Error> {
         let upstream = self.proxy.upstream(self.image);
         // The head of the response would be all of it.
-        if size == 0 && FastHasher::new(self.digest.algorithm()).finish() != self.digest {
+        if size == 0 && Hasher::new(self.digest.algorithm()).finish() != self.digest {
             return Err(Error::Wrong(upstream.name.clone()));
         }
         if self.begun.is_none() {
             let writer = self.proxy.0.spools.open(size).await?;
             self.phase.send_replace(Phase::Arriving(size, writer.spool().clone()));
-            self.begun = Some(Begun { size, hasher: FastHasher::new(self.digest.algorithm()), writer });
+            self.begun = Some(Begun { size, hasher: Hasher::new(self.digest.algorithm()), writer });
         }
         self.begun.as_mut().filter(|begun| begun.size == size).ok_or_else(|| Error::Wrong(upstream.name.clone()))
     }

@@ -17,6 +17,7 @@ mod names;
 mod nodes;
 mod operators;
 mod resolved;
+mod start;
 mod upstream;
 mod uses;
 
@@ -28,6 +29,7 @@ pub use manifests::Found;
 pub use metrics::{Kind, Metrics};
 pub use names::{Image, Names, Place};
 pub use nodes::Nodes;
+pub use start::{check, open, run, upstreams};
 pub use uses::Uses;
 
 use crate::{

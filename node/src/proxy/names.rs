@@ -7,6 +7,7 @@ use crate::{
     auth::{Cache, Grant, matches},
     config,
     metadata::{self, View},
+    registry::Upstreams,
 };
 use flotilla_proto::{metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire};
 use std::sync::Arc;
@@ -59,9 +60,10 @@ impl std::fmt::Debug for Image {
 }
 
 /// The configured names. Cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Names(Arc<Inner>);
 
+#[derive(Debug)]
 struct Inner {
     /// Name of each upstream, and the first part of its repositories.
     upstreams: Vec<(String, String)>,
@@ -69,6 +71,15 @@ struct Inner {
     default: Option<usize>,
     /// Patterns of plain names that are local nevertheless.
     local: Vec<String>,
+}
+
+impl Upstreams for Names {
+    fn cached_as(&self, name: &RepositoryName) -> Option<RepositoryName> {
+        match self.find(name, None) {
+            Place::Upstream(image) => Some(image.repository().clone()),
+            Place::Here | Place::Unknown => None,
+        }
+    }
 }
 
 impl Names {
@@ -113,10 +124,7 @@ impl Names {
 
     /// Repository that caches an image; `None` if the name does not belong to an upstream.
     pub fn canonical(&self, name: &str) -> Option<RepositoryName> {
-        match self.find(&name.parse().ok()?, None) {
-            Place::Upstream(image) => Some(image.repository().clone()),
-            Place::Here | Place::Unknown => None,
-        }
+        self.cached_as(&name.parse().ok()?)
     }
 
     /// Calls `each` for every repository that caches an image of an upstream, given by its position in the configuration.

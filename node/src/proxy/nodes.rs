@@ -2,12 +2,10 @@
 //! before it, and only then the upstream. So no node waits for one that waits for it, and usually a single one asks the upstream.
 
 use super::{Blob, Error, Found, Image, Place, Proxy};
-use crate::{
-    blobstore::Hasher,
-    raft::{Content, Handler, RaftStore},
-};
+use crate::raft::{Content, Handler, RaftStore};
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest, RepositoryName};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};

@@ -1,14 +1,12 @@
 //! Requests of operators.
 
-use super::{PATIENCE, Proxy};
-use crate::operator::Refused;
-use anyhow::Context as _;
+use super::Proxy;
+use crate::{auth::Grant, metadata::RequestInfo, registry};
 use flotilla_proto::{
-    admin::{CacheStatus, Purged, UpstreamStatus},
+    admin::{CacheStatus, Purged, Refused, UpstreamStatus},
     wire::metadata as wire,
 };
 use futures_util::future::join_all;
-use tokio::time::Instant;
 use tracing::info;
 
 impl Proxy {
@@ -33,7 +31,7 @@ impl Proxy {
     }
 
     /// Removes the cached images of an upstream, a single one, or all.
-    pub async fn purge(&self, name: Option<&str>) -> anyhow::Result<Purged> {
+    pub async fn purge(&self, name: Option<&str>, request: Option<RequestInfo>) -> anyhow::Result<Purged> {
         let (upstreams, names, metadata) = (&self.0.upstreams, &self.0.names, &self.0.parts.metadata);
         let image = match name.filter(|name| upstreams.iter().all(|upstream| *upstream.name != **name)) {
             Some(name) => {
@@ -42,7 +40,7 @@ impl Proxy {
             }
             None => None,
         };
-        metadata.barrier(Instant::now() + PATIENCE).await.context("read barrier failed")?;
+        metadata.catch_up().await?;
         let (view, mut found) = (metadata.view()?, Vec::new());
         for (at, upstream) in upstreams.iter().enumerate() {
             if image.is_some() || name.is_none_or(|name| name == &*upstream.name) {
@@ -53,7 +51,10 @@ impl Proxy {
         found.retain(|repository| image.as_ref().is_none_or(|image| image.as_str() == repository.name));
         let mut purged = Purged::default();
         for wire::Repository { name, bytes, .. } in found {
-            metadata.change(wire::DeleteRepository { repository: name }).await?;
+            match self.0.parts.registry.delete_repository(&Grant::of_operator(name.parse()?, request.clone())).await {
+                Err(registry::Error::NameUnknown(_)) => continue,
+                deleted => deleted?,
+            }
             purged.repositories += 1;
             purged.bytes += bytes;
         }

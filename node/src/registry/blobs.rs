@@ -1,13 +1,18 @@
 //! Reading and unlinking blobs.
 
 use super::{Error, Inner, Registry, Served, blocks::Check};
-use crate::auth::{Delete, Grant, Pull};
-use crate::blobstore::{self, ByteStream, Key, Marker};
-use crate::metadata::{self, View};
+use crate::{
+    auth::{Delete, Grant, Pull},
+    blobstore::{self, ByteStream, Key},
+    marker::{self},
+    metadata::{self, View},
+};
 use bytes::Bytes;
-use flotilla_proto::metadata::changes::{TouchLinksOutcome, UnlinkOutcome};
-use flotilla_proto::oci::{Digest, RepositoryName};
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{
+    metadata::changes::{TouchLinksOutcome, UnlinkOutcome},
+    oci::{Digest, RepositoryName},
+    wire::metadata as wire,
+};
 use futures_util::{StreamExt, stream};
 use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 use tracing::{error, warn};
@@ -125,11 +130,8 @@ impl Registry {
     /// them.
     pub async fn delete_blob(&self, grant: &Grant<Delete>, digest: Digest) -> Result<Deleted, Error> {
         let name = grant.repository();
-        if !self.0.settings.delete {
-            return Err(Error::DeletesDisabled);
-        }
         let command = wire::DeleteBlobLink { repository: name.to_string(), digest: digest.to_bytes().into() };
-        match self.change_for(grant, command).await? {
+        match self.write(grant, command).await? {
             UnlinkOutcome::Done(_) => Ok(Deleted::Now),
             UnlinkOutcome::BlobReferenced(_) => Ok(Deleted::Later),
             UnlinkOutcome::RepositoryUnknown(_) => Err(Error::NameUnknown(name.clone())),
@@ -357,8 +359,7 @@ async fn is_lost(registry: &Inner, key: &Key, length: u64) -> anyhow::Result<boo
     if registry.blobs.length(key).await? == Some(length) {
         return Ok(false);
     }
-    let marker = Marker::read(&*registry.blobs).await?;
-    Ok(marker.is_some() && marker == registry.metadata.view()?.cluster()?.store.map(Marker::from))
+    marker::is_ours(&*registry.metadata, &*registry.blobs).await
 }
 
 /// True if a block of an object does not match its checksum.

@@ -29,7 +29,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Number of reads that run at the same time, beside one on an idle core.
+/// Number of reads that run at the same time.
 const READS_MAX: usize = 2;
 /// Longest wait for a turn to read.
 const TURN_MAX: Duration = Duration::from_secs(5);
@@ -84,25 +84,9 @@ impl Browser {
         self.threads.run(work).await
     }
 
-    /// Runs the short last step of a read, which needs no turn. It may run twice.
-    pub async fn finish<T: Send + 'static>(&self, work: Arc<dyn Fn() -> T + Send + Sync>) -> Result<T, Error> {
-        let again = work.clone();
-        match self.threads.try_idle(move || work()).await {
-            Some(done) => Ok(done),
-            None => self.threads.run(move || again()).await,
-        }
-    }
-
-    /// Like [`Browser::read`], but on an idle core if there is one. The read must be short, and may run twice.
-    async fn list<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&View) -> Result<T, Error> + Clone + Send + 'static,
-    ) -> Result<T, Error> {
-        let (metadata, again) = (self.registry.0.metadata.clone(), read.clone());
-        match self.threads.try_idle(move || read(&metadata.view()?)).await {
-            Some(done) => done,
-            None => self.read(again).await,
-        }
+    /// Runs the short last step of a read, which needs no turn.
+    pub async fn finish<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+        self.threads.run(work).await
     }
 
     async fn read<T: Send + 'static>(

@@ -1,8 +1,7 @@
 //! Operations for the pull-through cache. They take a permission that no user has.
 
-use super::{Body, Chunk, Committed, Error, Registry, manifests::stored, uploads::new_id};
+use super::{Body, Chunk, Committed, Error, Registry, manifests::put_command, uploads::new_id};
 use crate::auth::{Cache, Grant, Push};
-use crate::blobstore::Hasher;
 use bytes::Bytes;
 use flotilla_proto::metadata::{
     CACHE_LEVEL,
@@ -38,7 +37,7 @@ impl Registry {
     pub async fn cache_link(&self, grant: &Grant<Cache>, digest: Digest) -> Result<bool, Error> {
         let (to, digest) = (grant.repository().to_string(), digest.to_bytes().into());
         let command = wire::MountBlob { from: None, to, digest, new_repository_id: new_id() };
-        Ok(matches!(self.change_for(grant, command).await?, MountOutcome::BlobMounted(_)))
+        Ok(matches!(self.write(&grant.to::<Push>(), command).await?, MountOutcome::BlobMounted(_)))
     }
 
     /// Stores a manifest of an upstream, and points `tag` to it. Its blobs and children need not exist. Returns false if this
@@ -55,30 +54,17 @@ impl Registry {
         tag: Option<&Tag>,
     ) -> Result<bool, Error> {
         let Ok(manifest) = Manifest::parse_stored(&body, media_type) else { return Ok(false) };
-        let mut hasher = Hasher::new(digest.algorithm());
-        hasher.update(&body);
-        let actual = hasher.finish();
+        let actual = Digest::of(digest.algorithm(), &body);
         if actual != digest {
             return Err(Error::DigestMismatch { expected: digest, actual: Box::new(actual) });
         }
         if self.0.metadata.view()?.cluster()?.feature_level < CACHE_LEVEL {
             return Ok(false);
         }
-        let elsewhere = manifest.elsewhere.iter().map(|layer| Bytes::from(layer.digest.to_bytes()));
-        let manifest = wire::PutManifest {
-            repository: grant.repository().to_string(),
-            digest: digest.to_bytes().into(),
-            media_type: manifest.kind.as_str().to_owned(),
-            body,
-            blobs: stored(&manifest.blobs).into_iter().chain(elsewhere).collect(),
-            children: stored(&manifest.children),
-            subject: manifest.subject.as_ref().map(|subject| subject.digest.to_bytes().into()),
-            artifact_type: manifest.artifact_type,
-            tags: tag.map(Tag::to_string).into_iter().collect(),
-            new_repository_id: new_id(),
-            ..wire::PutManifest::default()
-        };
-        match self.change(wire::CacheManifest { manifest: Some(manifest) }).await? {
+        let mut command = put_command(grant.repository(), digest, &manifest, body);
+        command.blobs.extend(manifest.elsewhere.iter().map(|layer| Bytes::from(layer.digest.to_bytes())));
+        command.tags.extend(tag.map(Tag::to_string));
+        match self.change(wire::CacheManifest { manifest: Some(command) }).await? {
             CacheManifestOutcome::ManifestPut(_) => Ok(true),
             CacheManifestOutcome::Unsupported(_) => Ok(false),
         }

@@ -71,6 +71,12 @@ pub enum Error {
     /// Too many lists and searches are waiting.
     #[error("too many lists and searches are running")]
     Busy,
+    /// The repository caches an image of an upstream, so it cannot be changed.
+    #[error("{0} is an image of another registry, which this one caches: push to a local name (proxy.local)")]
+    Cached(RepositoryName),
+    /// The registry is read-only.
+    #[error("the registry is in read-only mode")]
+    ReadOnly,
     /// The operator has not enabled deletes.
     #[error("deletes are disabled")]
     DeletesDisabled,

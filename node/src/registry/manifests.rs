@@ -1,9 +1,10 @@
 //! Reading, putting and deleting manifests. Their bytes are stored in the metadata, exactly as received.
 
 use super::{Deleted, Error, Registry, Served, uploads::new_id};
-use crate::auth::{Delete, Grant, Pull, Push};
-use crate::blobstore::Hasher;
-use crate::metadata::{self, View, query::RepositoryId};
+use crate::{
+    auth::{Delete, Grant, Pull, Push},
+    metadata::{self, View, query::RepositoryId},
+};
 use bytes::Bytes;
 use flotilla_proto::metadata::changes::{DeleteManifestOutcome, PutOutcome, TouchManifestOutcome};
 use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag};
@@ -170,9 +171,7 @@ impl Registry {
             Reference::Digest(digest) => (digest.algorithm(), None),
             Reference::Tag(tag) => (Algorithm::Sha256, Some(tag)),
         };
-        let mut hasher = Hasher::new(algorithm);
-        hasher.update(&body);
-        let digest = hasher.finish();
+        let digest = Digest::of(algorithm, &body);
         if let Reference::Digest(expected) = reference
             && *expected != digest
         {
@@ -189,23 +188,14 @@ impl Registry {
         let mut pushed = self.held(name, &manifest.elsewhere).await?;
         let elsewhere = manifest.elsewhere.len() - pushed.len();
         let command = wire::PutManifest {
-            repository: name.to_string(),
-            digest: digest.to_bytes().into(),
-            media_type: manifest.kind.as_str().to_owned(),
-            body,
-            blobs: stored(&manifest.blobs),
-            children: stored(&manifest.children),
-            subject: subject.map(|subject| subject.to_bytes().into()),
-            artifact_type: manifest.artifact_type,
             tags: tags.into_iter().collect(),
-            expect: None,
             allow_missing_children: self.0.settings.sparse_indexes,
-            new_repository_id: new_id(),
+            ..put_command(name, digest, &manifest, body)
         };
         for _ in 0..CONDITION_ATTEMPTS {
             let expect = self.expect(name, reference, condition).await?;
             let blobs = [command.blobs.as_slice(), &pushed].concat();
-            match self.change_for(grant, wire::PutManifest { expect, blobs, ..command.clone() }).await? {
+            match self.write(grant, wire::PutManifest { expect, blobs, ..command.clone() }).await? {
                 PutOutcome::ManifestPut(_) => {
                     // The manifest is stored, so an error here must not fail the request.
                     let wrong_size = self.states_wrong_size(name, &manifest.blobs).unwrap_or_default();
@@ -291,9 +281,6 @@ impl Registry {
         condition: Option<Condition<'_>>,
     ) -> Result<Deleted, Error> {
         let name = grant.repository();
-        if !self.0.settings.delete {
-            return Err(Error::DeletesDisabled);
-        }
         self.expect(name, &Reference::Digest(digest), condition).await?;
         if self.delete_unlisted(grant, digest).await?.is_empty() {
             return Ok(Deleted::Now);
@@ -311,7 +298,7 @@ impl Registry {
                 digest: digest.to_bytes().into(),
                 tags_max: TAGS_PER_ENTRY,
             };
-            match self.change_for(grant, command).await? {
+            match self.write(grant, command).await? {
                 DeleteManifestOutcome::Done(_) => return Ok(Vec::new()),
                 DeleteManifestOutcome::ManifestShrunk(_) => {}
                 DeleteManifestOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
@@ -331,7 +318,7 @@ impl Registry {
         while let Some(tag) = self.next_tag_of(name, digest, last.as_ref())? {
             let expect = expectation(&Reference::Tag(tag.clone()), Some(*digest));
             let command = wire::DeleteTag { repository: name.to_string(), tag: tag.to_string(), expect };
-            self.change_for(grant, command).await?;
+            self.write(grant, command).await?;
             last = Some(tag);
         }
         Ok(())
@@ -363,7 +350,28 @@ fn expectation(reference: &Reference, current: Option<Digest>) -> Option<wire::T
     Some(wire::TagExpectation { kind: Some(kind) })
 }
 
+/// The command that stores a manifest without tags. Its blobs do not include layers that can be stored elsewhere.
+pub(super) fn put_command(
+    name: &RepositoryName,
+    digest: Digest,
+    manifest: &oci::Manifest,
+    body: Bytes,
+) -> wire::PutManifest {
+    wire::PutManifest {
+        repository: name.to_string(),
+        digest: digest.to_bytes().into(),
+        media_type: manifest.kind.as_str().to_owned(),
+        body,
+        blobs: stored(&manifest.blobs),
+        children: stored(&manifest.children),
+        subject: manifest.subject.as_ref().map(|subject| subject.digest.to_bytes().into()),
+        artifact_type: manifest.artifact_type.clone(),
+        new_repository_id: new_id(),
+        ..wire::PutManifest::default()
+    }
+}
+
 /// Digests in their stored form. The descriptors are already sorted by digest, without duplicates.
-pub(super) fn stored(descriptors: &[oci::Descriptor]) -> Vec<Bytes> {
+fn stored(descriptors: &[oci::Descriptor]) -> Vec<Bytes> {
     descriptors.iter().map(|descriptor| descriptor.digest.to_bytes().into()).collect()
 }

@@ -16,9 +16,11 @@ mod read;
 mod receive;
 mod referrers;
 mod session;
+mod settings;
 mod tags;
 mod trash;
 mod uploads;
+mod write;
 
 pub use blobs::{Blob, Deleted};
 pub(crate) use blocks::Renewal;
@@ -27,79 +29,16 @@ pub use error::{Body, BodyError, Error};
 pub use manifests::{Condition, LayerUrls, Manifest, ManifestPut, NewManifest, StoredManifest};
 pub use read::Served;
 pub use referrers::{Referrer, Referrers};
+pub use settings::Settings;
 pub use trash::Selected;
-pub(crate) use trash::undelete;
 pub use uploads::{Chunk, Committed, Source, Upload};
+pub use write::Upstreams;
 
 use crate::{blobstore::BlobStore, lifecycle::Lifecycle, metadata::MetadataStore};
 use commits::Commits;
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::sync::{Arc, atomic::AtomicU64};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
-
-/// Options set by the operator, and time limits.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// True if manifests, tags and blobs may be deleted.
-    pub delete: bool,
-    /// True if manifests and tags record who changed them, also while events are off.
-    pub actors: bool,
-    /// True if blob reads may be redirected to a URL of the store.
-    pub redirect: bool,
-    /// True if an index may list manifests that the repository does not hold.
-    pub sparse_indexes: bool,
-    /// Allowed URLs of layers that are not stored in the registry.
-    pub layer_urls: LayerUrls,
-    /// Longest life of an upload session.
-    pub upload_age: Duration,
-    /// Time after which an upload session without activity ends.
-    pub upload_idle: Duration,
-    /// Longest pause within a request body; then the body counts as incomplete.
-    pub body_idle: Duration,
-    /// Time after which an upload must check again that its session is open, before it writes more bytes to the store.
-    pub freshness: Duration,
-    /// Longest wait of a request for a leader, and for the commit after the last byte of its body.
-    pub patience: Duration,
-    /// Longest wait of a read by digest for a leader; then it is answered from local state.
-    pub degraded_patience: Duration,
-    /// Maximum age of the local state that answers reads by digest without a leader.
-    pub degraded_age: Duration,
-    /// Time limit for the retries of a commit, which continue after its request was answered.
-    pub commit_limit: Duration,
-    /// Life of a presigned URL of the store.
-    pub url_life: Duration,
-    /// Maximum number of repositories on one page.
-    pub catalog_page: usize,
-    /// Maximum number of tags on one page, for clients that request pages.
-    pub tags_page: usize,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        let hours = |hours: u64| Duration::from_secs(hours * 3_600);
-        Self {
-            delete: false,
-            redirect: true,
-            sparse_indexes: false,
-            layer_urls: LayerUrls::default(),
-            actors: false,
-            upload_age: hours(7 * 24),
-            upload_idle: hours(6),
-            body_idle: Duration::from_secs(300),
-            freshness: Duration::from_secs(15),
-            patience: Duration::from_secs(20),
-            degraded_patience: Duration::from_secs(2),
-            degraded_age: hours(4),
-            commit_limit: Duration::from_secs(60),
-            url_life: Duration::from_secs(15 * 60),
-            catalog_page: 1_000,
-            tags_page: 100_000,
-        }
-    }
-}
 
 /// The operations of the registry. Cheap to clone.
 #[derive(Clone)]
@@ -130,6 +69,11 @@ impl Registry {
         let (objects, commits) = (AtomicU64::new(0), Commits::default());
         let looks = Arc::new(Semaphore::new(blobs::LOOKS_MAX));
         Self(Arc::new(Inner { metadata, blobs, lifecycle, settings, boot_id, objects, commits, looks }))
+    }
+
+    /// The metadata.
+    pub(crate) fn metadata(&self) -> &Arc<dyn MetadataStore> {
+        &self.0.metadata
     }
 
     /// The settings.

@@ -5,7 +5,10 @@ use super::{
     blocks::Sums,
     session::{Received, Session},
 };
-use crate::blobstore::{Hasher, Key};
+use crate::{
+    blobstore::{Key, ResumableHasher},
+    metadata::Terms,
+};
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use futures_util::StreamExt;
@@ -18,7 +21,12 @@ const REQUEST_SECONDS_MAX: u64 = 20 * 3_600;
 
 impl Registry {
     /// Receives `body` completely.
-    pub(super) async fn receive(&self, session: &Session, mut body: Body, hasher: Hasher) -> Result<Received, Error> {
+    pub(super) async fn receive(
+        &self,
+        session: &Session,
+        mut body: Body,
+        hasher: ResumableHasher,
+    ) -> Result<Received, Error> {
         let mut received = Received { object: None, length: 0, hasher, sums: Sums::new(session.feature_level) };
         match self.stream(session, &mut body, &mut received).await {
             Ok(()) => Ok(received),
@@ -101,7 +109,7 @@ impl Registry {
         let session_id = Bytes::copy_from_slice(session.id.as_bytes());
         let deadline = Instant::now() + self.0.settings.degraded_patience;
         let touch = wire::TouchSession { session_id, idle_ms };
-        if let Err(error) = self.0.metadata.change_by(touch, deadline).await {
+        if let Err(error) = self.0.metadata.change_with(touch, Terms { deadline, ..Terms::default() }).await {
             debug!(upload.id = %session.id, %error, "could not renew the upload's lease");
         }
     }

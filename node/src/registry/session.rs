@@ -1,7 +1,7 @@
 //! The recorded session of an upload, and a request body that was received for it.
 
 use super::{Error, blocks::Sums};
-use crate::blobstore::{Hasher, Key, ObjectWriter};
+use crate::blobstore::{Key, ObjectWriter, ResumableHasher};
 use flotilla_proto::{oci::Algorithm, wire::metadata as wire};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -23,12 +23,12 @@ impl Session {
     }
 
     /// A hasher over the bytes received so far.
-    pub(super) fn hasher(&self) -> Result<Hasher, Error> {
+    pub(super) fn hasher(&self) -> Result<ResumableHasher, Error> {
         if self.record.hash_state.is_empty() {
             let algorithm = self.algorithm().ok_or_else(|| Error::Internal("unknown digest algorithm".into()))?;
-            return Ok(Hasher::new(algorithm));
+            return Ok(ResumableHasher::new(algorithm));
         }
-        Hasher::from_state(&self.record.hash_state).map_err(|error| Error::Internal(error.to_string()))
+        ResumableHasher::from_state(&self.record.hash_state).map_err(|error| Error::Internal(error.to_string()))
     }
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Received {
     /// Number of bytes in the body.
     pub(super) length: u64,
     /// Hasher over all bytes of the session, including these.
-    pub(super) hasher: Hasher,
+    pub(super) hasher: ResumableHasher,
     /// Block checksums of these bytes.
     pub(super) sums: Sums,
 }

@@ -24,14 +24,11 @@ impl Registry {
         condition: Option<Condition<'_>>,
     ) -> Result<(), Error> {
         let name = grant.repository();
-        if !self.0.settings.delete {
-            return Err(Error::DeletesDisabled);
-        }
         let reference = Reference::Tag(tag.clone());
         for _ in 0..CONDITION_ATTEMPTS {
             let expect = self.expect(name, &reference, condition).await?;
             let command = wire::DeleteTag { repository: name.to_string(), tag: tag.to_string(), expect };
-            match self.change_for(grant, command).await? {
+            match self.write(grant, command).await? {
                 DeleteTagOutcome::Done(_) => return Ok(()),
                 DeleteTagOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
                 DeleteTagOutcome::TagUnknown(_) => return Err(Error::ManifestUnknown(reference)),

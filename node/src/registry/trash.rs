@@ -1,19 +1,19 @@
 //! Deletes and undeletes for people. Unlike those of `/v2/`, a delete takes effect at once, or says why it cannot.
 
 use super::{Error, Registry};
-use crate::auth::{Delete, Grant};
-use crate::metadata::{MetadataStore, RequestInfo, View};
-use flotilla_proto::metadata::{
-    TAGS_DELETED_MAX,
-    changes::{Change, UndeleteManifestOutcome, UndeleteTagOutcome},
+use crate::{
+    auth::{Delete, Grant},
+    metadata::{MetadataStore, View},
 };
-use flotilla_proto::oci::{Digest, Reference, ReferenceError, RepositoryName};
-use flotilla_proto::wire::metadata as wire;
-use std::{str::FromStr, time::Duration};
-use tokio::time::Instant;
-
-/// Longest wait for one change.
-const PATIENCE: Duration = Duration::from_secs(20);
+use flotilla_proto::{
+    metadata::{
+        TAGS_DELETED_MAX,
+        changes::{Change, DeleteRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome},
+    },
+    oci::{Digest, Reference, ReferenceError, RepositoryName},
+    wire::metadata as wire,
+};
+use std::str::FromStr;
 
 /// A tag or manifest to change: `tag`, `digest`, or `tag@digest` for a tag that must still point to this manifest.
 #[derive(Clone, Debug)]
@@ -41,7 +41,6 @@ impl Registry {
             |now: Option<&Digest>| now.zip(selected.expected).is_none_or(|(now, expected)| *now == expected);
         let digest = match &selected.reference {
             Reference::Tag(tag) => return self.delete_tag(grant, tag, Some(&is_expected)).await,
-            Reference::Digest(_) if !self.0.settings.delete => return Err(Error::DeletesDisabled),
             Reference::Digest(digest) => *digest,
         };
         let Some(index) = self.delete_unlisted(grant, digest).await?.pop() else { return Ok(()) };
@@ -54,16 +53,71 @@ impl Registry {
     /// Puts a deleted tag or manifest back. A tag brings its manifest with it, and a manifest the tags that were deleted with it.
     /// So it is no error if it is back already.
     pub async fn undelete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<(), Error> {
-        if !self.0.settings.delete {
-            return Err(Error::DeletesDisabled);
-        }
-        let (name, request) = (grant.repository(), grant.request());
+        let name = grant.repository();
         // At most the manifest, and then the tag.
         for _ in 0..2 {
             let Some(next) = next_to_undelete(&self.view().await?, name, selected)? else { break };
-            undelete(&*self.0.metadata, request.as_deref(), name, &next).await?;
+            self.restore(grant, &next).await?;
         }
         Ok(())
+    }
+
+    /// Restores a deleted tag, or a deleted manifest with its tags, except for tags that exist again. Returns the number of restored
+    /// tags.
+    pub async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
+        let name = grant.repository();
+        let too_late = || format!("{reference} of {name} was not deleted, or was deleted too long ago to be restored");
+        let text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default();
+        let mut tags = 0;
+        let reason = match reference {
+            Reference::Tag(tag) => {
+                match self
+                    .write(grant, wire::UndeleteTag { repository: name.to_string(), tag: tag.to_string() })
+                    .await?
+                {
+                    UndeleteTagOutcome::Undeleted(undeleted) => return Ok(undeleted.tags),
+                    UndeleteTagOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
+                    UndeleteTagOutcome::TagUnknown(_) => too_late(),
+                    UndeleteTagOutcome::TagTaken(taken) => {
+                        format!("the tag exists again and points to {}: nothing was changed", text(&taken.digest))
+                    }
+                    UndeleteTagOutcome::ManifestUnknown(_) => format!(
+                        "the manifest of the tag was deleted, too: undelete it first ({name}@DIGEST); `flotillactl trash \
+                 {name}` shows the digest"
+                    ),
+                }
+            }
+            Reference::Digest(digest) => loop {
+                let (repository, digest) = (name.to_string(), digest.to_bytes().into());
+                match self
+                    .write(grant, wire::UndeleteManifest { repository, digest, tags_max: TAGS_DELETED_MAX })
+                    .await?
+                {
+                    UndeleteManifestOutcome::Undeleted(undeleted) if undeleted.more => tags += undeleted.tags,
+                    UndeleteManifestOutcome::Undeleted(undeleted) => return Ok(tags + undeleted.tags),
+                    UndeleteManifestOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
+                    UndeleteManifestOutcome::ManifestUnknown(_) => break too_late(),
+                    UndeleteManifestOutcome::ManifestRejected(missing) => {
+                        let missing = missing.missing_blobs.iter().chain(&missing.missing_children).take(10);
+                        let missing: Vec<_> = missing.map(|digest| text(digest)).collect();
+                        break format!(
+                            "the manifest needs content that is gone; restore it first: {}",
+                            missing.join(", ")
+                        );
+                    }
+                }
+            },
+        };
+        Err(Error::Conflict(reason))
+    }
+
+    /// Deletes a repository. Its name is free at once; its contents are removed in the background. It cannot be undeleted.
+    pub async fn delete_repository(&self, grant: &Grant<Delete>) -> Result<(), Error> {
+        let name = grant.repository();
+        match self.write(grant, wire::DeleteRepository { repository: name.to_string() }).await? {
+            DeleteRepositoryOutcome::Done(_) => Ok(()),
+            DeleteRepositoryOutcome::RepositoryUnknown(_) => Err(Error::NameUnknown(name.clone())),
+        }
     }
 }
 
@@ -85,64 +139,4 @@ fn next_to_undelete(view: &View, name: &RepositoryName, selected: &Selected) -> 
         (None, Some(digest)) => Ok(lost(digest)?.or_else(|| Some(selected.reference.clone()))),
         _ => Ok(Some(selected.reference.clone())),
     }
-}
-
-/// Restores a deleted tag, or a deleted manifest with its tags, except for tags that exist again. Returns the number of restored
-/// tags. The caller has checked the permission.
-pub(crate) async fn undelete(
-    metadata: &dyn MetadataStore,
-    request: Option<&RequestInfo>,
-    name: &RepositoryName,
-    reference: &Reference,
-) -> Result<u64, Error> {
-    let too_late = || format!("{reference} of {name} was not deleted, or was deleted too long ago to be restored");
-    let text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default();
-    let mut tags = 0;
-    let reason = match reference {
-        Reference::Tag(tag) => {
-            match change(metadata, request, wire::UndeleteTag { repository: name.to_string(), tag: tag.to_string() })
-                .await?
-            {
-                UndeleteTagOutcome::Undeleted(undeleted) => return Ok(undeleted.tags),
-                UndeleteTagOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
-                UndeleteTagOutcome::TagUnknown(_) => too_late(),
-                UndeleteTagOutcome::TagTaken(taken) => {
-                    format!("the tag exists again and points to {}: nothing was changed", text(&taken.digest))
-                }
-                UndeleteTagOutcome::ManifestUnknown(_) => format!(
-                    "the manifest of the tag was deleted, too: undelete it first ({name}@DIGEST); `flotillactl trash \
-                 {name}` shows the digest"
-                ),
-            }
-        }
-        Reference::Digest(digest) => loop {
-            let (repository, digest) = (name.to_string(), digest.to_bytes().into());
-            match change(metadata, request, wire::UndeleteManifest { repository, digest, tags_max: TAGS_DELETED_MAX })
-                .await?
-            {
-                UndeleteManifestOutcome::Undeleted(undeleted) if undeleted.more => tags += undeleted.tags,
-                UndeleteManifestOutcome::Undeleted(undeleted) => return Ok(tags + undeleted.tags),
-                UndeleteManifestOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
-                UndeleteManifestOutcome::ManifestUnknown(_) => break too_late(),
-                UndeleteManifestOutcome::ManifestRejected(missing) => {
-                    let missing = missing.missing_blobs.iter().chain(&missing.missing_children).take(10);
-                    let missing: Vec<_> = missing.map(|digest| text(digest)).collect();
-                    break format!("the manifest needs content that is gone; restore it first: {}", missing.join(", "));
-                }
-            }
-        },
-    };
-    Err(Error::Conflict(reason))
-}
-
-async fn change<C: Change>(
-    metadata: &dyn MetadataStore,
-    request: Option<&RequestInfo>,
-    change: C,
-) -> Result<C::Outcome, Error> {
-    let deadline = Instant::now() + PATIENCE;
-    Ok(match request {
-        Some(request) => metadata.change_as(request, change, deadline).await?,
-        None => metadata.change_by(change, deadline).await?,
-    })
 }

@@ -10,13 +10,13 @@ use super::{
 };
 use crate::{
     auth::{Everything, Grant, Pull, Push},
-    blobstore::{Hasher, Key, ObjectWriter, read_objects},
+    blobstore::{Key, ObjectWriter, ResumableHasher, read_objects},
     clock::millis,
     metadata::RequestInfo,
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::changes::{CancelOutcome, Change, ChunkOutcome, CommitOutcome, MountOutcome},
+    metadata::changes::{CancelOutcome, ChunkOutcome, CommitOutcome, MountOutcome},
     oci::{Algorithm, Digest},
     wire::metadata as wire,
 };
@@ -82,6 +82,7 @@ enum SessionState {
 impl Registry {
     /// Opens an upload whose bytes are hashed with `algorithm`.
     pub async fn open_upload(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
+        self.check_write(grant)?;
         let id = Uuid::new_v4();
         let command = wire::OpenSession {
             session_id: id_bytes(id),
@@ -132,7 +133,7 @@ impl Registry {
             digest: digest.to_bytes().into(),
             new_repository_id: new_id(),
         };
-        match self.change_for(to, command).await? {
+        match self.write(to, command).await? {
             MountOutcome::BlobMounted(mounted) => Ok(Some(mounted.size)),
             MountOutcome::BlobUnknown(_) | MountOutcome::RepositoryUnknown(_) => Ok(None),
         }
@@ -146,6 +147,7 @@ impl Registry {
 
     /// Appends a chunk. Nothing is recorded if the body ends early.
     pub async fn write_chunk(&self, grant: &Grant<Push>, id: Uuid, chunk: Chunk) -> Result<Upload, Error> {
+        self.check_write(grant)?;
         let session = self.open_session(grant, id).await?;
         chunk.check(&session)?;
         let received = self.receive(&session, chunk.body, session.hasher()?).await?;
@@ -180,6 +182,7 @@ impl Registry {
         digest: Digest,
         chunk: Chunk,
     ) -> Result<Committed, Error> {
+        self.check_write(grant)?;
         if let Some(running) = self.0.commits.running(id) {
             timeout(self.0.settings.patience, running.cancelled()).await.map_err(|_| Error::CommitRunning(id))?;
         }
@@ -215,6 +218,7 @@ impl Registry {
 
     /// Cancels an upload.
     pub async fn cancel_upload(&self, grant: &Grant<Push>, id: Uuid) -> Result<(), Error> {
+        self.check_write(grant)?;
         let name = grant.repository();
         match self.change(wire::CancelSession { session_id: id_bytes(id), repository: name.to_string() }).await? {
             CancelOutcome::Done(_) => Ok(()),
@@ -342,11 +346,11 @@ impl Registry {
 
     /// A hasher for `algorithm` over the bytes of the session. Reads them back from the store if the session was hashed with
     /// another algorithm.
-    async fn hasher_for(&self, session: &Session, algorithm: Algorithm) -> Result<Hasher, Error> {
+    async fn hasher_for(&self, session: &Session, algorithm: Algorithm) -> Result<ResumableHasher, Error> {
         if session.algorithm() == Some(algorithm) {
             return session.hasher();
         }
-        let mut hasher = Hasher::new(algorithm);
+        let mut hasher = ResumableHasher::new(algorithm);
         if session.record.offset == 0 {
             return Ok(hasher);
         }
@@ -360,25 +364,6 @@ impl Registry {
             return Err(Error::Internal(format!("reading back upload {} returned too few bytes", session.id)));
         }
         Ok(hasher)
-    }
-
-    /// Changes the metadata while a client waits, within `patience`.
-    pub(super) async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, Error> {
-        Ok(self.0.metadata.change_by(change, Instant::now() + self.0.settings.patience).await?)
-    }
-
-    /// Like `change`, for a change that causes events. They contain the request that got the grant.
-    pub(super) async fn change_for<K, C: Change>(&self, grant: &Grant<K>, change: C) -> Result<C::Outcome, Error> {
-        let (request, deadline) = (grant.request(), Instant::now() + self.0.settings.patience);
-        Ok(match request.as_deref() {
-            Some(request) if self.0.settings.actors => self.0.metadata.change_as(request, change, deadline).await?,
-            request => self.0.metadata.change_for(request, change, deadline).await?,
-        })
-    }
-
-    /// Changes the metadata in a task that may outlast its request, within `commit_limit`.
-    async fn change_long<C: Change>(&self, request: Option<&RequestInfo>, change: C) -> Result<C::Outcome, Error> {
-        Ok(self.0.metadata.change_for(request, change, Instant::now() + self.0.settings.commit_limit).await?)
     }
 
     pub(super) fn idle_ms(&self) -> u64 {

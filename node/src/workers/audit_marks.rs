@@ -4,13 +4,12 @@
 use super::{Report, Scope, Worker};
 use crate::{
     audit::Audit,
-    metadata::{Error, MetadataStore},
+    metadata::{Error, MetadataStore, Terms},
 };
 use anyhow::Context;
 use async_trait::async_trait;
 use flotilla_proto::{audit::End, metadata::EVENTS_LEVEL, wire::metadata as wire};
 use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Time between two marks.
@@ -44,7 +43,7 @@ impl AuditMarks {
         let End { log, number, hash } = end;
         let (log_id, hash) = (log.to_be_bytes().to_vec().into(), hash.to_vec().into());
         let mark = wire::MarkAudit { log_id, line: number, hash, node: self.node.clone() };
-        let marked = self.metadata.change_by(mark, Instant::now() + limit).await;
+        let marked = self.metadata.change_with(mark, Terms::within(limit)).await;
         Ok(marked.context("cannot record the last line of the audit log")?.count)
     }
 

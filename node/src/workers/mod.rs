@@ -6,8 +6,8 @@
 
 pub mod audit_marks;
 pub mod gc;
-pub mod gc_settings;
 mod metrics;
+pub mod settings;
 mod supervisor;
 pub mod token_keys;
 pub mod upload_reaper;

@@ -3,7 +3,7 @@
 use crate::{bug::Bug, world::World};
 use bytes::Bytes;
 use flotilla_node::{
-    metadata::{MetadataStore, state::invariants::violations},
+    metadata::{MetadataStore, Terms, state::invariants::violations},
     raft::RaftStore,
 };
 use flotilla_proto::{
@@ -68,7 +68,7 @@ pub async fn examine(world: &World, raft: &Arc<RaftStore>) {
 pub async fn upgrade(raft: &Arc<RaftStore>) -> Option<u32> {
     let store: Arc<dyn MetadataStore> = raft.clone();
     let level = (store.view().ok()?.cluster().ok()?.feature_level.max(1) + 1).min(FEATURE_LEVEL);
-    store.change_by(wire::RaiseFeatureLevel { level }, Instant::now() + Duration::from_secs(1)).await.ok()?;
+    store.change_with(wire::RaiseFeatureLevel { level }, by(Instant::now() + Duration::from_secs(1))).await.ok()?;
     Some(level)
 }
 
@@ -84,7 +84,7 @@ async fn push(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
         idle_ms: HOUR_MS,
         hard_ms: HOUR_MS,
     };
-    store.change_by(open, deadline).await.ok()?;
+    store.change_with(open, by(deadline)).await.ok()?;
     let layer = Bytes::from(digest(number, "layer").to_bytes());
     let commit = wire::CommitBlob {
         session_id: id.clone(),
@@ -94,7 +94,7 @@ async fn push(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
         size: 8,
         new_repository_id: id.clone(),
     };
-    let committed = store.change_by(commit, deadline).await.ok()?;
+    let committed = store.change_with(commit, by(deadline)).await.ok()?;
     assert!(matches!(committed, CommitOutcome::BlobCommitted(_)), "an upload is lost: {committed:?}");
     let put = wire::PutManifest {
         repository: REPOSITORY.to_owned(),
@@ -109,7 +109,7 @@ async fn push(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
     let place = world.history().begin(tag, Some(number));
     let done = match world.bug {
         Some(Bug::RetryWithoutRequestId) => put_again_and_again(&store, &put, deadline).await?,
-        _ => store.change_by(put, deadline).await.ok()?,
+        _ => store.change_with(put, by(deadline)).await.ok()?,
     };
     assert!(matches!(done, PutOutcome::ManifestPut(_)), "a layer is lost: {done:?}");
     world.history().end(tag, place);
@@ -123,7 +123,7 @@ async fn put_again_and_again(
 ) -> Option<PutOutcome> {
     while Instant::now() < deadline {
         let soon = Instant::now() + Duration::from_millis(100);
-        if let Ok(done) = store.change_by(put.clone(), soon).await {
+        if let Ok(done) = store.change_with(put.clone(), by(soon)).await {
             return Some(done);
         }
     }
@@ -134,7 +134,7 @@ async fn delete(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
     let store: Arc<dyn MetadataStore> = raft.clone();
     let delete = wire::DeleteTag { repository: REPOSITORY.to_owned(), tag: tag.to_owned(), expect: None };
     let place = world.history().begin(tag, None);
-    let done = store.change_by(delete, Instant::now() + PATIENCE).await.ok()?;
+    let done = store.change_with(delete, by(Instant::now() + PATIENCE)).await.ok()?;
     assert!(!matches!(done, DeleteTagOutcome::PreconditionFailed(_)), "{done:?}");
     world.history().end(tag, place);
     Some(())
@@ -159,4 +159,8 @@ fn digest(push: u64, content: &str) -> Digest {
     raw[..8].copy_from_slice(&push.to_be_bytes());
     raw[8..8 + content.len()].copy_from_slice(content.as_bytes());
     Digest::new(Algorithm::Sha256, &raw).unwrap()
+}
+
+fn by(deadline: Instant) -> Terms<'static> {
+    Terms { deadline, ..Terms::default() }
 }

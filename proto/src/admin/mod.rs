@@ -23,3 +23,8 @@ pub use why::{
     Condemned, Deleted, DeletedManifest, DeletedTag, Holder, Link, ManifestHolders, Object, StoredBlob, TagHolder,
     Trash, Why,
 };
+
+/// The request is not possible in the current state; nothing was changed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Refused(pub String);

@@ -1,9 +1,48 @@
-//! Commands of the log with their possible outcomes. The compiler reports an outcome that a caller does not handle.
+//! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
+use super::{CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL};
 use crate::wire::metadata::{self as wire, command, outcome};
+
+/// Properties of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Row {
+    /// Feature level from which it may be proposed. Older nodes would refuse its log entry forever.
+    pub level: u32,
+    /// Its relation to the archive.
+    pub archive: Archive,
+    /// Nodes that may propose it.
+    pub proposer: Proposer,
+}
+
+impl Row {
+    /// True if all nodes of a cluster with this feature level know the command. The level of a new cluster is 0.
+    pub fn is_known_at(&self, level: u32) -> bool {
+        self.level <= level.max(1)
+    }
+}
+
+/// Time at which a command reaches the archive, if `backup.sync` is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Archive {
+    /// Before it is answered. For commands that change what clients can pull.
+    Awaited,
+    /// Afterwards.
+    Later,
+}
+
+/// Nodes that may propose a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Proposer {
+    /// All.
+    AnyNode,
+    /// Only the leader. It refuses the command from other nodes.
+    Leader,
+}
 
 /// A command of the log.
 pub trait Change: Send + 'static {
+    /// Its properties.
+    const ROW: Row;
     /// Possible outcomes of the command.
     type Outcome: Send;
 
@@ -14,13 +53,26 @@ pub trait Change: Send + 'static {
     fn outcome(outcome: outcome::Kind) -> Result<Self::Outcome, outcome::Kind>;
 }
 
-/// `Command => Outcome` for commands with one outcome, `Command => Name { Outcome, … }` for the others.
+/// `Command(level, archive, proposer) => Outcome` for commands with one outcome, `… => Name { Outcome, … }` for the others.
 macro_rules! changes {
-    ($($command:ident => $outcome:ident $({ $($kind:ident),+ })?;)+) => {
-        $(changes!(@ $command => $outcome $({ $($kind),+ })?);)+
+    ($($command:ident($level:expr, $archive:ident, $proposer:ident) => $outcome:ident $({ $($kind:ident),+ })?;)+) => {
+        $(changes!(
+            @ $command(Row { level: $level, archive: Archive::$archive, proposer: Proposer::$proposer })
+                => $outcome $({ $($kind),+ })?
+        );)+
+
+        impl command::Kind {
+            /// Properties of the command.
+            pub fn row(&self) -> Row {
+                match self {
+                    $(Self::$command(_) => wire::$command::ROW,)+
+                }
+            }
+        }
     };
-    (@ $command:ident => $outcome:ident) => {
+    (@ $command:ident($row:expr) => $outcome:ident) => {
         impl Change for wire::$command {
+            const ROW: Row = $row;
             type Outcome = wire::$outcome;
 
             fn into_command(self) -> command::Kind {
@@ -35,7 +87,7 @@ macro_rules! changes {
             }
         }
     };
-    (@ $command:ident => $name:ident { $($kind:ident),+ }) => {
+    (@ $command:ident($row:expr) => $name:ident { $($kind:ident),+ }) => {
         #[doc = concat!("Outcomes of `", stringify!($command), "`.")]
         #[derive(Clone, Debug)]
         #[expect(missing_docs, reason = "metadata.proto documents them")]
@@ -44,6 +96,7 @@ macro_rules! changes {
         }
 
         impl Change for wire::$command {
+            const ROW: Row = $row;
             type Outcome = $name;
 
             fn into_command(self) -> command::Kind {
@@ -61,46 +114,48 @@ macro_rules! changes {
 }
 
 changes! {
-    CreateStore => StoreCreated;
-    MarkStore => Done;
-    SetVoters => Done;
-    RaiseFeatureLevel => Done;
-    OpenSession => SessionOpened;
-    TouchSession => TouchSessionOutcome { Done, SessionUnknown };
-    RecordChunk => ChunkOutcome { ChunkRecorded, SessionUnknown, OffsetMismatch, SessionFull };
-    CommitBlob => CommitOutcome { BlobCommitted, SessionUnknown, OffsetMismatch, SessionFull };
-    CancelSession => CancelOutcome { Done, SessionUnknown };
-    ExpireSessions => Done;
-    DiscardObject => Done;
-    MountBlob => MountOutcome { BlobMounted, BlobUnknown, RepositoryUnknown };
-    DeleteBlobLink => UnlinkOutcome { Done, RepositoryUnknown, BlobUnknown, BlobReferenced };
-    TouchLinks => TouchLinksOutcome { LinksTouched, RepositoryUnknown };
-    Collect => Collected;
-    MarkSuspect => Done;
-    ClearSuspect => Done;
-    SetChecksums => Done;
-    PutManifest => PutOutcome { ManifestPut, ManifestRejected, PreconditionFailed, Unsupported };
-    TouchManifest => TouchManifestOutcome { Done, ManifestUnknown, RepositoryUnknown };
-    DeleteManifest => DeleteManifestOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
-    DeleteTag => DeleteTagOutcome { Done, TagUnknown, PreconditionFailed, RepositoryUnknown };
-    SweepManifests => ManifestsSwept;
-    UndeleteManifest => UndeleteManifestOutcome { Undeleted, ManifestRejected, ManifestUnknown, RepositoryUnknown };
-    UndeleteTag => UndeleteTagOutcome { Undeleted, TagTaken, ManifestUnknown, TagUnknown, RepositoryUnknown };
-    PurgeTrash => Done;
-    DeleteRepository => DeleteRepositoryOutcome { Done, RepositoryUnknown };
-    DrainRepository => Done;
-    StartDelete => Done;
-    DeletesDone => Done;
-    HoursSwept => Done;
-    ConfigureGc => Done;
-    SetGcMode => ModeOutcome { Done, Unsupported };
-    AddTokenKey => Done;
-    EndLogin => Done;
-    CacheManifest => CacheManifestOutcome { ManifestPut, Unsupported };
-    UseManifests => Done;
-    EvictManifests => Done;
-    PauseUpstream => Done;
-    ConfigureEvents => Done;
-    MoveCursors => Done;
-    MarkAudit => Done;
+    Tick(1, Later, Leader) => Done;
+    AllocateNodeId(1, Later, Leader) => NodeIdAllocated;
+    CreateStore(1, Later, AnyNode) => StoreCreated;
+    MarkStore(1, Later, AnyNode) => Done;
+    SetVoters(VOTERS_LEVEL, Later, AnyNode) => Done;
+    RaiseFeatureLevel(1, Later, AnyNode) => Done;
+    OpenSession(1, Later, AnyNode) => SessionOpened;
+    TouchSession(1, Later, AnyNode) => TouchSessionOutcome { Done, SessionUnknown };
+    RecordChunk(1, Later, AnyNode) => ChunkOutcome { ChunkRecorded, SessionUnknown, OffsetMismatch, SessionFull };
+    CommitBlob(1, Awaited, AnyNode) => CommitOutcome { BlobCommitted, SessionUnknown, OffsetMismatch, SessionFull };
+    CancelSession(1, Later, AnyNode) => CancelOutcome { Done, SessionUnknown };
+    ExpireSessions(1, Later, AnyNode) => Done;
+    DiscardObject(1, Later, AnyNode) => Done;
+    MountBlob(1, Awaited, AnyNode) => MountOutcome { BlobMounted, BlobUnknown, RepositoryUnknown };
+    DeleteBlobLink(1, Awaited, AnyNode) => UnlinkOutcome { Done, RepositoryUnknown, BlobUnknown, BlobReferenced };
+    TouchLinks(1, Later, AnyNode) => TouchLinksOutcome { LinksTouched, RepositoryUnknown };
+    Collect(1, Later, AnyNode) => Collected;
+    MarkSuspect(1, Later, AnyNode) => Done;
+    ClearSuspect(1, Later, AnyNode) => Done;
+    SetChecksums(CRC_LEVEL, Later, AnyNode) => Done;
+    PutManifest(1, Awaited, AnyNode) => PutOutcome { ManifestPut, ManifestRejected, PreconditionFailed, Unsupported };
+    TouchManifest(1, Later, AnyNode) => TouchManifestOutcome { Done, ManifestUnknown, RepositoryUnknown };
+    DeleteManifest(1, Awaited, AnyNode) => DeleteManifestOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
+    DeleteTag(1, Awaited, AnyNode) => DeleteTagOutcome { Done, TagUnknown, PreconditionFailed, RepositoryUnknown };
+    SweepManifests(1, Later, AnyNode) => ManifestsSwept;
+    UndeleteManifest(1, Awaited, AnyNode) => UndeleteManifestOutcome { Undeleted, ManifestRejected, ManifestUnknown, RepositoryUnknown };
+    UndeleteTag(1, Awaited, AnyNode) => UndeleteTagOutcome { Undeleted, TagTaken, ManifestUnknown, TagUnknown, RepositoryUnknown };
+    PurgeTrash(1, Later, AnyNode) => Done;
+    DeleteRepository(1, Awaited, AnyNode) => DeleteRepositoryOutcome { Done, RepositoryUnknown };
+    DrainRepository(1, Later, AnyNode) => Done;
+    StartDelete(1, Later, AnyNode) => Done;
+    DeletesDone(1, Later, AnyNode) => Done;
+    HoursSwept(1, Later, AnyNode) => Done;
+    ConfigureGc(1, Later, AnyNode) => Done;
+    SetGcMode(1, Later, AnyNode) => ModeOutcome { Done, Unsupported };
+    AddTokenKey(1, Later, AnyNode) => Done;
+    EndLogin(WEB_LEVEL, Later, AnyNode) => Done;
+    CacheManifest(CACHE_LEVEL, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
+    UseManifests(CACHE_LEVEL, Later, AnyNode) => Done;
+    EvictManifests(CACHE_LEVEL, Later, AnyNode) => Done;
+    PauseUpstream(CACHE_LEVEL, Later, AnyNode) => Done;
+    ConfigureEvents(EVENTS_LEVEL, Later, AnyNode) => Done;
+    MoveCursors(EVENTS_LEVEL, Later, AnyNode) => Done;
+    MarkAudit(EVENTS_LEVEL, Later, AnyNode) => Done;
 }

@@ -4,6 +4,7 @@
 mod descriptor;
 mod digest;
 mod error_code;
+mod hasher;
 mod json;
 mod manifest;
 mod media_type;
@@ -14,6 +15,7 @@ mod tag;
 pub use descriptor::Descriptor;
 pub use digest::{Algorithm, Digest, DigestError};
 pub use error_code::ErrorCode;
+pub use hasher::Hasher;
 pub use manifest::{DESCRIPTORS_MAX, ForeignLayer, MANIFEST_BYTES_MAX, Manifest, ManifestError};
 pub use media_type::ManifestKind;
 pub use name::{NameError, RepositoryName};

@@ -7,9 +7,9 @@ use crate::{
         read::{Archive, Moment},
         restore::{Source, Successor},
     },
-    blobstore::{Kind as Owner, Marker},
     config::Config,
     lifecycle::Lifecycle,
+    marker::{Kind as Owner, Marker},
     metadata::MetadataStore,
     ownership::{Ownership, SILENCE},
     raft::{

@@ -30,7 +30,7 @@ pub(super) fn passwords(users: &[&str]) -> Passwords {
     for user in users {
         writeln!(file, "{user}:{hash}").unwrap();
     }
-    Passwords { realm: "registry".into(), users: Htpasswd::open(file.path(), 2).unwrap() }
+    Passwords { realm: "registry".into(), users: Box::new(Htpasswd::open(file.path(), 2).unwrap()) }
 }
 
 pub(super) fn rules() -> Vec<Rule> {

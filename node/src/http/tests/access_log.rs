@@ -33,7 +33,7 @@ async fn logged() -> Logged {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "ann:{hash}").unwrap();
     let users = crate::auth::Htpasswd::open(file.path(), 2).unwrap();
-    let access = Access::users(crate::auth::Passwords { realm: "r".into(), users });
+    let access = Access::users(crate::auth::Passwords { realm: "r".into(), users: Box::new(users) });
     let sink = Sink::default();
     let log = AccessLog::Combined(LogWriter::start(sink.clone()).unwrap());
     let cluster = noted("trustedproxies: [127.0.0.1]", access, log.clone()).await;

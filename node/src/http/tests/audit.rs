@@ -33,7 +33,7 @@ impl Audited {
         let users = dir.path().join("users");
         let line = |user: &str, password: &str| format!("{user}:{}\n", bcrypt::hash(password, 4).unwrap());
         std::fs::write(&users, line("ann", PASSWORD) + &line("bob", "bob-secret")).unwrap();
-        let passwords = Passwords { realm: "r".into(), users: Htpasswd::open(&users, 2).unwrap() };
+        let passwords = Passwords { realm: "r".into(), users: Box::new(Htpasswd::open(&users, 2).unwrap()) };
         let rule = |repositories: &str, user: &str, rights: &[Right]| Rule {
             repositories: vec![repositories.into()],
             who: vec![Who::User(user.into())],

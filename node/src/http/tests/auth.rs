@@ -9,7 +9,7 @@ async fn guarded() -> Cluster {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "ann:{hash}").unwrap();
     let users = Htpasswd::open(file.path(), 2).unwrap();
-    Cluster::accessed(1, Access::users(Passwords { realm: "the \"registry\"".into(), users })).await
+    Cluster::accessed(1, Access::users(Passwords { realm: "the \"registry\"".into(), users: Box::new(users) })).await
 }
 
 const ANN: (&str, &str) = ("authorization", "Basic YW5uOnNlOmNyZXQ=");

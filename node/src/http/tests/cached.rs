@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     config,
-    proxy::{self, Eviction, Limits, Nodes, Parts, Proxy, Uses},
+    proxy::{self, Eviction, Limits, Names, Nodes, Parts, Proxy, Uses},
     raft::{Content, Handler},
     workers::Worker,
 };
@@ -103,7 +103,7 @@ impl World {
 
     fn open(&self, me: u64) -> Proxy {
         let parts = Parts {
-            registry: registry(&self.cache),
+            registry: registry(&self.cache, Some(Names::new(&self.config))),
             metadata: self.cache.metadata.clone(),
             nodes: Arc::new(Wires { me, handlers: self.handlers.clone() }),
             lifecycle: self.cache.lifecycle.clone(),
@@ -154,9 +154,15 @@ impl World {
     }
 }
 
-fn registry(cluster: &Cluster) -> Registry {
+fn registry(cluster: &Cluster, names: Option<Names>) -> Registry {
+    let upstreams = names.map(|names| Arc::new(names) as _);
     let blobs = Arc::new(cluster.blobs.clone());
-    Registry::new(cluster.metadata.clone(), blobs, cluster.lifecycle.clone(), Settings::default())
+    Registry::new(
+        cluster.metadata.clone(),
+        blobs,
+        cluster.lifecycle.clone(),
+        Settings { upstreams, ..Settings::default() },
+    )
 }
 
 /// Starts a server for the content of `cluster`, whose requests go through `handle`.
@@ -169,7 +175,8 @@ where
     F: Future<Output = http::Response<Body>> + Send + 'static,
 {
     let metrics = Metrics::new(&mut prometheus_client::registry::Registry::default());
-    let setup = Setup::new(registry(cluster), cluster.readiness.subscribe(), metrics);
+    let names = proxy.as_ref().map(|proxy| proxy.names().clone());
+    let setup = Setup::new(registry(cluster, names), cluster.readiness.subscribe(), metrics);
     let front = Front::new(Setup { proxy, ..setup });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -6,8 +6,11 @@ use crate::http::Ops;
 
 /// Adds another node with the same data and a changed setup. It becomes the first node.
 async fn beside(cluster: &mut Cluster, change: impl FnOnce(&mut Setup)) {
-    let settings = Settings { delete: true, ..Settings::default() };
-    beside_with(cluster, settings, change).await;
+    beside_with(cluster, deleting(false), change).await;
+}
+
+fn deleting(read_only: bool) -> Settings {
+    Settings { delete: true, read_only, ..Settings::default() }
 }
 
 async fn beside_with(cluster: &mut Cluster, settings: Settings, change: impl FnOnce(&mut Setup)) {
@@ -77,7 +80,7 @@ async fn a_read_only_node_refuses_every_write_and_reads_on() {
     let blob = digest_of(b"layer");
     let opened = cluster.send(Method::POST, "/v2/a/blobs/uploads/", &[], "").await.expect(202);
     let before = cluster.metadata.view().unwrap().cluster().unwrap();
-    beside(&mut cluster, |setup| setup.read_only = true).await;
+    beside_with(&mut cluster, deleting(true), |_| {}).await;
     let content = [("content-type", MANIFEST)];
     for (method, path, allow) in writes(&manifest, &blob, &opened.location()) {
         let refused = cluster.send(method.clone(), &path, &content, body.clone()).await.expect(405);
@@ -106,7 +109,7 @@ async fn a_read_only_node_refuses_every_write_and_reads_on() {
 async fn the_body_of_a_refused_write_is_not_asked_for() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut cluster = Cluster::of(0).await;
-    beside(&mut cluster, |setup| setup.read_only = true).await;
+    beside_with(&mut cluster, deleting(true), |_| {}).await;
     let mut stream = TcpStream::connect(cluster.nodes[0]).await.unwrap();
     let head = "PUT /v2/a/manifests/v1 HTTP/1.1\r\nhost: r\r\nexpect: 100-continue\r\ncontent-length: 1000\r\n\r\n";
     stream.write_all(head.as_bytes()).await.unwrap();
@@ -124,8 +127,8 @@ async fn strangers_do_not_learn_that_a_node_is_read_only() {
     for read_only in [false, true] {
         let policy = tempfile::NamedTempFile::new().unwrap();
         let users = crate::auth::Htpasswd::open(policy.path(), 1).unwrap();
-        let access = Access::users(crate::auth::Passwords { realm: "r".into(), users });
-        beside(&mut cluster, |setup| (setup.access, setup.read_only) = (Arc::new(access), read_only)).await;
+        let access = Access::users(crate::auth::Passwords { realm: "r".into(), users: Box::new(users) });
+        beside_with(&mut cluster, deleting(read_only), |setup| setup.access = Arc::new(access)).await;
         let mut seen = Vec::new();
         for (method, path, _) in writes(&manifest, &digest_of(b"layer"), &upload) {
             let mut answer = cluster.send(method, &path, &[], "x").await.expect(401);

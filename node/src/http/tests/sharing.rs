@@ -67,7 +67,7 @@ async fn a_browser_may_ask_without_credentials_what_a_page_may_send() {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     std::io::Write::write_all(&mut file, format!("ann:{hash}\n").as_bytes()).unwrap();
     let users = crate::auth::Htpasswd::open(file.path(), 2).unwrap();
-    let access = Access::users(crate::auth::Passwords { realm: "r".into(), users });
+    let access = Access::users(crate::auth::Passwords { realm: "r".into(), users: Box::new(users) });
     let cluster = super::outside::noted(SHARED, access, AccessLog::Off).await;
     let digest = digest_of(b"x");
     let upload = uuid::Uuid::new_v4();

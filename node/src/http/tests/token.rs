@@ -25,7 +25,7 @@ fn access() -> (Access, Issuer) {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     writeln!(file, "ann:{hash}").unwrap();
     let users = Htpasswd::open(file.path(), 2).unwrap();
-    let access = Access::users(Passwords { realm: "the \"registry\"".into(), users });
+    let access = Access::users(Passwords { realm: "the \"registry\"".into(), users: Box::new(users) });
     let metadata = Arc::new(LocalStore::new());
     let issuer = || Issuer::new(metadata.clone(), TokenSettings::new("c", "registry.example"));
     (access.with_issuer(Arc::new(issuer())), issuer())

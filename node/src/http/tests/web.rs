@@ -17,7 +17,7 @@ pub(super) fn parts(registry: &Registry, metadata: &Arc<LocalStore>) -> Web {
         logins: Some(Logins::new(metadata.clone(), "c")),
         observers: Some(Vec::new()),
         status: Box::new(|| unreachable!("nobody may see the cluster")),
-        desk: Desk::new(metadata.clone()),
+        desk: Desk::new(registry.clone()),
     }
 }
 

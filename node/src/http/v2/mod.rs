@@ -9,7 +9,7 @@ mod tags;
 mod uploads;
 
 use super::body::{Body, RequestBody};
-use super::error::Error;
+use super::error::{Error, refused_write};
 use super::front::Front;
 use super::headers;
 use super::origin::Origin;
@@ -44,7 +44,7 @@ pub async fn answer(
     if let Some(image) = image
         && !matches!(head.method, Method::GET | Method::HEAD)
     {
-        return Err(Error::Cached(image.repository().clone()));
+        front.registry().check_local(image.repository())?;
     }
     match (endpoint, &head.method) {
         (Endpoint::Base, &Method::GET | &Method::HEAD) => Ok(base::get()),
@@ -105,10 +105,8 @@ impl Context<'_> {
         if matches!(self.head.method, Method::GET | Method::HEAD) {
             return Ok(grant);
         }
-        if self.front.setup().read_only {
-            let allow = if matches!(self.endpoint, Endpoint::Uploads(_)) { "" } else { "GET, HEAD" };
-            return Err(Error::ReadOnly { allow });
-        }
+        let allow = if matches!(self.endpoint, Endpoint::Uploads(_)) { "" } else { "GET, HEAD" };
+        self.front.registry().check_write(&grant).map_err(|error| refused_write(error, allow))?;
         Ok(grant.for_request(self.info()))
     }
 

@@ -4,27 +4,33 @@ use super::{
     Web, field,
     target::{Change, Read},
 };
-use crate::auth::{Caller, Delete, Grant, Kind};
-use crate::config::address;
-use crate::http::audit::{self, Act, Who};
-use crate::http::body::{Body, CollectError, RequestBody};
-use crate::http::error::{self, Error};
-use crate::http::request_info::{self, RequestId};
-use crate::http::{Front, Origin, headers, query::Query, v2::endpoint::PathError};
-use crate::registry::{
-    self, Selected,
-    browse::{Order, Selection, answers::Answer},
-};
-use crate::web::{
-    Frame, Markup,
-    cluster::{self, Cluster},
-    forms, image, lists,
+use crate::{
+    auth::{Caller, Delete, Grant, Kind},
+    config::address,
+    http::{
+        Front, Origin,
+        audit::{self, Act, Who},
+        body::{Body, CollectError, RequestBody},
+        error::{self, Error, refused_write},
+        headers,
+        query::Query,
+        request_info::{self, RequestId},
+        v2::endpoint::PathError,
+    },
+    registry::{
+        self, Selected,
+        browse::{Order, Selection, answers::Answer},
+    },
+    web::{
+        Frame, Markup,
+        cluster::{self, Cluster},
+        forms, image, lists,
+    },
 };
 use bytes::Bytes;
 use flotilla_proto::oci::{Reference, RepositoryName};
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};
 use serde::Serialize;
-use std::sync::Arc;
 
 /// Number of items in a page, and of references in a request.
 const ITEMS_MAX: usize = 100;
@@ -178,13 +184,9 @@ impl<'a> Call<'a> {
 
     /// Permission to delete and undelete, if the configuration allows that in this repository.
     pub(super) fn delete_grant(&self, caller: &Caller, name: &RepositoryName) -> Result<Grant<Delete>, Error> {
-        let (grant, setup) = (self.grant(caller, name)?, self.front.setup());
-        match setup.proxy.as_ref().and_then(|proxy| proxy.names().canonical(name.as_str())) {
-            Some(cached) => Err(Error::Cached(cached)),
-            None if setup.read_only => Err(Error::ReadOnly { allow: "" }),
-            None if !setup.registry.settings().delete => Err(registry::Error::DeletesDisabled.into()),
-            None => Ok(grant),
-        }
+        let grant = self.grant(caller, name)?;
+        self.front.registry().check_write(&grant).map_err(|error| refused_write(error, ""))?;
+        Ok(grant)
     }
 
     /// True if the caller may see the cluster. A token must also allow the catalog.
@@ -263,17 +265,17 @@ fn selected(references: &[String]) -> Result<Vec<Selected>, Error> {
 }
 
 /// Returns the function that writes an answer as HTML or JSON.
-fn show<T: Answer + Send + Sync + 'static>(
+fn show<T: Answer + Send + 'static>(
     caller: &Caller,
     frame: Option<&Frame>,
     mut answer: T,
-    page: impl Fn(&Frame, &T) -> Markup + Send + Sync + 'static,
-) -> Arc<dyn Fn() -> Response<Body> + Send + Sync> {
+    page: impl FnOnce(&Frame, &T) -> Markup + Send + 'static,
+) -> Box<dyn FnOnce() -> Response<Body> + Send> {
     if caller.name().is_none_or(str::is_empty) {
         answer.hide_users();
     }
     let frame = frame.cloned();
-    Arc::new(move || frame.as_ref().map_or_else(|| json(&answer), |frame| html(StatusCode::OK, page(frame, &answer))))
+    Box::new(move || frame.as_ref().map_or_else(|| json(&answer), |frame| html(StatusCode::OK, page(frame, &answer))))
 }
 
 pub(super) fn json(answer: &impl Serialize) -> Response<Body> {

@@ -1,13 +1,26 @@
 //! `/ui/`: logins by cookie, forms, and errors as pages.
 
-use super::call::{Failure, html, searched};
-use super::target::{Change, Read, Target};
-use super::{Call, Immutable, field, see_other};
-use crate::auth::{Caller, Htpasswd, Login, Logins, NotVerified};
-use crate::http::error::{self, Error};
-use crate::http::{Client, audit::Act, body::Body, headers, query::Query, route::is_read, v2::endpoint::PathError};
-use crate::registry;
-use crate::web::{Frame, assets, forms};
+use super::{
+    Call, Immutable,
+    call::{Failure, html, searched},
+    field, see_other,
+    target::{Change, Read, Target},
+};
+use crate::{
+    auth::{Caller, Login, Logins, NotVerified, Users},
+    http::{
+        Client,
+        audit::Act,
+        body::Body,
+        error::{self, Error},
+        headers,
+        query::Query,
+        route::is_read,
+        v2::endpoint::PathError,
+    },
+    registry,
+    web::{Frame, assets, forms},
+};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 
@@ -33,7 +46,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         None => path.to_owned(),
     };
     let (prefix, host) = (call.origin.prefix.to_owned(), call.origin.authority.to_owned());
-    let users = call.web.logins.as_ref().zip(call.front.access().htpasswd());
+    let users = call.web.logins.as_ref().zip(call.front.access().known_users());
     let frame = Frame { prefix, host, here, has_users: users.is_some(), has_api: call.web.api, ..Frame::default() };
     let mut visit = Visit { call, users, is_post, frame };
     let response = match visit.answer(path, target).await {
@@ -58,7 +71,7 @@ fn file(name: &str) -> Result<Response<Body>, Error> {
 /// A request for a page. It fills in the frame step by step, so that an error is shown with all that is known by then.
 struct Visit<'a> {
     call: &'a Call<'a>,
-    users: Option<(&'a Logins, &'a Htpasswd)>,
+    users: Option<(&'a Logins, &'a dyn Users)>,
     is_post: bool,
     frame: Frame,
 }
@@ -107,7 +120,9 @@ impl Visit<'_> {
         self.frame.deletes = grant.is_ok() && self.frame.stale.is_none();
         self.frame.obstacle = match grant {
             Err(Error::ReadOnly { .. }) => Some("The registry is read-only: nothing can be deleted or put back."),
-            Err(Error::Cached(_)) => Some("This repository caches another registry: only operators can empty it."),
+            Err(Error::Registry(registry::Error::Cached(_))) => {
+                Some("This repository caches another registry: only operators can empty it.")
+            }
             Err(Error::Registry(_)) => Some("Deletes are disabled (storage.delete.enabled)."),
             Ok(_) | Err(_) => None,
         };

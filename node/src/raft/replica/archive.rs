@@ -7,7 +7,7 @@ use crate::raft::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::secret::erase_secrets,
+    metadata::{changes::Archive, secret::erase_secrets},
     wire::{
         cluster::{self as wire, entry::Payload},
         metadata as words,
@@ -16,7 +16,6 @@ use flotilla_proto::{
 use prost::Message as _;
 use std::io;
 use tokio::sync::{Notify, watch};
-use words::command::Kind;
 
 /// Last log entry in the archive, for clients that wait for it.
 #[derive(Debug, Default)]
@@ -67,20 +66,7 @@ pub(crate) fn has_awaited(entry: &wire::Entry) -> bool {
 }
 
 fn changes_content(operation: words::Operation) -> bool {
-    matches!(
-        operation.command.and_then(|command| command.kind),
-        Some(
-            Kind::CommitBlob(_)
-                | Kind::MountBlob(_)
-                | Kind::DeleteBlobLink(_)
-                | Kind::PutManifest(_)
-                | Kind::DeleteManifest(_)
-                | Kind::DeleteTag(_)
-                | Kind::UndeleteManifest(_)
-                | Kind::UndeleteTag(_)
-                | Kind::DeleteRepository(_)
-        )
-    )
+    operation.command.and_then(|command| command.kind).is_some_and(|kind| kind.row().archive == Archive::Awaited)
 }
 
 /// A state for the archive. Holds old pages of the database, so drop it soon.

@@ -13,7 +13,7 @@ use crate::{
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flotilla_proto::{
-    metadata::{EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL, operation},
+    metadata::operation,
     wire::{cluster as wire, metadata as words},
 };
 use openraft::errors::{ClientWriteError, RaftError};
@@ -87,15 +87,11 @@ fn new_operation(replica: &Replica, request: Option<RequestInfo>, command: Comma
     words::Operation { request, ..operation }.encode_to_vec().into()
 }
 
-/// Fails if the feature level of the cluster is too low for the command. Older nodes would refuse its log entry forever.
+/// Fails if the feature level of the cluster is too low for the command.
 fn check_level(replica: &Replica, command: &Command) -> Result<(), Error> {
-    let wanted = match command {
-        Command::SetVoters(_) => VOTERS_LEVEL,
-        Command::ConfigureEvents(_) | Command::MoveCursors(_) | Command::MarkAudit(_) => EVENTS_LEVEL,
-        Command::EndLogin(_) => WEB_LEVEL,
-        _ => return Ok(()),
-    };
-    if replica.state.view()?.cluster()?.feature_level < wanted {
+    let row = command.row();
+    // Most commands need no look at the state.
+    if !row.is_known_at(0) && !row.is_known_at(replica.state.view()?.cluster()?.feature_level) {
         return Err(Error::Refused(
             "the cluster does not support this yet: run flotillactl cluster upgrade".to_owned(),
         ));

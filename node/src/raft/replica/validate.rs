@@ -2,7 +2,10 @@
 //! before it acknowledges it. So an entry that an older version does not know is never committed.
 
 use bytes::Bytes;
-use flotilla_proto::{metadata::FEATURE_LEVEL, wire::metadata as words};
+use flotilla_proto::{
+    metadata::{FEATURE_LEVEL, changes::Proposer},
+    wire::metadata as words,
+};
 use prost::Message as _;
 use words::command::Kind;
 
@@ -11,7 +14,7 @@ use words::command::Kind;
 pub fn operation(bytes: &Bytes) -> Result<u64, String> {
     let operation = words::Operation::decode(bytes.clone()).map_err(|error| format!("not an operation: {error}"))?;
     match kind(&operation)? {
-        Kind::Tick(_) | Kind::AllocateNodeId(_) => Err("only the leader may propose this command".into()),
+        kind if kind.row().proposer == Proposer::Leader => Err("only the leader may propose this command".into()),
         kind => check_level(kind).map(|()| operation.proposed_wall),
     }
 }

@@ -11,10 +11,7 @@ use crate::{
         },
     },
 };
-use flotilla_proto::wire::{
-    cluster::{self as wire},
-    metadata as words,
-};
+use flotilla_proto::wire::cluster::{self as wire};
 use std::{io, sync::Arc};
 
 impl RaftStore {

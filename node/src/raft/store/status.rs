@@ -199,6 +199,7 @@ fn no_leader(membership: &Membership, answers: impl Fn(u64) -> bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::raft::types::{DiskId, NodeInfo};
 
     #[test]
     fn a_node_without_a_leader_says_what_is_missing() {

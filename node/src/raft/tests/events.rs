@@ -1,7 +1,7 @@
 //! Events on real nodes: all nodes have the same ones, also after a change of the leader.
 
 use super::cluster::{Cluster, soon, until};
-use crate::metadata::{MetadataStore, RequestInfo};
+use crate::metadata::{MetadataStore, RequestInfo, Terms};
 use flotilla_proto::{metadata::EVENTS_LEVEL, wire::metadata as wire};
 use std::sync::Arc;
 
@@ -29,9 +29,9 @@ async fn all_nodes_have_the_same_events_with_the_node_that_handled_the_request()
     let request = RequestInfo { id: "1f".to_owned(), ..RequestInfo::default() };
     let asked = store(&cluster, follower);
     asked.barrier(soon()).await.unwrap();
-    asked.change_for(Some(&request), put(1), soon()).await.unwrap();
+    asked.change_with(put(1), Terms { request: Some(&request), ..Terms::default() }).await.unwrap();
     cluster.kill(leader).await;
-    asked.change_for(Some(&request), put(2), soon()).await.unwrap();
+    asked.change_with(put(2), Terms { request: Some(&request), ..Terms::default() }).await.unwrap();
     drop(asked);
     cluster.start(leader).await;
 

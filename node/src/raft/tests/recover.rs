@@ -5,9 +5,10 @@ use super::{
     damage::{copy, replace},
 };
 use crate::{
-    blobstore::{BlobStore, Kind, memory::Memory},
+    blobstore::{BlobStore, memory::Memory},
     command::recover::{Choices, accept_loss},
     lifecycle::Lifecycle,
+    marker::Kind,
     metadata::{Command, Error, MetadataStore as _},
     raft::{
         self, Options, RaftStore,

@@ -73,7 +73,7 @@ impl Browser {
         selection: Selection,
     ) -> Result<Repositories, Error> {
         let (scope, sees_all) = (Arc::new(listing.scope()), listing.everything().is_some());
-        self.list(move |view| {
+        self.read(move |view| {
             let (names, order) = (Names { view, scope: &scope }, selection.order(view)?);
             let mut listed = match order {
                 Order::Name => names.by_name(&folder, &selection.cursor, selection.limit + 1, &|name| {
@@ -147,7 +147,7 @@ impl Browser {
             + 'static,
     {
         let name = grant.repository().clone();
-        let read = self.list(move |view| {
+        let read = self.read(move |view| {
             let found = repository(view, &name)?;
             let (rows, order, next) = list(view, found.id)?;
             let (mut manifests, mut images, mut configs) =

@@ -13,6 +13,7 @@ mod reading;
 mod recount;
 mod rehash;
 mod scrub;
+pub mod settings;
 mod share;
 mod sweep;
 #[cfg(test)]
@@ -29,9 +30,9 @@ use super::Supervisor;
 use crate::{
     blobstore::BlobStore,
     config,
+    marker::ensure_ours,
     metadata::{MetadataStore, View},
 };
-use anyhow::Context;
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use queues::Shorten;
 use std::{sync::Arc, time::Duration};
@@ -100,21 +101,6 @@ impl Setup {
         );
         self.ensure_ours().await
     }
-}
-
-/// Fails unless the store's marker matches the metadata. A blob must not be marked as suspect because a wrong store lacks it, and
-/// after a recovery of the cluster, its old nodes must not delete objects of the new one.
-pub(crate) async fn ensure_ours(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> anyhow::Result<()> {
-    let marker = blobs.read_marker().await.context("cannot read the store's marker")?;
-    let store = metadata.view()?.cluster()?.store.context("the identity of the blob store is not recorded yet")?;
-    let marker: Option<serde_json::Value> = marker.and_then(|marker| serde_json::from_slice(&marker).ok());
-    let ours = marker.is_some_and(|marker| marker["token"] == store.token);
-    anyhow::ensure!(
-        ours,
-        "the store's marker is missing or belongs to another cluster: nothing is deleted, and no blob is marked as suspect; \
-         check that `storage` names the right bucket or directory"
-    );
-    Ok(())
 }
 
 /// Value of `result`. If it is an error, `first` keeps it, unless there was an earlier one.

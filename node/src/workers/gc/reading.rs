@@ -1,16 +1,57 @@
+//! Reads stored blobs again, to compare them with their digests.
+
 use super::{Setup, pace::Pace};
 use crate::{
-    blobstore::{Error, FastHasher, read_objects},
-    metadata::query::Blob,
+    blobstore::{BlobStore, ByteStream, Error, read_objects},
+    metadata::{View, query::Blob},
     registry::Renewal,
 };
 use anyhow::Context;
-use flotilla_proto::oci::Digest;
+use flotilla_proto::{
+    oci::{Digest, Hasher},
+    wire::metadata as wire,
+};
 use futures_util::StreamExt as _;
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// Number of bytes that are read between two checks of the pace.
 const STRIDE: u64 = 1 << 20;
+
+/// One pass over the bytes of a blob, for its digest and for new checksums.
+pub(super) struct Pass {
+    pieces: ByteStream,
+    hasher: Hasher,
+    renewal: Renewal,
+}
+
+impl Pass {
+    /// Nothing is read yet. `segments` are those of `blob` in `view`.
+    pub(super) fn new(
+        store: Arc<dyn BlobStore>,
+        view: &View,
+        (digest, blob): (&Digest, &Blob),
+        segments: &[wire::Segment],
+    ) -> anyhow::Result<Self> {
+        let objects = segments.iter().map(|segment| anyhow::Ok((segment.key.parse()?, segment.length)));
+        let objects = objects.collect::<anyhow::Result<Vec<_>>>().context("invalid object key in the metadata")?;
+        let (hasher, renewal) = (Hasher::new(digest.algorithm()), Renewal::new(view, blob, segments)?);
+        Ok(Self { pieces: read_objects(store, objects), hasher, renewal })
+    }
+
+    /// Reads the next bytes, and returns their number. `None` at the end.
+    pub(super) async fn next(&mut self) -> Result<Option<u64>, Error> {
+        let Some(piece) = self.pieces.next().await.transpose()? else { return Ok(None) };
+        self.hasher.update(&piece);
+        self.renewal.update(&piece);
+        Ok(Some(piece.len() as u64))
+    }
+
+    /// Digest of the bytes, and their checksums.
+    pub(super) fn finish(self) -> (Digest, Renewal) {
+        (self.hasher.finish(), self.renewal)
+    }
+}
 
 /// Reads blobs from the store at a limited rate and verifies their digests. Intact blobs with older checksums get new ones.
 pub(super) struct Reading {
@@ -33,21 +74,18 @@ impl Reading {
     ) -> anyhow::Result<Option<bool>> {
         let view = self.setup.metadata.view()?;
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        let mut renewal = Renewal::new(&view, blob, &segments)?;
+        let mut pass = Pass::new(self.setup.blobs.clone(), &view, (digest, blob), &segments)?;
         drop(view);
-        let (mut hasher, mut read, mut unpaid) = (FastHasher::new(digest.algorithm()), 0, 0);
-        let objects = segments.iter().map(|segment| anyhow::Ok((segment.key.parse()?, segment.length)));
-        let objects = objects.collect::<anyhow::Result<Vec<_>>>().context("invalid object key in the metadata")?;
-        let mut pieces = read_objects(self.setup.blobs.clone(), objects);
-        while let Some(piece) = pieces.next().await {
-            let piece = match piece {
+        let (mut read, mut unpaid) = (0, 0);
+        loop {
+            let length = match pass.next().await {
+                Ok(Some(length)) => length,
+                Ok(None) => break,
                 Err(Error::NotFound { .. }) => return Ok(Some(false)),
-                piece => piece?,
+                Err(error) => return Err(error.into()),
             };
-            hasher.update(&piece);
-            renewal.update(&piece);
-            read += piece.len() as u64;
-            unpaid += piece.len() as u64;
+            read += length;
+            unpaid += length;
             if unpaid >= STRIDE {
                 self.pace.spend(unpaid);
                 unpaid = 0;
@@ -57,7 +95,8 @@ impl Reading {
             }
         }
         self.pace.spend(unpaid);
-        let is_intact = read == blob.size && hasher.finish() == *digest;
+        let (actual, renewal) = pass.finish();
+        let is_intact = read == blob.size && actual == *digest;
         if is_intact {
             renewal.store(&*self.setup.metadata).await.context("cannot store its new checksums")?;
         }

@@ -5,12 +5,12 @@
 
 use super::{Setup, reading::Reading};
 use crate::{
-    blobstore::Hasher,
     config,
     metadata::query::Blob,
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
+use flotilla_proto::oci::Hasher;
 use flotilla_proto::{
     oci::{Algorithm, Digest},
     wire::metadata as wire,

@@ -2,9 +2,11 @@
 //! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
 //! reported.
 
+use super::reading::Pass;
 use crate::{
-    blobstore::{BlobStore, Hasher, Key},
+    blobstore::{BlobStore, Key},
     lifecycle::Lifecycle,
+    marker::ensure_ours,
     metadata::{
         MetadataStore, View,
         query::Blob,
@@ -13,13 +15,13 @@ use crate::{
             tables::{Pair, Tables, TablesError},
         },
     },
-    operator::{Refused, barrier},
-    registry::Renewal,
-    workers::gc::ensure_ours,
 };
 use anyhow::Context;
-use flotilla_proto::admin::{Verification, Verify};
-use flotilla_proto::{oci::Digest, wire::metadata as wire};
+use flotilla_proto::{
+    admin::{Refused, Verification, Verify},
+    oci::Digest,
+    wire::metadata as wire,
+};
 use futures_util::{StreamExt, stream};
 use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -86,8 +88,8 @@ impl Verifier {
         drop(seen);
         let (run, draining) = (self.run.clone(), self.lifecycle.draining().clone());
         self.lifecycle.spawn(async move {
-            let reading = verify.hash.then(|| Reading { per_second: verify.rate, next: Mutex::new(Instant::now()) });
-            let ended = draining.run_until_cancelled(run.all(reading.as_ref(), &draining)).await;
+            let rate = verify.hash.then(|| Rate { per_second: verify.rate, next: Mutex::new(Instant::now()) });
+            let ended = draining.run_until_cancelled(run.all(rate.as_ref(), &draining)).await;
             let error = match ended {
                 Some(Ok(())) => None,
                 Some(Err(error)) => Some(format!("{error:#}")),
@@ -103,21 +105,21 @@ impl Verifier {
 pub async fn verify_copy(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, hash: bool) -> Verification {
     let seen = Mutex::new(Verification { hash, ..Verification::default() });
     let run = Run { metadata, store, seen, is_copy: true };
-    let reading = hash.then(|| Reading { per_second: None, next: Mutex::new(Instant::now()) });
-    let result = run.all(reading.as_ref(), &CancellationToken::new()).await;
+    let rate = hash.then(|| Rate { per_second: None, next: Mutex::new(Instant::now()) });
+    let result = run.all(rate.as_ref(), &CancellationToken::new()).await;
     run.end(result.err().map(|error| format!("{error:#}")));
     run.seen.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Limit for the read rate of all parallel checks together.
-struct Reading {
+struct Rate {
     per_second: Option<u64>,
     next: Mutex<Instant>,
 }
 
-impl Reading {
+impl Rate {
     /// Waits until the rate allows the next read after one of `bytes`.
-    async fn pay(&self, bytes: usize) {
+    async fn pay(&self, bytes: u64) {
         let Some(per_second) = self.per_second else { return };
         let takes = Duration::from_secs_f64(bytes as f64 / per_second.max(1) as f64);
         let until = {
@@ -184,8 +186,8 @@ impl Run {
         }
     }
 
-    async fn all(&self, reading: Option<&Reading>, stop: &CancellationToken) -> anyhow::Result<()> {
-        barrier(&*self.metadata).await?;
+    async fn all(&self, rate: Option<&Rate>, stop: &CancellationToken) -> anyhow::Result<()> {
+        self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
         self.seen().blobs_all = view.cluster()?.blobs;
         // A view is consistent, so a violation in it needs no second check.
@@ -199,7 +201,7 @@ impl Run {
         }
 
         self.seen().phase = "blobs".to_owned();
-        let unreadable = self.blobs(reading).await?;
+        let unreadable = self.blobs(rate).await?;
 
         if !self.is_copy {
             self.seen().phase = "store".to_owned();
@@ -211,7 +213,7 @@ impl Run {
 
     /// S1: the store has all segments of every blob with their recorded lengths and, if they are read, with the digest of the
     /// blob. Returns the blobs that could not be checked, with the reasons.
-    async fn blobs(&self, reading: Option<&Reading>) -> anyhow::Result<Vec<String>> {
+    async fn blobs(&self, rate: Option<&Rate>) -> anyhow::Result<Vec<String>> {
         let (mut after, mut unreadable): (Option<Digest>, _) = (None, Vec::new());
         loop {
             let page = self.metadata.view()?.blobs(after.as_ref(), PAGE)?;
@@ -219,7 +221,7 @@ impl Run {
             after = Some(*last);
             let mut doubtful = Vec::new();
             let mut looks = stream::iter(page)
-                .map(|(digest, blob)| async move { (digest, self.blob(&digest, &blob, reading).await) })
+                .map(|(digest, blob)| async move { (digest, self.blob(&digest, &blob, rate).await) })
                 .buffer_unordered(LOOKS);
             while let Some((digest, look)) = looks.next().await {
                 self.seen().blobs += 1;
@@ -228,7 +230,7 @@ impl Run {
                 }
             }
             drop(looks);
-            self.look_again(&doubtful, reading, &mut unreadable).await?;
+            self.look_again(&doubtful, rate, &mut unreadable).await?;
         }
     }
 
@@ -236,17 +238,17 @@ impl Run {
     async fn look_again(
         &self,
         doubtful: &[Digest],
-        reading: Option<&Reading>,
+        rate: Option<&Rate>,
         unreadable: &mut Vec<String>,
     ) -> anyhow::Result<()> {
         if doubtful.is_empty() {
             return Ok(());
         }
         sleep(PAUSE).await;
-        barrier(&*self.metadata).await?;
+        self.metadata.catch_up().await?;
         for digest in doubtful {
             let Some(blob) = self.metadata.view()?.blob_anywhere(digest)? else { continue };
-            match self.blob(digest, &blob, reading).await {
+            match self.blob(digest, &blob, rate).await {
                 Ok(None) => {}
                 Ok(Some(difference)) => {
                     self.differs(difference);
@@ -277,19 +279,18 @@ impl Run {
     }
 
     /// Difference between a blob and its objects in the store, if any.
-    async fn blob(&self, digest: &Digest, blob: &Blob, reading: Option<&Reading>) -> anyhow::Result<Option<String>> {
+    async fn blob(&self, digest: &Digest, blob: &Blob, rate: Option<&Rate>) -> anyhow::Result<Option<String>> {
         if blob.suspect {
             self.seen().suspects += 1;
             return Ok(None);
         }
         let view = self.metadata.view()?;
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        let mut renewal = Renewal::new(&view, blob, &segments)?;
+        let mut pass = Pass::new(self.store.clone(), &view, (digest, blob), &segments)?;
         drop(view);
         if segments.len() != blob.segments as usize {
             return Ok(Some(format!("S1: {digest} has lost its segment list")));
         }
-        let mut hasher = Hasher::new(digest.algorithm());
         for segment in segments {
             let key: Key = segment.key.parse().with_context(|| format!("invalid key {} of {digest}", segment.key))?;
             match self.store.length(&key).await.with_context(|| format!("cannot get the length of {key}"))? {
@@ -299,20 +300,14 @@ impl Run {
                 }
                 Some(_) => {}
             }
-            if let Some(reading) = reading {
-                let mut bytes =
-                    self.store.read(&key, 0..segment.length).await.with_context(|| format!("cannot read {key}"))?;
-                while let Some(part) = bytes.next().await {
-                    let part = part.with_context(|| format!("cannot read {key}"))?;
-                    hasher.update(&part);
-                    renewal.update(&part);
-                    self.seen().bytes += part.len() as u64;
-                    reading.pay(part.len()).await;
-                }
-            }
         }
-        let actual = hasher.finish();
-        if reading.is_some() && actual != *digest {
+        let Some(rate) = rate else { return Ok(None) };
+        while let Some(length) = pass.next().await.context("cannot read it")? {
+            self.seen().bytes += length;
+            rate.pay(length).await;
+        }
+        let (actual, renewal) = pass.finish();
+        if actual != *digest {
             return Ok(Some(format!("S1: {digest}: its bytes have the digest {actual}")));
         }
         if !self.is_copy && renewal.store(&*self.metadata).await.context("cannot store its new checksums")? {
@@ -370,7 +365,7 @@ impl Run {
         }
         // After a barrier, the state contains what other nodes recorded or deleted in the meantime.
         sleep(PAUSE).await;
-        barrier(&*self.metadata).await?;
+        self.metadata.catch_up().await?;
         for key in doubtful {
             let difference = wrong(&self.metadata.view()?, &key)?;
             if let Some(difference) = difference

@@ -3,7 +3,7 @@
 use super::super::*;
 use crate::{
     auth::{Caller, Grant, Policy, Push},
-    blobstore::{ByteStream, Deleted, Error, Hasher, Key, ObjectWriter, Page, Upload, memory::Memory},
+    blobstore::{ByteStream, Deleted, Error, Key, ObjectWriter, Page, Upload, memory::Memory},
     lifecycle::Lifecycle,
     metadata::{self, Command, Outcome, RequestInfo, local::LocalStore},
     registry::{Chunk, Registry, Settings},
@@ -11,6 +11,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use bytes::Bytes;
+use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
 use futures_util::{StreamExt, stream};
 use std::{

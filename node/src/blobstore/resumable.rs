@@ -21,37 +21,12 @@ const HEAD: usize = 10;
 /// Longest block, that of SHA-512.
 const BLOCK_MAX: usize = 128;
 
-/// Incremental digest whose state cannot be stored. It is faster than [`Hasher`] on processors without SHA instructions.
-#[derive(Clone)]
-pub struct FastHasher(Algorithm, ring::digest::Context);
-
-impl FastHasher {
-    /// An empty hasher.
-    pub fn new(algorithm: Algorithm) -> Self {
-        let function = match algorithm {
-            Algorithm::Sha256 => &ring::digest::SHA256,
-            Algorithm::Sha512 => &ring::digest::SHA512,
-        };
-        Self(algorithm, ring::digest::Context::new(function))
-    }
-
-    /// Hashes the next bytes.
-    pub fn update(&mut self, data: &[u8]) {
-        self.1.update(data);
-    }
-
-    /// Digest of all bytes.
-    pub fn finish(self) -> Digest {
-        Digest::new(self.0, self.1.finish().as_ref()).expect("the length fits the algorithm")
-    }
-}
-
 /// Incremental digest of a stream. Its state can be stored between requests and restored on another node.
 ///
 /// Layout of the stored state: version (1 byte), algorithm (1 byte), number of bytes hashed so far (8 bytes, big endian),
 /// chaining words (big endian), then the `count % block size` bytes of the unfinished block.
 #[derive(Clone)]
-pub struct Hasher {
+pub struct ResumableHasher {
     words: Words,
     bytes: u64,
     pending: [u8; BLOCK_MAX],
@@ -68,7 +43,7 @@ enum Words {
 #[error("not a hash state of version {VERSION}")]
 pub struct StateError;
 
-impl Hasher {
+impl ResumableHasher {
     /// An empty hasher.
     pub fn new(algorithm: Algorithm) -> Self {
         let words = match algorithm {
@@ -78,7 +53,7 @@ impl Hasher {
         Self { words, bytes: 0, pending: [0; BLOCK_MAX] }
     }
 
-    /// Restores a hasher from a stored [`Hasher::state`].
+    /// Restores a hasher from a stored [`ResumableHasher::state`].
     pub fn from_state(stored: &[u8]) -> Result<Self, StateError> {
         let (head, rest) = stored.split_at_checked(HEAD).ok_or(StateError)?;
         let algorithm = Algorithm::from_byte(head[1]).filter(|_| head[0] == VERSION).ok_or(StateError)?;
@@ -192,9 +167,9 @@ impl Hasher {
     }
 }
 
-impl std::fmt::Debug for Hasher {
+impl std::fmt::Debug for ResumableHasher {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Hasher")
+        f.debug_struct("ResumableHasher")
             .field("algorithm", &self.algorithm())
             .field("bytes", &self.bytes)
             .finish_non_exhaustive()
@@ -222,22 +197,13 @@ mod tests {
     }
 
     #[test]
-    fn the_fast_hasher_gives_the_same_digests() {
-        for algorithm in BOTH {
-            let mut hasher = FastHasher::new(algorithm);
-            sample(700).chunks(99).for_each(|piece| hasher.update(piece));
-            assert_eq!(hasher.finish(), plain(algorithm, &sample(700)));
-        }
-    }
-
-    #[test]
     fn a_state_restores_at_every_offset() {
         let data = sample(700);
         for algorithm in BOTH {
             for at in 0..=data.len() {
-                let mut hasher = Hasher::new(algorithm);
+                let mut hasher = ResumableHasher::new(algorithm);
                 hasher.update(&data[..at]);
-                let mut restored = Hasher::from_state(&hasher.state()).unwrap();
+                let mut restored = ResumableHasher::from_state(&hasher.state()).unwrap();
                 assert_eq!((restored.bytes(), restored.algorithm()), (at as u64, algorithm));
                 assert_eq!(restored.clone().finish(), plain(algorithm, &data[..at]), "{algorithm} {at}");
                 restored.update(&data[at..]);
@@ -248,17 +214,17 @@ mod tests {
 
     #[test]
     fn stored_states_of_version_1_always_decode() {
-        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut hasher = ResumableHasher::new(Algorithm::Sha256);
         hasher.update(&[b'a'; 67]);
         let stored = hex::decode(GOLDEN_SHA256).unwrap();
         assert_eq!(hasher.state(), stored);
-        assert_eq!(Hasher::from_state(&stored).unwrap().finish(), plain(Algorithm::Sha256, &[b'a'; 67]));
+        assert_eq!(ResumableHasher::from_state(&stored).unwrap().finish(), plain(Algorithm::Sha256, &[b'a'; 67]));
 
-        let mut hasher = Hasher::new(Algorithm::Sha512);
+        let mut hasher = ResumableHasher::new(Algorithm::Sha512);
         hasher.update(&[b'a'; 129]);
         let stored = hex::decode(GOLDEN_SHA512).unwrap();
         assert_eq!(hasher.state(), stored);
-        assert_eq!(Hasher::from_state(&stored).unwrap().finish(), plain(Algorithm::Sha512, &[b'a'; 129]));
+        assert_eq!(ResumableHasher::from_state(&stored).unwrap().finish(), plain(Algorithm::Sha512, &[b'a'; 129]));
     }
 
     const GOLDEN_SHA256: &str =
@@ -267,16 +233,16 @@ mod tests {
 
     #[test]
     fn damaged_states_are_refused() {
-        let mut hasher = Hasher::new(Algorithm::Sha256);
+        let mut hasher = ResumableHasher::new(Algorithm::Sha256);
         hasher.update(b"some bytes");
         let state = hasher.state();
         for length in 0..state.len() {
-            assert!(Hasher::from_state(&state[..length]).is_err(), "{length}");
+            assert!(ResumableHasher::from_state(&state[..length]).is_err(), "{length}");
         }
         for (at, value) in [(0, 2), (1, 9), (9, 11)] {
             let mut odd = state.clone();
             odd[at] = value;
-            assert!(Hasher::from_state(&odd).is_err(), "{at}");
+            assert!(ResumableHasher::from_state(&odd).is_err(), "{at}");
         }
     }
 
@@ -285,12 +251,12 @@ mod tests {
         #[test]
         fn random_splits_hash_like_sha2(data in prop::collection::vec(any::<u8>(), 0..3000), cuts in prop::collection::vec(0usize..400, 0..40)) {
             for algorithm in BOTH {
-                let (mut hasher, mut rest) = (Hasher::new(algorithm), &data[..]);
+                let (mut hasher, mut rest) = (ResumableHasher::new(algorithm), &data[..]);
                 for (i, cut) in cuts.iter().enumerate() {
                     let (head, tail) = rest.split_at(rest.len().min(*cut));
                     hasher.update(head);
                     if i % 3 == 0 {
-                        hasher = Hasher::from_state(&hasher.state()).unwrap();
+                        hasher = ResumableHasher::from_state(&hasher.state()).unwrap();
                     }
                     rest = tail;
                 }

@@ -1,6 +1,6 @@
 //! The marker `flotilla.json` in the root of a store. It names the cluster that owns the store (`ownership`).
 
-use super::BlobStore;
+use crate::{blobstore::BlobStore, metadata::MetadataStore};
 use anyhow::Context;
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
@@ -73,4 +73,22 @@ impl From<wire::Store> for Marker {
     fn from(store: wire::Store) -> Self {
         Self { cluster_id: store.cluster_id, incarnation: store.incarnation, token: store.token, kind: None }
     }
+}
+
+/// True if the store has the marker that the metadata records.
+pub(crate) async fn is_ours(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> anyhow::Result<bool> {
+    let marker = Marker::read_intact(blobs).await.context("cannot read the store's marker")?;
+    let store = metadata.view()?.cluster()?.store.context("the identity of the blob store is not recorded yet")?;
+    Ok(marker == Some(store.into()))
+}
+
+/// Fails unless the store's marker matches the metadata. A blob must not be marked as suspect because a wrong store lacks it, and
+/// after a recovery of the cluster, its old nodes must not delete objects of the new one.
+pub(crate) async fn ensure_ours(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        is_ours(metadata, blobs).await?,
+        "the store's marker is missing or belongs to another cluster: nothing is deleted, and no blob is marked as suspect; \
+         check that `storage` names the right bucket or directory"
+    );
+    Ok(())
 }

@@ -1,8 +1,8 @@
 //! Opens the endpoints of the section `notifications`.
 
+use super::{Setup, Source, Webhooks};
 use crate::{
     config::{Config, address},
-    events::{Setup, Source, Webhooks},
     raft::RaftStore,
 };
 use anyhow::Context;
@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry as Figures;
 use std::{fs, sync::Arc};
 
 /// Opens the endpoints, if there are any.
-pub(super) fn open(config: &Config, raft: &Arc<RaftStore>, figures: &mut Figures) -> anyhow::Result<Option<Webhooks>> {
+pub fn open(config: &Config, raft: &Arc<RaftStore>, figures: &mut Figures) -> anyhow::Result<Option<Webhooks>> {
     // In a cluster, the address of a node that was removed is unknown.
     let alone = if config.cluster.is_none() { own_address(config) } else { String::new() };
     let (leader, members) = (raft.clone(), raft.clone());

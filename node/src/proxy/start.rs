@@ -1,13 +1,13 @@
 //! Opens the pull-through cache and runs its workers.
 
-use super::Node;
+use super::{Eviction, Limits, Metrics, Names, Parts, Proxy, Uses};
 use crate::{
     config::Config,
     lifecycle::Lifecycle,
     metadata::MetadataStore,
-    proxy::{Eviction, Limits, Metrics, Parts, Proxy, Uses},
     raft::RaftStore,
-    registry::Registry,
+    registry::{Registry, Upstreams},
+    workers::Supervisor,
 };
 use anyhow::{Context, bail};
 use flotilla_proto::metadata::CACHE_LEVEL;
@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry as Figures;
 use std::sync::Arc;
 
 /// Opens the cache, if there is a section `proxy`.
-pub(super) fn open(
+pub fn open(
     config: &Config,
     raft: &Arc<RaftStore>,
     registry: &Registry,
@@ -36,17 +36,11 @@ pub(super) fn open(
     Ok(Some(proxy))
 }
 
-/// Warns if the cluster cannot store cached images yet.
-pub(super) fn check_level(metadata: &dyn MetadataStore) -> anyhow::Result<()> {
-    if metadata.view()?.cluster()?.feature_level < CACHE_LEVEL {
-        tracing::warn!("images are not cached until all nodes have this version: run flotillactl cluster upgrade then");
-    }
-    Ok(())
-}
-
-/// Fails if the configuration gives names of existing repositories to an upstream.
-pub(super) fn check_names(proxy: &Proxy, metadata: &dyn MetadataStore) -> anyhow::Result<()> {
-    let hidden = proxy.names().hidden(&metadata.view()?)?;
+/// Fails if the configuration gives names of existing repositories to an upstream. Warns if the cluster cannot store cached images
+/// yet.
+pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
+    let view = proxy.0.parts.metadata.view()?;
+    let hidden = proxy.names().hidden(&view)?;
     if !hidden.is_empty() {
         bail!(
             "proxy: clients could no longer pull these repositories, because their names belong to an upstream: {}. \
@@ -55,16 +49,22 @@ pub(super) fn check_names(proxy: &Proxy, metadata: &dyn MetadataStore) -> anyhow
             hidden.join(", ")
         );
     }
+    if view.cluster()?.feature_level < CACHE_LEVEL {
+        tracing::warn!("images are not cached until all nodes have this version: run flotillactl cluster upgrade then");
+    }
     Ok(())
 }
 
-impl Node {
-    /// Cached images from before are also removed without a section `proxy`.
-    pub(super) fn run_cache_workers(&self) {
-        self.supervisor.run(Eviction::new(self.raft.clone(), self.config.proxy.as_ref()), Eviction::INTERVAL);
-        if let Some(proxy) = &self.proxy {
-            self.supervisor.run(Uses::new(proxy.clone()), Uses::INTERVAL);
-            self.supervisor.run(Limits::new(proxy.clone()), Limits::INTERVAL);
-        }
+/// Starts the workers. Cached images from before are also removed without a section `proxy`.
+pub fn run(proxy: Option<&Proxy>, metadata: Arc<dyn MetadataStore>, supervisor: &Supervisor) {
+    supervisor.run(Eviction::new(metadata, proxy.map(|proxy| &proxy.0.config)), Eviction::INTERVAL);
+    if let Some(proxy) = proxy {
+        supervisor.run(Uses::new(proxy.clone()), Uses::INTERVAL);
+        supervisor.run(Limits::new(proxy.clone()), Limits::INTERVAL);
     }
+}
+
+/// The names that belong to upstreams, if there is a section `proxy`.
+pub fn upstreams(config: &Config) -> Option<Arc<dyn Upstreams>> {
+    Some(Arc::new(Names::new(config.proxy.as_ref()?)))
 }

@@ -1,0 +1,104 @@
+//! Opens the ports of a node for operators and for clients.
+
+use super::{Node, access, listen, open::Opened};
+use crate::{
+    http::{self, connection::server},
+    lifecycle::Lifecycle,
+    metadata::MetadataStore,
+    operator::{self, Operators},
+    workers::{
+        gc::verify::Verifier,
+        token_keys::{self, TokenKeys},
+    },
+};
+use anyhow::Context;
+use flotilla_client::admin::SOCKET;
+use prometheus_client::registry::Registry as Figures;
+use std::sync::Arc;
+use tokio::{
+    net::TcpSocket,
+    task::{JoinHandle, JoinSet},
+};
+use tracing::info;
+
+impl Node {
+    /// Starts the ops address and the operators' socket.
+    pub(super) fn serve_operators(&self, ops: Option<TcpSocket>, figures: Arc<Figures>) -> anyhow::Result<JoinSet<()>> {
+        let socket =
+            operator::socket::bind(&self.config.data_dir.join(SOCKET)).context("cannot open the operators' socket")?;
+        let mut services = JoinSet::new();
+        if let Some(ops) = ops {
+            let path = self.config.http.metrics_path.as_deref();
+            let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), figures, path);
+            let listener = listen::listen(ops)?;
+            // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
+            let serve = move |request| pages.clone().handle(request);
+            services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
+        }
+        let verifier = Verifier::new(self.raft.clone(), self.blobs.clone(), self.lifecycle.clone());
+        let (readiness, proxy, audit) = (self.readiness.subscribe(), self.proxy.clone(), self.audit.clone());
+        let operators = Operators::new(
+            self.raft.clone(),
+            self.ownership.clone(),
+            readiness,
+            (operator::Desk::new(self.registry.clone()), verifier),
+            proxy,
+            audit,
+            self.lifecycle.clone(),
+        );
+        self.raft.serve_operators(operator::at_port(&operators));
+        let answer = move |from, json| operators.clone().answer(from, json);
+        services.spawn(operator::socket::serve(socket, self.lifecycle.clone(), answer));
+        Ok(services)
+    }
+
+    /// Starts to accept clients at the public address.
+    pub(super) fn accept(&self, opened: Opened, cluster_id: String) -> anyhow::Result<JoinHandle<()>> {
+        let Opened { checks, mut access, public, tls, .. } = opened;
+        let metadata: Arc<dyn MetadataStore> = self.raft.clone();
+        self.health.run(checks, &self.lifecycle);
+        let web = self.web(&cluster_id);
+        if let Some(issuer) = access::issuer(&self.config, &metadata, cluster_id) {
+            self.supervisor.run(TokenKeys::new(issuer.clone()), token_keys::INTERVAL);
+            access = access.with_issuer(issuer);
+        } else if let Some(logins) = &web.logins {
+            self.supervisor.run(TokenKeys::new(logins.issuer()), token_keys::INTERVAL);
+        }
+        let limits = http::Limits {
+            connections: listen::connections(self.config.limits.connections),
+            requests: self.config.limits.requests,
+            progress: self.config.limits.body_progress,
+            idle: self.config.limits.idle,
+            ..http::Limits::default()
+        };
+        let headers = self.config.http.headers.clone();
+        let front = http::Front::new(http::Setup {
+            registry: self.registry.clone(),
+            proxy: self.proxy.clone(),
+            access: Arc::new(access),
+            readiness: self.readiness.subscribe(),
+            health: self.health.clone(),
+            metrics: self.http_figures.clone(),
+            access_log: self.access_log.clone(),
+            origins: http::Origins::from(&self.config.http),
+            headers: headers.clone(),
+            limits,
+            audit: self.audit.clone(),
+            pulls: self.pulls(),
+            web: Some(web),
+        });
+        let settings = server::Settings {
+            metrics: Some(self.http_figures.clone()),
+            limits,
+            headers,
+            http1_only: !self.config.http.http2,
+            tls,
+        };
+        let public = public.listen()?;
+        // Scripts for registry:2 wait for these words.
+        info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
+        let requests = self.lifecycle.clone();
+        let handle = move |request| front.clone().handle_detached(request, requests.clone());
+        Ok(self.lifecycle.spawn(server::serve_with(public, self.lifecycle.clone(), settings, handle)))
+    }
+}

@@ -1,0 +1,63 @@
+//! The one way to write: the rules of the configuration that forbid a change, and the proposal of the change.
+
+use super::{Error, Registry};
+use crate::{
+    auth::{Grant, Kind, Right},
+    metadata::{RequestInfo, Terms},
+};
+use flotilla_proto::{metadata::changes::Change, oci::RepositoryName};
+use std::fmt::Debug;
+
+/// The names that belong to other registries.
+pub trait Upstreams: Debug + Send + Sync {
+    /// Repository that caches the image `name`; `None` if the name belongs to no upstream.
+    fn cached_as(&self, name: &RepositoryName) -> Option<RepositoryName>;
+}
+
+impl Registry {
+    /// Fails if the configuration forbids the changes for which `grant` was given. Operators and the cache are exempt. Every
+    /// operation checks this; call it earlier to refuse a request before its body is read.
+    pub fn check_write<K: Kind>(&self, grant: &Grant<K>) -> Result<(), Error> {
+        if K::RIGHT == Right::Pull || !grant.is_for_client() {
+            return Ok(());
+        }
+        self.check_local(grant.repository())?;
+        if self.0.settings.read_only {
+            return Err(Error::ReadOnly);
+        }
+        if K::RIGHT == Right::Delete && !self.0.settings.delete {
+            return Err(Error::DeletesDisabled);
+        }
+        Ok(())
+    }
+
+    /// Fails if the repository belongs to an upstream. Callers without a permission may learn that.
+    pub fn check_local(&self, name: &RepositoryName) -> Result<(), Error> {
+        let cached = self.0.settings.upstreams.as_ref().and_then(|upstreams| upstreams.cached_as(name));
+        cached.map_or(Ok(()), |repository| Err(Error::Cached(repository)))
+    }
+
+    /// Changes the content of a repository while a client waits. The events contain the request that got the grant.
+    pub(super) async fn write<K: Kind, C: Change>(&self, grant: &Grant<K>, change: C) -> Result<C::Outcome, Error> {
+        self.check_write(grant)?;
+        let (request, settings) = (grant.request(), &self.0.settings);
+        let terms =
+            Terms { request: request.as_deref(), keeps_actor: settings.actors, ..Terms::within(settings.patience) };
+        Ok(self.0.metadata.change_with(change, terms).await?)
+    }
+
+    /// Changes sessions, leases or the cache while a client waits. This causes no event.
+    pub(super) async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, Error> {
+        Ok(self.0.metadata.change_with(change, Terms::within(self.0.settings.patience)).await?)
+    }
+
+    /// Records the bytes of an upload, in a task that may outlast its request.
+    pub(super) async fn change_long<C: Change>(
+        &self,
+        request: Option<&RequestInfo>,
+        change: C,
+    ) -> Result<C::Outcome, Error> {
+        let terms = Terms { request, ..Terms::within(self.0.settings.commit_limit) };
+        Ok(self.0.metadata.change_with(change, terms).await?)
+    }
+}

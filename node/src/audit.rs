@@ -41,10 +41,10 @@ impl Audit {
     ///
     /// # Errors
     /// If a file cannot be opened for writing.
-    pub fn open(place: &config::Audit, data_dir: &Path, figures: &mut Registry) -> anyhow::Result<Self> {
+    pub fn open(place: &config::Audit, data_dir: &Path, registry: &mut Registry) -> anyhow::Result<Self> {
         let lost = Counter::default();
         let help = "Lines of the audit log that could not be written";
-        figures.register("flotilla_audit_lines_dropped", help, lost.clone());
+        registry.register("flotilla_audit_lines_dropped", help, lost.clone());
         let write: WriteLines = match place {
             config::Audit::Stdout => {
                 let mut counted = Counted { to: io::stdout(), lost: lost.clone(), fails: false };
@@ -64,7 +64,7 @@ impl Audit {
 
     /// The last line that this process has written; `None` if there is none.
     pub fn end(&self) -> Option<End> {
-        *self.chain.end.lock().expect("no holder panics")
+        *self.chain.end.lock()
     }
 
     /// Queues a line.

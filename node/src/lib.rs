@@ -12,6 +12,8 @@ pub mod events;
 mod files;
 pub mod health;
 pub mod http;
+#[cfg(test)]
+mod imports;
 pub mod lifecycle;
 mod marker;
 pub mod metadata;

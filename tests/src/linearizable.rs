@@ -4,10 +4,8 @@
 //! The check follows the history and keeps all states that are possible at each moment (Wing and Gong's search, with the states
 //! merged). Its cost depends on the number of concurrent requests, not on the length of the history.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A request on the tag. Each value is put only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +46,7 @@ impl Recorded {
 impl History {
     /// Call before a request is sent. Returns its number.
     pub fn begin(&self, action: Action) -> usize {
-        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.0.lock();
         let begun = recorded.tick();
         recorded.operations.push(Operation { action, begun, ended: None });
         recorded.operations.len() - 1
@@ -56,7 +54,7 @@ impl History {
 
     /// Call after the answer, with what it proves. Do not call it if the answer does not tell whether the request took effect.
     pub fn end(&self, number: usize, action: Action) {
-        let mut recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.0.lock();
         let ended = Some(recorded.tick());
         let operation = &mut recorded.operations[number];
         (operation.action, operation.ended) = (action, ended);
@@ -64,7 +62,7 @@ impl History {
 
     /// Number of requests with an answer.
     pub fn answered(&self) -> usize {
-        let recorded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorded = self.0.lock();
         recorded.operations.iter().filter(|operation| operation.ended.is_some()).count()
     }
 
@@ -73,7 +71,7 @@ impl History {
     /// # Errors
     /// The first answer that contradicts the earlier ones.
     pub fn check(&self) -> Result<(), String> {
-        check(&self.0.lock().unwrap_or_else(PoisonError::into_inner).operations)
+        check(&self.0.lock().operations)
     }
 }
 

@@ -1,12 +1,7 @@
 //! Loopback ports for servers, below the range of outgoing connections, so that a restarted server can use its port again.
 
-use std::{
-    fs::File,
-    net::TcpListener,
-    ops::Range,
-    path::PathBuf,
-    sync::{Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{fs::File, net::TcpListener, ops::Range, path::PathBuf};
 
 const FIRST: u16 = 12_000;
 const PORTS_PER_BLOCK: u16 = 100;
@@ -48,7 +43,7 @@ fn open(path: PathBuf) -> File {
 /// # Panics
 /// If no port is left.
 pub fn free() -> u16 {
-    let mut claimed = CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut claimed = CLAIMED.lock();
     loop {
         let Some(port) = claimed.left.next() else {
             claimed.claim();

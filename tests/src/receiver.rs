@@ -2,12 +2,9 @@
 
 use crate::ports;
 use anyhow::Result;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
-use std::{
-    future::pending,
-    io,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{future::pending, io, sync::Arc};
 use tokio::{
     io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{TcpListener, TcpStream},
@@ -82,7 +79,7 @@ impl Receiver {
 
     /// All events so far.
     pub fn deliveries(&self) -> MutexGuard<'_, Vec<Delivery>> {
-        self.inbox.deliveries.lock().expect("no holder panics")
+        self.inbox.deliveries.lock()
     }
 }
 
@@ -114,7 +111,7 @@ async fn serve(stream: TcpStream, inbox: Arc<Inbox>) -> io::Result<()> {
         let body: Value = serde_json::from_slice(&body)?;
         let events = body["events"].as_array().into_iter().flatten();
         let deliveries = events.map(|event| Delivery { event: event.clone(), is_kept });
-        inbox.deliveries.lock().expect("no holder panics").extend(deliveries);
+        inbox.deliveries.lock().extend(deliveries);
         let status = match reaction {
             Reaction::Accept => "200 OK",
             Reaction::Refuse => "500 Internal Server Error",

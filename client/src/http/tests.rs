@@ -3,7 +3,8 @@
 use super::*;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, net::SocketAddr, sync::Mutex};
+use parking_lot::Mutex;
+use std::{convert::Infallible, net::SocketAddr};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, UnixListener},
@@ -28,7 +29,7 @@ async fn answer(seen: Seen, request: ::http::Request<Incoming>) -> Result<::http
     if let Some(proxy) = request.headers().get(header::PROXY_AUTHORIZATION) {
         line += &format!(", proxy: {}", proxy.to_str().expect("text"));
     }
-    seen.lock().expect("no holder panics").push(line);
+    seen.lock().push(line);
     let mut response = ::http::Response::new(Body::from(Bytes::from_static(b"hello")));
     if let Some(target) = request.uri().path().strip_prefix("/to/") {
         *response.status_mut() = StatusCode::TEMPORARY_REDIRECT;
@@ -46,7 +47,7 @@ impl Server {
         tasks.spawn(async move {
             let mut open = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
-                *counted.lock().expect("no holder panics") += 1;
+                *counted.lock() += 1;
                 let noted = noted.clone();
                 let service = service_fn(move |request| answer(noted.clone(), request));
                 open.spawn(async move {
@@ -62,7 +63,7 @@ impl Server {
     }
 
     fn seen(&self) -> Vec<String> {
-        std::mem::take(&mut self.seen.lock().expect("no holder panics"))
+        std::mem::take(&mut self.seen.lock())
     }
 }
 
@@ -78,7 +79,7 @@ async fn connections_are_used_again_and_bodies_are_bounded() {
         let answer = client.send(get(&server.url("/"))).await.expect("answered").read(5).await.expect("read");
         assert_eq!(answer.body, "hello");
     }
-    assert_eq!(*server.connections.lock().unwrap(), 1);
+    assert_eq!(*server.connections.lock(), 1);
     let long = client.send(get(&server.url("/"))).await.expect("answered").read(4).await;
     assert!(matches!(long, Err(Error::TooLong { max: 4 })));
 }

@@ -18,14 +18,10 @@ use http::{
     header::{AUTHORIZATION, USER_AGENT},
     uri::{Authority, Scheme},
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::Error as _;
 use serde_json::Value;
-use std::{
-    collections::HashMap,
-    fmt, io,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::HashMap, fmt, io, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 /// Longest wait for a token.
@@ -255,7 +251,7 @@ impl Login {
     }
 
     fn sessions(&self) -> MutexGuard<'_, HashMap<Area, Arc<Session>>> {
-        self.sessions.lock().expect("no holder panics")
+        self.sessions.lock()
     }
 }
 

@@ -1,6 +1,7 @@
 use crate::Error;
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 type Fetch<T> = Shared<BoxFuture<'static, Result<T, Arc<Error>>>>;
 
@@ -21,7 +22,7 @@ impl<T: Clone + Send + Sync + 'static> Once<T> {
         F: Future<Output = Result<T, Arc<Error>>> + Send + 'static,
     {
         let running = {
-            let mut last = self.0.lock().expect("no holder panics");
+            let mut last = self.0.lock();
             let is_usable = |last: &&Fetch<T>| match last.peek() {
                 None => true,
                 Some(result) => result.as_ref().is_ok_and(&good),

@@ -6,13 +6,14 @@
 
 use super::note;
 use flotilla_proto::audit::End;
+use parking_lot::Mutex;
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
     os::unix::fs::{FileExt, OpenOptionsExt},
     path::Path,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
 };
@@ -108,7 +109,7 @@ impl Chain {
         if written > 0 {
             // The log says now why lines may be missing.
             *(if self.unsure > 0 { &mut self.unsure } else { &mut self.lost }) = 0;
-            *self.shared.end.lock().expect("no holder panics") = Some(ends[written].1);
+            *self.shared.end.lock() = Some(ends[written].1);
         }
         self.lost += all - written - noted;
         self.end = Some(ends[written].1);
@@ -235,7 +236,7 @@ mod tests {
         let end = chain.end;
         world.room.store(0, Relaxed);
         chain.write_all(PUSH).unwrap();
-        assert_eq!((chain.end, *chain.shared.end.lock().unwrap()), (end, end));
+        assert_eq!((chain.end, *chain.shared.end.lock()), (end, end));
         // Enough for the line that tells of the lost one, but not for the next one.
         world.room.store(300, Relaxed);
         chain.write_all(PUSH).unwrap();

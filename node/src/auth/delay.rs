@@ -1,7 +1,7 @@
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     net::{IpAddr, Ipv6Addr},
-    sync::Mutex,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ struct Failures {
 impl Delays {
     /// Delay of the next attempt.
     pub(super) fn of(&self, user: &str, client: Option<IpAddr>) -> Duration {
-        let failures = self.failures.lock().expect("no holder panics");
+        let failures = self.failures.lock();
         let delay = |crowd: Crowd| {
             let count = failures.get(&crowd).filter(|failures| failures.last.elapsed() < MEMORY).map_or(0, |f| f.count);
             let free = if crowd.0.is_some() { USER_FREE } else { ADDRESS_FREE };
@@ -69,7 +69,7 @@ impl Delays {
         let of_network = network.map(|network| ((None, Some(network)), WAITING_OF_NETWORK));
         let of_user = if network.is_some() { WAITING_OF_USER } else { WAITING_OF_UNKNOWN };
         let crowds = [((Some(user.to_owned()), network), of_user)].into_iter().chain(of_network);
-        let mut waiting = self.waiting.lock().expect("no holder panics");
+        let mut waiting = self.waiting.lock();
         if crowds.clone().any(|(crowd, most)| waiting.get(&crowd).is_some_and(|count| *count >= most)) {
             return None;
         }
@@ -79,7 +79,7 @@ impl Delays {
     }
 
     pub(super) fn failed(&self, user: &str, client: Option<IpAddr>) {
-        let mut failures = self.failures.lock().expect("no holder panics");
+        let mut failures = self.failures.lock();
         let now = Instant::now();
         if failures.len() >= ENTRIES_MAX {
             failures.retain(|_, failures| now - failures.last < MEMORY);
@@ -98,13 +98,13 @@ impl Delays {
     /// speed.
     pub(super) fn succeeded(&self, user: &str) {
         let of_user: Crowd = (Some(user.to_owned()), None);
-        self.failures.lock().expect("no holder panics").remove(&of_user);
+        self.failures.lock().remove(&of_user);
     }
 }
 
 impl Drop for Queued<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.delays.waiting.lock().expect("no holder panics");
+        let mut waiting = self.delays.waiting.lock();
         for crowd in &self.crowds {
             if let Some(count) = waiting.get_mut(crowd) {
                 *count -= 1;
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(delays.of("ann", None), Duration::ZERO);
         delays.failed("ann", None);
         let ann: Crowd = (Some("ann".into()), None);
-        assert_eq!(delays.failures.lock().unwrap()[&ann].count, 1);
+        assert_eq!(delays.failures.lock()[&ann].count, 1);
         (0..4).for_each(|_| delays.failed("ann", None));
         delays.succeeded("ann");
         assert_eq!(delays.of("ann", None), Duration::ZERO);
@@ -176,7 +176,7 @@ mod tests {
             let [ann, bob, eve, away, unknown] =
                 [("ann", here), ("bob", here), ("eve", here), ("ann", there), ("ann", None)].map(|(u, c)| many(u, c));
             assert_eq!([ann, bob, eve, away, unknown].map(|places| places.len()), [8, 8, 0, 8, 256]);
-            assert!(delays.waiting.lock().unwrap().is_empty());
+            assert!(delays.waiting.lock().is_empty());
         }
     }
 
@@ -184,6 +184,6 @@ mod tests {
     fn what_is_remembered_is_bounded() {
         let delays = Delays::default();
         (0..2 * ENTRIES_MAX).for_each(|n| delays.failed(&n.to_string(), None));
-        assert!(delays.failures.lock().unwrap().len() <= ENTRIES_MAX);
+        assert!(delays.failures.lock().len() <= ENTRIES_MAX);
     }
 }

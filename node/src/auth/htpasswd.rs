@@ -10,14 +10,9 @@ use anyhow::Context;
 use async_trait::async_trait;
 use base64::Engine;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use std::{
-    collections::HashMap,
-    net::IpAddr,
-    path::Path,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::HashMap, net::IpAddr, path::Path, sync::Arc, time::Duration};
 use tokio::{
     sync::{OnceCell, Semaphore},
     task::spawn_blocking,
@@ -111,7 +106,7 @@ impl Users for Htpasswd {
         };
         let matches = *matches.get_or_try_init(attempt).await?;
         if !matches {
-            self.verified.lock().expect("no holder panics").remove(&key);
+            self.verified.lock().remove(&key);
         }
         matches.then_some(()).ok_or(NotVerified::Wrong)
     }
@@ -156,7 +151,7 @@ impl Htpasswd {
     }
 
     fn remembered(&self, key: [u8; 32]) -> Arc<OnceCell<bool>> {
-        let mut verified = self.verified.lock().expect("no holder panics");
+        let mut verified = self.verified.lock();
         let now = Instant::now();
         if let Some(entry) = verified.get_mut(&key).filter(|entry| now - entry.at < REMEMBERED) {
             if entry.matches.get() == Some(&true) {
@@ -277,7 +272,7 @@ mod tests {
                 assert_eq!(users.verify(user, password, None).await.is_ok(), expected, "{user} {password}");
             }
         }
-        assert_eq!(users.verified.lock().unwrap().len(), 2, "only what is right is remembered");
+        assert_eq!(users.verified.lock().len(), 2, "only what is right is remembered");
         assert!(Htpasswd::open(Path::new("/nowhere/htpasswd"), 2).is_err());
     }
 

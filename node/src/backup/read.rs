@@ -6,7 +6,7 @@ use crate::{
     clock,
 };
 use bytes::{Bytes, BytesMut};
-use flotilla_proto::wire::{cluster as wire, metadata as words};
+use flotilla_proto::wire::{cluster as wire, metadata as meta};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use prost::Message as _;
 use std::{
@@ -355,14 +355,14 @@ fn damaged(key: &Key) -> Error {
 }
 
 /// Commands in a log entry.
-pub(super) fn operations(entry: &wire::Entry) -> Vec<words::Operation> {
+pub(super) fn operations(entry: &wire::Entry) -> Vec<meta::Operation> {
     let Some(wire::entry::Payload::Normal(batch)) = &entry.payload else { return Vec::new() };
     // The state machine refuses a damaged batch.
-    words::Batch::decode(batch.clone()).unwrap_or_default().operations
+    meta::Batch::decode(batch.clone()).unwrap_or_default().operations
 }
 
 /// Latest time of a proposal, in Unix milliseconds; 0 if there is none.
-pub(super) fn wall_ms(operations: &[words::Operation]) -> u64 {
+pub(super) fn wall_ms(operations: &[meta::Operation]) -> u64 {
     operations.iter().map(|operation| operation.proposed_wall).max().unwrap_or(0)
 }
 

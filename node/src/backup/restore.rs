@@ -24,7 +24,7 @@ use crate::{
     },
 };
 use anyhow::{Context, ensure};
-use flotilla_proto::wire::{cluster as wire, metadata as words};
+use flotilla_proto::wire::{cluster as wire, metadata as meta};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
 use std::{collections::BTreeSet, path::Path, sync::Arc};
@@ -208,7 +208,7 @@ async fn later_places(
     blobs: &dyn BlobStore,
     owner: Option<&Marker>,
     restored: &Place,
-) -> anyhow::Result<Vec<words::StorePlace>> {
+) -> anyhow::Result<Vec<meta::StorePlace>> {
     let owner = owner.map(Place::from);
     if owner.as_ref() == Some(restored) {
         return Ok(Vec::new());
@@ -217,15 +217,15 @@ async fn later_places(
     let attempts = lineage.places().filter(|place| lineage.ancestors(place).any(|older| older == restored));
     let owners = owner.iter().flat_map(|owner| std::iter::once(owner).chain(lineage.ancestors(owner)));
     let later: BTreeSet<_> = owners.take_while(|place| *place != restored).chain(attempts).collect();
-    let stored = |Place { cluster_id, incarnation }| words::StorePlace { cluster_id, incarnation };
+    let stored = |Place { cluster_id, incarnation }| meta::StorePlace { cluster_id, incarnation };
     Ok(later.into_iter().cloned().map(stored).collect())
 }
 
 /// Those of the `places` that have neither blobs nor an archive. The new state forgets them: a node without a volume adds a place at
 /// each start, and the record of the cluster must not grow forever.
-async fn empty_places(blobs: &dyn BlobStore, places: Vec<words::StorePlace>) -> anyhow::Result<Vec<words::StorePlace>> {
-    let look = |place: words::StorePlace| async move {
-        let words::StorePlace { cluster_id, incarnation } = place.clone();
+async fn empty_places(blobs: &dyn BlobStore, places: Vec<meta::StorePlace>) -> anyhow::Result<Vec<meta::StorePlace>> {
+    let look = |place: meta::StorePlace| async move {
+        let meta::StorePlace { cluster_id, incarnation } = place.clone();
         let data = Key::prefix(&cluster_id, &incarnation);
         let archive = Place { cluster_id, incarnation }.prefix();
         let is_empty = blobs.list(&archive, None).await?.objects.is_empty()
@@ -252,7 +252,7 @@ impl From<&Marker> for Place {
 
 /// New cluster that takes the place of an archived one.
 pub struct Successor {
-    store: words::Store,
+    store: meta::Store,
     kind: Kind,
 }
 
@@ -266,7 +266,7 @@ impl Successor {
         kind: Kind,
     ) -> anyhow::Result<Self> {
         let earlier = later_places(blobs, owner, &source.archive.place).await?;
-        let new = Self { store: words::Store { earlier, ..new_store() }, kind };
+        let new = Self { store: meta::Store { earlier, ..new_store() }, kind };
         let last = match source.end.moment {
             // The old cluster may still archive changes.
             Moment::Newest => source.end.last,
@@ -287,7 +287,7 @@ impl Successor {
     }
 
     fn place(&self) -> Place {
-        let words::Store { cluster_id, incarnation, .. } = self.store.clone();
+        let meta::Store { cluster_id, incarnation, .. } = self.store.clone();
         Place { cluster_id, incarnation }
     }
 
@@ -303,16 +303,16 @@ impl Successor {
         let (place, marker, state) = (self.place(), self.marker(), loaded.state);
         let position = spawn_blocking(move || (state.position(), state)).await;
         let (position, mut state) = position.context("the restored state could not be read")?;
-        let (_, words::Cluster { gc, wall, store, .. }) = position?;
+        let (_, meta::Cluster { gc, wall, store, .. }) = position?;
         let empty = empty_places(blobs, store.map(|store| store.earlier).unwrap_or_default()).await?;
-        let held = hold.map(|reason| words::Gc {
-            mode: words::GcMode::Verify.into(),
+        let held = hold.map(|reason| meta::Gc {
+            mode: meta::GcMode::Verify.into(),
             reason: reason.to_owned(),
             breaker: false,
             mode_wall: wall,
             ..gc.clone().unwrap_or_default()
         });
-        let finish = move |cluster: &mut words::Cluster| {
+        let finish = move |cluster: &mut meta::Cluster| {
             cluster.gc = held.or(gc);
             if let Some(store) = &mut cluster.store {
                 let mut seen = BTreeSet::new();

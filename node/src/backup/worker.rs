@@ -21,13 +21,10 @@ use crate::{
     raft::RaftStore,
 };
 use anyhow::Context;
-use flotilla_proto::wire::metadata::{self as words, command::Kind};
+use flotilla_proto::wire::metadata::{self as meta, command::Kind};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -108,7 +105,7 @@ impl Archiver {
                 }
             }
             {
-                let mut safe = self.safe.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut safe = self.safe.lock();
                 let is_safe = failed.is_none() && self.progress().is_none_or(|progress| progress.reach().is_some());
                 *safe = (if is_safe { Instant::now() } else { safe.0 }, failed.clone());
             }
@@ -142,7 +139,7 @@ impl Archiver {
 
     /// Reason why the registry could not be restored with all its changes now. Only the leader knows it.
     pub fn problem(&self) -> Option<String> {
-        let (since, failure) = self.safe.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (since, failure) = self.safe.lock().clone();
         let lacks_snapshot = self.progress().is_some_and(|progress| progress.reach().is_none());
         (since.elapsed() > LAG_MAX && self.raft.is_leader()).then(|| match failure {
             Some(failure) => format!("changes are not archived, and would be lost with the disks: {failure}"),
@@ -158,7 +155,7 @@ impl Archiver {
         let (pieces, sha256) = content.finish();
         let key = name.key(&self.place, &sha256)?;
         {
-            let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.known.lock();
             // Inspections replace the set, unless they fail.
             if known.len() < KNOWN_MAX {
                 known.insert(key.clone());
@@ -191,7 +188,7 @@ impl Archiver {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Progress>> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.progress.lock()
     }
 
     /// Archives all committed entries, if this node is the leader. `written` is the time of the last object.
@@ -227,7 +224,7 @@ impl Archiver {
     /// Writes the last archived entry once more, as an object of its own. If the object with the last changes is deleted, a restore
     /// then finds a gap, and not just an earlier end.
     async fn seal(&self) -> anyhow::Result<()> {
-        let Some(name) = self.unsealed.lock().unwrap_or_else(PoisonError::into_inner).take() else { return Ok(()) };
+        let Some(name) = self.unsealed.lock().take() else { return Ok(()) };
         let entry = self.raft.committed_after(name.last - 1).await?.into_iter().next();
         let Some(entry) = entry.filter(|entry| entry.log_id.is_some_and(|id| id.index == name.last)) else {
             return Ok(());
@@ -339,7 +336,7 @@ impl Archiver {
         let length = content.length;
         let name = LogName { first, last, term_before, wall_ms };
         self.write_log(name, content).await?;
-        *self.unsealed.lock().unwrap_or_else(PoisonError::into_inner) = (!is_idle).then_some(name);
+        *self.unsealed.lock() = (!is_idle).then_some(name);
         *written = Some(Instant::now());
         if is_hole {
             self.metrics.holes.inc();
@@ -379,8 +376,8 @@ impl Archiver {
     }
 }
 
-fn is_tick(operation: &words::Operation) -> bool {
-    matches!(operation.command, Some(words::Command { kind: Some(Kind::Tick(_)) }))
+fn is_tick(operation: &meta::Operation) -> bool {
+    matches!(operation.command, Some(meta::Command { kind: Some(Kind::Tick(_)) }))
 }
 
 /// Unix milliseconds as seconds, for metrics.

@@ -13,14 +13,14 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 /// Time limit for an object, in addition to its transfer at [`BYTES_PER_SECOND`]. The next attempt uses another connection.
-const PATIENCE: Duration = Duration::from_secs(10);
+const OBJECT_WAIT: Duration = Duration::from_secs(10);
 /// Lowest transfer rate that is accepted.
 const BYTES_PER_SECOND: usize = 100 << 10;
 
 /// Writes an object. Each piece is freed as soon as it is written.
 pub(crate) async fn object(store: &dyn BlobStore, key: Key, pieces: Vec<Bytes>) -> anyhow::Result<()> {
     let bytes: usize = pieces.iter().map(Bytes::len).sum();
-    let limit = PATIENCE + Duration::from_secs((bytes / BYTES_PER_SECOND) as u64);
+    let limit = OBJECT_WAIT + Duration::from_secs((bytes / BYTES_PER_SECOND) as u64);
     let name = key.to_string();
     let write = async {
         let mut writer = store.writer(key).await?;

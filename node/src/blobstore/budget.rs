@@ -2,6 +2,7 @@ use super::{Error, Metrics};
 use bytes::Bytes;
 use flotilla_proto::oci::Algorithm;
 use flotilla_proto::oci::Hasher;
+use parking_lot::Mutex;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -10,7 +11,7 @@ use std::{
     fs::File,
     io::{self, Write as _},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -25,7 +26,7 @@ pub const MEMORY_DEFAULT: usize = 64 * 1024 * 1024;
 pub const SPILL_DEFAULT: usize = 2 * 1024 * 1024 * 1024;
 /// Longest wait for a memory page; then the rest of the buffer is written to disk. Parts in flight return their pages soon,
 /// stalled clients do not.
-const PATIENCE: Duration = Duration::from_millis(25);
+const MEMORY_WAIT: Duration = Duration::from_millis(25);
 /// Bytes collected before they are written to the spill file.
 const BATCH: usize = 256 * 1024;
 
@@ -103,7 +104,7 @@ struct Page {
 
 impl Page {
     fn new(permit: OwnedSemaphorePermit, budget: &Budget) -> Self {
-        let reused = budget.0.free.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let reused = budget.0.free.lock().pop();
         let memory = reused.unwrap_or_else(|| Vec::with_capacity(PAGE));
         Self { memory, budget: budget.clone(), _lease: Lease::new(permit, budget, false) }
     }
@@ -123,7 +124,7 @@ impl Drop for Page {
     fn drop(&mut self) {
         let mut memory = std::mem::take(&mut self.memory);
         memory.clear();
-        self.budget.0.free.lock().unwrap_or_else(PoisonError::into_inner).push(memory);
+        self.budget.0.free.lock().push(memory);
     }
 }
 
@@ -211,7 +212,7 @@ impl Buffer {
         // This does not overtake waiting buffers: the semaphore gives returned pages to them first.
         let permit = match memory.clone().try_acquire_owned() {
             Ok(permit) => Some(permit),
-            Err(_) => tokio::time::timeout(PATIENCE, memory.acquire_owned()).await.ok().and_then(Result::ok),
+            Err(_) => tokio::time::timeout(MEMORY_WAIT, memory.acquire_owned()).await.ok().and_then(Result::ok),
         };
         self.keep_page();
         match permit {
@@ -360,7 +361,7 @@ mod tests {
                 buffer.push(Bytes::from(vec![3; 300_000])).await.unwrap();
             }
             drop(buffer.freeze().await.unwrap());
-            let free = budget.0.free.lock().unwrap();
+            let free = budget.0.free.lock();
             assert_eq!(free.iter().map(Vec::capacity).collect::<Vec<_>>(), [PAGE; 3]);
         }
     }

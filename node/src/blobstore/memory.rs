@@ -4,10 +4,11 @@ use super::{BlobStore, ByteStream, Deleted, Error, Key, Listed, ObjectWriter, Pa
 use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use futures_util::{StreamExt, stream};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Range,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
 /// In-memory blob store.
@@ -42,7 +43,7 @@ impl Memory {
     }
 
     fn lock(&self) -> MutexGuard<'_, Objects> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock()
     }
 }
 

@@ -32,7 +32,7 @@ const PAGE: usize = 64;
 const UNSAVED_MAX: usize = 4;
 const SAVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait for the last responses, and for a leader.
-const PATIENCE: Duration = Duration::from_secs(2);
+const LAST_WAIT: Duration = Duration::from_secs(2);
 
 /// Worker for one endpoint.
 pub(super) struct Deliveries {
@@ -50,7 +50,7 @@ impl Worker for Deliveries {
             return Ok(Report::default());
         }
         // A new leader may not have applied the last cursor of the leader before it.
-        self.setup.metadata.barrier(Instant::now() + PATIENCE).await?;
+        self.setup.metadata.barrier(Instant::now() + LAST_WAIT).await?;
         let Some(cursor) = self.cursor()? else { return Ok(Report::default()) };
         let (mut outbox, mut requests, mut saves) = (Outbox::new(cursor), JoinSet::new(), JoinSet::new());
         let (mut done, mut saved) = (0, Instant::now());
@@ -99,7 +99,7 @@ impl Worker for Deliveries {
                 done += 1;
             }
         };
-        let _ended = timeout(PATIENCE, last).await;
+        let _ended = timeout(LAST_WAIT, last).await;
         while let Some(ended) = saves.join_next().await {
             ended??;
         }
@@ -162,7 +162,7 @@ impl Deliveries {
         let cursors = vec![wire::EndpointCursor { endpoint, cursor }];
         outbox.unsaved = 0;
         let metadata = self.setup.metadata.clone();
-        async move { metadata.change_with(wire::MoveCursors { cursors }, Terms::within(PATIENCE)).await.map(drop) }
+        async move { metadata.change_with(wire::MoveCursors { cursors }, Terms::within(LAST_WAIT)).await.map(drop) }
     }
 }
 

@@ -6,11 +6,9 @@ use anyhow::{Context, bail};
 use bytes::Bytes;
 use flotilla_client::http::{Body, Client, Reply};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, header};
+use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
-use std::{
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::Semaphore,
     time::{Instant, sleep, timeout},
@@ -150,7 +148,7 @@ impl Endpoint {
     }
 
     fn failures(&self) -> MutexGuard<'_, Failures> {
-        self.failures.lock().expect("no holder panics")
+        self.failures.lock()
     }
 
     /// Sends a request and follows redirects like Go's HTTP client. But another server gets none of the configured headers.

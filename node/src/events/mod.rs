@@ -70,7 +70,7 @@ impl Webhooks {
         directory: &Path,
         size: u64,
         setup: Setup,
-        figures: &mut Registry,
+        registry: &mut Registry,
     ) -> anyhow::Result<Option<Self>> {
         if config.endpoints.is_empty() {
             // There may be queues of earlier endpoints.
@@ -78,14 +78,14 @@ impl Webhooks {
             return Ok(None);
         }
         let client = Client::new(Settings::default())?;
-        let metrics = Metrics::register(figures, config.endpoints.iter().map(|endpoint| endpoint.name.as_str()));
+        let metrics = Metrics::register(registry, config.endpoints.iter().map(|endpoint| endpoint.name.as_str()));
         let endpoints = config.endpoints.iter().map(|endpoint| {
             let opened = Endpoint::new(endpoint.clone(), client.clone(), metrics.clone());
             opened.with_context(|| format!("notifications: endpoint {}", endpoint.name))
         });
         let endpoints: Vec<Arc<Endpoint>> = endpoints.collect::<anyhow::Result<_>>()?;
         let pulls = Pulls::open(directory, size, setup.clone(), &endpoints)?;
-        figures.register_collector(Box::new(Backlog {
+        registry.register_collector(Box::new(Backlog {
             metadata: setup.metadata.clone(),
             leads: setup.leads.clone(),
             endpoints: endpoints.clone(),

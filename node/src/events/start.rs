@@ -6,11 +6,11 @@ use crate::{
     raft::RaftStore,
 };
 use anyhow::Context;
-use prometheus_client::registry::Registry as Figures;
+use prometheus_client::registry::Registry as MetricsRegistry;
 use std::{fs, sync::Arc};
 
 /// Opens the endpoints, if there are any.
-pub fn open(config: &Config, raft: &Arc<RaftStore>, figures: &mut Figures) -> anyhow::Result<Option<Webhooks>> {
+pub fn open(config: &Config, raft: &Arc<RaftStore>, metrics: &mut MetricsRegistry) -> anyhow::Result<Option<Webhooks>> {
     // In a cluster, the address of a node that was removed is unknown.
     let alone = if config.cluster.is_none() { own_address(config) } else { String::new() };
     let (leader, members) = (raft.clone(), raft.clone());
@@ -21,7 +21,7 @@ pub fn open(config: &Config, raft: &Arc<RaftStore>, figures: &mut Figures) -> an
         include_references: config.notifications.include_references,
     };
     let directory = config.data_dir.join("pulls");
-    Webhooks::open(&config.notifications, &directory, config.events.size, setup, figures).context("notifications")
+    Webhooks::open(&config.notifications, &directory, config.events.size, setup, metrics).context("notifications")
 }
 
 /// Describes the node with this ID, or this one for 0. `alone` is its address if it has no section `cluster`.

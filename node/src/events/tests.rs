@@ -10,8 +10,9 @@ use http::{HeaderMap, Response, header};
 use http_body_util::{BodyExt, Full};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use std::{collections::VecDeque, convert::Infallible, future::pending, net::SocketAddr, sync::Mutex, time::Duration};
+use std::{collections::VecDeque, convert::Infallible, future::pending, net::SocketAddr, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpListener,
@@ -60,11 +61,11 @@ impl Receiver {
     }
 
     fn will_answer(&self, status: u16, location: &str) {
-        self.answers.lock().unwrap().push_back((status, location.to_owned()));
+        self.answers.lock().push_back((status, location.to_owned()));
     }
 
     fn take(&self) -> Vec<Seen> {
-        std::mem::take(&mut self.seen.lock().unwrap())
+        std::mem::take(&mut self.seen.lock())
     }
 }
 
@@ -77,8 +78,8 @@ async fn answer(
     let body = body.collect().await.unwrap().to_bytes();
     let (line, headers) = (format!("{} {}", head.method, head.uri), head.headers);
     let body = serde_json::from_slice(&body).unwrap_or_default();
-    noted.lock().unwrap().push(Seen { line, headers, body, at: Instant::now() });
-    let (status, location) = next.lock().unwrap().pop_front().unwrap_or((200, String::new()));
+    noted.lock().push(Seen { line, headers, body, at: Instant::now() });
+    let (status, location) = next.lock().pop_front().unwrap_or((200, String::new()));
     let response = Response::builder().status(status);
     let response = if location.is_empty() { response } else { response.header(header::LOCATION, location) };
     Ok(response.body(Full::default()).unwrap())
@@ -88,7 +89,7 @@ async fn answer(
 struct Scene {
     metadata: Arc<LocalStore>,
     webhooks: Webhooks,
-    figures: Registry,
+    metrics: Registry,
 }
 
 impl Scene {
@@ -106,15 +107,15 @@ impl Scene {
             source: Arc::new(|id| Source { addr: "10.0.0.1:5001".to_owned(), id: id.to_string() }),
             include_references: true,
         };
-        let mut figures = Registry::default();
-        let webhooks = Webhooks::open(&config, directory, 1 << 20, setup, &mut figures).unwrap().unwrap();
-        Self { metadata, webhooks, figures }
+        let mut metrics = Registry::default();
+        let webhooks = Webhooks::open(&config, directory, 1 << 20, setup, &mut metrics).unwrap().unwrap();
+        Self { metadata, webhooks, metrics }
     }
 
     /// True if this line is one of the metrics.
     fn shows(&self, line: &str) -> bool {
         let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &self.figures).unwrap();
+        prometheus_client::encoding::text::encode(&mut text, &self.metrics).unwrap();
         text.lines().any(|shown| shown == line)
     }
 

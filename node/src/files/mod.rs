@@ -9,13 +9,14 @@ pub mod tls;
 use anyhow::{Context, anyhow};
 use flotilla_client::text;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use std::{
     collections::BTreeMap,
     io,
     os::unix::fs::FileTypeExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -88,12 +89,12 @@ pub struct Refusal(Arc<Mutex<Option<String>>>);
 impl Refusal {
     /// The problem for the status of the node, while there is one.
     pub fn problem(&self) -> Option<String> {
-        let reason = self.0.lock().expect("no holder panics").clone()?;
+        let reason = self.0.lock().clone()?;
         Some(format!("a changed file is not in force, its earlier content still is: {reason}"))
     }
 
     fn set(&self, reason: Option<String>) {
-        *self.0.lock().expect("no holder panics") = reason;
+        *self.0.lock() = reason;
     }
 }
 
@@ -217,7 +218,7 @@ impl<T: Send + Sync + 'static> OnDemand<T> {
                 warn!("failed to reload a changed file; keeping its previous content: {error:#}");
             }
             let value = files.value.clone();
-            *newest.lock().expect("no holder panics") = (value.clone(), Instant::now());
+            *newest.lock() = (value.clone(), Instant::now());
             value
         });
         check.await.unwrap_or(last)
@@ -225,7 +226,7 @@ impl<T: Send + Sync + 'static> OnDemand<T> {
 
     /// The last value, without a check of the files, and the time of the last check.
     pub fn last(&self) -> (Arc<T>, Instant) {
-        self.last.lock().expect("no holder panics").clone()
+        self.last.lock().clone()
     }
 }
 

@@ -17,12 +17,13 @@ use crate::{
     lifecycle::Lifecycle,
 };
 use metrics::Metrics;
+use parking_lot::{Mutex, MutexGuard};
 use probe::Probe;
 use prometheus_client::registry::Registry;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
 };
@@ -144,6 +145,6 @@ impl Health {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Failure>> {
-        self.0.failures.lock().expect("no holder panics")
+        self.0.failures.lock()
     }
 }

@@ -6,12 +6,13 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use std::{
     future::Future,
     io,
     pin::Pin,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, ready},
@@ -215,7 +216,7 @@ impl RequestBody {
         if self.0.failed.load(Ordering::Relaxed) {
             return false; // hyper reports that a failed body has ended
         }
-        self.0.ended.load(Ordering::Relaxed) || self.0.reader.lock().expect("no holder panics").incoming.is_end_stream()
+        self.0.ended.load(Ordering::Relaxed) || self.0.reader.lock().incoming.is_end_stream()
     }
 }
 
@@ -223,7 +224,7 @@ impl Stream for RequestBody {
     type Item = Result<Bytes, BodyError>;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let mut reader = self.0.reader.lock().expect("no holder panics");
+        let mut reader = self.0.reader.lock();
         let BodyReader { incoming, pace } = &mut *reader;
         loop {
             let Poll::Ready(next) = Pin::new(&mut *incoming).poll_frame(cx) else {

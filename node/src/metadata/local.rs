@@ -6,7 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::metadata::{TICK_MAX_MS, batch_of, operation};
 use flotilla_proto::wire::metadata as wire;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -71,7 +72,7 @@ impl LocalStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

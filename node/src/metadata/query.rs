@@ -245,8 +245,8 @@ impl View {
 
     /// True if `SweepManifests` has anything to do.
     pub fn manifests_wait(&self) -> Result<bool, Error> {
-        let bereaved = !scan(self.tables(), Table::Bereaved, &[], 1)?.is_empty();
-        Ok(bereaved || !self.due_manifests(1)?.is_empty())
+        let lost_subjects = !scan(self.tables(), Table::LostSubjects, &[], 1)?.is_empty();
+        Ok(lost_subjects || !self.due_manifests(1)?.is_empty())
     }
 
     /// At most `limit` condemned lists that are old enough for `StartDelete`, oldest first.

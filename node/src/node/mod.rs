@@ -66,8 +66,8 @@ pub fn run(config: Config, lifecycle: Lifecycle) -> LocalBoxFuture<'static, anyh
 }
 
 async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
-    let mut figures = telemetry::metrics::registry();
-    let mut opened = Opened::open(&config, &lifecycle, &mut figures).await?;
+    let mut metrics = telemetry::metrics::registry();
+    let mut opened = Opened::open(&config, &lifecycle, &mut metrics).await?;
     let aside = Aside::carry_out(&config.data_dir)?;
     if let Some((_, folder)) = &aside {
         warn!("moved the metadata of this node to {}", folder.display());
@@ -82,7 +82,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let origin = restores.then(|| -> Arc<dyn raft::offline::Origin> { Arc::new(ownership.clone()) });
     let (options, sources) =
         (raft::Options::of(&config), raft::Sources { origin, witness: Some(Arc::new(ownership.clone())), store_owner });
-    let raft = RaftStore::start_with(&config, &lifecycle, &mut figures, options, sources).await.context("cluster")?;
+    let raft = RaftStore::start_with(&config, &lifecycle, &mut metrics, options, sources).await.context("cluster")?;
     let leads = {
         let raft = raft.clone();
         Arc::new(move || raft.is_leader())
@@ -93,12 +93,12 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         lifecycle.clone(),
         Settings::of(&config, proxy::upstreams(&config)),
     );
-    let proxy = proxy::open(&config, &raft, &registry, &lifecycle, &mut figures)?;
-    let webhooks = events::open(&config, &raft, &mut figures)?;
+    let proxy = proxy::open(&config, &raft, &registry, &lifecycle, &mut metrics)?;
+    let webhooks = events::open(&config, &raft, &mut metrics)?;
     let node = Node {
-        health: Health::new(&mut figures),
-        http_figures: http::Metrics::new(&mut figures),
-        supervisor: Supervisor::new(lifecycle.clone(), leads, &mut figures),
+        health: Health::new(&mut metrics),
+        http_metrics: http::Metrics::new(&mut metrics),
+        supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics),
         blobs: opened.blobs.clone(),
         audit: opened.audit.clone(),
         access_log: opened.access_log.clone(),
@@ -112,12 +112,12 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         proxy,
         webhooks,
     };
-    let (gc_figures, backup_figures) = (gc::Metrics::register(&mut figures), backup::Metrics::register(&mut figures));
-    figures.register_collector(Box::new(operator::Figures::new(node.raft.clone())));
+    let (gc_metrics, backup_metrics) = (gc::Metrics::register(&mut metrics), backup::Metrics::register(&mut metrics));
+    metrics.register_collector(Box::new(operator::StateMetrics::new(node.raft.clone())));
     let fenced = Gauge::<i64>::default();
-    figures.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
+    metrics.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
     // These services run until this function returns.
-    let mut services = node.serve_operators(opened.ops.take(), Arc::new(figures))?;
+    let mut services = node.serve_operators(opened.ops.take(), Arc::new(metrics))?;
     node.report_problems(opened.refusals.clone());
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
@@ -136,7 +136,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         () = node.lifecycle.leaving().cancelled() => Ok(None),
     };
     let serve = |id| {
-        anyhow::Ok((backup::open(&node.config, &node.raft, &node.blobs, backup_figures)?, node.accept(opened, id)?))
+        anyhow::Ok((backup::open(&node.config, &node.raft, &node.blobs, backup_metrics)?, node.accept(opened, id)?))
     };
     let (archiver, accepting) = match established.and_then(|id| id.map(serve).transpose()) {
         Ok(Some(serving)) => serving,
@@ -146,7 +146,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         }
     };
     node.say(Readiness::Ready);
-    node.start_workers(settings_of_gc, gc_figures);
+    node.start_workers(settings_of_gc, gc_metrics);
     node.supervisor.run(settings_of_events, settings::INTERVAL);
     if let Some(archiver) = &archiver {
         node.archiver.get_or_init(|| Arc::downgrade(archiver));
@@ -185,13 +185,13 @@ struct Node {
     webhooks: Option<Webhooks>,
     health: Health,
     supervisor: Supervisor,
-    http_figures: http::Metrics,
+    http_metrics: http::Metrics,
     access_log: http::AccessLog,
     audit: Option<Audit>,
 }
 
 impl Node {
-    fn start_workers(&self, settings_of_gc: Replicated<Delays>, gc_figures: gc::Metrics) {
+    fn start_workers(&self, settings_of_gc: Replicated<Delays>, gc_metrics: gc::Metrics) {
         let metadata: Arc<dyn MetadataStore> = self.raft.clone();
         self.supervisor.run(settings_of_gc, settings::INTERVAL);
         self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
@@ -208,7 +208,7 @@ impl Node {
         let (blobs, share) = (self.blobs.clone(), share_of(self.raft.clone()));
         gc::run(
             &self.supervisor,
-            &gc::Setup { metadata, blobs, rate, rehash, recount, scrub, share, metrics: gc_figures },
+            &gc::Setup { metadata, blobs, rate, rehash, recount, scrub, share, metrics: gc_metrics },
         );
     }
 

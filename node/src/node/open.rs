@@ -38,14 +38,14 @@ pub(super) struct Opened {
 
 impl Opened {
     /// Errors name the section of the configuration.
-    pub(super) async fn open(config: &Config, lifecycle: &Lifecycle, figures: &mut Registry) -> anyhow::Result<Self> {
+    pub(super) async fn open(config: &Config, lifecycle: &Lifecycle, registry: &mut Registry) -> anyhow::Result<Self> {
         if let Driver::Filesystem(filesystem) = &config.storage.driver {
             establish::refuse_distribution(&filesystem.root_directory)?;
         }
         raft::make_dir(&config.data_dir).with_context(|| format!("cannot create {}", config.data_dir.display()))?;
         let spill = config.data_dir.join("spill");
         fs::create_dir_all(&spill).with_context(|| format!("cannot create {}", spill.display()))?;
-        let metrics = blobstore::Metrics::register(figures, config.storage.driver.metrics_name());
+        let metrics = blobstore::Metrics::register(registry, config.storage.driver.metrics_name());
         let blobs = blobstore::open(&config.storage, lifecycle.clone(), metrics, spill).await.context("blob store")?;
         info!("storing blobs in {}, and metadata in {}", blobs.describe(), config.data_dir.display());
         if config.backup.is_none() {
@@ -60,7 +60,7 @@ impl Opened {
         let public = listen::public(&config.http).await.context("http.addr")?;
         let tls = match config.http.tls.clone() {
             Some(tls) => {
-                let metrics = tls::Metrics::new(figures, "flotilla_http_tls");
+                let metrics = tls::Metrics::new(registry, "flotilla_http_tls");
                 let reloader = tls::Reloader::open(tls, metrics).context("http.tls")?;
                 refusals.push(reloader.refusal());
                 let acceptor = reloader.acceptor();
@@ -69,7 +69,7 @@ impl Opened {
             }
             None => None,
         };
-        let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, figures));
+        let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, registry));
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
         Ok(Self { blobs, checks, access, access_log, audit, ops, public, tls, refusals })

@@ -13,7 +13,7 @@ use crate::{
 };
 use anyhow::Context;
 use flotilla_client::admin::SOCKET;
-use prometheus_client::registry::Registry as Figures;
+use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
 use tokio::{
     net::TcpSocket,
@@ -23,13 +23,17 @@ use tracing::info;
 
 impl Node {
     /// Starts the ops address and the operators' socket.
-    pub(super) fn serve_operators(&self, ops: Option<TcpSocket>, figures: Arc<Figures>) -> anyhow::Result<JoinSet<()>> {
+    pub(super) fn serve_operators(
+        &self,
+        ops: Option<TcpSocket>,
+        metrics: Arc<MetricsRegistry>,
+    ) -> anyhow::Result<JoinSet<()>> {
         let socket =
             operator::socket::bind(&self.config.data_dir.join(SOCKET)).context("cannot open the operators' socket")?;
         let mut services = JoinSet::new();
         if let Some(ops) = ops {
             let path = self.config.http.metrics_path.as_deref();
-            let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), figures, path);
+            let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), metrics, path);
             let listener = listen::listen(ops)?;
             // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
             let serve = move |request| pages.clone().handle(request);
@@ -78,7 +82,7 @@ impl Node {
             access: Arc::new(access),
             readiness: self.readiness.subscribe(),
             health: self.health.clone(),
-            metrics: self.http_figures.clone(),
+            metrics: self.http_metrics.clone(),
             access_log: self.access_log.clone(),
             origins: http::Origins::from(&self.config.http),
             headers: headers.clone(),
@@ -88,7 +92,7 @@ impl Node {
             web: Some(web),
         });
         let settings = server::Settings {
-            metrics: Some(self.http_figures.clone()),
+            metrics: Some(self.http_metrics.clone()),
             limits,
             headers,
             http1_only: !self.config.http.http2,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 /// Longest wait for one barrier, before the start reports why the node has no leader.
-const PATIENCE: Duration = Duration::from_secs(20);
+const BARRIER_MAX: Duration = Duration::from_secs(20);
 /// Longest wait for the feature level of a new cluster.
 const LEVEL_MAX: Duration = Duration::from_secs(10);
 /// Time between two barriers during the start.
@@ -37,7 +37,7 @@ impl Node {
         self.say(Readiness::Starting("waiting for a leader".into()));
         let mut had_moved = false;
         let cluster_id = loop {
-            let barrier = self.raft.barrier(Instant::now() + PATIENCE).await;
+            let barrier = self.raft.barrier(Instant::now() + BARRIER_MAX).await;
             match (barrier, self.raft.cluster_id()) {
                 (Ok(()), Some(cluster_id)) => break cluster_id,
                 // Logged once for each reason.

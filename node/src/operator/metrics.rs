@@ -14,27 +14,27 @@ use std::{fmt, sync::Arc};
 const COUNTED_MAX: usize = 1_000;
 
 /// Reads the state of garbage collection at each scrape.
-pub struct Figures {
+pub struct StateMetrics {
     metadata: Arc<dyn MetadataStore>,
 }
 
 /// Value of a queue for a metric.
 type Value = fn(&Queue) -> u64;
 
-impl Figures {
+impl StateMetrics {
     /// Collector for this node's copy of the metadata.
     pub fn new(metadata: Arc<dyn MetadataStore>) -> Self {
         Self { metadata }
     }
 }
 
-impl fmt::Debug for Figures {
+impl fmt::Debug for StateMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Figures")
+        f.write_str("StateMetrics")
     }
 }
 
-impl Collector for Figures {
+impl Collector for StateMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let look = || {
             let view = self.metadata.view()?;

@@ -15,7 +15,7 @@ mod tests;
 mod upgrade;
 
 pub use desk::Desk;
-pub use metrics::Figures;
+pub use metrics::StateMetrics;
 pub use rehearsal::Rehearsal;
 pub use status::status;
 

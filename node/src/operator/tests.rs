@@ -534,7 +534,7 @@ async fn figures_show_queues_and_the_cause_of_a_pause() {
     world.wait(65);
     world.desk.set_mode("paused", "a test").await.unwrap();
     let mut registry = prometheus_client::registry::Registry::default();
-    registry.register_collector(Box::new(Figures::new(world.metadata.clone())));
+    registry.register_collector(Box::new(StateMetrics::new(world.metadata.clone())));
     let mut text = String::new();
     prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
     for wanted in [

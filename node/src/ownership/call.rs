@@ -18,9 +18,9 @@ const LOOK: Duration = Duration::from_secs(1);
 /// Limits of the time for one look. The next one uses another connection, and gets more time: the store may only be slow.
 const LOOK_MAX: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(32));
 /// Shortest wait of a node for an answer.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_WAIT: Duration = Duration::from_secs(2);
 /// The same for a command of an operator. It outlasts a restart of the owner, or a short failure of its network.
-pub(super) const PATIENCE_LONG: Duration = Duration::from_secs(10);
+pub(super) const ANSWER_WAIT_LONG: Duration = Duration::from_secs(10);
 /// Time between two looks for an answer.
 const POLL: Duration = Duration::from_millis(200);
 /// Number of calls, and of answers, that are kept: nodes may still wait for the last ones.
@@ -211,7 +211,7 @@ struct Known {
 mod tests {
     use super::*;
     use crate::blobstore::memory::Memory;
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     fn line(store: &Memory) -> Line<'_> {
         Line { store, place: Place { cluster_id: "c".to_owned(), incarnation: "i".to_owned() } }
@@ -222,25 +222,25 @@ mod tests {
         for is_directory in [false, true] {
             let (store, caller, callers) = (Memory::new(), Caller::node("n1:5001"), Mutex::new(Vec::new()));
             let (line, twins) = (line(&store), BTreeSet::from([caller.address.clone()]));
-            assert!(!line.is_answered(&caller, PATIENCE).await.unwrap());
+            assert!(!line.is_answered(&caller, ANSWER_WAIT).await.unwrap());
             assert!(!line.was_answered().await.unwrap() && !line.has_answered(&twins).await.unwrap());
             let scene = async {
                 for gone in ["nothing", "/call/", "/answer/", "/", "nothing"] {
                     store.delete(store.keys().into_iter().filter(|key| key.as_str().contains(gone)).collect()).await;
                     sleep(LOOK * 3).await;
-                    assert!(line.is_answered(&caller, PATIENCE).await.unwrap(), "without {gone}");
+                    assert!(line.is_answered(&caller, ANSWER_WAIT).await.unwrap(), "without {gone}");
                     assert!(line.was_answered().await.unwrap() && line.has_answered(&twins).await.unwrap());
                 }
                 assert!(!line.has_answered(&["n2:5001".to_owned()].into()).await.unwrap());
                 sleep(QUIET * 2).await;
                 assert!(!line.has_answered(&twins).await.unwrap(), "the calls were not deleted");
-                assert!(line.is_answered(&caller, PATIENCE).await.unwrap());
+                assert!(line.is_answered(&caller, ANSWER_WAIT).await.unwrap());
             };
             tokio::select! {
-                () = line.answer(is_directory, |who| callers.lock().unwrap().push(who.to_owned())) => {}
+                () = line.answer(is_directory, |who| callers.lock().push(who.to_owned())) => {}
                 () = scene => {}
             }
-            let callers = callers.into_inner().unwrap();
+            let callers = callers.into_inner();
             assert!(
                 callers.len() >= 6 && callers.iter().all(|who| who.contains("(n1:5001) on the host")),
                 "{callers:?}"
@@ -254,7 +254,7 @@ mod tests {
         let line = line(&store);
         let scene = async {
             for _ in 0..KEPT * 2 {
-                assert!(line.is_answered(&caller, PATIENCE).await.unwrap());
+                assert!(line.is_answered(&caller, ANSWER_WAIT).await.unwrap());
             }
         };
         tokio::select! {

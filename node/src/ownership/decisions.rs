@@ -2,7 +2,7 @@
 
 use super::{
     Ownership,
-    call::{Caller, Line, PATIENCE_LONG},
+    call::{ANSWER_WAIT_LONG, Caller, Line},
     rules::{Found, Standing, may_replace},
     standing::{Position, look, place_of},
 };
@@ -44,7 +44,7 @@ pub(crate) async fn ensure_silent(
     }
     let call = |place: Place| async move {
         let (id, store) = (place.cluster_id.clone(), blobs.describe());
-        let answers = Line { store: blobs, place }.is_answered(caller, PATIENCE_LONG).await?;
+        let answers = Line { store: blobs, place }.is_answered(caller, ANSWER_WAIT_LONG).await?;
         ensure!(may_replace(answers, is_forced), Refused(format!("cluster {id} runs and uses {store}: {advice}")));
         Ok(())
     };

@@ -3,7 +3,7 @@
 
 use super::{
     Ownership,
-    call::{Caller, Line, PATIENCE as CALL_PATIENCE},
+    call::{ANSWER_WAIT, Caller, Line},
     decisions::ensure_silent,
     rules::Found,
     standing::{self, displaced, no_marker, wrong_owner},
@@ -31,7 +31,7 @@ const POLL: Duration = Duration::from_millis(50);
 /// Time between two attempts while the store is unavailable.
 const POLL_STORE_AWAY: Duration = Duration::from_secs(1);
 /// Longest wait for one change.
-const PATIENCE: Duration = Duration::from_secs(20);
+const CHANGE_MAX: Duration = Duration::from_secs(20);
 
 /// Next step of a node that compares the marker with the metadata.
 #[derive(Debug, PartialEq, Eq)]
@@ -129,7 +129,7 @@ impl Ownership {
                     continue;
                 }
             };
-            if again_later(metadata.barrier(Instant::now() + PATIENCE).await)?.is_none() {
+            if again_later(metadata.barrier(Instant::now() + CHANGE_MAX).await)?.is_none() {
                 tokio::time::sleep(POLL).await;
                 continue;
             }
@@ -221,7 +221,7 @@ impl Ownership {
         let page = blobs.list("", None).await?;
         let is_data = |key: &str| key.parse::<Key>().is_ok() || SnapshotName::parse(key).is_some_and(|(.., last)| last);
         let has_data = page.more || page.objects.iter().any(|object| is_data(&object.key));
-        Ok(!has_data && !Line { store: blobs, place }.is_answered(&Caller::node(""), CALL_PATIENCE).await?)
+        Ok(!has_data && !Line { store: blobs, place }.is_answered(&Caller::node(""), ANSWER_WAIT).await?)
     }
 }
 

@@ -26,11 +26,8 @@ use crate::{
     marker::Kind,
     raft::offline::Aside,
 };
-use std::{
-    fmt,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{fmt, path::PathBuf, sync::Arc};
 use tokio::{runtime::Handle, sync::Notify};
 
 /// The relation of a node to its blob store. Clones share it.
@@ -86,7 +83,7 @@ impl Ownership {
     }
 
     fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.0.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.seen.lock()
     }
 }
 

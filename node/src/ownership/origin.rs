@@ -2,7 +2,7 @@
 
 use super::{
     Ownership,
-    call::{Caller, Line, PATIENCE},
+    call::{ANSWER_WAIT, Caller, Line},
     decisions::while_answering,
     rules::{Empty, Heard, Refusal, may_restore},
 };
@@ -167,7 +167,7 @@ impl Claim {
 
     /// Calls a cluster.
     async fn call(&self, line: &Line<'_>) -> anyhow::Result<Heard> {
-        if line.is_answered(&Caller::node(&self.me.address), PATIENCE).await? {
+        if line.is_answered(&Caller::node(&self.me.address), ANSWER_WAIT).await? {
             return Ok(Heard::Now);
         }
         Ok(match self.answered {

@@ -2,7 +2,7 @@
 
 use super::{
     Ownership,
-    call::{Caller, Line, PATIENCE},
+    call::{ANSWER_WAIT, Caller, Line},
     rules::{Found, Standing, standing},
 };
 use crate::{
@@ -37,7 +37,7 @@ impl Witness for Ownership {
     async fn ensure_alone(&self, store: &wire::Store) -> Result<(), String> {
         let (line, caller) =
             (Line { store: self.blobs(), place: place_of(store) }, Caller::new("a copy of a node of this cluster"));
-        let answered = line.is_answered(&caller, PATIENCE).await;
+        let answered = line.is_answered(&caller, ANSWER_WAIT).await;
         // A store that is full, or refuses writes, still serves pulls.
         if !answered
             .inspect_err(|error| warn!("cannot find out if a copy of this node runs: {error:#}"))

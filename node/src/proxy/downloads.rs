@@ -13,11 +13,8 @@ use futures_util::{
     StreamExt as _, TryStreamExt as _,
     stream::{self, BoxStream},
 };
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle};
 use tracing::{debug, warn};
 
@@ -48,7 +45,7 @@ pub(super) struct Downloads(Mutex<Running>);
 
 impl Downloads {
     fn lock(&self) -> MutexGuard<'_, Running> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock()
     }
 }
 

@@ -1,6 +1,6 @@
 //! Tags and referrers of upstreams. If an upstream cannot be asked, they come from the cache.
 
-use super::{Error, Image, PATIENCE, Proxy, RETRY};
+use super::{Error, Image, Proxy, RETRY, UPSTREAM_WAIT};
 use crate::{
     auth::{Grant, Pull},
     registry::{Page, Referrer, Referrers},
@@ -110,7 +110,7 @@ impl Proxy {
         bytes: fn(&T) -> usize,
     ) -> (Result<Arc<List<T>>, Error>, Duration) {
         let room = &self.0.list_room;
-        let Ok(_turn) = timeout(PATIENCE, room.fetches.acquire()).await else {
+        let Ok(_turn) = timeout(UPSTREAM_WAIT, room.fetches.acquire()).await else {
             return (Err(self.upstream(image).away(false, RETRY)), Duration::ZERO);
         };
         let result = fetch.await.map(|items| Arc::new(room.hold(items, bytes)));

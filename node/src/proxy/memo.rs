@@ -3,10 +3,11 @@
 use super::Error;
 use crate::{lifecycle::Lifecycle, registry};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashMap,
     hash::Hash,
-    sync::{Arc, Mutex, MutexGuard, OnceLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -100,7 +101,7 @@ where
 }
 
 fn lock<T>(answers: &Mutex<T>) -> MutexGuard<'_, T> {
-    answers.lock().expect("no holder panics")
+    answers.lock()
 }
 
 #[cfg(test)]

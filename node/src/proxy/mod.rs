@@ -53,7 +53,7 @@ use upstream::{Head, Upstream};
 use uses::Noted;
 
 /// Longest wait for an upstream that is away. After an error, docker immediately pulls from the upstream itself.
-const PATIENCE: Duration = Duration::from_secs(20);
+const UPSTREAM_WAIT: Duration = Duration::from_secs(20);
 /// Time between two attempts.
 const RETRY: Duration = Duration::from_secs(1);
 /// Time for which the absence of content is remembered.
@@ -168,7 +168,7 @@ impl Proxy {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + UPSTREAM_WAIT;
         let mut last = Err(self.upstream(image).away(false, RETRY));
         while let Ok(result) = timeout_at(end, attempt()).await {
             last = result;

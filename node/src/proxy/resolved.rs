@@ -4,12 +4,8 @@
 use super::{Error, Found, Image, Proxy};
 use crate::metadata::{self, View, query::RepositoryId};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
-use std::{
-    collections::HashMap,
-    mem::take,
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, mem::take, time::Duration};
 use tokio::time::Instant;
 
 /// Maximum number of tags that a node remembers. Further ones are ignored.
@@ -41,7 +37,7 @@ impl Resolved {
     }
 
     fn lock(&self) -> MutexGuard<'_, Tags> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock()
     }
 }
 

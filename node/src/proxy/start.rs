@@ -11,7 +11,7 @@ use crate::{
 };
 use anyhow::{Context, bail};
 use flotilla_proto::metadata::CACHE_LEVEL;
-use prometheus_client::registry::Registry as Figures;
+use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
 
 /// Opens the cache, if there is a section `proxy`.
@@ -20,7 +20,7 @@ pub fn open(
     raft: &Arc<RaftStore>,
     registry: &Registry,
     lifecycle: &Lifecycle,
-    figures: &mut Figures,
+    metrics: &mut MetricsRegistry,
 ) -> anyhow::Result<Option<Proxy>> {
     let Some(section) = config.proxy.clone() else { return Ok(None) };
     let parts = Parts {
@@ -29,7 +29,7 @@ pub fn open(
         nodes: raft.clone(),
         lifecycle: lifecycle.clone(),
         folder: config.data_dir.join("spill"),
-        metrics: Metrics::register(figures),
+        metrics: Metrics::register(metrics),
     };
     let proxy = Proxy::open(section, parts).context("proxy")?;
     raft.serve_transfers(proxy.handler());

@@ -24,13 +24,8 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use http::{HeaderMap, StatusCode};
-use std::{
-    collections::HashSet,
-    error::Error as _,
-    ops::Range,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashSet, error::Error as _, ops::Range, sync::Arc, time::Duration};
 use tokio::time::{Instant, error::Elapsed, timeout};
 use tracing::{info, warn};
 
@@ -401,7 +396,7 @@ impl Upstream {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder panics")
+        self.state.lock()
     }
 }
 

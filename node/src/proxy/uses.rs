@@ -12,11 +12,11 @@ use flotilla_proto::{
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeSet, HashSet},
     iter::once,
     mem::take,
-    sync::{Mutex, MutexGuard},
     time::Duration,
 };
 use tokio_util::sync::CancellationToken;
@@ -42,7 +42,7 @@ impl Noted {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashSet<(RepositoryName, Digest)>> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock()
     }
 }
 

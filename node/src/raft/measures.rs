@@ -2,11 +2,8 @@
 //! nodes agree.
 
 use crate::clock::{self, millis};
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 
 /// Difference in milliseconds from which a clock counts as wrong.
@@ -53,7 +50,7 @@ impl Measured {
 
 impl Measures {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Measured>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records an answer of `node` to a call that began at `asked`. `wall_ms` is 0 from versions that do not send it.

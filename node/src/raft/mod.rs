@@ -1,7 +1,7 @@
 //! Replicates the metadata with Raft: openraft, its stores and its transport, behind `metadata::MetadataStore`.
 //!
 //! The rest of the node uses [`RaftStore`]. Only this module uses openraft. Each part imports only those that are declared before
-//! it here; `node/tests/imports.rs` checks that. Read `replica` next: writes go through `propose`, reads through `barrier`.
+//! it here; `imports.rs` checks that. Read `replica` next: writes go through `propose`, reads through `barrier`.
 
 mod error;
 mod handlers;

@@ -1,6 +1,7 @@
 //! A shared value that can be replaced.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// Optional value that can be replaced at any time.
 pub struct Slot<T>(Mutex<Option<Arc<T>>>);
@@ -14,11 +15,11 @@ impl<T> Default for Slot<T> {
 impl<T> Slot<T> {
     /// Current value.
     pub fn get(&self) -> Option<Arc<T>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Replaces the value.
     pub fn store(&self, new: Option<Arc<T>>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = new;
+        *self.0.lock() = new;
     }
 }

@@ -1,9 +1,7 @@
 //! Uploads that this process is committing. A repeated request waits for the result of the first one.
 
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::HashMap, sync::Arc};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -20,7 +18,7 @@ pub(super) struct Running {
 
 impl Commits {
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, CancellationToken>> {
-        self.0.lock().expect("no holder panics")
+        self.0.lock()
     }
 
     /// Registers a commit; `None` if this upload is already being committed.

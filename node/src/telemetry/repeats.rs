@@ -1,8 +1,8 @@
 //! openraft warns about every attempt to reach a node, several times a second for as long as the node is away.
 
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use tracing::{Event, Level, Subscriber, callsite::Identifier};
@@ -22,7 +22,7 @@ impl Repeats {
         if *metadata.level() != Level::WARN || !metadata.target().starts_with("openraft") {
             return true;
         }
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let is_due = last.get(&metadata.callsite()).is_none_or(|last| now.duration_since(*last) >= PAUSE);
         if is_due {
             last.insert(metadata.callsite(), now);

@@ -1,9 +1,7 @@
 //! Rate limit for messages about something that may happen many times a second.
 
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Shortest time between two messages.
@@ -16,7 +14,7 @@ pub struct Throttle(Mutex<Option<Instant>>);
 impl Throttle {
     /// True if the caller may log its message now.
     pub fn allows(&self) -> bool {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| last.elapsed() >= INTERVAL);
         if is_due {
             *last = Some(Instant::now());

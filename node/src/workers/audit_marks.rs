@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// Time between two marks.
 pub const INTERVAL: Duration = Duration::from_secs(600);
 /// Longest wait for a leader.
-const PATIENCE: Duration = Duration::from_secs(20);
+const LEADER_WAIT: Duration = Duration::from_secs(20);
 
 /// Worker for the marks of one audit log.
 pub struct AuditMarks {
@@ -61,7 +61,7 @@ impl Worker for AuditMarks {
     const SCOPE: Scope = Scope::EveryNode;
 
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
-        Ok(Report { done: self.leave(PATIENCE).await?, more: false })
+        Ok(Report { done: self.leave(LEADER_WAIT).await?, more: false })
     }
 }
 
@@ -86,7 +86,7 @@ mod tests {
                 audit.write(b"{\"time\":\"t\",\"event\":\"push\"}\n".to_vec()).await;
             }
         };
-        let leave = || async { marks.leave(PATIENCE).await.unwrap() };
+        let leave = || async { marks.leave(LEADER_WAIT).await.unwrap() };
         assert_eq!(leave().await, 0, "no line");
         write(2).await;
         assert_eq!(leave().await, 0, "feature level 1");

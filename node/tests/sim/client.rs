@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 const REPOSITORY: &str = "team/app";
 const TAGS: [&str; 2] = ["a", "b"];
 /// Time after which a client gives up.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_MAX: Duration = Duration::from_secs(5);
 const HOUR_MS: u64 = 3_600_000;
 
 /// Reads until the faults are over. Other clients stop reading when a change waits for a leader.
@@ -75,7 +75,7 @@ pub async fn upgrade(raft: &Arc<RaftStore>) -> Option<u32> {
 /// Pushes an image with one layer. `None` if the node did not answer in time.
 async fn push(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
     let store: Arc<dyn MetadataStore> = raft.clone();
-    let (number, deadline) = (world.history().now(), Instant::now() + PATIENCE);
+    let (number, deadline) = (world.history().now(), Instant::now() + REQUEST_MAX);
     let id = Bytes::copy_from_slice(&u128::from(number).to_be_bytes());
     let open = wire::OpenSession {
         session_id: id.clone(),
@@ -134,7 +134,7 @@ async fn delete(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
     let store: Arc<dyn MetadataStore> = raft.clone();
     let delete = wire::DeleteTag { repository: REPOSITORY.to_owned(), tag: tag.to_owned(), expect: None };
     let place = world.history().begin(tag, None);
-    let done = store.change_with(delete, by(Instant::now() + PATIENCE)).await.ok()?;
+    let done = store.change_with(delete, by(Instant::now() + REQUEST_MAX)).await.ok()?;
     assert!(!matches!(done, DeleteTagOutcome::PreconditionFailed(_)), "{done:?}");
     world.history().end(tag, place);
     Some(())
@@ -143,7 +143,7 @@ async fn delete(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
 async fn read(world: &World, raft: &Arc<RaftStore>, tag: &str) -> Option<()> {
     let began = world.history().now();
     if world.bug != Some(Bug::ReadWithoutQuorum) || !raft.is_leader() {
-        raft.barrier(Instant::now() + PATIENCE).await.ok()?;
+        raft.barrier(Instant::now() + REQUEST_MAX).await.ok()?;
     }
     let view = raft.view().ok()?;
     let repository = view.repository(&REPOSITORY.parse().unwrap()).unwrap();

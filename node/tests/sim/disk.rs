@@ -3,12 +3,13 @@
 
 use crate::bug::{Bug, forget_members, keep_only_identity};
 use flotilla_node::raft::storage::log::{Answer, Delay};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     ffi::OsString,
     fs::{self, File},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{runtime::Handle, sync::mpsc, time::sleep};
@@ -35,7 +36,7 @@ impl Disk {
     /// Starts the disk on the current runtime. The log must use the returned delay.
     pub fn start(&self) -> Delay {
         let log = self.dir.join("log");
-        *self.synced.lock().unwrap() = sizes(&log);
+        *self.synced.lock() = sizes(&log);
         let (syncs, queue) = mpsc::channel(SYNCS_MAX);
         Handle::current().spawn(sync(queue, self.synced.clone(), self.bug));
         Delay(Arc::new(move |answer| {
@@ -51,7 +52,7 @@ impl Disk {
         // The node may write when it is dropped, so the old content is put back afterwards.
         let image = self.dir.with_extension("image");
         copy(&self.dir, &image);
-        lose_unsynced(&image.join("log"), &self.synced.lock().unwrap());
+        lose_unsynced(&image.join("log"), &self.synced.lock());
         match self.bug {
             Some(Bug::ReuseNodeId) if rand::random() => keep_only_identity(&image),
             Some(Bug::ForgetMembers) => forget_members(&image),
@@ -81,7 +82,7 @@ async fn sync(mut queue: mpsc::Receiver<(Sizes, Answer)>, synced: Arc<Mutex<Size
             sleep(Duration::from_millis(300)).await;
         }
         sleep(Duration::from_millis(rand::random_range(1..=8))).await;
-        *synced.lock().unwrap() = sizes;
+        *synced.lock() = sizes;
         answers.into_iter().for_each(|answer| answer());
     }
 }

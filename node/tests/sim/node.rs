@@ -8,13 +8,14 @@ use flotilla_node::{
     raft::{Failure, NodeChange, Options, RaftStore, Threads, storage::log},
 };
 use futures_util::future::{join, join_all};
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use serde_json::json;
 use std::{
     collections::BTreeMap,
     path::PathBuf,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -106,14 +107,14 @@ impl Node {
     /// Gives an order. It is lost if the node does not run, except for [`Order::Examine`].
     pub fn order(&self, order: Order) {
         self.must_examine.fetch_or(matches!(order, Order::Examine), Ordering::Relaxed);
-        if let Some(orders) = &*self.orders.lock().unwrap() {
+        if let Some(orders) = &*self.orders.lock() {
             _ = orders.try_send(order);
         }
     }
 
     /// Latest report since the start.
     pub fn report(&self) -> Option<Report> {
-        self.report.lock().unwrap().clone()
+        self.report.lock().clone()
     }
 
     /// True if the node has ended because it was removed from the cluster. Its disk must then be emptied.
@@ -143,8 +144,8 @@ impl Node {
     /// Runs the node until it stops or fails.
     pub async fn run(self: Arc<Self>, world: Arc<World>) -> turmoil::Result {
         let (sender, orders) = mpsc::channel(ORDERS_MAX);
-        *self.orders.lock().unwrap() = Some(sender);
-        *self.report.lock().unwrap() = None;
+        *self.orders.lock() = Some(sender);
+        *self.report.lock() = None;
         // A removal whose answer was lost can take effect during the examination. The emptied node is examined again.
         self.is_examined.store(false, Ordering::Relaxed);
         if self.must_examine.load(Ordering::Relaxed) {
@@ -203,7 +204,7 @@ impl Node {
             let state = if world.is_healing() && !self.is_busy.load(Ordering::Relaxed) { state.await } else { None };
             let serves = raft.fresh_age().is_some_and(|age| age < Duration::from_secs(1));
             let is_examined = self.is_examined.load(Ordering::Relaxed);
-            *self.report.lock().unwrap() = Some(Report { members, serves, state, is_examined });
+            *self.report.lock() = Some(Report { members, serves, state, is_examined });
         }
     }
 }

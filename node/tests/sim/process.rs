@@ -2,6 +2,7 @@
 //! depend on the seed, also those that decide the order in hash maps and in `tokio::select!`.
 
 use crate::bug::Bug;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     env,
@@ -9,10 +10,7 @@ use std::{
     ops::RangeInclusive,
     path::PathBuf,
     process::Command,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     thread,
 };
 
@@ -102,13 +100,13 @@ impl Simulator {
     pub fn run_all(&self, seeds: RangeInclusive<u64>, bug: Option<Bug>, failures_max: usize) -> BTreeMap<u64, String> {
         let (next, failures) = (AtomicU64::new(*seeds.start()), Mutex::new(BTreeMap::new()));
         let work = || {
-            while failures.lock().unwrap().len() < failures_max {
+            while failures.lock().len() < failures_max {
                 let seed = next.fetch_add(1, Ordering::Relaxed);
                 if !seeds.contains(&seed) {
                     return;
                 }
                 if let Some(failure) = self.run(seed, bug).failure {
-                    failures.lock().unwrap().insert(seed, failure);
+                    failures.lock().insert(seed, failure);
                 }
             }
         };
@@ -117,6 +115,6 @@ impl Simulator {
                 scope.spawn(work);
             }
         });
-        failures.into_inner().unwrap()
+        failures.into_inner()
     }
 }

@@ -1,12 +1,10 @@
 //! Data that the nodes and clients of a simulation share with `cluster`.
 
 use crate::{bug::Bug, history::History};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     hash::{DefaultHasher, Hasher as _},
-    sync::{
-        Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     time::Duration,
 };
 
@@ -44,12 +42,12 @@ impl World {
 
     /// All changes and reads so far.
     pub fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap()
+        self.history.lock()
     }
 
     /// Adds bytes to the hash over the run.
     pub fn trace(&self, bytes: &[u8]) {
-        self.trace.lock().unwrap().write(bytes);
+        self.trace.lock().write(bytes);
     }
 
     /// Prints an event and adds it to the hash.
@@ -60,6 +58,6 @@ impl World {
 
     /// Hash over the run so far.
     pub fn hash(&self) -> u64 {
-        self.trace.lock().unwrap().finish()
+        self.trace.lock().finish()
     }
 }

@@ -5,7 +5,11 @@
 //! This works as long as they know nothing of their surroundings, which is what a parser should be like.
 
 // The parsers of the front name the grammar by its crate.
+extern crate self as flotilla_client;
 extern crate self as flotilla_proto;
+
+#[path = "../../../client/src/text.rs"]
+pub mod text;
 
 #[path = "../../../proto/src/oci/mod.rs"]
 pub mod oci;

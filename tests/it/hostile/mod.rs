@@ -27,14 +27,12 @@ use flotilla_tests::{
     wire::{Answer, ENDED, Request, Wire, delete, get, head, patch, post, put, raw, request, shown},
 };
 use futures_util::{StreamExt, future::join_all, stream};
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     fmt::Display,
     panic::Location,
-    sync::{
-        Mutex,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
 };
 
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
@@ -275,7 +273,7 @@ impl Run {
     }
 
     fn note(&self, at: &Location<'_>, what: impl Display) {
-        self.wrong.lock().unwrap().push(format!("{}:{}: {what}", at.file(), at.line()));
+        self.wrong.lock().push(format!("{}:{}: {what}", at.file(), at.line()));
     }
 
     /// The node for the next request.
@@ -289,7 +287,7 @@ impl Run {
     }
 
     async fn ask_at(&self, address: &str, request: Request, want: Want) -> Answer {
-        let idle = self.wires.lock().unwrap().remove(address);
+        let idle = self.wires.lock().remove(address);
         let mut wire = match idle {
             Some(wire) => wire,
             None => Wire::connect(address).await.unwrap(),
@@ -311,7 +309,7 @@ impl Run {
             // The connection must carry another request.
             match wire.exchange(&get("/livez")).await {
                 Ok(next) if next.status == 200 && next.body == b"alive\n" => {
-                    self.wires.lock().unwrap().insert(address.to_owned(), wire);
+                    self.wires.lock().insert(address.to_owned(), wire);
                 }
                 next => wrong.push(format!("the next answer of the connection: {next:?}")),
             }
@@ -391,7 +389,7 @@ impl Run {
             assert!(process.is_running(), "node {number} ended: {}", process.log_tail());
             let (log, growth) = (process.log_text(), process.rss().saturating_sub(self.memory[number]) >> 20);
             println!("node {number} grew by {growth} MiB");
-            let mut wrong = self.wrong.lock().unwrap();
+            let mut wrong = self.wrong.lock();
             if growth << 20 > GROWTH_MAX {
                 wrong.push(format!("node {number} grew by {growth} MiB"));
             }

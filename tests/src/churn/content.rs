@@ -2,8 +2,9 @@
 
 use crate::http::{Noise, digest_of};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rand::{Rng, rngs::StdRng};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// Number of small blobs, up to 64 KiB.
 const SMALL: usize = 400;
@@ -51,7 +52,7 @@ impl Pool {
         } else {
             random.random_range(0..SMALL)
         };
-        let mut made = self.made.lock().expect("nobody panics while holding it");
+        let mut made = self.made.lock();
         made.resize(SMALL + LARGE + HUGE, None);
         made[number].get_or_insert_with(|| Arc::new(blob(number))).clone()
     }

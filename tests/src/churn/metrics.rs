@@ -2,11 +2,8 @@
 //! polled continuously. Increments between the last poll and a kill are lost, so the totals are slightly too low.
 
 use crate::http::Client;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{task::JoinSet, time::sleep};
 
 /// Time between two polls.
@@ -52,7 +49,7 @@ impl Watch {
                     let page = tokio::time::timeout(LIMIT, client.get("/metrics")).await;
                     if let Ok(Ok(page)) = page {
                         let text = String::from_utf8_lossy(&page.body);
-                        seen.lock().unwrap_or_else(PoisonError::into_inner).see(number, &text);
+                        seen.lock().see(number, &text);
                     }
                 }
                 sleep(INTERVAL).await;
@@ -63,7 +60,7 @@ impl Watch {
 
     /// Increase of `flotilla_gc_<what>_total`, summed over all nodes.
     pub fn of(&self, what: &str) -> u64 {
-        let sums = self.sums.lock().unwrap_or_else(PoisonError::into_inner);
+        let sums = self.sums.lock();
         sums.sums.get(&format!("flotilla_gc_{what}_total")).copied().unwrap_or(0)
     }
 }

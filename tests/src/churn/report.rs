@@ -1,10 +1,7 @@
 //! Counts of events in a run, and its violations.
 
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, fmt};
 
 /// Most violations kept as text; further ones are only counted.
 const KEPT: usize = 50;
@@ -52,7 +49,7 @@ impl Report {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

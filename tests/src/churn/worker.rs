@@ -9,13 +9,14 @@ use super::{
 };
 use crate::http::{OCI_MANIFEST, Response, digest_of};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::json;
 use std::{
     collections::HashMap,
     path::PathBuf,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -65,19 +66,19 @@ impl World {
     }
 
     fn announce(&self, name: &str) {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
+        self.names.lock().push(name.to_owned());
     }
 
     fn holds(&self, name: &str, digest: &str) {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner).insert(digest.to_owned(), name.to_owned());
+        self.holders.lock().insert(digest.to_owned(), name.to_owned());
     }
 
     fn holder(&self, digest: &str) -> Option<String> {
-        self.holders.lock().unwrap_or_else(PoisonError::into_inner).get(digest).cloned()
+        self.holders.lock().get(digest).cloned()
     }
 
     fn some_name(&self, random: &mut StdRng) -> Option<String> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner).choose(random).cloned()
+        self.names.lock().choose(random).cloned()
     }
 }
 

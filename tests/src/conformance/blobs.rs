@@ -8,7 +8,6 @@ use super::{
 };
 use anyhow::{Context, Result, ensure};
 use http::Method;
-use std::sync::PoisonError;
 
 impl Suite {
     pub(super) async fn blobs(&self, algorithm: Algorithm) {
@@ -38,7 +37,7 @@ impl Suite {
         let area = format!("{area}/{}", way.name());
         let works = self.check(format!("{area}/push"), self.push(&self.repository, way, &blob)).await;
         if works {
-            let mut ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut ways = self.ways.lock();
             if !ways.contains(&way) {
                 ways.push(way);
             }

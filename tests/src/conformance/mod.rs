@@ -23,12 +23,10 @@ mod wire;
 
 use crate::http::Client;
 use anyhow::Result;
+use parking_lot::Mutex;
 use std::{
     future::Future,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicUsize, Ordering},
-    },
+    sync::atomic::{AtomicUsize, Ordering},
 };
 use uploads::Way;
 
@@ -131,14 +129,14 @@ impl Suite {
         }
         self.referrers().await;
         self.rules().await;
-        self.report.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.report.into_inner()
     }
 
     /// Records the result of one check; returns true if it passed.
     async fn check(&self, name: impl Into<String>, body: impl Future<Output = Result<()>>) -> bool {
         let result = body.await;
         let held = result.is_ok();
-        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut report = self.report.lock();
         match result {
             Ok(()) => report.passed.push(name.into()),
             Err(error) => report.failed.push((name.into(), format!("{error:#}"))),
@@ -148,7 +146,7 @@ impl Suite {
 
     /// The upload method for the next blob; the working methods take turns.
     fn next_way(&self) -> Way {
-        let ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
+        let ways = self.ways.lock();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         ways.get(turn % ways.len().max(1)).copied().unwrap_or(Way::PostPut)
     }

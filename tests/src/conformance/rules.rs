@@ -5,7 +5,7 @@ use crate::http::Response;
 use anyhow::{Context, Result, ensure};
 use http::Method;
 use serde_json::Value;
-use std::{collections::BTreeMap, sync::PoisonError};
+use std::collections::BTreeMap;
 
 /// Error codes of the specification, and those of registry:2 for cases that the specification does not cover.
 const CODES: [&str; 18] = [
@@ -47,7 +47,7 @@ impl Suite {
     pub(super) fn judge(&self, method: &Method, path: &str, answer: &Response) {
         for (rule, holds) in RULES {
             if let Err(error) = holds(method, answer) {
-                let mut broken = self.broken.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut broken = self.broken.lock();
                 broken.entry((rule, format!("{error:#}"))).or_insert_with(|| format!("{method} {path}"));
             }
         }
@@ -55,7 +55,7 @@ impl Suite {
 
     /// Records one check per rule.
     pub(super) async fn rules(&self) {
-        let broken = self.broken.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let broken = self.broken.lock().clone();
         for (rule, _) in RULES {
             let cases: Vec<_> = broken.iter().filter(|((name, _), _)| *name == rule).collect();
             let held = async {

@@ -23,14 +23,9 @@ use http_body_util::{BodyExt, Full, StreamBody, combinators::BoxBody};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use operation::Operation;
+use parking_lot::{Mutex, MutexGuard};
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use std::{
-    collections::BTreeMap,
-    convert::Infallible,
-    fmt, io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, convert::Infallible, fmt, io, sync::Arc, time::Duration};
 use tokio::{net::TcpListener, task::JoinSet, time::sleep};
 
 type Body = BoxBody<Bytes, io::Error>;
@@ -136,7 +131,7 @@ impl FaultyS3 {
 
 impl Inner {
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn decide(&self, operation: Operation) -> (Option<Fault>, u64) {
@@ -159,7 +154,7 @@ impl Inner {
     /// Sends the same request again after a delay.
     fn send_late(self: &Arc<Self>, request: Held, after: Duration) {
         let inner = self.clone();
-        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut late = self.late.lock();
         while late.try_join_next().is_some() {}
         late.spawn(async move {
             sleep(after).await;

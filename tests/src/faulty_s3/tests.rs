@@ -22,7 +22,7 @@ impl Upstream {
             while let Ok((stream, _)) = listener.accept().await {
                 let noted = noted.clone();
                 let service = service_fn(move |request: Request<Incoming>| {
-                    noted.lock().unwrap().push(Operation::of(&request));
+                    noted.lock().push(Operation::of(&request));
                     async { Ok::<_, Infallible>(Response::new(Full::new(Bytes::from_static(b"0123456789")))) }
                 });
                 let _ = http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
@@ -32,7 +32,7 @@ impl Upstream {
     }
 
     fn asked(&self) -> Vec<Operation> {
-        self.asked.lock().unwrap().clone()
+        self.asked.lock().clone()
     }
 }
 

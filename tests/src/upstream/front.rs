@@ -7,12 +7,9 @@ use futures_util::stream;
 use http::{HeaderName, Method, Request, Response, StatusCode, header, request::Parts};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
-use std::{
-    io, mem,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{io, mem, sync::Arc, time::Duration};
 use tokio::{
     net::TcpListener,
     task::{JoinSet, yield_now},
@@ -204,7 +201,7 @@ impl Transfer {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// A response with a short text and one header.

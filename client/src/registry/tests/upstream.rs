@@ -11,12 +11,13 @@ use futures_util::{StreamExt as _, future::join_all, stream};
 use http::{HeaderName, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use std::{
     convert::Infallible,
     fs, io,
     os::unix::fs::PermissionsExt as _,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU16, AtomicU32, Ordering},
     },
     time::Duration,
@@ -43,7 +44,7 @@ impl Server {
                 let service = service_fn(move |request: Request<Incoming>| {
                     let authorization = text(&request, header::AUTHORIZATION);
                     let line = format!("{} {} {authorization}", request.method(), request.uri());
-                    noted.lock().expect("no holder panics").push(line);
+                    noted.lock().push(line);
                     let response = answer(&request);
                     async move { Ok::<_, Infallible>(response) }
                 });
@@ -56,7 +57,7 @@ impl Server {
     }
 
     fn seen(&self) -> Vec<String> {
-        std::mem::take(&mut self.seen.lock().expect("no holder panics"))
+        std::mem::take(&mut self.seen.lock())
     }
 }
 

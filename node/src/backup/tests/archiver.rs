@@ -15,7 +15,7 @@ use crate::{
     },
     workers::Worker as _,
 };
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use futures_util::TryStreamExt as _;
 use std::{sync::Arc, time::Duration};
 use tempfile::TempDir;
@@ -42,7 +42,7 @@ impl World {
         let raft = start(&config_of(dir.path().to_owned(), None), options).await;
         raft.barrier(soon()).await.unwrap();
         let (cluster_id, incarnation, token) = ("c1".to_owned(), "i1".to_owned(), "t".to_owned());
-        let create = Command::CreateStore(words::CreateStore { cluster_id, incarnation, token });
+        let create = Command::CreateStore(meta::CreateStore { cluster_id, incarnation, token });
         raft.propose(create, soon()).await.unwrap();
         let objects = Memory::new();
         objects.write_marker(r#"{"cluster_id": "c1", "incarnation": "i1", "token": "t"}"#.into()).await.unwrap();
@@ -114,7 +114,7 @@ async fn while_the_marker_is_not_ours_changes_are_archived_but_not_confirmed() {
     let (marker, objects) = (world.objects.read_marker().await.unwrap().unwrap(), world.objects.keys().len());
     world.objects.write_marker(Bytes::new()).await.unwrap();
     let before = world.raft.status().applied_index;
-    let delete = || Command::DeleteRepository(words::DeleteRepository { repository: "team/app".to_owned() });
+    let delete = || Command::DeleteRepository(meta::DeleteRepository { repository: "team/app".to_owned() });
     let early = world.raft.propose(delete(), Instant::now() + Duration::from_millis(300)).await;
     assert!(early.is_err(), "{early:?}");
     until("some failures", || (world.archiver.metrics.failures.get() >= 4).then_some(())).await;
@@ -182,10 +182,10 @@ async fn the_archive_contains_no_secret() {
     let secret = Bytes::from_static(b"0123456789abcdefghijklmnopqrstuv");
     let add = |n: u8| {
         let (key_id, secret) = (Bytes::from(vec![n; 16]), secret.clone());
-        Command::AddTokenKey(words::AddTokenKey { key_id, secret, rotate_ms: 0, keep_ms: 1_000_000 })
+        Command::AddTokenKey(meta::AddTokenKey { key_id, secret, rotate_ms: 0, keep_ms: 1_000_000 })
     };
     // The first key is in the snapshot, the second one in the log.
-    assert!(matches!(world.raft.propose(add(1), soon()).await.unwrap(), Outcome::Done(words::Done { count: 1 })));
+    assert!(matches!(world.raft.propose(add(1), soon()).await.unwrap(), Outcome::Done(meta::Done { count: 1 })));
     let _tasks = world.run();
     until("a look at the archive", || world.archiver.progress()).await;
     world.archiver.write_snapshot(None, &CancellationToken::new()).await.unwrap().unwrap();
@@ -211,7 +211,7 @@ async fn the_archive_contains_no_secret() {
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_wait_for_the_archive_if_they_should() {
     let world = World::new(true).await;
-    let delete = || Command::DeleteRepository(words::DeleteRepository { repository: "team/app".to_owned() });
+    let delete = || Command::DeleteRepository(meta::DeleteRepository { repository: "team/app".to_owned() });
     // Opening an upload changes nothing that clients can pull.
     world.raft.propose(open_session(1), soon()).await.unwrap();
     let early = world.raft.propose(delete(), Instant::now() + Duration::from_millis(300)).await;

@@ -18,7 +18,7 @@ use crate::{
         tests::cluster::{Cluster, config_of, soon, start, start_from, until, write},
     },
 };
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -153,7 +153,7 @@ async fn a_restored_node_starts_as_a_new_cluster_that_deletes_nothing() {
     assert_eq!(raft.cluster_id().as_ref(), Some(&marker.cluster_id));
     let places = [(marker.cluster_id.clone(), marker.incarnation.clone()), ("c1".to_owned(), "i1".to_owned())];
     assert_eq!(view.places().unwrap(), places);
-    assert_eq!(view.gc().unwrap().1.mode(), words::GcMode::Verify);
+    assert_eq!(view.gc().unwrap().1.mode(), meta::GcMode::Verify);
     assert_eq!(view.cluster().unwrap().sessions, 1, "the uploads of the old cluster have ended");
     drop(view);
     raft.shutdown().await;
@@ -270,7 +270,7 @@ async fn nodes_that_start_without_any_metadata_continue_the_registry() {
     for node in 0..3 {
         let store = cluster.store(node);
         assert!((100..120).all(|id| has_ended(store, id)), "node {node}");
-        assert_eq!(store.view().unwrap().gc().unwrap().1.mode(), words::GcMode::On);
+        assert_eq!(store.view().unwrap().gc().unwrap().1.mode(), meta::GcMode::On);
     }
     let marker = Marker::read(&*world.store).await.unwrap().unwrap();
     assert_eq!(cluster.store(0).cluster_id(), Some(marker.cluster_id));
@@ -295,7 +295,7 @@ async fn a_node_waits_until_an_owner_without_a_volume_is_silent() {
     let mut answers = JoinSet::new();
     let dir = tempfile::tempdir().unwrap();
     owner().of_kind(Owner::Ephemeral).write(&*world.store).await.unwrap();
-    world.raft.propose(Kind::MarkStore(words::MarkStore { token: owner().token }), soon()).await.unwrap();
+    world.raft.propose(Kind::MarkStore(meta::MarkStore { token: owner().token }), soon()).await.unwrap();
     let ownership = || Ownership::new(&config_of(dir.path().to_owned(), None), world.store.clone(), None);
     let (old, new, raft) = (ownership(), ownership(), world.raft.clone());
     answers.spawn(async move { old.watch(&raft, &Lifecycle::new(), |_| {}).await });

@@ -10,12 +10,12 @@ use crate::{
     metadata::MetadataStore as _,
 };
 use anyhow::anyhow;
-use std::{sync::PoisonError, time::Duration};
+use std::time::Duration;
 use tokio::time::Instant;
 use tracing::{error, warn};
 
 /// Longest wait for the leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+const LEADER_WAIT: Duration = Duration::from_secs(10);
 /// Number of objects of other writers that are compared with the log in one inspection.
 const COMPARED_MAX: usize = 8;
 
@@ -57,7 +57,7 @@ impl Archiver {
     async fn compare(&self, objects: Vec<(u64, Object)>) -> anyhow::Result<()> {
         let listed = objects.iter().map(|(_, object)| object.key.clone()).collect();
         let unknown: Vec<_> = {
-            let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = self.known.lock();
             objects.into_iter().rev().filter(|(_, it)| !known.contains(&it.key)).take(COMPARED_MAX).collect()
         };
         for (last, object) in unknown {
@@ -67,14 +67,14 @@ impl Archiver {
             }
         }
         // Only now: after a failure of the store, the next inspection compares the same objects.
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = listed;
+        *self.known.lock() = listed;
         Ok(())
     }
 
     /// Closes the fence if the cluster lacks the archived entry `index`. Its machines have then gone back in time while they ran.
     pub(super) async fn ensure_has(&self, index: u64) -> anyhow::Result<()> {
         // Another leader may have archived the entry.
-        self.raft.barrier(Instant::now() + PATIENCE).await?;
+        self.raft.barrier(Instant::now() + LEADER_WAIT).await?;
         let applied = self.raft.status().applied_index;
         if applied < index { Err(self.diverged(applied + 1)) } else { Ok(()) }
     }

@@ -2,12 +2,12 @@
 
 use super::{Shared, failed};
 use crate::blobstore::{Deleted, Error, Key};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs, io,
     panic::resume_unwind,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     thread,
 };
 
@@ -23,7 +23,7 @@ impl Shared {
         }
         let threads = THREADS.min(folders.len());
         let left = Mutex::new(folders.into_iter());
-        let next = || left.lock().unwrap_or_else(PoisonError::into_inner).next();
+        let next = || left.lock().next();
         let work = || {
             let mut deleted = Vec::new();
             while let Some((folder, keys)) = next() {

@@ -4,13 +4,14 @@
 //! Direct I/O needs aligned buffers. Their number is limited and they are reused; an object that gets none is written through
 //! the cache.
 
+use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use std::{
     fs::{File, OpenOptions},
     io,
     os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::Path,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -59,8 +60,8 @@ impl Pool {
         Some(Seat { pool: self.clone(), _permit: permit })
     }
 
-    fn free(&self) -> std::sync::MutexGuard<'_, Vec<Memory>> {
-        self.free.lock().unwrap_or_else(PoisonError::into_inner)
+    fn free(&self) -> parking_lot::MutexGuard<'_, Vec<Memory>> {
+        self.free.lock()
     }
 }
 

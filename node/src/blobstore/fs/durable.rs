@@ -1,8 +1,8 @@
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::HashSet,
     fs, io,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard},
 };
 
 /// Maximum number of folders remembered as durable. Beyond that, all are forgotten and synced once more.
@@ -80,7 +80,7 @@ impl Folders {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashSet<PathBuf>> {
-        self.durable.lock().expect("no holder panics")
+        self.durable.lock()
     }
 }
 

@@ -2,12 +2,13 @@
 //! between the copy from the page cache and the copy into the socket.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rustix::io::{Errno, ReadWriteFlags};
 use std::{
     fs::File,
     io::{self, IoSliceMut},
     os::unix::fs::FileExt as _,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// Size of a piece in bytes.
@@ -30,7 +31,7 @@ pub(super) struct Piece {
 impl Pieces {
     /// An empty piece for up to `wanted` bytes.
     pub(super) fn piece(&self, wanted: u64) -> Piece {
-        let reused = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let reused = self.0.lock().pop();
         let memory = reused.unwrap_or_else(|| vec![0; PIECE].into_boxed_slice());
         let wanted = usize::try_from(wanted).unwrap_or(PIECE).min(PIECE);
         Piece { memory, wanted, filled: 0, home: self.clone() }
@@ -89,7 +90,7 @@ impl AsRef<[u8]> for Piece {
 
 impl Drop for Piece {
     fn drop(&mut self) {
-        let mut kept = self.home.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.home.0.lock();
         if kept.len() < KEPT_MAX {
             kept.push(std::mem::take(&mut self.memory));
         }

@@ -3,7 +3,8 @@
 use super::outside::noted;
 use super::*;
 use crate::telemetry::LogWriter;
-use std::{io::Write, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{io::Write, time::Duration};
 use tokio::io::AsyncWriteExt;
 
 /// Collects the lines.
@@ -12,7 +13,7 @@ struct Sink(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Sink {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
+        self.0.lock().extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -44,7 +45,7 @@ impl Logged {
     /// The lines so far.
     fn lines(&self) -> Vec<String> {
         self.log.flush(Duration::from_secs(10));
-        String::from_utf8(self.sink.0.lock().unwrap().clone()).unwrap().lines().map(str::to_owned).collect()
+        String::from_utf8(self.sink.0.lock().clone()).unwrap().lines().map(str::to_owned).collect()
     }
 
     /// Waits for a line that contains all of `words`, and returns the first one.

@@ -4,7 +4,7 @@ use super::*;
 use crate::auth::{Htpasswd, Passwords, Policy, Right, Rule, Who};
 use crate::config;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use prometheus_client::registry::Registry as Figures;
+use prometheus_client::registry::Registry as MetricsRegistry;
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -44,7 +44,7 @@ impl Audited {
         let audits = (0..nodes).map(|node| {
             let data = dir.path().join(node.to_string());
             std::fs::create_dir(&data).unwrap();
-            Audit::open(&config::Audit::File(path(dir.path(), node)), &data, &mut Figures::default()).unwrap()
+            Audit::open(&config::Audit::File(path(dir.path(), node)), &data, &mut MetricsRegistry::default()).unwrap()
         });
         let audits: Vec<_> = audits.collect();
         let cluster = Cluster::audited(Access::new(policy, Some(passwords), None), &audits).await;
@@ -369,7 +369,8 @@ async fn each_node_writes_what_it_was_asked() {
 #[tokio::test]
 async fn a_log_that_cannot_be_opened_is_a_mistake_at_the_start() {
     let dir = tempfile::tempdir().unwrap();
-    let opened = Audit::open(&config::Audit::File("/nowhere/audit.json".into()), dir.path(), &mut Figures::default());
+    let opened =
+        Audit::open(&config::Audit::File("/nowhere/audit.json".into()), dir.path(), &mut MetricsRegistry::default());
     assert!(format!("{:#}", opened.err().unwrap()).starts_with("/nowhere/audit.json: "));
 }
 

@@ -9,7 +9,8 @@ use crate::{
 };
 use flotilla_proto::{metadata::CACHE_LEVEL, oci::RepositoryName};
 use futures_util::{FutureExt as _, StreamExt as _, future::join_all, stream};
-use std::{io, sync::Mutex, time::Duration};
+use parking_lot::Mutex;
+use std::{io, time::Duration};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -41,12 +42,12 @@ struct Wires {
 #[async_trait::async_trait]
 impl Nodes for Wires {
     fn live(&self) -> Option<(u64, Vec<u64>)> {
-        let count = self.handlers.lock().unwrap().len() as u64;
+        let count = self.handlers.lock().len() as u64;
         Some((self.me, (0..count).filter(|node| *node != self.me).collect()))
     }
 
     async fn get(&self, node: u64, path: &str) -> io::Result<http::Response<Content>> {
-        let handler = self.handlers.lock().unwrap()[node as usize].clone();
+        let handler = self.handlers.lock()[node as usize].clone();
         Ok(handler(Request::get(path).body(()).unwrap()).await)
     }
 }
@@ -62,8 +63,8 @@ impl World {
             async move {
                 let range = request.headers().get(header::RANGE).map_or("", |range| range.to_str().unwrap());
                 let line = format!("{} {} {range}", request.method(), request.uri().path());
-                seen.lock().unwrap().push(line.trim_end().to_owned());
-                let forced: Option<http::Response<Bytes>> = forced.lock().unwrap().clone();
+                seen.lock().push(line.trim_end().to_owned());
+                let forced: Option<http::Response<Bytes>> = forced.lock().clone();
                 match forced {
                     Some(response) if response.status() == 102 => std::future::pending().await,
                     Some(response) => response.map(|body| Body::Full(Some(body))),
@@ -94,7 +95,7 @@ impl World {
         for me in 0..nodes {
             let proxy = world.open(me);
             let address = serve(&world.cache, Some(proxy.clone()), |front, request| front.handle(request)).await;
-            world.handlers.lock().unwrap().push(proxy.handler());
+            world.handlers.lock().push(proxy.handler());
             world.cache.nodes.push(address);
             world.proxies.push(proxy);
         }
@@ -116,7 +117,7 @@ impl World {
     fn force(&self, status: u16, fields: &[(&str, &str)], body: &'static str) {
         let response =
             fields.iter().fold(http::Response::builder(), |response, (name, value)| response.header(*name, *value));
-        *self.forced.lock().unwrap() = Some(response.status(status).body(body.into()).unwrap());
+        *self.forced.lock() = Some(response.status(status).body(body.into()).unwrap());
     }
 
     /// Lets time pass, with the work of the first node before and after it.
@@ -129,7 +130,7 @@ impl World {
 
     /// Transfers of content from the upstream since the last call.
     fn transfers(&self) -> Vec<String> {
-        let seen = std::mem::take(&mut *self.seen.lock().unwrap());
+        let seen = std::mem::take(&mut *self.seen.lock());
         let mut transfers: Vec<_> = seen.into_iter().filter(|line| line.starts_with("GET /v2/team/")).collect();
         transfers.sort_unstable();
         transfers
@@ -227,7 +228,7 @@ async fn a_transfer_from_a_node_that_fails_continues_at_the_upstream() {
         }
         .boxed()
     });
-    world.handlers.lock().unwrap().push(failing);
+    world.handlers.lock().push(failing);
     world.pull("team/app", &layer).await;
     let transfers = world.transfers();
     assert!(transfers[0].ends_with("bytes=50000-199999"), "{transfers:?}");
@@ -250,7 +251,7 @@ async fn a_tag_follows_the_upstream_and_is_served_while_this_refuses_requests() 
         assert_eq!(found.field("docker-content-digest"), last);
         assert!(found.field("warning").starts_with("110 "), "{:?}", found.fields);
     }
-    assert_eq!(world.seen.lock().unwrap().len(), 1, "the upstream got requests after its refusal");
+    assert_eq!(world.seen.lock().len(), 1, "the upstream got requests after its refusal");
 }
 
 #[tokio::test]
@@ -271,7 +272,7 @@ async fn a_tag_is_cached_even_if_its_manifest_was_requested_by_digest() {
 async fn nodes_only_exchange_images_that_have_the_same_name_on_both() {
     let world = World::start(1, "").await;
     let (digest, _) = world.upstream.push_image("team/app", "v1", b"layer").await;
-    let handler = world.handlers.lock().unwrap()[0].clone();
+    let handler = world.handlers.lock()[0].clone();
     for (name, status) in [(format!("{}/team/app", world.prefix), 200), ("team/app".to_owned(), 503)] {
         let request = Request::get(format!("/manifests/{digest}/0/{name}")).body(()).unwrap();
         assert_eq!(handler(request).await.status().as_u16(), status, "{name}");
@@ -435,7 +436,7 @@ async fn a_pause_doubles_until_the_upstream_permits_pulls_again() {
         for _ in 0..2 {
             Limits::new(world.proxies[0].clone()).pass(&CancellationToken::new()).await.unwrap();
         }
-        assert_eq!(*world.seen.lock().unwrap(), ["HEAD /v2/team/app/manifests/v1"]);
+        assert_eq!(*world.seen.lock(), ["HEAD /v2/team/app/manifests/v1"]);
         assert_eq!(pause().map(|pause| pause.pause_ms >= 2 * before), remaining.starts_with('0').then_some(true));
     }
 }
@@ -463,7 +464,7 @@ async fn further_pulls_are_counted_and_do_not_change_the_state() {
         assert!(page.contains(&format!("registry_proxy_{figure}\n")), "{figure}: {page}");
     }
     let manifest = world.upstream.get("/v2/team/app/manifests/v1").await.expect(200).body.len();
-    let asked = world.seen.lock().unwrap().len();
+    let asked = world.seen.lock().len();
     for figure in [
         format!("saved_bytes_total {}", 3 * (manifest + 5)),
         format!(r#"upstream_requests_total{{result="ok"}} {asked}"#),

@@ -283,8 +283,8 @@ impl Check<'_> {
         let mut held = waits || manifest.tags > 0 || repository.draining;
         held = held || count(self.tables, Table::Parent, &[id, digest])? > 0;
         if let Some(subject) = &manifest.subject {
-            // Referrers of a removed manifest in `Bereaved` will be queued by a later sweep.
-            for table in [Table::Manifest, Table::Bereaved] {
+            // Referrers of a removed manifest in `LostSubjects` will be queued by a later sweep.
+            for table in [Table::Manifest, Table::LostSubjects] {
                 held = held || self.tables.get(&key(table, &[id, subject]))?.is_some();
             }
         }
@@ -314,7 +314,7 @@ impl Check<'_> {
         self.mirrors(&of)?;
         self.mirrors(&tags_due)?;
         let ids: BTreeSet<_> = self.repositories()?.into_iter().map(|repository| repository.id).collect();
-        for table in [Table::Trash, Table::TrashTag, Table::Bereaved] {
+        for table in [Table::Trash, Table::TrashTag, Table::LostSubjects] {
             let mut known = true;
             each_pair(self.tables, table, &[], |entry, _| {
                 known &= entry.get(..16).is_some_and(|id| ids.contains(id));

@@ -51,7 +51,7 @@ pub(crate) enum Table {
     /// mono, repository, digest → nothing: manifests without a tag since then
     Untagged = 0x37,
     /// repository, removed digest → last queued referrer, if any: not all of its referrers are queued yet
-    Bereaved = 0x38,
+    LostSubjects = 0x38,
     /// repository, digest → `Trashed`
     Trash = 0x39,
     /// repository, digest → the manifest's bytes

@@ -160,7 +160,7 @@ impl Machine<'_> {
             budget.spend(3);
         }
         while !budget.spent() {
-            let Some((entry, _)) = scan(&*self.tables, Table::Bereaved, &[id], 1)?.pop() else { break };
+            let Some((entry, _)) = scan(&*self.tables, Table::LostSubjects, &[id], 1)?.pop() else { break };
             self.delete(&entry)?;
             budget.spend(1);
         }

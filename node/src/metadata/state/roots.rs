@@ -124,7 +124,7 @@ impl Machine<'_> {
             self.lose(repository, child)?;
         }
         if !scan(&*self.tables, Table::Referrer, &[repository, digest], 1)?.is_empty() {
-            self.mark(&key(Table::Bereaved, &[repository, digest]))?;
+            self.mark(&key(Table::LostSubjects, &[repository, digest]))?;
         }
         Ok(())
     }
@@ -211,7 +211,7 @@ impl Machine<'_> {
     fn tell_referrers(&mut self, limit: usize) -> Result<usize, TablesError> {
         let mut told = 0;
         while told < limit {
-            let Some((entry, cursor)) = scan(&*self.tables, Table::Bereaved, &[], 1)?.pop() else { break };
+            let Some((entry, cursor)) = scan(&*self.tables, Table::LostSubjects, &[], 1)?.pop() else { break };
             let (repository, digest) = entry[1..].split_at_checked(16).ok_or_else(|| damaged("bereaved", &entry))?;
             let prefix = key(Table::Referrer, &[repository, digest]);
             let start = if cursor.is_empty() { prefix.clone() } else { super::keys::after(cursor) };

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     metadata::local::LocalStore,
-    proxy::{Names, PATIENCE, Place},
+    proxy::{Names, Place, UPSTREAM_WAIT},
 };
 use http::Method;
 use std::future::{pending, ready};
@@ -62,7 +62,7 @@ async fn a_client_that_waits_is_served_if_a_long_outage_ends() {
             sleep(RETRY).await;
         }
     };
-    timeout(PATIENCE, served).await.unwrap();
+    timeout(UPSTREAM_WAIT, served).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

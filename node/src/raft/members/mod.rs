@@ -18,7 +18,7 @@ use crate::{
 };
 use flotilla_proto::{
     metadata::{VOTERS_LEVEL, VOTERS_MAX},
-    wire::{cluster as wire, metadata as words},
+    wire::{cluster as wire, metadata as meta},
 };
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use openraft::{ChangeMembers, RaftMetrics, ServerState, async_runtime::watch::WatchReceiver as _, raft::Precondition};
@@ -302,7 +302,7 @@ impl Task {
         }
     }
 
-    fn state(&self) -> words::Cluster {
+    fn state(&self) -> meta::Cluster {
         self.replica.state.view().and_then(|view| view.cluster()).unwrap_or_default()
     }
 
@@ -313,7 +313,7 @@ impl Task {
             return;
         }
         let count = u32::try_from(count).unwrap_or(VOTERS_MAX).min(VOTERS_MAX);
-        let command = Command::SetVoters(words::SetVoters { count, first: true });
+        let command = Command::SetVoters(meta::SetVoters { count, first: true });
         if let Err(error) = propose::write_command(&self.replica, command).await {
             tracing::debug!(%error, "the number of voters could not be recorded; it will be tried again");
         }
@@ -413,7 +413,7 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
     if !is_settled(&metrics) || node_id != 0 {
         return Ok(None);
     }
-    let allocate = Command::AllocateNodeId(words::AllocateNodeId { disk_id: caller.disk_id.to_bytes() });
+    let allocate = Command::AllocateNodeId(meta::AllocateNodeId { disk_id: caller.disk_id.to_bytes() });
     let id = match propose::write_command(replica, allocate).await.map_err(|error| error.to_string())? {
         Some(Outcome::NodeIdAllocated(allocated)) => allocated.node_id,
         Some(_) => return Err("no node id was allocated".to_owned()),

@@ -4,11 +4,8 @@ use crate::raft::{
     quorum,
     types::{LogId, Membership, Vote},
 };
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeSet, time::Duration};
 
 /// Longest wait for a vote, and for the end of another node's election.
 pub const VOTE_WAIT_MAX: Duration = Duration::from_secs(30);
@@ -29,7 +26,7 @@ struct Campaign {
 impl Ballots {
     /// Records that `voter` has granted `vote` to a log that ends with `last`.
     pub fn note(&self, vote: Vote, last: Option<LogId>, voter: u64, is_late: bool) {
-        let mut campaign = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut campaign = self.0.lock();
         campaign.take_if(|campaign| campaign.vote < vote);
         let voters = || BTreeSet::from([vote.leader_id.node_id]);
         let campaign = campaign.get_or_insert_with(|| Campaign { vote, last, voters: voters(), has_late: false });
@@ -41,7 +38,7 @@ impl Ballots {
 
     /// End of the candidate's log, if the campaign for `vote` was won with late votes. Returns it only once.
     pub fn take_won(&self, vote: Vote, members: &Membership) -> Option<Option<LogId>> {
-        let mut campaign = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut campaign = self.0.lock();
         let won = campaign.take_if(|campaign| {
             campaign.has_late
                 && campaign.vote == vote

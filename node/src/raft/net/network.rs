@@ -35,12 +35,8 @@ use openraft::{
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
-use std::{
-    collections::VecDeque,
-    future::Future,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, future::Future, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
@@ -189,7 +185,7 @@ impl NetStreamAppend<TypeConfig> for Client {
             let (sent, confirmations) = (open.clone(), self.confirmations.clone());
             let requests = input.map(move |request| {
                 let stamp = (request.vote.leader_id.term, confirmations.round());
-                sent.lock().unwrap_or_else(PoisonError::into_inner).push_back(stamp);
+                sent.lock().push_back(stamp);
                 append_to_wire(&request)
             });
             let mut client = self.raft(self.lane)?;
@@ -199,7 +195,7 @@ impl NetStreamAppend<TypeConfig> for Client {
                 let (open, _ends) = (open.clone(), &ends);
                 async move {
                     let mut answers = answers?;
-                    let open = || open.lock().unwrap_or_else(PoisonError::into_inner);
+                    let open = || open.lock();
                     let answer = loop {
                         let is_idle = open().is_empty();
                         match tokio::time::timeout(limit, answers.message()).await {

@@ -10,10 +10,10 @@ use flotilla_proto::wire::cluster::{forward_client::ForwardClient, join_client::
 use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use std::{
     collections::HashMap,
     io,
-    sync::{Mutex, PoisonError},
     task::{Context, Poll},
     time::Duration,
 };
@@ -174,7 +174,7 @@ impl Peers {
             tls.changed().await;
             tokio::time::sleep(RENEWAL_DELAY).await;
             // Calls in progress end on their old connections.
-            self.channels.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            self.channels.lock().clear();
             self.renewed.send_replace(());
         }
     }
@@ -198,7 +198,7 @@ impl Peers {
     /// Connection to `address` for `lane`. It connects on first use and reconnects after a failure.
     pub fn channel(&self, address: &str, lane: Lane) -> Result<Channel, Status> {
         let key = (address.to_owned(), lane);
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&key) {
             return Ok(channel.clone());
         }
@@ -220,14 +220,14 @@ impl Peers {
 
     /// Records the address at which a member was found.
     pub fn place(&self, node_id: u64, address: &str) {
-        let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.addresses.lock();
         address.clone_into(&mut addresses.entry(node_id).or_default().current);
     }
 
     /// Current address of a member, which has the address `listed` in the membership. If the member was found at another one, that
     /// one counts until the membership changes.
     pub fn locate(&self, node_id: u64, listed: &str) -> String {
-        let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.addresses.lock();
         let place = addresses.entry(node_id).or_default();
         let before = place.listed.replace(listed.to_owned());
         if place.current.is_empty() || before.is_some_and(|before| before != listed) {
@@ -238,7 +238,7 @@ impl Peers {
 
     /// Last known address of a member.
     pub fn address_of(&self, node_id: u64) -> Option<String> {
-        let addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let addresses = self.addresses.lock();
         addresses.get(&node_id).map(|place| place.current.clone())
     }
 

@@ -29,7 +29,7 @@ use crate::{
         types::{Entry, LogId, NodeInfo},
     },
 };
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
 use plan::Plan;
 use std::{
@@ -56,11 +56,11 @@ pub struct Found {
     /// Time of the last change in Unix milliseconds.
     pub changed_ms: u64,
     /// Identity of the blob store.
-    pub store: Option<words::Store>,
+    pub store: Option<meta::Store>,
 }
 
 /// Identity of a new cluster and its store.
-pub fn new_store() -> words::Store {
+pub fn new_store() -> meta::Store {
     Plan::new().store()
 }
 
@@ -168,7 +168,7 @@ impl Survivor {
     }
 
     /// Identity that the store gets, if a recovery has begun.
-    pub fn planned(&self) -> Option<words::Store> {
+    pub fn planned(&self) -> Option<meta::Store> {
         self.plan.as_ref().map(Plan::store)
     }
 
@@ -180,7 +180,7 @@ impl Survivor {
     /// Begins the recovery, or continues an earlier one. From now on the node does not start before [`Survivor::finish`]. Returns
     /// the identity for the marker of the store, which must be written before the next step. `replaced` is the cluster id and the
     /// incarnation of another recovered node that owns the store now.
-    pub fn begin(&mut self, replaced: Option<(String, String)>) -> Result<words::Store, Error> {
+    pub fn begin(&mut self, replaced: Option<(String, String)>) -> Result<meta::Store, Error> {
         let mut plan = self.plan.clone().unwrap_or_else(Plan::new);
         if self.plan.is_none() || replaced.is_some() {
             replaced.into_iter().for_each(|place| plan.replace(place));

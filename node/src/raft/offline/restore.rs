@@ -25,7 +25,7 @@ use flotilla_proto::{
     metadata::FEATURE_LEVEL,
     wire::{
         cluster::{self as wire, snapshot_chunk::Part},
-        metadata as words,
+        metadata as meta,
     },
 };
 use std::{
@@ -164,7 +164,7 @@ impl Restored {
     }
 
     /// Index of the last applied entry, and the record of the cluster. Fails if a newer version has written the state.
-    pub fn position(&self) -> Result<(u64, words::Cluster), Error> {
+    pub fn position(&self) -> Result<(u64, meta::Cluster), Error> {
         let (index, cluster) =
             self.read(|view| Ok((view.position.applied.map_or(0, |id| id.index), view.cluster()?)))?;
         if cluster.feature_level > FEATURE_LEVEL {
@@ -206,9 +206,9 @@ impl Restored {
     /// the cluster.
     pub fn hand_over(
         &mut self,
-        store: words::Store,
+        store: meta::Store,
         me: NodeInfo,
-        finish: impl FnOnce(&mut words::Cluster),
+        finish: impl FnOnce(&mut meta::Cluster),
     ) -> Result<(), Error> {
         let cluster_id = store.cluster_id.clone();
         let change = || {

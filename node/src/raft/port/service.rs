@@ -149,7 +149,7 @@ impl Peer {
         let last_log_id = request.last_log_id.as_ref().map(log_id_from_wire);
         let mut candidate = VoteRequest::<TypeConfig>::new(vote_from_wire(request.vote.as_ref())?, last_log_id);
         candidate.leadership_transfer = request.leader_transfer;
-        let answer: VoteResponse<TypeConfig> = if !replica.agreement.is_complete(last_log_id) {
+        let answer: VoteResponse<TypeConfig> = if !replica.agreement.committed().admits(last_log_id) {
             // The candidate lacks entries known to be committed. With intact disks, it would not win the election anyway.
             let vote = replica.raft.metrics().borrow_watched().vote;
             VoteResponse::new(vote, None, false)

@@ -10,7 +10,7 @@ use flotilla_proto::{
     metadata::{changes::Archive, secret::erase_secrets},
     wire::{
         cluster::{self as wire, entry::Payload},
-        metadata as words,
+        metadata as meta,
     },
 };
 use prost::Message as _;
@@ -56,16 +56,16 @@ impl Archived {
 
 /// True for an encoded `Operation` that changes what clients can pull.
 pub(crate) fn is_awaited(operation: &Bytes) -> bool {
-    words::Operation::decode(operation.clone()).is_ok_and(changes_content)
+    meta::Operation::decode(operation.clone()).is_ok_and(changes_content)
 }
 
 /// True for a log entry with such an operation.
 pub(crate) fn has_awaited(entry: &wire::Entry) -> bool {
     let Some(Payload::Normal(batch)) = &entry.payload else { return false };
-    words::Batch::decode(batch.clone()).is_ok_and(|batch| batch.operations.into_iter().any(changes_content))
+    meta::Batch::decode(batch.clone()).is_ok_and(|batch| batch.operations.into_iter().any(changes_content))
 }
 
-fn changes_content(operation: words::Operation) -> bool {
+fn changes_content(operation: meta::Operation) -> bool {
     operation.command.and_then(|command| command.kind).is_some_and(|kind| kind.row().archive == Archive::Awaited)
 }
 
@@ -74,7 +74,7 @@ pub struct StateCopy {
     /// Last entry that the state contains.
     pub last: wire::LogId,
     /// Record of the cluster, with the replicated time and the wall time of the state.
-    pub cluster: words::Cluster,
+    pub cluster: meta::Cluster,
     chunks: Chunks,
     // Dropped last: this may delete the file.
     _view: SnapshotView,

@@ -10,9 +10,10 @@ use openraft::{
     async_runtime::watch::WatchReceiver as _,
     errors::{LinearizableReadError, RaftError},
 };
+use parking_lot::Mutex;
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -47,7 +48,7 @@ struct Turn<'a>(&'a Arc<Barrier>);
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        let mut queue = self.0.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.0.queue.lock();
         if queue.waiting.is_empty() {
             queue.running = false;
             return;
@@ -106,7 +107,7 @@ impl Barrier {
     /// Runs a round, or waits for the next one if a round is running.
     async fn join_round(self: &Arc<Self>) -> Result<(), AttemptError> {
         let next = {
-            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.queue.lock();
             if !queue.running {
                 queue.running = true;
                 None
@@ -128,7 +129,7 @@ impl Barrier {
     /// Runs one round for all waiting readers.
     async fn serve_waiting(self: &Arc<Self>) {
         let _turn = Turn(self);
-        let waiting = std::mem::take(&mut self.queue.lock().unwrap_or_else(PoisonError::into_inner).waiting);
+        let waiting = std::mem::take(&mut self.queue.lock().waiting);
         let result = self.round().await;
         for reader in waiting {
             // Sending fails if the reader has given up.

@@ -19,7 +19,6 @@ use crate::raft::{
     storage::{history::History, state_machine::files},
     types::{NodeInfo, StoredMembership},
 };
-use agreement::lock;
 use committed::Committed;
 use flotilla_proto::wire::cluster as wire;
 use futures_util::future::join_all;
@@ -87,12 +86,12 @@ async fn ask(
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, client.compare(request)).await.ok()?;
     // A refused connection is a response too: the network works, and only that node has stopped.
     if answer.as_ref().err().is_none_or(is_refusal) {
-        *lock(&agreement.contact) = Some(Instant::now());
+        *agreement.contact.lock() = Some(Instant::now());
     }
     if let Err(status) = &answer
         && status.code() == Code::PermissionDenied
     {
-        *lock(&agreement.refused) = Some((Instant::now(), status.message().to_owned()));
+        *agreement.refused.lock() = Some((Instant::now(), status.message().to_owned()));
     }
     let answer = answer.ok()?.into_inner();
     // This process may have been paused.
@@ -156,7 +155,7 @@ pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
             Err(error) => return failed(error.to_string()),
         };
         match agreement.weigh(&replica.me, &membership, &history, &heard) {
-            Some(true) => *lock(&agreement.at) = Some(Instant::now()),
+            Some(true) => *agreement.at.lock() = Some(Instant::now()),
             Some(false) => {
                 let dir = opened.dir.join("state");
                 // If this fails, the comparison at the next start can still find the difference.

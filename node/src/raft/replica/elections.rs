@@ -25,7 +25,7 @@ pub async fn watch(replica: Arc<Replica>) {
             if std::mem::replace(&mut vote, latest) != latest {
                 voted = Instant::now();
             }
-            let is_behind = log.get_log_state().await.is_ok_and(|log| log.last_log_id < known);
+            let is_behind = log.get_log_state().await.is_ok_and(|log| !known.admits(log.last_log_id));
             // A removed node would ask for votes forever, and fill the logs of all nodes.
             let is_member = replica.agreement.expelled().is_none();
             let has_waited = voted.elapsed().min(replica.leaderless()) >= patience(&replica);

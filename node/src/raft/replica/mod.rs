@@ -5,6 +5,7 @@ pub(super) mod barrier;
 pub(super) mod compare;
 pub(super) mod elections;
 pub(super) mod handover;
+pub(super) mod old_disk;
 pub(super) mod opened;
 pub(super) mod propose;
 pub(crate) mod step;

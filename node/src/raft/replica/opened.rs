@@ -14,15 +14,16 @@ use crate::raft::{
 };
 use flotilla_proto::{
     metadata::FEATURE_LEVEL,
-    wire::metadata::{self as words, command::Kind},
+    wire::metadata::{self as meta, command::Kind},
 };
 use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
+use parking_lot::Mutex;
 use prost::Message as _;
 use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError, atomic::AtomicBool},
+    sync::atomic::AtomicBool,
 };
 
 /// File that exists in the data directory while Raft runs.
@@ -41,7 +42,7 @@ pub struct Opened {
     /// The members at the start.
     pub membership: StoredMembership,
     /// Record of the blob store at the start, if the cluster has written its marker.
-    pub store: Option<words::Store>,
+    pub store: Option<meta::Store>,
     /// True once the archive has no objection to this log.
     pub is_checked: AtomicBool,
     /// True if the last process with this directory did not stop softly, or if the directory was copied while it ran.
@@ -91,7 +92,7 @@ impl Opened {
 
     /// Records a call of another member.
     pub fn note_caller(&self, node: u64) {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner).insert(node);
+        self.callers.lock().insert(node);
     }
 
     /// Records that Raft runs, or has stopped. After a failure, the next start only takes longer, or misses that it is a copy.
@@ -104,12 +105,12 @@ impl Opened {
     pub fn was_called_by_newer(&self) -> bool {
         let is_newer =
             |id: &u64| self.membership.membership().get_node(id).is_none() && !was_removed(&self.membership, *id);
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner).iter().any(is_newer)
+        self.callers.lock().iter().any(is_newer)
     }
 
     /// True if `node` has reached this process.
     pub fn was_called_by(&self, node: u64) -> bool {
-        self.callers.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+        self.callers.lock().contains(&node)
     }
 }
 
@@ -117,8 +118,8 @@ impl Opened {
 fn read_ahead(
     log: &LogStore,
     position: Position,
-    mut store: Option<words::Store>,
-) -> io::Result<(StoredMembership, Option<words::Store>)> {
+    mut store: Option<meta::Store>,
+) -> io::Result<(StoredMembership, Option<meta::Store>)> {
     let (mut membership, mut next) = (position.membership, position.applied.map_or(0, |id| id.index + 1));
     loop {
         let page = log.page(next, u64::MAX)?;
@@ -140,12 +141,12 @@ fn read_ahead(
 }
 
 /// Applies the commands of an entry that concern the record of the blob store.
-pub(crate) fn note_store(store: &mut Option<words::Store>, proposal: Proposal) {
-    let operations = words::Batch::decode(proposal.0).unwrap_or_default().operations;
+pub(crate) fn note_store(store: &mut Option<meta::Store>, proposal: Proposal) {
+    let operations = meta::Batch::decode(proposal.0).unwrap_or_default().operations;
     for kind in operations.into_iter().filter_map(|operation| operation.command?.kind) {
         match (kind, &mut *store) {
-            (Kind::CreateStore(words::CreateStore { cluster_id, incarnation, token }), None) => {
-                *store = Some(words::Store { cluster_id, incarnation, token, ..Default::default() });
+            (Kind::CreateStore(meta::CreateStore { cluster_id, incarnation, token }), None) => {
+                *store = Some(meta::Store { cluster_id, incarnation, token, ..Default::default() });
             }
             (Kind::MarkStore(mark), Some(store)) => store.marked |= store.token == mark.token,
             _ => {}

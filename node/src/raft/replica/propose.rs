@@ -14,7 +14,7 @@ use crate::{
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flotilla_proto::{
     metadata::operation,
-    wire::{cluster as wire, metadata as words},
+    wire::{cluster as wire, metadata as meta},
 };
 use openraft::errors::{ClientWriteError, RaftError};
 use prost::Message as _;
@@ -84,7 +84,7 @@ struct Change {
 fn new_operation(replica: &Replica, request: Option<RequestInfo>, command: Command) -> Bytes {
     let request_id = Bytes::copy_from_slice(uuid::Uuid::now_v7().as_bytes());
     let operation = operation(request_id, replica.wall_ms(), command);
-    words::Operation { request, ..operation }.encode_to_vec().into()
+    meta::Operation { request, ..operation }.encode_to_vec().into()
 }
 
 /// Fails if the feature level of the cluster is too low for the command.
@@ -395,7 +395,7 @@ fn batch_of(operations: &[Bytes]) -> Bytes {
 }
 
 fn decode(outcome: &Bytes) -> Result<Outcome, Error> {
-    let outcome = words::Outcome::decode(outcome.clone()).map_err(storage_error)?;
+    let outcome = meta::Outcome::decode(outcome.clone()).map_err(storage_error)?;
     outcome.kind.ok_or_else(|| storage_error("unknown outcome: this version is too old"))
 }
 
@@ -430,16 +430,16 @@ mod tests {
 
     #[test]
     fn a_batch_is_the_concatenation_of_its_encoded_operations() {
-        let operation = |id: u8| words::Operation {
+        let operation = |id: u8| meta::Operation {
             request_id: Bytes::copy_from_slice(&[id; 16]),
             proposed_wall: 7,
-            command: Some(words::Command { kind: Some(Command::Tick(words::Tick { elapsed_ms: 1, term: 2 })) }),
+            command: Some(meta::Command { kind: Some(Command::Tick(meta::Tick { elapsed_ms: 1, term: 2 })) }),
             request: None,
         };
         let encoded = [operation(1), operation(2)].map(|operation| Bytes::from(operation.encode_to_vec()));
-        let batch = words::Batch { operations: vec![operation(1), operation(2)] };
+        let batch = meta::Batch { operations: vec![operation(1), operation(2)] };
         assert_eq!(batch_of(&encoded), batch.encode_to_vec());
-        let changed = words::Operation::decode(with_time(&encoded[0], 3)).unwrap();
-        assert_eq!(changed, words::Operation { proposed_wall: 3, ..operation(1) });
+        let changed = meta::Operation::decode(with_time(&encoded[0], 3)).unwrap();
+        assert_eq!(changed, meta::Operation { proposed_wall: 3, ..operation(1) });
     }
 }

@@ -59,7 +59,7 @@ async fn campaign(replica: &Replica, vote: Vote) {
         sleep(replica.options.heartbeat).await;
     }
     let log = replica.log.clone().get_log_state().await;
-    let is_complete = log.is_ok_and(|log| replica.agreement.is_complete(log.last_log_id));
+    let is_complete = log.is_ok_and(|log| replica.agreement.committed().admits(log.last_log_id));
     if is_complete && silent_leader(replica) == Some(vote) {
         _ = replica.raft.trigger().elect(true).await;
     }

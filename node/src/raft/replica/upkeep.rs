@@ -4,7 +4,7 @@ use super::{Replica, compare, propose};
 use crate::metadata::Command;
 use flotilla_proto::{
     metadata::{FEATURE_LEVEL, NODE_ID_BASE},
-    wire::metadata as words,
+    wire::metadata as meta,
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{sync::Arc, time::Duration};
@@ -31,7 +31,7 @@ pub(crate) async fn tick(replica: Arc<Replica>) {
             };
             if let Some(elapsed) = due {
                 let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
-                let tick = propose::bare_batch(&replica, Command::Tick(words::Tick { elapsed_ms, term }));
+                let tick = propose::bare_batch(&replica, Command::Tick(meta::Tick { elapsed_ms, term }));
                 if replica.raft.write(tick).with_leader(leader.to_committed_leader_id()).await.is_err() {
                     return;
                 }
@@ -70,7 +70,7 @@ pub(crate) async fn raise_feature_level(replica: &Replica, auto: bool) {
     if now.is_none_or(|now| now.max(1) >= known) {
         return;
     }
-    let raise = Command::RaiseFeatureLevel(words::RaiseFeatureLevel { level: known });
+    let raise = Command::RaiseFeatureLevel(meta::RaiseFeatureLevel { level: known });
     match propose::write_command(replica, raise).await {
         Ok(Some(_)) => tracing::info!("all nodes support feature level {known}: the cluster uses it from now on"),
         Ok(None) => {}

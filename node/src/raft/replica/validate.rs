@@ -4,15 +4,15 @@
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::{FEATURE_LEVEL, changes::Proposer},
-    wire::metadata as words,
+    wire::metadata as meta,
 };
+use meta::command::Kind;
 use prost::Message as _;
-use words::command::Kind;
 
 /// Checks an encoded `Operation` proposed by another node. Only the leader itself may propose some of the commands.
 /// Returns the time of the proposal.
 pub fn operation(bytes: &Bytes) -> Result<u64, String> {
-    let operation = words::Operation::decode(bytes.clone()).map_err(|error| format!("not an operation: {error}"))?;
+    let operation = meta::Operation::decode(bytes.clone()).map_err(|error| format!("not an operation: {error}"))?;
     match kind(&operation)? {
         kind if kind.row().proposer == Proposer::Leader => Err("only the leader may propose this command".into()),
         kind => check_level(kind).map(|()| operation.proposed_wall),
@@ -21,7 +21,7 @@ pub fn operation(bytes: &Bytes) -> Result<u64, String> {
 
 /// Checks an encoded `Batch` sent by the leader.
 pub fn batch(bytes: &Bytes) -> Result<(), String> {
-    let batch = words::Batch::decode(bytes.clone()).map_err(|error| format!("not a batch: {error}"))?;
+    let batch = meta::Batch::decode(bytes.clone()).map_err(|error| format!("not a batch: {error}"))?;
     batch.operations.iter().try_for_each(|operation| check_level(kind(operation)?))
 }
 
@@ -35,7 +35,7 @@ fn check_level(kind: &Kind) -> Result<(), String> {
     }
 }
 
-fn kind(operation: &words::Operation) -> Result<&Kind, String> {
+fn kind(operation: &meta::Operation) -> Result<&Kind, String> {
     let kind = operation.command.as_ref().and_then(|command| command.kind.as_ref());
     kind.ok_or_else(|| "this version does not know the command".to_owned())
 }
@@ -47,17 +47,17 @@ mod tests {
 
     #[test]
     fn what_some_node_could_not_apply_is_refused() {
-        let touch = Kind::TouchSession(words::TouchSession { session_id: Bytes::new(), idle_ms: 1 });
-        let [known, tick] = [touch, Kind::Tick(words::Tick { elapsed_ms: 1, term: 1 })]
+        let touch = Kind::TouchSession(meta::TouchSession { session_id: Bytes::new(), idle_ms: 1 });
+        let [known, tick] = [touch, Kind::Tick(meta::Tick { elapsed_ms: 1, term: 1 })]
             .map(|command| with(Bytes::from_static(&[1; 16]), 0, command));
-        let encoded = |operation: &words::Operation| Bytes::from(operation.encode_to_vec());
+        let encoded = |operation: &meta::Operation| Bytes::from(operation.encode_to_vec());
         assert_eq!(operation(&encoded(&known)), Ok(0));
         assert!(operation(&encoded(&tick)).is_err());
         // Field 3 is the command, and no command has field number 4000.
         for bytes in [&[0x1a, 4, 0x82, 0xfa, 0x01, 0][..], &[], &[0xff; 3]] {
             assert!(operation(&Bytes::copy_from_slice(bytes)).is_err(), "{bytes:?}");
         }
-        let raise = |level| with(Bytes::new(), 0, Kind::RaiseFeatureLevel(words::RaiseFeatureLevel { level }));
+        let raise = |level| with(Bytes::new(), 0, Kind::RaiseFeatureLevel(meta::RaiseFeatureLevel { level }));
         for (operation, good) in
             [(known, true), (tick, true), (raise(FEATURE_LEVEL), true), (raise(FEATURE_LEVEL + 1), false)]
         {

@@ -13,7 +13,7 @@ use crate::raft::{
 use async_trait::async_trait;
 use flotilla_proto::wire::{
     cluster::{self as wire, entry::Payload},
-    metadata::{self as words, command::Kind},
+    metadata::{self as meta, command::Kind},
 };
 use futures_util::{StreamExt as _, stream::BoxStream};
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
@@ -30,10 +30,10 @@ const BATCH_BYTES: usize = 8 << 20;
 pub trait Witness: Debug + Send + Sync {
     /// Checks that the cluster with the record `store` may use the blob store, and opens its archive. `None` if there is no
     /// archive.
-    async fn consult(&self, store: &words::Store) -> Result<Option<Testimony>, Objection>;
+    async fn consult(&self, store: &meta::Store) -> Result<Option<Testimony>, Objection>;
 
     /// Fails, with the reason to wait, if another process runs this cluster. Takes seconds.
-    async fn ensure_alone(&self, store: &words::Store) -> Result<(), String>;
+    async fn ensure_alone(&self, store: &meta::Store) -> Result<(), String>;
 }
 
 /// Reason why a node must not start Raft.
@@ -212,9 +212,9 @@ pub(crate) async fn complete(
 fn usable(mut entry: wire::Entry) -> Result<Entry, Failure> {
     if let Some(Payload::Normal(bytes)) = &mut entry.payload {
         validate::batch(bytes).map_err(|_| Failure::Local(Error::Newer("the archive".to_owned())))?;
-        let (mut batch, mut has_keys) = (words::Batch::decode(bytes.clone()).map_err(io::Error::other)?, false);
+        let (mut batch, mut has_keys) = (meta::Batch::decode(bytes.clone()).map_err(io::Error::other)?, false);
         for operation in &mut batch.operations {
-            if let Some(words::Command { kind: Some(Kind::AddTokenKey(key)) }) = &mut operation.command {
+            if let Some(meta::Command { kind: Some(Kind::AddTokenKey(key)) }) = &mut operation.command {
                 key.secret = key.secret.iter().map(|_| rand::random::<u8>()).collect();
                 has_keys = true;
             }
@@ -238,7 +238,7 @@ mod tests {
     fn entries(history: &[(u64, u8)]) -> Vec<wire::Entry> {
         let entry = |(index, (term, content)): (u64, &(u64, u8))| {
             let (key_id, secret) = (Bytes::from(vec![*content; 16]), Bytes::from_static(&[7; 32]));
-            let add = Kind::AddTokenKey(words::AddTokenKey { key_id, secret, rotate_ms: 0, keep_ms: 1 });
+            let add = Kind::AddTokenKey(meta::AddTokenKey { key_id, secret, rotate_ms: 0, keep_ms: 1 });
             let payload = Some(Payload::Normal(batch_of(operation(Bytes::new(), 1, add)).encode_to_vec().into()));
             wire::Entry { log_id: Some(wire::LogId { term: *term, node_id: 1, index }), payload }
         };
@@ -294,7 +294,7 @@ mod tests {
         assert_eq!(examine(&log, None, &archive(&TRUE, 0)).await.unwrap(), Finding::Current);
         assert_eq!(log.read_vote().await.unwrap().map(|vote| vote.leader_id.term), Some(2));
         let Some(Payload::Normal(batch)) = log.entry(4).unwrap().unwrap().payload else { panic!("no batch") };
-        let command = words::Batch::decode(batch).unwrap().operations.remove(0).command.unwrap();
+        let command = meta::Batch::decode(batch).unwrap().operations.remove(0).command.unwrap();
         assert!(
             matches!(command.kind, Some(Kind::AddTokenKey(key)) if key.secret.len() == 32 && !is_erased(&key.secret))
         );

@@ -14,6 +14,7 @@ use crate::raft::{
     quorum,
     replica::{
         compare::{self, Agreement, DIVERGED, Heard},
+        old_disk::first_vote,
         opened::Opened,
         step::{Log, Role, Step, step},
         witness::{self, Failure, Finding, Objection, Testimony, Unread},
@@ -34,9 +35,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::AbortOnDropHandle;
 
 /// Time for which a starting node waits for nodes that do not answer. They may be starting too, or be gone.
-const START_PATIENCE: Duration = Duration::from_secs(2);
+const SILENT_WAIT: Duration = Duration::from_secs(2);
 /// The same before a log is completed from the archive. The missing node may have changes that were not archived yet.
-const COMPLETE_PATIENCE: Duration = Duration::from_secs(10);
+const SILENT_WAIT_LONG: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(50);
 /// Pause between two rounds of questions while the node waits.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -53,7 +54,7 @@ pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, E
         consulted: None,
         led_since: None,
     };
-    let mut heard = check.ask(START_PATIENCE).await;
+    let mut heard = check.ask(SILENT_WAIT).await;
     while let Some(wait) = check.round(&heard).await? {
         if host.wait.get().is_none_or(|before| *before != wait) && !wait.is_for_others {
             tracing::error!("this node serves nothing: {}", wait.reason);
@@ -180,7 +181,7 @@ impl Check<'_> {
         let (members, me) = (self.opened.membership.membership(), self.opened.me.node_id);
         let answers = |id: u64| logs.iter().any(|log| log.id == id);
         let lacking = quorum::no_majority(members, answers);
-        let is_late = self.begun.elapsed() >= COMPLETE_PATIENCE;
+        let is_late = self.begun.elapsed() >= SILENT_WAIT_LONG;
         let are_enough = lacking.is_none() && (is_late || members.voter_ids().all(answers));
         // A node that has joined since may need the vote of this one.
         match if self.opened.was_called_by_newer() { Step::Follow } else { step(me, end, &logs, are_enough) } {
@@ -314,16 +315,16 @@ impl Check<'_> {
     async fn adopt(&self, heard: &BTreeMap<u64, Heard>) -> io::Result<()> {
         let mut log = self.opened.log.clone();
         let mine = log.read_vote().await?;
-        let votes = heard.values().map(|heard| vote_from_wire(heard.answer.vote.as_ref()).ok());
-        let highest = votes.fold(mine, |known, vote| if vote > known { vote } else { known });
+        let votes = heard.values().filter_map(|heard| vote_from_wire(heard.answer.vote.as_ref()).ok());
+        let highest = first_vote(mine, votes);
         if let Some(vote) = highest.filter(|_| highest != mine) {
             log.save_vote(&vote).await?;
         }
         self.agreement.note_committed(heard);
         let last = log.get_log_state().await?.last_log_id;
-        if !self.agreement.is_complete(last) {
+        if !self.agreement.committed().admits(last) {
             let ends = last.map_or(0, |id| id.index);
-            let known = self.agreement.committed().map_or(0, |id| id.index);
+            let known = self.agreement.committed().last().map_or(0, |id| id.index);
             tracing::warn!(
                 "the log ends at entry {ends}, but entry {known} is committed: not campaigning before it arrives"
             );

@@ -5,6 +5,7 @@ use crate::{
     clock,
     raft::{measures::Delay, threads::Threads},
 };
+use parking_lot::Mutex;
 use rustix::fs::FallocateFlags;
 use std::{
     fs::File,
@@ -12,7 +13,7 @@ use std::{
     os::unix::fs::{FileExt as _, MetadataExt as _},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError, Weak,
+        Arc, Weak,
         atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering},
     },
     thread,
@@ -58,7 +59,7 @@ pub struct Begun(Arc<Progress>);
 impl Progress {
     /// Starts a piece of work.
     pub fn begin(self: &Arc<Self>) -> Begun {
-        let mut under = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut under = self.0.lock();
         under.way += 1;
         under.since.get_or_insert_with(Instant::now);
         Begun(self.clone())
@@ -66,18 +67,18 @@ impl Progress {
 
     /// Time for which work has been pending without any of it finishing.
     pub fn stalled(&self) -> Duration {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).since.map_or(Duration::ZERO, |since| since.elapsed())
+        self.0.lock().since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Time that a piece of work takes, without its wait for earlier ones.
     pub fn delay(&self) -> Duration {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).delay.get()
+        self.0.lock().delay.get()
     }
 }
 
 impl Drop for Begun {
     fn drop(&mut self) {
-        let mut under = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut under = self.0.0.lock();
         // Pieces that end together were done together.
         if under.ended.replace(Instant::now()).is_none_or(|ended| ended.elapsed() >= TOGETHER) {
             let took = under.since.map_or(Duration::ZERO, |since| since.elapsed());

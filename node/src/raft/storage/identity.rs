@@ -7,6 +7,7 @@ use crate::raft::{
     error::Error,
     types::{DiskId, NodeInfo},
 };
+use parking_lot::Mutex;
 use rand::RngCore as _;
 use serde::{Deserialize, Serialize};
 use std::{
@@ -14,7 +15,6 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
 };
 
 /// Format of the data directories that this version writes.
@@ -169,7 +169,7 @@ impl IdentityFile {
 
     /// Damage to the identity, if neither file is usable. The node must then start over as a new node, or not start.
     pub fn damage(&self) -> Option<Error> {
-        let damage = self.damage.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let damage = self.damage.lock().clone();
         damage.map(|reason| Error::damaged(self.dir.join(FILES[0]), reason))
     }
 
@@ -197,14 +197,14 @@ impl IdentityFile {
     pub(crate) fn renew(&self) -> io::Result<()> {
         let identity = Identity::new();
         write(&self.dir, &identity)?;
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = identity;
-        *self.damage.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.current.lock() = identity;
+        *self.damage.lock() = None;
         Ok(())
     }
 
     /// Current identity.
     pub fn get(&self) -> Identity {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current.lock().clone()
     }
 
     /// Writes and syncs a new identity. Blocks on the disk. Callers must not run concurrently (see `bootstrap`).
@@ -212,7 +212,7 @@ impl IdentityFile {
         let Identity { revision, disk_id, .. } = self.get();
         let identity = Identity { revision: revision + 1, format: FORMAT, disk_id, member, promise };
         write(&self.dir, &identity)?;
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = identity;
+        *self.current.lock() = identity;
         Ok(())
     }
 }

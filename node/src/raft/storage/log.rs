@@ -1,6 +1,8 @@
 //! The Raft log on disk: a write-ahead log of entries, votes, committed ids, truncations and purges in the order in which they
 //! were written. One thread flushes it. Entries are opaque here; `state_machine` applies them.
 
+#![expect(clippy::disallowed_types, reason = "a writer that has panicked must poison the log")]
+
 mod record;
 pub(crate) mod tail;
 #[cfg(test)]

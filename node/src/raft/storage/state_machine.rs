@@ -26,10 +26,11 @@ use openraft::{
     OptionalSend,
     storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
+use parking_lot::RwLock;
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, OnceLock, PoisonError, RwLock},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
@@ -91,12 +92,12 @@ struct Shared {
 
 impl Shared {
     fn database(&self) -> Arc<Database> {
-        self.database.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.database.read().clone()
     }
 
     /// The old file is deleted when its last reader is dropped.
     fn replace_database(&self, new: Arc<Database>) {
-        let old = std::mem::replace(&mut *self.database.write().unwrap_or_else(PoisonError::into_inner), new);
+        let old = std::mem::replace(&mut *self.database.write(), new);
         old.doom();
     }
 }

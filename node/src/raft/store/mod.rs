@@ -29,11 +29,12 @@ use crate::{
     metadata::{self, Command, MetadataStore, Outcome, RequestInfo, View},
 };
 use async_trait::async_trait;
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use futures_util::future::LocalBoxFuture;
+use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use std::{
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 use tokio::{
@@ -219,7 +220,7 @@ impl RaftStore {
     }
 
     /// Record of the blob store, if this node has metadata. It is known before Raft starts.
-    pub fn store_record(&self) -> Option<words::Store> {
+    pub fn store_record(&self) -> Option<meta::Store> {
         let opened = self.host.opened.get()?;
         let applied = opened.state.view().and_then(|view| view.cluster()).ok().and_then(|cluster| cluster.store);
         applied.filter(|store| store.marked).or_else(|| opened.store.clone())
@@ -334,7 +335,7 @@ impl RaftStore {
 
     /// Stops the runtime and drops all tasks that are still running on it.
     pub(super) async fn end_runtime(&self) {
-        let runtime = self.runtime.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let runtime = self.runtime.lock().take();
         if let Some(runtime) = runtime {
             // Blocks until the remaining tasks are dropped, mostly connections.
             let stop = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(STOP_TIMEOUT));
@@ -356,7 +357,7 @@ impl RaftStore {
 impl Drop for RaftStore {
     fn drop(&mut self) {
         self.host.stopping.cancel();
-        if let Some(runtime) = self.runtime.get_mut().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(runtime) = self.runtime.get_mut().take() {
             runtime.shutdown_background();
         }
     }

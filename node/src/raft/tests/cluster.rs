@@ -7,17 +7,17 @@ use crate::{
     raft::{Options, RaftStore, Sources},
 };
 use bytes::Bytes;
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use prometheus_client::registry::Registry;
 use std::{net::TcpListener, path::PathBuf, sync::Arc, time::Duration};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
 /// Longest time to wait for a condition on a loaded machine.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + WAIT_MAX
 }
 
 /// Nodes that keep their addresses when they restart. Some of them may be stopped.
@@ -210,7 +210,7 @@ pub async fn until<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T
 pub fn open_session(id: u64) -> Command {
     let mut session_id = [0; 16];
     session_id[..8].copy_from_slice(&id.to_be_bytes());
-    Command::OpenSession(words::OpenSession {
+    Command::OpenSession(meta::OpenSession {
         session_id: Bytes::copy_from_slice(&session_id),
         repository: "team/app".into(),
         algorithm: 1,

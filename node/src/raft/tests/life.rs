@@ -1,7 +1,7 @@
 //! Normal operation of a cluster: bootstrap, writes and reads on any node, lost leaders, nodes that return.
 
 use super::cluster::{
-    Cluster, PATIENCE, config_of, cut, holds, is_no_quorum, open_session, soon, start, start_from, until, write,
+    Cluster, WAIT_MAX, config_of, cut, holds, is_no_quorum, open_session, soon, start, start_from, until, write,
 };
 use crate::{
     metadata::{Error, MetadataStore as _},
@@ -30,7 +30,7 @@ async fn a_node_alone_needs_no_port_and_keeps_what_it_acknowledged() {
     write(&store, 1).await;
     assert!(holds(&store, 1));
     store.barrier(soon()).await.unwrap();
-    assert!(store.fresh_age().unwrap() < PATIENCE);
+    assert!(store.fresh_age().unwrap() < WAIT_MAX);
     let before = store.status();
     assert_eq!((before.role, before.nodes.len()), ("leader", 1));
     cut(&store).await;
@@ -268,8 +268,8 @@ async fn a_leader_that_loses_its_quorum_gives_up_a_change_that_it_has_begun() {
     for other in [1, 2] {
         cluster.kill((leader + other) % 3).await;
     }
-    let change = cluster.store(leader).propose(open_session(1), soon() + PATIENCE);
-    assert!(is_no_quorum(&tokio::time::timeout(PATIENCE, change).await.expect("it ends before its deadline")));
+    let change = cluster.store(leader).propose(open_session(1), soon() + WAIT_MAX);
+    assert!(is_no_quorum(&tokio::time::timeout(WAIT_MAX, change).await.expect("it ends before its deadline")));
 }
 
 /// A power failure loses the last records of commits, because they are not synced.

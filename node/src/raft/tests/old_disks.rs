@@ -1,8 +1,19 @@
 //! Model check of a simplified Raft, in which entries are only distinguished by their ids. It tries every order of steps in which
-//! the disks of two of three nodes are restored from older copies. With the rules of `compare`, no acknowledged entry is lost and
-//! all nodes agree on the committed entries. If one of the rules is left out, this no longer holds.
+//! the disks of two of three nodes are restored from older copies. With the production code of `replica::old_disk`, no acknowledged
+//! entry is lost and all nodes agree on the committed entries. A mutant hides one fact from these rules, and then this fails.
 
+use crate::raft::{
+    replica::old_disk::{Known, first_vote},
+    types::{LeaderId, LogId, Vote},
+};
 use stateright::{Checker as _, Model, Property};
+use std::hash::{Hash, Hasher};
+
+impl Hash for Known {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.last().map(|id| (id.leader_id.term, id.leader_id.node_id, id.index)).hash(hasher);
+    }
+}
 
 type Id = (u8, usize);
 
@@ -24,13 +35,19 @@ struct Disk {
 }
 
 impl Disk {
-    /// End of the log, as compared for votes.
-    fn end(&self) -> (Option<Id>, usize) {
-        (self.log.last().map(|entry| entry.id), self.log.len())
+    /// Id of the last of the first `count` entries.
+    fn id(&self, count: usize) -> Option<LogId> {
+        let (term, node) = self.log[..count].last()?.id;
+        Some(LogId { leader_id: LeaderId { term: term.into(), node_id: node as u64 }, index: count as u64 })
     }
 
-    fn known(&self) -> (Option<Id>, usize) {
-        (self.committed.checked_sub(1).map(|last| self.log[last].id), self.committed)
+    fn end(&self) -> Option<LogId> {
+        self.id(self.log.len())
+    }
+
+    /// This model has one candidate for each term.
+    fn vote(&self) -> Vote {
+        Vote::new(self.term.into(), 0)
     }
 }
 
@@ -39,7 +56,7 @@ struct Node {
     disk: Disk,
     copy: Option<Disk>,
     /// Last entry that any node knew to be committed when this one started. A candidate that lacks it gets no vote.
-    wanted: (Option<Id>, usize),
+    wanted: Known,
     leads: bool,
 }
 
@@ -64,7 +81,7 @@ enum Act {
     GoBack,
 }
 
-/// A rule that is left out.
+/// A fact that the rules do not get.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mutant {
     /// A starting node does not adopt the highest vote of the others.
@@ -82,7 +99,7 @@ const TERM_MAX: u8 = 3;
 impl Rules {
     fn may_elect(&self, candidate: &Node, voter: &Node) -> bool {
         let (end, term) = (candidate.disk.end(), candidate.disk.term + 1);
-        let has_all = end >= candidate.wanted && end >= voter.wanted;
+        let has_all = candidate.wanted.admits(end) && voter.wanted.admits(end);
         term <= TERM_MAX && term > voter.disk.term && end >= voter.disk.end() && has_all
     }
 
@@ -90,15 +107,12 @@ impl Rules {
         for node in &mut world.nodes[..2] {
             *node = Node { disk: node.copy.clone().unwrap_or_default(), ..Node::default() };
         }
-        let vote = world.nodes.iter().map(|node| node.disk.term).max().unwrap_or_default();
-        let wanted = world.nodes.iter().map(|node| node.disk.known()).max().unwrap_or_default();
+        let disks = world.nodes.clone().map(|node| node.disk);
+        let heard = |hidden: Mutant| disks.iter().filter(move |_| self.0 != Some(hidden));
         for node in &mut world.nodes[..2] {
-            if self.0 != Some(Mutant::KeepsItsVote) {
-                node.disk.term = vote;
-            }
-            if self.0 != Some(Mutant::WantsNothing) {
-                node.wanted = wanted;
-            }
+            let vote = first_vote(Some(node.disk.vote()), heard(Mutant::KeepsItsVote).map(Disk::vote));
+            node.disk.term = vote.unwrap().leader_id.term.try_into().unwrap();
+            node.wanted.note(heard(Mutant::WantsNothing).filter_map(|disk| disk.id(disk.committed)));
         }
         world.went_back = true;
     }

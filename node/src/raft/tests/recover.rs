@@ -15,7 +15,7 @@ use crate::{
         offline::{self, Survivor},
     },
 };
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use prometheus_client::registry::Registry;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ async fn owners() -> (Cluster, Memory) {
     let mut cluster = Cluster::new(3);
     cluster.options.checkpoint_every = Duration::from_secs(3_600);
     cluster.start_all().await;
-    let create = words::CreateStore { cluster_id: "c".into(), incarnation: "i".into(), token: "t".into() };
+    let create = meta::CreateStore { cluster_id: "c".into(), incarnation: "i".into(), token: "t".into() };
     cluster.store(0).propose(Command::CreateStore(create), soon()).await.unwrap();
     for id in 0..10 {
         write(cluster.store(0), id).await;
@@ -91,7 +91,7 @@ async fn a_recovery_continues_after_a_crash_between_any_two_steps() {
         let view = node.view().unwrap();
         let place = |cluster_id: &str| (cluster_id.to_owned(), "i".to_owned());
         assert_eq!(view.places().unwrap(), [(store.cluster_id, store.incarnation), place("c"), place("r")]);
-        assert_eq!(view.gc().unwrap().1.mode(), words::GcMode::Paused);
+        assert_eq!(view.gc().unwrap().1.mode(), meta::GcMode::Paused);
         drop(view);
         cluster.kill(0).await;
     }

@@ -4,11 +4,8 @@ use super::{Error, Registry, documents::Platform};
 use crate::auth::{Grant, Pull};
 use flotilla_proto::oci::Digest;
 use futures_util::{TryStreamExt as _, future::join_all};
-use std::{
-    collections::HashMap,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{OnceCell, Semaphore},
     time::timeout,
@@ -85,7 +82,7 @@ impl Configs {
     }
 
     fn cell(&self, digest: Digest) -> Known {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         if known.len() >= KNOWN_MAX {
             known.retain(|_, _| rand::random());
         }

@@ -163,7 +163,7 @@ async fn two_nodes_share_the_deletes_and_neither_takes_the_others() {
     assert_eq!(done.iter().sum::<u64>(), 300);
     assert!(done.iter().all(|done| *done > 50), "{done:?}");
     assert_eq!((world.keys().len(), world.view().deleting(None, 10).unwrap().len()), (300, 0));
-    let mut deleted = world.store.deleted.lock().unwrap().clone();
+    let mut deleted = world.store.deleted.lock().clone();
     deleted.sort();
     deleted.dedup();
     assert_eq!((deleted.len(), world.spent().1), (300, 2), "each key once, in one request of each node");
@@ -178,12 +178,12 @@ async fn a_key_that_the_store_does_not_name_as_gone_is_not_reported() {
     }
     passes(&mut world.workers.start).await;
     let stuck: Key = world.view().deleting(None, 1).unwrap()[0].parse().unwrap();
-    world.store.stuck.lock().unwrap().insert(stuck.clone());
+    world.store.stuck.lock().insert(stuck.clone());
     assert_eq!(passes(&mut world.workers.delete).await, 9);
     assert_eq!(world.view().deleting(None, 10).unwrap(), [stuck.to_string()]);
     assert_eq!(passes(&mut world.workers.delete).await, 0, "not again at once");
     assert_eq!(world.spent().1, 1);
-    world.store.stuck.lock().unwrap().clear();
+    world.store.stuck.lock().clear();
     assert_eq!(passes(&mut delete::Delete::new(world.setup.clone())).await, 1);
     assert_eq!((world.keys().len(), world.view().deleting(None, 10).unwrap().len()), (10, 0));
 }
@@ -533,14 +533,14 @@ async fn an_hour_that_cannot_be_cleaned_does_not_hold_up_the_others() {
         }
         world.advance(HOUR);
     }
-    world.store.stuck.lock().unwrap().extend(stuck.iter().cloned());
+    world.store.stuck.lock().extend(stuck.iter().cloned());
     world.advance(60 * HOUR);
     assert_eq!(world.view().due_hours(100).unwrap(), (0..30).collect::<Vec<_>>());
     for _ in 0..2 {
         assert!(world.workers.sweep.pass(&CancellationToken::new()).await.is_err(), "some are left");
     }
     assert_eq!(world.view().due_hours(100).unwrap(), (0..26).collect::<Vec<_>>());
-    world.store.stuck.lock().unwrap().clear();
+    world.store.stuck.lock().clear();
     passes(&mut world.workers.sweep).await;
     assert_eq!(world.view().due_hours(100).unwrap(), [0; 0]);
     assert!(stuck.iter().all(|key| !world.keys().contains(key)));

@@ -23,10 +23,8 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use futures_util::{StreamExt, stream};
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -108,7 +106,7 @@ pub async fn verify_copy(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobSt
     let rate = hash.then(|| Rate { per_second: None, next: Mutex::new(Instant::now()) });
     let result = run.all(rate.as_ref(), &CancellationToken::new()).await;
     run.end(result.err().map(|error| format!("{error:#}")));
-    run.seen.into_inner().unwrap_or_else(PoisonError::into_inner)
+    run.seen.into_inner()
 }
 
 /// Limit for the read rate of all parallel checks together.
@@ -123,7 +121,7 @@ impl Rate {
         let Some(per_second) = self.per_second else { return };
         let takes = Duration::from_secs_f64(bytes as f64 / per_second.max(1) as f64);
         let until = {
-            let mut next = self.next.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut next = self.next.lock();
             *next = (*next).max(Instant::now()) + takes;
             *next
         };
@@ -160,7 +158,7 @@ impl Tables for Until<'_> {
 
 impl Run {
     fn seen(&self) -> MutexGuard<'_, Verification> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     fn differs(&self, difference: String) {

@@ -18,10 +18,8 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use form::{Key, Payload};
-use std::{
-    sync::{Arc, PoisonError, RwLock},
-    time::Duration,
-};
+use parking_lot::RwLock;
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, time::Instant};
 
 /// Shortest life of a token: clients expect at least this.
@@ -37,7 +35,7 @@ const KEEP: Duration = Duration::from_secs(24 * 3600 + 600);
 /// Time after which the keys and the replicated time are read again.
 const FRESH: Duration = Duration::from_secs(1);
 /// Longest wait for a key that another node may know.
-const ASK_PATIENCE: Duration = Duration::from_secs(5);
+const KEY_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of requests that wait for such a key. Anybody can invent key ids, and without a leader the wait is long. The
 /// limit is lower than the default of `limits.requests`, so that other requests are still answered.
 const ASKING_MAX: usize = 512;
@@ -191,7 +189,7 @@ impl Issuer {
 
     /// The keys and the time, read again if they are too old.
     fn known(&self) -> Result<Arc<Known>, metadata::Error> {
-        let known = self.known.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = self.known.read().clone();
         match known {
             Some(known) if known.looked.elapsed() < FRESH => Ok(known),
             Some(_) | None => self.look(),
@@ -204,7 +202,7 @@ impl Issuer {
         let view = self.metadata.view()?;
         let keys = view.token_keys()?.into_iter().map(|(id, key)| Key::new(&id, &key)).collect();
         let known = Arc::new(Known { keys, mono: view.mono()?, looked });
-        *self.known.write().unwrap_or_else(PoisonError::into_inner) = Some(known.clone());
+        *self.known.write() = Some(known.clone());
         Ok(known)
     }
 
@@ -216,7 +214,7 @@ impl Issuer {
             return Ok(known);
         }
         let _place = self.asking.try_acquire().map_err(|_| TokenError::Unavailable)?;
-        self.metadata.barrier(Instant::now() + ASK_PATIENCE).await.map_err(unavailable)?;
+        self.metadata.barrier(Instant::now() + KEY_WAIT).await.map_err(unavailable)?;
         self.look().map_err(unavailable)
     }
 }

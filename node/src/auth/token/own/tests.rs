@@ -4,10 +4,8 @@ use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use jsonwebtoken::{Algorithm, EncodingKey, crypto};
-use std::sync::{
-    Mutex,
-    atomic::{AtomicU64, Ordering},
-};
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 const LIFE: Duration = Duration::from_secs(300);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -92,7 +90,7 @@ impl MetadataStore for Lagging {
             return Err(MetadataError::NoQuorum("cut off".into()));
         }
         let outcome = self.store.propose_for(request, command, deadline).await;
-        *self.seen.lock().unwrap() = self.store.view()?;
+        *self.seen.lock() = self.store.view()?;
         outcome
     }
 
@@ -101,7 +99,7 @@ impl MetadataStore for Lagging {
         if self.cut_off {
             return Err(MetadataError::NoQuorum("cut off".into()));
         }
-        *self.seen.lock().unwrap() = self.store.view()?;
+        *self.seen.lock() = self.store.view()?;
         Ok(())
     }
 
@@ -114,7 +112,7 @@ impl MetadataStore for Lagging {
     }
 
     fn view(&self) -> Result<View, MetadataError> {
-        Ok(self.seen.lock().unwrap().clone())
+        Ok(self.seen.lock().clone())
     }
 }
 

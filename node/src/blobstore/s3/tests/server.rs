@@ -6,11 +6,9 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use s3s::service::{S3Service, S3ServiceBuilder};
-use std::{
-    io,
-    sync::{Arc, Mutex},
-};
+use std::{io, sync::Arc};
 use tokio::{net::TcpListener, task::JoinSet};
 
 /// Simulated faults.
@@ -73,30 +71,30 @@ impl Server {
     }
 
     pub(super) fn fail(&self, kind: Kind, fault: Fault, times: usize) {
-        self.faults.lock().unwrap().extend(std::iter::repeat_n((kind, fault), times));
+        self.faults.lock().extend(std::iter::repeat_n((kind, fault), times));
     }
 
     pub(super) fn forget_faults(&self) {
-        self.faults.lock().unwrap().clear();
+        self.faults.lock().clear();
     }
 
     /// Requests since the last call of this function, as method and query.
     pub(super) fn seen(&self) -> Vec<String> {
-        std::mem::take(&mut self.seen.lock().unwrap())
+        std::mem::take(&mut self.seen.lock())
     }
 
     /// Number of faults that have not occurred yet.
     pub(super) fn pending(&self) -> usize {
-        self.faults.lock().unwrap().len()
+        self.faults.lock().len()
     }
 
     fn answer(self, request: Request<Incoming>) -> BoxFuture<'static, io::Result<Response<Body>>> {
         let query = request.uri().query().unwrap_or_default().to_owned();
         let path = request.uri().path().trim_start_matches("/bucket/").to_owned();
         let method = request.method().clone();
-        self.seen.lock().unwrap().push(format!("{} {query}", request.method()));
+        self.seen.lock().push(format!("{} {query}", request.method()));
         let fault = {
-            let mut faults = self.faults.lock().unwrap();
+            let mut faults = self.faults.lock();
             let at = faults.iter().position(|((method, piece), _)| method == request.method() && query.contains(piece));
             at.map(|at| faults.remove(at).1)
         };
@@ -137,12 +135,12 @@ impl Server {
                     BodyExt::collect(body).await.map_err(|error| io::Error::other(error.to_string()))?.to_bytes();
                 let text = String::from_utf8_lossy(&whole);
                 let id = text.split("<UploadId>").nth(1).and_then(|rest| rest.split('<').next()).unwrap_or_default();
-                self.uploads.lock().unwrap().push((path, id.to_owned()));
+                self.uploads.lock().push((path, id.to_owned()));
                 let body = Full::new(whole).map_err(|never| match never {}).boxed_unsync();
                 return Ok(Response::from_parts(head, body));
             }
             if [Method::POST, Method::DELETE].contains(&method) && head.status.is_success() {
-                self.uploads.lock().unwrap().retain(|(_, id)| !query.contains(&format!("uploadId={id}")));
+                self.uploads.lock().retain(|(_, id)| !query.contains(&format!("uploadId={id}")));
             }
             match fault {
                 Some(Fault::LostAnswer) => {
@@ -170,7 +168,7 @@ impl Server {
             value.unwrap_or_default().replace("%2F", "/")
         };
         let (prefix, after) = (field("prefix"), (field("key-marker"), field("upload-id-marker")));
-        let mut uploads = self.uploads.lock().unwrap().clone();
+        let mut uploads = self.uploads.lock().clone();
         uploads.retain(|upload| upload.0.starts_with(&prefix) && *upload > after);
         uploads.sort();
         let more = uploads.len() > UPLOADS_PAGE;

@@ -1,9 +1,9 @@
+use parking_lot::Mutex;
 use rustls::{AlertDescription as Alert, Error};
 use std::{
     collections::HashMap,
     io,
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
 use tracing::{debug, warn};
@@ -30,7 +30,7 @@ impl Failures {
     }
 
     fn is_due(&self, client: IpAddr, now: Instant) -> bool {
-        let mut warned = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warned = self.0.lock();
         warned.retain(|_, at| now.duration_since(*at) < PAUSE);
         let is_due = warned.len() < ADDRESSES_MAX && !warned.contains_key(&client);
         if is_due {
@@ -77,7 +77,7 @@ mod tests {
             [(1, 0), (1, 1), (2, 1), (1, 59), (1, 60), (1, 61)].map(|(n, time)| failures.is_due(client(n), at(time)));
         assert_eq!(due, [true, false, true, false, true, false]);
         let count = (10..10_000).filter(|number| failures.is_due(client(*number), at(62))).count();
-        assert!(count < ADDRESSES_MAX && failures.0.lock().unwrap().len() == ADDRESSES_MAX, "{count}");
+        assert!(count < ADDRESSES_MAX && failures.0.lock().len() == ADDRESSES_MAX, "{count}");
         assert!(failures.is_due(client(10), at(200)));
     }
 

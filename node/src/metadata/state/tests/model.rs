@@ -41,7 +41,7 @@ pub(super) struct Model {
     /// Manifests that lost a holder, with the time until which the last one lost can be undeleted.
     lost: HashMap<At, u64>,
     /// Removed manifests that may have referrers.
-    bereaved: HashSet<At>,
+    lost_subjects: HashSet<At>,
     /// Time until which a manifest was promised to a client.
     promised: HashMap<At, u64>,
     delays: Option<wire::GcDelays>,
@@ -690,7 +690,7 @@ impl Model {
         let told: Vec<_> = self.manifests.keys().filter(|at| orphans(at)).cloned().collect();
         for at in told {
             let subject = self.manifests[&at].subject.clone().expect("a referrer");
-            if self.bereaved.contains(&(at.0.clone(), subject)) {
+            if self.lost_subjects.contains(&(at.0.clone(), subject)) {
                 // The state machine queues each referrer once, maybe at another time. The model keeps the earlier end of the
                 // wait.
                 let until = self.lost.get(&at).copied();
@@ -715,7 +715,7 @@ impl Model {
         for child in manifest.children {
             self.lose(&(at.0.clone(), child));
         }
-        self.bereaved.insert(at.clone());
+        self.lost_subjects.insert(at.clone());
     }
 
     // ------------------------------------------------------------ trash and repositories
@@ -813,10 +813,10 @@ impl Model {
             let tag = self.tags.remove(&at).expect("there");
             self.tags.insert((new.clone(), at.1), tag);
         }
-        let moved: Vec<_> = self.bereaved.iter().filter(|(r, _)| is(r)).cloned().collect();
+        let moved: Vec<_> = self.lost_subjects.iter().filter(|(r, _)| is(r)).cloned().collect();
         for at in moved {
-            self.bereaved.remove(&at);
-            self.bereaved.insert((new.clone(), at.1));
+            self.lost_subjects.remove(&at);
+            self.lost_subjects.insert((new.clone(), at.1));
         }
         self.promised.retain(|(r, _), _| !is(r));
         // `PurgeTrash` can still remove its deleted manifests and tags until it is drained.
@@ -844,7 +844,7 @@ impl Model {
         self.trash.retain(|(r, _), _| *r != name);
         self.trash_tags.retain(|(r, _), _| *r != name);
         self.lost.retain(|(r, _), _| *r != name);
-        self.bereaved.retain(|(r, _)| *r != name);
+        self.lost_subjects.retain(|(r, _)| *r != name);
         let links: Vec<_> = self.links.keys().filter(|(r, _)| *r == name).cloned().collect();
         links.iter().for_each(|link| self.drop_link(link));
         assert!(matches!(machine.outcome, Outcome::Done(_)));

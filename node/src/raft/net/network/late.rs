@@ -10,10 +10,8 @@ use openraft::{
     network::RPCTypes,
     raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest},
 };
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use parking_lot::Mutex;
+use std::time::Duration;
 use tokio::{runtime::Handle, time::timeout};
 use tonic::Status;
 
@@ -29,7 +27,7 @@ impl Answer {
         &self,
         new: Option<(Vote, StreamAppendResult<TypeConfig>)>,
     ) -> Option<(Vote, StreamAppendResult<TypeConfig>)> {
-        std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), new)
+        std::mem::replace(&mut self.0.lock(), new)
     }
 }
 

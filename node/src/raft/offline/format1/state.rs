@@ -18,15 +18,10 @@ use flotilla_proto::wire::{
     cluster as wire,
     metadata::{Cluster, Store},
 };
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
 use redb::ReadableDatabase as _;
-use std::{
-    fs::File,
-    io,
-    os::unix::fs::FileExt as _,
-    path::Path,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{fs::File, io, os::unix::fs::FileExt as _, path::Path};
 
 /// An open state file; by default, the state before the first entry.
 #[derive(Default)]
@@ -108,7 +103,7 @@ struct Changes {
 
 impl Untouched {
     fn changes(&self) -> MutexGuard<'_, Changes> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.changes.lock()
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
         types::{Entry, LogId, Malformed, Membership, NodeInfo, StoredMembership},
     },
 };
-use flotilla_proto::{metadata::FEATURE_LEVEL, wire::metadata as words};
+use flotilla_proto::{metadata::FEATURE_LEVEL, wire::metadata as meta};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -49,7 +49,7 @@ pub(in crate::raft) fn replay(
 /// Reads the state after all `entries`. Changes nothing.
 pub(super) fn look(state: &Database, entries: &[Entry], skip: Option<u64>, member: &Member) -> io::Result<Found> {
     let (txn, position) = replay(state, entries, skip)?;
-    let cluster = records::get::<words::Cluster>(&WriteTables::new(&txn)?, &key(Table::Cluster, &[]));
+    let cluster = records::get::<meta::Cluster>(&WriteTables::new(&txn)?, &key(Table::Cluster, &[]));
     let cluster = cluster.map_err(io::Error::other)?.unwrap_or_default();
     if cluster.feature_level > FEATURE_LEVEL {
         return Err(io::ErrorKind::Unsupported.into());
@@ -73,7 +73,7 @@ pub(in crate::raft::offline) fn convert(
     state: &Database,
     entries: &[Entry],
     skip: Option<u64>,
-    store: words::Store,
+    store: meta::Store,
     me: (u64, NodeInfo),
 ) -> io::Result<()> {
     let (txn, position) = replay(state, entries, skip)?;

@@ -4,7 +4,7 @@ use crate::raft::{
     error::Error,
     storage::dir::{if_exists, replace_file, sync_dir},
 };
-use flotilla_proto::wire::metadata as words;
+use flotilla_proto::wire::metadata as meta;
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::Path};
 use uuid::Uuid;
@@ -62,11 +62,11 @@ impl Plan {
     }
 
     /// Record of the store in the metadata of the new cluster.
-    pub(super) fn store(&self) -> words::Store {
+    pub(super) fn store(&self) -> meta::Store {
         let Self { cluster_id, incarnation, token, replaced, .. } = self.clone();
-        let place = |(cluster_id, incarnation)| words::StorePlace { cluster_id, incarnation };
+        let place = |(cluster_id, incarnation)| meta::StorePlace { cluster_id, incarnation };
         let earlier = replaced.into_iter().map(place).collect();
-        words::Store { cluster_id, incarnation, token, marked: true, earlier }
+        meta::Store { cluster_id, incarnation, token, marked: true, earlier }
     }
 }
 

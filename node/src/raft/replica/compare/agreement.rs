@@ -4,14 +4,17 @@ use super::{Heard, LATELY, judge};
 use crate::raft::{
     measures::Measures,
     net::peers::LocalNode,
-    replica::step::{Log, Role},
+    replica::{
+        old_disk::Known,
+        step::{Log, Role},
+    },
     storage::history::History,
     types::{LogId, StoredMembership, log_id_from_wire},
 };
 use flotilla_proto::wire::cluster as wire;
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -23,7 +26,7 @@ const CUT_OFF: Duration = Duration::from_secs(1);
 /// Latest answers of the other members.
 #[derive(Default)]
 pub struct Agreement {
-    committed: Mutex<Option<LogId>>,
+    committed: Mutex<Known>,
     /// Last entry of the archive, if this node lacked it at its start.
     archived: Mutex<Option<LogId>>,
     pub(super) at: Mutex<Option<Instant>>,
@@ -43,39 +46,32 @@ pub struct Agreement {
 
 impl Agreement {
     /// Last entry that any node knows to be committed.
-    pub fn committed(&self) -> Option<LogId> {
-        *lock(&self.committed)
+    pub fn committed(&self) -> Known {
+        *self.committed.lock()
     }
 
     /// Records the last entry of the archive.
     pub fn note_archived(&self, end: LogId) {
-        *lock(&self.archived) = Some(end);
-        let mut known = lock(&self.committed);
-        *known = Some(end).max(*known);
+        *self.archived.lock() = Some(end);
+        self.committed.lock().note([end]);
     }
 
     /// True if neither a log that ends at the index `last`, nor that of a voter that answers, has the last entry of the archive.
     pub fn lacks_archived(&self, last: u64) -> bool {
-        let Some(end) = lock(&self.archived).filter(|end| last < end.index) else { return false };
+        let Some(end) = self.archived.lock().filter(|end| last < end.index) else { return false };
         !self.lately().iter().any(|(id, answer)| Log::of(*id, answer).has(Role::Voter, end))
     }
 
     /// Records the committed entries of the nodes that have this node's history.
     pub fn note_committed(&self, heard: &BTreeMap<u64, Heard>) {
         let same = heard.iter().filter(|(id, _)| !self.differs(**id));
-        let committed = same.filter_map(|(_, heard)| heard.answer.committed.as_ref()).map(log_id_from_wire).max();
-        let mut known = lock(&self.committed);
-        *known = committed.max(*known);
-    }
-
-    /// True if a log that ends with `last` has all entries that are known to be committed.
-    pub fn is_complete(&self, last: Option<LogId>) -> bool {
-        self.committed() <= last
+        let committed = same.filter_map(|(_, heard)| heard.answer.committed.as_ref()).map(log_id_from_wire);
+        self.committed.lock().note(committed);
     }
 
     /// Time since a majority last had the same history. `None` if there was no agreement since the start.
     pub fn age(&self) -> Option<Duration> {
-        lock(&self.at).map(|at| at.elapsed())
+        self.at.lock().map(|at| at.elapsed())
     }
 
     /// Compares this node's `history` with the answers, and records who differs. Returns the verdict of [`judge`].
@@ -94,7 +90,7 @@ impl Agreement {
         let marks = |heard: &Heard| history.agrees_with(&heard.history);
         let same = |heard: &Heard| [marks(heard), heard.has_same_log].into_iter().flatten().min();
         let has_majority = verdict(&same) == Some(true);
-        let mut differing = lock(&self.differing);
+        let mut differing = self.differing.lock();
         differing.retain(|id, _| membership.membership().get_node(id).is_some());
         for (id, heard) in heard {
             match same(heard) {
@@ -114,12 +110,12 @@ impl Agreement {
 
     /// True if `node` is known to have another history.
     pub fn differs(&self, node: u64) -> bool {
-        lock(&self.differing).contains_key(&node)
+        self.differing.lock().contains_key(&node)
     }
 
     /// Reason to serve nothing: a voter has another history, and no majority has decided yet.
     pub fn dispute(&self) -> Option<String> {
-        let node = lock(&self.differing).iter().find_map(|(id, is_outvoted)| (!is_outvoted).then_some(*id))?;
+        let node = self.differing.lock().iter().find_map(|(id, is_outvoted)| (!is_outvoted).then_some(*id))?;
         Some(format!(
             "node {node} has a different history than this node, and no majority has decided which one is right: start the other \
              voters; if their disks are lost, see flotilla recover"
@@ -129,9 +125,9 @@ impl Agreement {
     /// Records the answers of a round.
     pub(super) fn note(&self, heard: &BTreeMap<u64, Heard>) {
         let now = Instant::now();
-        lock(&self.heard).extend(heard.iter().map(|(id, heard)| (*id, (now, heard.answer.clone()))));
+        self.heard.lock().extend(heard.iter().map(|(id, heard)| (*id, (now, heard.answer.clone()))));
         let lately = self.lately();
-        let mut unreached = lock(&self.unreached);
+        let mut unreached = self.unreached.lock();
         match !lately.is_empty() && lately.values().all(|answer| !answer.reaches_you) {
             true => _ = unreached.get_or_insert(now),
             false => *unreached = None,
@@ -140,36 +136,36 @@ impl Agreement {
 
     /// Recent answers of the other members.
     fn lately(&self) -> BTreeMap<u64, wire::CompareResponse> {
-        let heard = lock(&self.heard);
+        let heard = self.heard.lock();
         let lately = heard.iter().filter(|(_, (at, _))| at.elapsed() < LATELY);
         lately.map(|(id, (_, answer))| (*id, answer.clone())).collect()
     }
 
     /// Last answer of `node`, and the time since it arrived. `None` if the node has not answered since the start.
     pub fn last(&self, node: u64) -> Option<(Duration, wire::CompareResponse)> {
-        lock(&self.heard).get(&node).map(|(at, answer)| (at.elapsed(), answer.clone()))
+        self.heard.lock().get(&node).map(|(at, answer)| (at.elapsed(), answer.clone()))
     }
 
     /// Reason given by a member that refuses this node, unless a member with a leader has accepted it recently. This node then
     /// counts as removed from the cluster. Nodes without a leader do not count, because they may have been removed, too.
     pub fn expelled(&self) -> Option<String> {
-        let (at, reason) = lock(&self.refused).clone()?;
+        let (at, reason) = self.refused.lock().clone()?;
         (at.elapsed() < LATELY && !self.others_serve()).then_some(reason)
     }
 
     /// True if the address of no other member has responded recently, not even with a refused connection.
     pub fn is_silent(&self) -> bool {
-        lock(&self.contact).is_none_or(|at| at.elapsed() >= LATELY)
+        self.contact.lock().is_none_or(|at| at.elapsed() >= LATELY)
     }
 
     /// True if `node` has answered recently.
     pub fn reaches(&self, node: u64) -> bool {
-        lock(&self.heard).get(&node).is_some_and(|(at, _)| at.elapsed() < LATELY)
+        self.heard.lock().get(&node).is_some_and(|(at, _)| at.elapsed() < LATELY)
     }
 
     /// True if other nodes are running but none of them reaches this node.
     pub fn is_cut_off(&self) -> bool {
-        lock(&self.unreached).is_some_and(|since| since.elapsed() >= CUT_OFF)
+        self.unreached.lock().is_some_and(|since| since.elapsed() >= CUT_OFF)
     }
 
     /// True if a leader has recently confirmed a read of another node.
@@ -184,7 +180,7 @@ impl Agreement {
 
     /// Members that have recently answered and have room for entries. `None` if none of the answers tells of a spent disk.
     pub fn with_room(&self) -> Option<BTreeSet<u64>> {
-        let heard = lock(&self.heard);
+        let heard = self.heard.lock();
         let lately = || heard.iter().filter(|(_, (at, _))| at.elapsed() < LATELY);
         let with_room = || lately().filter(|(_, (_, answer))| !answer.is_spent).map(|(id, _)| *id).collect();
         lately().any(|(_, (_, answer))| answer.is_spent).then(with_room)
@@ -194,8 +190,4 @@ impl Agreement {
     pub fn could_lead(&self, node: u64) -> bool {
         self.lately().get(&node).is_some_and(|answer| answer.is_fit)
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -12,7 +12,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::wire::{
     cluster::{SnapshotChunk, SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part},
-    metadata as words,
+    metadata as meta,
 };
 use sha2::{Digest as _, Sha256};
 use std::{io, sync::Arc};
@@ -65,7 +65,7 @@ impl SnapshotView {
     }
 
     /// The cluster's record in this state.
-    pub(in crate::raft) fn cluster(&self) -> io::Result<words::Cluster> {
+    pub(in crate::raft) fn cluster(&self) -> io::Result<meta::Cluster> {
         let cluster = records::get(&self.tables, &key(Table::Cluster, &[])).map_err(io::Error::other)?;
         Ok(cluster.unwrap_or_default())
     }

@@ -14,13 +14,11 @@ use bytes::Bytes;
 use flotilla_proto::oci::Hasher;
 use flotilla_proto::oci::{Algorithm, Digest};
 use futures_util::{StreamExt, stream};
+use parking_lot::Mutex;
 use std::{
     collections::BTreeSet,
     ops::Range,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -105,8 +103,8 @@ impl BlobStore for Store {
     async fn delete(&self, keys: Vec<Key>) -> Vec<Deleted> {
         assert!(keys.len() <= STEP, "more than a request takes");
         self.deletes.fetch_add(1, Relaxed);
-        self.deleted.lock().unwrap().extend(keys.iter().cloned());
-        let stuck = self.stuck.lock().unwrap().clone();
+        self.deleted.lock().extend(keys.iter().cloned());
+        let stuck = self.stuck.lock().clone();
         let (bad, good): (Vec<_>, Vec<_>) = keys.into_iter().partition(|key| stuck.contains(key));
         let mut deleted = self.memory.delete(good).await;
         let refused = || Err(Error::Unavailable { context: "SlowDown".into(), source: None });

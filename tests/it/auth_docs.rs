@@ -1,4 +1,4 @@
-//! Runs every block in `docs/auth.md` that is marked with `<!-- test: NAME -->`: configurations start a node, commands of shells
+//! Runs every block in `docs/auth.md` and `docs/clients.md` that is marked with `<!-- test: NAME -->`: configurations start a node, commands of shells
 //! and CI files run against it, and clients use their files. The test fails if a marked block is not run.
 
 use crate::guides::guide::Guide;
@@ -36,8 +36,9 @@ pub struct Book {
 }
 
 impl Book {
-    pub fn open(document: &str) -> Self {
-        let text = std::fs::read_to_string(format!("{DOCUMENTS}/{document}")).unwrap();
+    pub fn open(documents: &[&str]) -> Self {
+        let read = |document| std::fs::read_to_string(format!("{DOCUMENTS}/{document}")).unwrap();
+        let text: String = documents.iter().map(read).collect();
         let mut blocks = BTreeMap::new();
         for part in text.split("<!-- test: ").skip(1) {
             let (name, rest) = part.split_once(" -->\n```").expect("a mark stands right before its block");
@@ -182,7 +183,7 @@ async fn what_the_guide_to_authentication_shows_works() {
     if !lacking.is_empty() || !is_root() {
         return skip(test, &format!("it needs root and {lacking:?}"));
     }
-    let (book, place, authority) = (Book::open("auth.md"), Place::new(), Authority::new().unwrap());
+    let (book, place, authority) = (Book::open(&["auth.md", "clients.md"]), Place::new(), Authority::new().unwrap());
     for file in ["ca.crt", "tls.crt", "tls.key"] {
         std::fs::copy(authority.file(file), place.path(&format!("etc/{file}"))).unwrap();
     }
@@ -273,7 +274,7 @@ async fn clients_files(book: &Book, place: &Place) {
     used("dockerconfigjson", shown).await;
     let command = book.block("kubectl");
     if !missing(&["kubectl"]).is_empty() {
-        return skip("the command kubectl of docs/auth.md", "it is not installed");
+        return skip("the command kubectl of docs/clients.md", "it is not installed");
     }
     let made = place.sh(&format!("{command} --dry-run=client -o json")).await.unwrap();
     let made: Value = serde_json::from_str(&made).unwrap();

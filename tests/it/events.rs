@@ -262,7 +262,7 @@ async fn what_the_guide_to_events_shows_works() {
     if !lacking.is_empty() {
         return skip(test, &format!("{lacking:?} are not installed"));
     }
-    let (book, place, siem) = (Book::open("events.md"), Place::new(), ports::address());
+    let (book, place, siem) = (Book::open(&["events.md"]), Place::new(), ports::address());
     let (listener, audit) = (TcpListener::bind(&siem).await.unwrap(), place.path("audit.log"));
     let command = r#"["docker", "compose", "--project-directory", "/srv/app", "up", "--detach", "--pull", "always"]"#;
     for (name, value) in [

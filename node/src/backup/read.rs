@@ -274,7 +274,7 @@ impl Snapshot {
         self.parts.values().map(|part| part.length).sum()
     }
 
-    /// Header, frames and footer, as nodes send them to each other. Only the objects are checked here; `raft::snapshot::Staging`
+    /// Header, frames and footer, as nodes send them to each other. Only the objects are checked here; `raft::storage::snapshot::Staging`
     /// checks the content. Ends after the first error.
     pub fn chunks(&self) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
         let Self { store, name, parts, last } = self.clone();

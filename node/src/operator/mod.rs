@@ -1,5 +1,5 @@
 //! Requests of operators (`flotilla_proto::admin::ask`). They arrive at the socket in the data directory (`socket`) or, with
-//! mutual TLS, at the cluster port (`raft::operators`). [`Operators::answer`] handles both.
+//! mutual TLS, at the cluster port (`raft::port::operators`). [`Operators::answer`] handles both.
 
 mod advice;
 mod audit;

@@ -1,4 +1,4 @@
-//! Checks if the cluster of a node with metadata may use the blob store, and opens its archive for `raft::witness`.
+//! Checks if the cluster of a node with metadata may use the blob store, and opens its archive for `raft::replica::witness`.
 
 use super::{
     Ownership,

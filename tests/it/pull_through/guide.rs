@@ -26,7 +26,7 @@ async fn what_the_guide_to_the_cache_shows_works() {
     let users = vec![User::new("ann", "secret").may(&format!("repository:{HUB}"), &["pull"])];
     let Some(hub) = Upstream::start_private(test, users).await.unwrap() else { return };
     let Some(ghcr) = Upstream::start(test).await.unwrap() else { return };
-    let (book, place) = (Book::open("pull-through.md"), Place::new());
+    let (book, place) = (Book::open(&["pull-through.md"]), Place::new());
     for (upstream, repository, tag, seed) in [(&hub, HUB, "1.29", 175), (&ghcr, "org/app", "v1", 176)] {
         let layout = Layout::image(&place.dir.path().join(tag), seed, &[400_000, 1_000]).unwrap();
         upstream.push(repository, tag, &layout).await.unwrap();

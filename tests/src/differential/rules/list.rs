@@ -24,7 +24,7 @@ const REFUSED: [Change; 3] = [
 pub const RULES: &[Rule] = &[
     Rule {
         id: "json-charset",
-        request: "every JSON answer",
+        request: "every JSON response",
         theirs: "`application/json; charset=utf-8`",
         ours: "`application/json`",
         why: "JSON has no such parameter (RFC 8259, 11)",
@@ -41,9 +41,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "location",
         request: "every `Location` behind a proxy, without `http.relativeurls` and `http.host`",
-        theirs: "a URL, made of what the request says of its host",
+        theirs: "a URL with the host that the request names",
         ours: "a path",
-        why: "it is right behind every proxy; `http.relativeurls: false` gives URLs",
+        why: "a path works behind every proxy; `http.relativeurls: false` gives URLs",
         changes: &[
             change("location-form", "https://127.0.0.1:PORT", "path"),
             change("location-form", "http://registry.example", "path"),
@@ -55,7 +55,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET /`",
         theirs: "`Cache-Control: no-cache`; a `HEAD` has no length",
         ours: "`Docker-Distribution-Api-Version`; a `HEAD` has a length",
-        why: "one set of headers for every answer",
+        why: "all responses have the same headers",
         changes: &[
             change("cache-control", "no-cache", "-"),
             change("docker-distribution-api-version", "-", "registry/2.0"),
@@ -64,10 +64,10 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "own-headers",
-        request: "`http.headers` at `/` and at paths that are none",
-        theirs: "not there",
-        ours: "on every answer",
-        why: "a page sees an error only with them",
+        request: "`http.headers` at `/` and at unknown paths",
+        theirs: "missing",
+        ours: "in every response",
+        why: "without them, a web page cannot read an error",
         changes: &[
             change("access-control-allow-origin", "-", "*"),
             change("cache-control", "*", "no-cache | no-store"),
@@ -79,7 +79,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET` of `http.prefix` itself",
         theirs: "404",
         ours: "200, as `GET /`",
-        why: "a proxy that passes the prefix on asks for health there",
+        why: "proxies that keep the prefix send their health checks there",
         changes: &[
             change("status", "404", "200"),
             change("body", "404 page not found\n", "-"),
@@ -90,8 +90,8 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "forwarded",
         request: "`Forwarded`, `X-Forwarded-Proto`, `X-Forwarded-Host`",
-        theirs: "believed from anybody, in every `Location` that is a URL",
-        ours: "believed from `http.trustedproxies` only",
+        theirs: "accepted from any client, in every `Location` that is a URL",
+        ours: "accepted from `http.trustedproxies` only",
         why: "a stranger must not choose where clients are sent",
         changes: &[
             change("location-form", "https://127.0.0.1:PORT", "http://127.0.0.1:PORT"),
@@ -123,10 +123,10 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "not-json",
-        request: "no such path; a method that a path does not know",
-        theirs: "words of plain text",
+        request: "no such path; a method that a path does not support",
+        theirs: "an error in plain text",
         ours: "an error in JSON",
-        why: "the specification's form of errors; the status is the same",
+        why: "the specification defines this format; the status is the same",
         changes: &[
             change("body", "404 page not found\n", "-"),
             change("body", "Method not allowed\n", "-"),
@@ -152,8 +152,8 @@ pub const RULES: &[Rule] = &[
         id: "options",
         request: "`OPTIONS`",
         theirs: "200; `Allow` of lists names only `GET`, of an upload also `POST`",
-        ours: "with `Access-Control-Allow-Origin` in `http.headers` 204 (also without credentials), else 405; `Allow` names what the endpoint knows",
-        why: "only pages in browsers ask it, and need any success",
+        ours: "with `Access-Control-Allow-Origin` in `http.headers` 204 (also without credentials), else 405; `Allow` lists the methods of the endpoint",
+        why: "only browsers send it, and they need a successful response",
         changes: &[
             change("status", "200", "405"),
             change("status", "200", "204"),
@@ -169,7 +169,7 @@ pub const RULES: &[Rule] = &[
         request: "`HEAD` of the catalogue and of tags",
         theirs: "405",
         ours: "as `GET` without the body",
-        why: "RFC 9110, 9.1: every resource knows `HEAD`",
+        why: "RFC 9110, 9.1: every resource supports `HEAD`",
         changes: &[
             change("status", "405", "200"),
             change("status", "405", "404"),
@@ -180,10 +180,10 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "page-size",
-        request: "`n` that is no number from 0",
+        request: "`n` is negative or not a number",
         theirs: "ignored",
         ours: "400 `PAGINATION_NUMBER_INVALID`",
-        why: "as distribution 3; a client's mistake is said",
+        why: "distribution 3 does the same; the client learns of its mistake",
         changes: &[
             change("status", "200", "400"),
             change("code", "-", "PAGINATION_NUMBER_INVALID"),
@@ -194,8 +194,8 @@ pub const RULES: &[Rule] = &[
         id: "catalog-page",
         request: "`GET /v2/_catalog?n=` of more than 1000",
         theirs: "400 `PAGINATION_NUMBER_INVALID` (`catalog.maxentries`)",
-        ours: "as 1000, with `Link` if there are more",
-        why: "`n` is a wish; scripts that ask for 10000 go on, and must read `Link` here as there",
+        ours: "1000 names, with `Link` if there are more",
+        why: "`n` is an upper limit, so scripts that ask for 10000 still work; they must follow `Link` with both registries",
         changes: &[
             change("status", "400", "200"),
             change("code", "PAGINATION_NUMBER_INVALID", "-"),
@@ -215,7 +215,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET …/tags/list?n&last`",
         theirs: "`n` and `last` are ignored",
         ours: "pages with `Link`",
-        why: "the specification; as distribution 3",
+        why: "the specification requires it; distribution 3 does the same",
         changes: &[change("body", "*", "*"), change("link", "-", "*")],
     },
     Rule {
@@ -223,12 +223,12 @@ pub const RULES: &[Rule] = &[
         request: "`GET …/tags/list` of a repository without tags",
         theirs: "`\"tags\":null`, or 404 `NAME_UNKNOWN` if it never had one",
         ours: "`\"tags\":[]`",
-        why: "the repository is there; the specification's `tags` is a list",
+        why: "the repository exists, and the specification says that `tags` is a list",
         changes: &[change("status", "404", "200"), change("code", "NAME_UNKNOWN", "-"), change("body", "*", "*")],
     },
     Rule {
         id: "name",
-        request: "a name outside of the grammar",
+        request: "an invalid name",
         theirs: "404 without a code, or 500",
         ours: "400 `NAME_INVALID`",
         why: "code-7 of the specification",
@@ -245,12 +245,12 @@ pub const RULES: &[Rule] = &[
         request: "`%2F` in a name",
         theirs: "a slash",
         ours: "400 `NAME_INVALID`",
-        why: "proxies disagree on it: a path has one meaning",
+        why: "proxies treat it differently, and a path must have one meaning",
         changes: &[change("status", "200", "400"), change("code", "-", "NAME_INVALID"), change("body", "*", "-")],
     },
     Rule {
         id: "digest",
-        request: "what cannot be a digest",
+        request: "an invalid digest",
         theirs: "404 without a code, or 500",
         ours: "400 `DIGEST_INVALID`",
         why: "code-4 of the specification",
@@ -263,10 +263,10 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "tag",
-        request: "what cannot be a tag",
+        request: "an invalid tag",
         theirs: "404 without a code",
-        ours: "to a reader 404 `MANIFEST_UNKNOWN`, to a writer 400 `TAG_INVALID`",
-        why: "a code that clients know",
+        ours: "404 `MANIFEST_UNKNOWN` for reads, 400 `TAG_INVALID` for writes",
+        why: "clients know these codes",
         changes: &[
             change("status", "404", "400"),
             change("code", "-", "MANIFEST_UNKNOWN"),
@@ -278,7 +278,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET` of a blob with a range outside of it, or with an `If-Match` that does not hold",
         theirs: "416 or 412 with the headers of the blob and its length, but other bytes",
         ours: "416 or 412 with an error in JSON; 416 has `Content-Range`",
-        why: "a client of registry:2 waits for bytes that do not come; RFC 9110, 15.5.17",
+        why: "a client of registry:2 waits for bytes that never arrive; RFC 9110, 15.5.17",
         changes: &[
             change("body", "*", "-"),
             change("cache-control", "max-age=31536000", "-"),
@@ -296,7 +296,7 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "no-last-bytes",
         request: "`Range: bytes=-0`",
-        theirs: "206 with nothing",
+        theirs: "206 with an empty body",
         ours: "416",
         why: "RFC 9110, 14.1.2: not satisfiable",
         changes: &[
@@ -342,7 +342,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET` of a blob with several ranges",
         theirs: "parts begin with `Content-Range`",
         ours: "parts begin with `Content-Type`, the first after an empty line",
-        why: "the order means nothing",
+        why: "the order has no meaning",
         changes: &[change("body", "*", "*")],
     },
     Rule {
@@ -361,7 +361,7 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "put-again",
-        request: "`PUT` that ends an upload, once more",
+        request: "a repeated `PUT` that ends an upload",
         theirs: "404 `BLOB_UPLOAD_UNKNOWN`",
         ours: "201, for an hour",
         why: "a client whose answer was lost may repeat it",
@@ -377,9 +377,9 @@ pub const RULES: &[Rule] = &[
     },
     Rule {
         id: "content-range",
-        request: "`PATCH` or `PUT` with a chunk whose `Content-Range` starts elsewhere than the upload ends",
+        request: "`PATCH` or `PUT` with a chunk whose `Content-Range` does not start at the end of the upload",
         theirs: "ignored",
-        ours: "416 with where the upload ends",
+        ours: "416 with the current offset",
         why: "the specification: chunks come in order",
         changes: &[
             change("status", "201", "416"),
@@ -401,7 +401,7 @@ pub const RULES: &[Rule] = &[
         request: "`PATCH` with a type other than `application/octet-stream`",
         theirs: "500",
         ours: "202",
-        why: "the bytes are what they are",
+        why: "the type does not change the bytes",
         changes: &[
             change("status", "500", "202"),
             change("code", "UNKNOWN", "-"),
@@ -451,13 +451,13 @@ pub const RULES: &[Rule] = &[
         request: "`GET` of an upload",
         theirs: "asks for `pull`",
         ours: "asks for `pull,push`",
-        why: "an upload concerns those who push",
+        why: "only clients that push need it",
         changes: &[change("www-authenticate", "*", "*")],
     },
     Rule {
         id: "no-such-upload",
-        request: "an upload that is none",
-        theirs: "404 `BLOB_UPLOAD_INVALID` without the `_state` that belongs to it",
+        request: "an unknown upload",
+        theirs: "404 `BLOB_UPLOAD_INVALID` without its `_state` parameter",
         ours: "404 `BLOB_UPLOAD_UNKNOWN`",
         why: "`_state` has no meaning: the session is in the replicated log",
         changes: &[change("code", "BLOB_UPLOAD_INVALID", "BLOB_UPLOAD_UNKNOWN")],
@@ -511,7 +511,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET` of a manifest whose type `Accept` does not name",
         theirs: "converted to schema 1 or to the child for linux/amd64, or 400 or 404",
         ours: "the stored bytes with their type",
-        why: "nothing is converted: digests stay true; the specification allows it",
+        why: "nothing is converted: digests stay valid; the specification allows it",
         changes: &[
             change("status", "400", "200"),
             change("status", "404", "200"),
@@ -529,7 +529,7 @@ pub const RULES: &[Rule] = &[
         request: "`PUT` of a manifest without `Content-Type`, or of a Docker manifest without `mediaType`",
         theirs: "400",
         ours: "201: its `mediaType` counts; without one it is an OCI manifest",
-        why: "the document says what it is",
+        why: "the manifest names its own type",
         changes: &[
             change("status", "400", "201"),
             change("code", "MANIFEST_INVALID", "-"),
@@ -543,9 +543,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "read-only",
         request: "writes of uploads in read-only mode",
-        theirs: "405 of the list of uploads, 404 `BLOB_UPLOAD_INVALID` of an upload that is none",
-        ours: "405; `Allow` names what is left: nothing of the list",
-        why: "a mode does not depend on what exists",
+        theirs: "405 for `…/blobs/uploads/`, 404 `BLOB_UPLOAD_INVALID` for an unknown upload",
+        ours: "405; `Allow` lists the methods that still work, which are none for `…/blobs/uploads/`",
+        why: "the response does not depend on whether the upload exists",
         changes: &[
             change("status", "404", "405"),
             change("allow", "-", "GET, HEAD"),
@@ -599,7 +599,7 @@ pub const RULES: &[Rule] = &[
         request: "`GET` of a deleted manifest that an index lists, or of a deleted blob that a manifest names",
         theirs: "404",
         ours: "200, until the index or the manifest is deleted; the `DELETE` gets 202 with a `Warning`",
-        why: "what can be pulled stays whole",
+        why: "an image that can be pulled stays complete",
         changes: &[
             change("status", "404", "200"),
             change("code", "MANIFEST_UNKNOWN", "-"),
@@ -633,9 +633,9 @@ pub const RULES: &[Rule] = &[
     Rule {
         id: "http-to-https",
         request: "plain HTTP to a TLS port",
-        theirs: "400 in words, without headers",
-        ours: "400 in words, with a type and a length",
-        why: "an answer with its length is read by every client",
+        theirs: "400 in plain text, without headers",
+        ours: "400 in plain text, with a type and a length",
+        why: "every client can read a response with a length",
         changes: &[
             change("body", "*", "*"),
             change("content-length", "-", "*"),
@@ -647,7 +647,7 @@ pub const RULES: &[Rule] = &[
         request: "`ignore.actions` of an endpoint, without `ignore.mediatypes`",
         theirs: "no effect",
         ours: "these actions are not sent",
-        why: "it is what the file says; as distribution 3",
+        why: "the configuration asks for it; distribution 3 does the same",
         changes: &[],
     },
     Rule {
@@ -663,7 +663,7 @@ pub const RULES: &[Rule] = &[
         request: "`source` and `request.addr` of events",
         theirs: "host name of the node, and a new `instanceID` after each start; the client's address with its port",
         ours: "address and ID of the node; the client's address without a port",
-        why: "the ID of a node stays; the port means nothing behind a proxy",
+        why: "the ID of a node does not change; the port means nothing behind a proxy",
         changes: &[],
     },
     Rule {

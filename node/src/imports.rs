@@ -17,7 +17,7 @@ fn order(module: &str) -> Vec<&'static str> {
 
 /// All paths into this crate in the source of the module `me`, from the root of the crate.
 fn paths<'a>(source: &'a str, me: &[&'a str]) -> Vec<Vec<&'a str>> {
-    let token = Regex::new(r#"//.*|"(?:\\(?s:.)|[^"\\])*"|'"'|::|\w+|\S"#).unwrap();
+    let token = Regex::new(r#"//.*|"(?:\\(?s:.)|[^"\\])*"|'"'|pub\([^)]*\)|::|\w+|\S"#).unwrap();
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap();
     let mut tokens = token.find_iter(code).map(|token| token.as_str()).peekable();
     let mut found = Vec::new();
@@ -94,7 +94,7 @@ fn no_import_runs_upwards() {
 #[test]
 fn every_way_to_write_an_import_is_seen() {
     let source = "use crate::{clock as time, http::{self, Front}, raft::{error::Error, host::Host, Options}}; // crate::node\n\
-                  pub(super) fn f() { super::super::port::accept::listen(\"crate::dev\"); super::link::Link; }";
+                  pub(in crate::raft) fn f() { super::super::port::accept::listen(\"crate::dev\"); super::link::Link; }";
     let expected = ["http::self", "http::Front", "raft::host::Host", "raft::Options", "raft::port::accept::listen"];
     assert_eq!(upward(source, &["raft", "net", "tls"]), expected.map(|path| format!("raft::net::tls imports {path}")));
 }

@@ -29,7 +29,6 @@ use crate::{
     raft::{self, RaftStore},
     workers::gc::verify::Verifier,
 };
-use anyhow::Context;
 use bytes::Bytes;
 use flotilla_proto::{
     admin::{

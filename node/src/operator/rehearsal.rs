@@ -2,7 +2,6 @@
 
 use super::Desk;
 use crate::{
-    metadata::MetadataStore,
     registry::Registry,
     workers::{Report, Worker},
 };

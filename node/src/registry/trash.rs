@@ -3,12 +3,12 @@
 use super::{Error, Registry};
 use crate::{
     auth::{Delete, Grant},
-    metadata::{MetadataStore, View},
+    metadata::View,
 };
 use flotilla_proto::{
     metadata::{
         TAGS_DELETED_MAX,
-        changes::{Change, DeleteRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome},
+        changes::{DeleteRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome},
     },
     oci::{Digest, Reference, ReferenceError, RepositoryName},
     wire::metadata as wire,

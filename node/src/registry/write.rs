@@ -61,3 +61,50 @@ impl Registry {
         Ok(self.0.metadata.change_with(change, terms).await?)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        auth::{Caller, Delete, Policy, Pull, Push},
+        blobstore::memory::Memory,
+        lifecycle::Lifecycle,
+        metadata::local::LocalStore,
+        registry::Settings,
+    };
+    use flotilla_proto::oci::Algorithm;
+    use std::sync::Arc;
+
+    #[derive(Debug)]
+    struct Hub;
+
+    impl Upstreams for Hub {
+        fn cached_as(&self, name: &RepositoryName) -> Option<RepositoryName> {
+            name.as_str().starts_with("hub/").then(|| name.clone())
+        }
+    }
+
+    fn grant<K: Kind>(name: &str) -> Grant<K> {
+        Policy::open().grant(&Caller::Anonymous, &name.parse().unwrap()).unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_operations_refuse_clients_but_not_operators() {
+        for (name, read_only, push, delete) in [
+            ("hub/a", true, "Err(Cached", "Err(Cached"),
+            ("a", true, "Err(ReadOnly", "Err(ReadOnly"),
+            ("a", false, "Ok", "Err(DeletesDisabled"),
+        ] {
+            let settings = Settings { read_only, upstreams: Some(Arc::new(Hub)), ..Settings::default() };
+            let registry =
+                Registry::new(Arc::new(LocalStore::new()), Arc::new(Memory::new()), Lifecycle::new(), settings);
+            let opened = registry.open_upload(&grant::<Push>(name), Algorithm::Sha256).await.map(drop);
+            let deleted = registry.delete_repository(&grant::<Delete>(name)).await;
+            assert!(format!("{opened:?}").starts_with(push), "{opened:?}");
+            assert!(format!("{deleted:?}").starts_with(delete), "{deleted:?}");
+            registry.check_write(&grant::<Pull>(name)).unwrap();
+            let by_operator = registry.delete_repository(&Grant::of_operator(name.parse().unwrap(), None)).await;
+            assert!(matches!(by_operator, Err(Error::NameUnknown(_))), "{by_operator:?}");
+        }
+    }
+}

@@ -77,7 +77,15 @@ fn accepted(inspected: &Inspected, merges: bool) {
                 of.settings.iter().map(|Setting { key, value, .. }| (key.clone(), value.clone())).collect()
             };
             assert_eq!(values(&again), values(inspected), "for {page}");
-            assert!(again.loaded.notices.iter().all(|notice| notice.key == "access.rules"), "{:?} for {page}", again.loaded.notices);
+            assert!(
+                again
+                    .loaded
+                    .notices
+                    .iter()
+                    .all(|notice| ["access.rules", "http.tls.clientcas"].contains(&notice.key.as_str())),
+                "{:?} for {page}",
+                again.loaded.notices
+            );
             // Secrets are masked, and so not the same.
             if !page.contains("***") {
                 assert_eq!(

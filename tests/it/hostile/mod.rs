@@ -402,7 +402,7 @@ impl Run {
                 }
             }
         }
-        let (count, wrong) = (self.asked.into_inner(), self.wrong.into_inner().unwrap());
+        let (count, wrong) = (self.asked.into_inner(), self.wrong.into_inner());
         println!("{count} requests, {} wrong", wrong.len());
         assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
         assert!(count > 120, "only {count} requests");

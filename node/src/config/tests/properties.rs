@@ -168,8 +168,9 @@ proptest! {
             let again = inspect_yaml(&page, []).map_err(|mistakes| TestCaseError::fail(format!("{mistakes} for {page}")))?;
             let values = |of: &Inspected| of.settings.iter().map(|s| (s.key.clone(), s.value.clone())).collect::<Vec<_>>();
             prop_assert_eq!(values(&again), values(&inspected), "{}", &page);
-            // An empty list of rules is printed as it is.
-            prop_assert!(again.loaded.notices.iter().all(|notice| notice.key == "access.rules"), "{:?} for {page}", again.loaded.notices);
+            // These lists are also printed if they are empty, which gets a warning.
+            let is_expected = |key: &str| ["access.rules", "http.tls.clientcas"].contains(&key);
+            prop_assert!(again.loaded.notices.iter().all(|notice| is_expected(&notice.key)), "{:?} for {page}", again.loaded.notices);
             if !page.contains("***") {
                 prop_assert_eq!(format!("{:?}", again.loaded.config), format!("{:?}", inspected.loaded.config), "{}", &page);
             }

@@ -12,7 +12,7 @@ use futures_util::{
 };
 use http::{Request, Response, StatusCode};
 use http_body::Frame;
-use http_body_util::{BodyExt as _, StreamBody};
+use http_body_util::StreamBody;
 use hyper::{body::Incoming, server, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::{

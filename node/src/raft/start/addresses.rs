@@ -8,7 +8,7 @@ use crate::raft::{
     types::NodeInfo,
 };
 use flotilla_proto::wire::cluster::join_response::Result as Answer;
-use futures_util::{StreamExt as _, future::join_all};
+use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{
     collections::{BTreeMap, BTreeSet},

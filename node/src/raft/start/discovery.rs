@@ -2,7 +2,6 @@
 
 use crate::raft::{host::Host, replica::Replica, types::NodeInfo};
 use flotilla_proto::wire::cluster::{self as wire, join_response::Result as Answer};
-use futures_util::StreamExt as _;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{sync::atomic::Ordering, time::Duration};
 

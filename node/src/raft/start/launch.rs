@@ -11,7 +11,6 @@ use crate::raft::{
     },
     storage::state_machine::compaction,
 };
-use futures_util::FutureExt as _;
 use std::sync::Arc;
 
 /// Starts the replica with an id that is already on disk. Fails if this node had a log before (`log_seen`) and it is missing

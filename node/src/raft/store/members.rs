@@ -7,7 +7,6 @@ use crate::raft::{
     types::NodeInfo,
 };
 use flotilla_proto::wire::cluster as wire;
-use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Response, Status};

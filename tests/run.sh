@@ -30,7 +30,7 @@ PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap d
     iptables jq openssl curl procps libfaketime libeatmydata1 python3-minimal python3-venv rsyslog chromium chromium-driver nginx
     fonts-liberation)
 command -v npm >/dev/null || PACKAGES+=(npm)
-STAGES=(install fmt clippy deny doc build unit integration)
+STAGES=(install fmt clippy targets deny doc build unit integration)
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
 packages=(--workspace) # a single package would select other features, and compile the dependencies again
 case ${1:-} in
@@ -237,14 +237,17 @@ stage_unit() {
     run_tests
 }
 
-# A workspace of its own, in target/fuzz: see docs/fuzzing.md. A longer run is `tests/fuzz/run.sh --runs 10000000`.
+# The fuzz targets are a workspace of their own, which no other stage compiles: see docs/fuzzing.md.
+stage_targets() {
+    command -v c++ >/dev/null || { skip targets "there is no C++ compiler to build libFuzzer with"; return 0; }
+    CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/fuzz-lints \
+        cargo clippy --locked --release --manifest-path tests/fuzz/Cargo.toml -- -D warnings
+}
+
+# A longer run is `tests/fuzz/run.sh --runs 10000000`.
 stage_fuzz() {
-    if ! command -v c++ >/dev/null; then
-        skip fuzz "there is no C++ compiler to build libFuzzer with"
-        return 0
-    fi
-    CARGO_TARGET_DIR=target/fuzz cargo clippy --locked --release --manifest-path tests/fuzz/Cargo.toml -- -D warnings &&
-        bash tests/fuzz/run.sh 600
+    command -v c++ >/dev/null || { skip fuzz "there is no C++ compiler to build libFuzzer with"; return 0; }
+    bash tests/fuzz/run.sh 600
 }
 
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).

@@ -140,7 +140,7 @@ impl Htpasswd {
         })
     }
 
-    /// See [`OnDemand::watch`].
+    /// See `OnDemand::watch`.
     pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
         self.users.watch()
     }

@@ -4,7 +4,7 @@ use super::{Error, Inner, Registry, Served, blocks::Check};
 use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
-    marker::{self},
+    marker,
     metadata::{self, View},
 };
 use bytes::Bytes;

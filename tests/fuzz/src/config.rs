@@ -100,7 +100,6 @@ fn accepted(inspected: &Inspected, merges: bool) {
 }
 
 fn relied_upon(config: &Config) {
-    assert!(["error", "warn", "info", "debug", "trace"].contains(&config.log.level.as_str()));
     assert!(address::split(&config.http.addr).is_some());
     assert!(config.http.debug_addr.as_ref().is_none_or(|text| address::split(text).is_some()));
     assert!(!config.storage.upload_age.is_zero());

@@ -14,6 +14,12 @@ pub mod text;
 #[path = "../../../proto/src/oci/mod.rs"]
 pub mod oci;
 
+/// The only limit of the log that the configuration uses.
+pub mod metadata {
+    /// Maximum number of endpoints of webhooks.
+    pub const ENDPOINTS_MAX: usize = 100;
+}
+
 /// Under test: `node/src/config`, under the name by which its own files know it.
 #[path = "../../../node/src/config/mod.rs"]
 pub mod config;

@@ -14,7 +14,7 @@ use super::{
 use crate::raft::{
     error::Error,
     host::Host,
-    offline::{self},
+    offline,
     replica::Replica,
     storage::identity::{Member, Promise},
     types::{DiskId, NodeInfo, node_info_from_wire, node_info_to_wire},

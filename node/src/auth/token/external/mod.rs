@@ -47,7 +47,7 @@ impl External {
         Ok(Self { config: config.clone(), keys: OnDemand::new(keys), now: clock::wall_ms })
     }
 
-    /// See [`OnDemand::watch`].
+    /// See `OnDemand::watch`.
     pub fn watch(&self) -> (Refusal, BoxFuture<'static, ()>) {
         self.keys.watch()
     }

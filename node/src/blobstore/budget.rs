@@ -1,7 +1,7 @@
 use super::{Error, Metrics};
 use bytes::Bytes;
-use flotilla_proto::oci::Algorithm;
-use flotilla_proto::oci::Hasher;
+use flotilla_proto::oci::{Algorithm, Hasher};
+use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
 use rustix::{
     fs::{Mode, OFlags},
@@ -57,6 +57,7 @@ impl Budget {
         Buffer {
             budget: self.clone(),
             hasher: Hasher::new(Algorithm::Sha256),
+            md5: Md5::new(),
             length: 0,
             segments: Vec::new(),
             page: None,
@@ -133,6 +134,7 @@ impl Drop for Page {
 pub(super) struct Buffer {
     budget: Budget,
     hasher: Hasher,
+    md5: Md5,
     length: usize,
     segments: Vec<Segment>,
     page: Option<Page>,
@@ -164,6 +166,7 @@ struct Frozen {
     segments: Vec<Segment>,
     length: usize,
     sha256: String,
+    md5: [u8; 16],
     _leases: Vec<Lease>,
 }
 
@@ -180,6 +183,10 @@ impl Payload {
     pub(super) fn sha256(&self) -> &str {
         &self.0.sha256
     }
+
+    pub(super) fn md5(&self) -> [u8; 16] {
+        self.0.md5
+    }
 }
 
 impl Buffer {
@@ -190,6 +197,7 @@ impl Buffer {
     /// Appends `bytes`; waits while the budget is exhausted.
     pub(super) async fn push(&mut self, mut bytes: Bytes) -> Result<(), Error> {
         self.hasher.update(&bytes);
+        self.md5.update(&bytes);
         self.length += bytes.len();
         while !bytes.is_empty() && self.spill.is_none() {
             match self.page.as_mut().filter(|page| page.room() > 0) {
@@ -256,8 +264,9 @@ impl Buffer {
         if let Some(spill) = self.spill.take() {
             self.segments.push(Segment::File { file: spill.file, length: spill.written });
         }
-        let Self { segments, length, leases, hasher, .. } = self;
-        Ok(Payload(Arc::new(Frozen { segments, length, sha256: hasher.finish().hex(), _leases: leases })))
+        let Self { segments, length, leases, hasher, md5, .. } = self;
+        let (sha256, md5) = (hasher.finish().hex(), md5.finalize().into());
+        Ok(Payload(Arc::new(Frozen { segments, length, sha256, md5, _leases: leases })))
     }
 }
 

@@ -1,27 +1,21 @@
+use super::retries;
 use crate::{
-    blobstore::{Error, Metrics, Operation},
+    blobstore::{Error, Metrics},
     config,
 };
 use aws_sdk_s3::{
     Client, Config,
     config::{
-        BehaviorVersion, ConfigBag, Credentials, Intercept, Region, RequestChecksumCalculation,
-        ResponseChecksumValidation, RuntimeComponents, SharedHttpClient, StalledStreamProtectionConfig,
-        interceptors::BeforeTransmitInterceptorContextRef, retry::RetryConfig, timeout::TimeoutConfig,
+        BehaviorVersion, Credentials, Region, RequestChecksumCalculation, ResponseChecksumValidation, SharedHttpClient,
+        StalledStreamProtectionConfig, timeout::TimeoutConfig,
     },
-    error::BoxError,
 };
 use aws_smithy_http_client::{
     Builder,
     tls::{Provider, rustls_provider::CryptoMode},
 };
-use aws_smithy_runtime_api::client::{orchestrator::Metadata, retries::RequestAttempts};
 use std::time::Duration;
 
-/// Attempts per request. The waits between them double from `BACKOFF`, with jitter.
-const ATTEMPTS: u32 = 5;
-const BACKOFF: Duration = Duration::from_millis(100);
-const BACKOFF_MAX: Duration = Duration::from_secs(5);
 const CONNECT: Duration = Duration::from_secs(3);
 /// Timeout of one attempt. A part of 16 MiB needs about 280 KiB/s.
 const ATTEMPT: Duration = Duration::from_secs(60);
@@ -51,14 +45,8 @@ pub(super) async fn client(config: &config::S3, metrics: Metrics) -> Result<Clie
         .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
         // Readers have their own timeout. This protection would mistake a slow client for a stalled store.
         .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
-        .retry_config(
-            RetryConfig::standard()
-                .with_max_attempts(ATTEMPTS)
-                .with_initial_backoff(BACKOFF)
-                .with_max_backoff(BACKOFF_MAX),
-        )
-        .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).operation_attempt_timeout(ATTEMPT).build())
-        .interceptor(Retries(metrics));
+        .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).operation_attempt_timeout(ATTEMPT).build());
+    builder = retries::configure(builder, metrics);
     if let Some(url) = endpoint {
         builder = builder.endpoint_url(url);
     }
@@ -96,39 +84,6 @@ fn endpoint(text: &str, secure: bool) -> String {
     match text.contains("://") {
         true => text.to_owned(),
         false => format!("{}://{text}", if secure { "https" } else { "http" }),
-    }
-}
-
-/// Counts retries.
-#[derive(Debug)]
-struct Retries(Metrics);
-
-impl Intercept for Retries {
-    fn name(&self) -> &'static str {
-        "Retries"
-    }
-
-    fn read_before_attempt(
-        &self,
-        _context: &BeforeTransmitInterceptorContextRef<'_>,
-        _components: &RuntimeComponents,
-        bag: &mut ConfigBag,
-    ) -> Result<(), BoxError> {
-        if bag.load::<RequestAttempts>().is_some_and(|attempts| attempts.attempts() > 1) {
-            let operation = match bag.load::<Metadata>().map(Metadata::name) {
-                Some("PutObject") => Operation::Put,
-                Some("UploadPart") => Operation::Part,
-                Some("CreateMultipartUpload") => Operation::Create,
-                Some("CompleteMultipartUpload") => Operation::Complete,
-                Some("AbortMultipartUpload") => Operation::Abort,
-                Some("DeleteObjects" | "DeleteObject") => Operation::Delete,
-                Some("HeadObject" | "HeadBucket") => Operation::Length,
-                Some("ListObjectsV2") => Operation::List,
-                Some(_) | None => Operation::Read,
-            };
-            self.0.retried(operation);
-        }
-        Ok(())
     }
 }
 

@@ -31,6 +31,7 @@ pub(super) fn by_code(code: &str, status: Option<u16>, context: String) -> Error
         | (_, Some(507)) => Error::Full { context },
         // Garage: only the message tells a quota from a missing permission.
         ("AccessDenied", _) if context.contains("quota is reached") => Error::Full { context },
+        ("NotImplemented", _) | (_, Some(501)) => Error::refused(context),
         // Temporary errors. They include clock skew, expired tokens that are renewed, conflicts with other requests, bytes that
         // were damaged on the way, and uploads that the store has dropped: a new upload may succeed.
         (
@@ -67,6 +68,7 @@ mod tests {
         assert!(matches!(error("NoSuchUpload", Some(404)), Error::Unavailable { .. }));
         assert!(matches!(error("AccessDenied", Some(403)), Error::Refused { .. }));
         assert!(matches!(error("SlowDown", Some(503)), Error::Unavailable { .. }));
+        assert!(matches!(error("", Some(501)), Error::Refused { .. }));
         assert!(matches!(error("", None), Error::Unavailable { .. }));
     }
 

@@ -4,38 +4,60 @@ use super::{SHORT, Shared, error::map};
 use crate::blobstore::{Error, Key, Listed, Operation, Page, Upload};
 use aws_sdk_s3::{
     error::ProvideErrorMetadata,
-    types::{BucketVersioningStatus, ExpirationStatus, LifecycleRule},
+    types::{BucketVersioningStatus, ExpirationStatus, LifecycleRule, Object},
 };
 
 /// Maximum number of objects or uploads per page.
 const PAGE: i32 = 1_000;
+/// Maximum number of pages in a row without an object. A store sends them while it passes the markers of deleted versions.
+const EMPTY_PAGES: usize = 10_000;
 /// Maximum number of pages of uploads per call. Later calls return the others, once these uploads are aborted.
 const UPLOAD_PAGES: usize = 32;
 
 impl Shared {
+    /// The first page after the key `after` that has an object, or the last one.
     pub(super) async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Error> {
-        let under = format!("{}{prefix}", self.prefix);
-        let request = self.client.list_objects_v2().bucket(&self.config.bucket).prefix(&under).max_keys(PAGE);
-        let request = request.set_start_after(after.map(|after| format!("{}{after}", self.prefix))).send();
-        let answer = async { request.await.map_err(|error| map(error, "LIST", &under)) };
-        let answer = self.send(Operation::List, SHORT, answer).await.map_err(bucket_is_missing)?;
-        let mut objects: Vec<Listed> = Vec::with_capacity(answer.contents().len());
-        for object in answer.contents() {
-            let key = object.key().and_then(|path| path.strip_prefix(&self.prefix)).unwrap_or_default().to_owned();
+        let (under, mut token) = (format!("{}{prefix}", self.prefix), None::<String>);
+        for _ in 0..EMPTY_PAGES {
+            let request = self.client.list_objects_v2().bucket(&self.config.bucket).prefix(&under).max_keys(PAGE);
+            let request = match &token {
+                Some(token) => request.continuation_token(token),
+                None => request.set_start_after(after.map(|after| format!("{}{after}", self.prefix))),
+            };
+            let answer = async { request.send().await.map_err(|error| map(error, "LIST", &under)) };
+            let answer = self.send(Operation::List, SHORT, answer).await.map_err(bucket_is_missing)?;
+            let objects = self.in_order(answer.contents(), prefix, after)?;
+            let more = answer.is_truncated().unwrap_or(false);
+            if !more || !objects.is_empty() {
+                return Ok(Page { objects, more });
+            }
+            if answer.next_continuation_token.is_none() || answer.next_continuation_token == token {
+                break;
+            }
+            token = answer.next_continuation_token;
+        }
+        Err(Error::unavailable(format!("LIST {under}: the store announces more objects, but lists none")))
+    }
+
+    /// The objects of a page, without repeated ones: with versioning, SeaweedFS also lists the key `after`.
+    fn in_order(&self, page: &[Object], prefix: &str, after: Option<&str>) -> Result<Vec<Listed>, Error> {
+        let mut objects: Vec<Listed> = Vec::with_capacity(page.len());
+        for object in page {
+            let key = object.key().and_then(|path| path.strip_prefix(&self.prefix)).unwrap_or_default();
             let before = objects.last().map(|last| last.key.as_str()).or(after);
             // The next page starts after the last key, so objects out of order would be skipped.
-            if before.is_some_and(|before| key.as_str() <= before) || !key.starts_with(prefix) {
-                return Err(Error::refused(format!("LIST {under}: the store lists {key} out of order")));
+            if before.is_some_and(|before| key < before) || !key.starts_with(prefix) {
+                return Err(Error::refused(format!(
+                    "LIST {}{prefix}: the store lists {key} out of order",
+                    self.prefix
+                )));
             }
-            let length = object.size().and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
-            objects.push(Listed { key, length });
+            if before != Some(key) {
+                let length = object.size().and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
+                objects.push(Listed { key: key.to_owned(), length });
+            }
         }
-        let more = answer.is_truncated().unwrap_or(false);
-        if more && objects.is_empty() {
-            // The next page starts after the last key of this one, which does not exist.
-            return Err(Error::unavailable(format!("LIST {under}: the page is empty, but more objects follow")));
-        }
-        Ok(Page { objects, more })
+        Ok(objects)
     }
 
     /// Lists unfinished uploads. Some stores only list the uploads of one exact key (MinIO), or none at all; these stores expire

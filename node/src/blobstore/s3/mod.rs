@@ -9,6 +9,8 @@ mod client;
 mod error;
 mod list;
 mod reader;
+mod requests;
+mod retries;
 mod writer;
 
 use super::{
@@ -25,6 +27,7 @@ use aws_sdk_s3::{
 use bytes::Bytes;
 use error::map;
 use futures_util::future::join_all;
+use md5::{Digest as _, Md5};
 use rand::seq::SliceRandom as _;
 use std::{collections::HashMap, future::Future, ops::Range, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -284,17 +287,14 @@ impl BlobStore for S3 {
 
     async fn write_marker(&self, marker: Bytes) -> Result<(), Error> {
         let path = format!("{}{MARKER}", self.0.prefix);
-        let request = self.0.client.put_object().bucket(&self.0.config.bucket).key(&path);
-        let request = request.content_type("application/json").body(SdkBody::from(marker).into()).send();
+        let request = self.0.put_object(&path, "application/json", Md5::digest(&marker).into());
+        let request = request.body(SdkBody::from(marker).into()).send();
         let answer = async { request.await.map(drop).map_err(|error| map(error, "PUT", &path)) };
         self.0.send(Operation::Put, SHORT, answer).await
     }
 
     async fn holds_distribution_layout(&self) -> Result<bool, Error> {
-        let prefix = format!("{}docker/registry/v2/", self.0.prefix);
-        let request = self.0.client.list_objects_v2().bucket(&self.0.config.bucket).prefix(&prefix).max_keys(1).send();
-        let answer = async { request.await.map_err(|error| map(error, "LIST", &prefix)) };
-        Ok(!self.0.send(Operation::List, SHORT, answer).await?.contents().is_empty())
+        Ok(!self.0.list("docker/registry/v2/", None).await?.objects.is_empty())
     }
 
     fn describe(&self) -> String {

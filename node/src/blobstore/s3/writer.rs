@@ -1,10 +1,10 @@
-use super::{SHORT, Shared, body, error::map};
+use super::{SHORT, Shared, body, error::map, requests::BYTES};
 use crate::blobstore::{
     Error, Key, ObjectWriter, Operation,
     budget::{BUFFER_MAX, Buffer, Payload},
 };
 use async_trait::async_trait;
-use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart, ServerSideEncryption};
+use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -60,12 +60,8 @@ impl Writer {
     }
 
     async fn put(&self, payload: Payload) -> Result<(), Error> {
-        let config = &self.shared.config;
-        let mut request = self.shared.client.put_object().bucket(&config.bucket).key(&self.path);
-        request = request.content_type("application/octet-stream").content_length(payload.len() as i64);
-        request = request.set_server_side_encryption(encryption(&self.shared)).set_ssekms_key_id(config.key_id.clone());
-        request = request.set_storage_class(config.storage_class.as_deref().map(Into::into));
-        request = request.set_acl(config.object_acl.as_deref().map(Into::into)).body(body::stream(&payload));
+        let request = self.shared.put_object(&self.path, BYTES, payload.md5());
+        let request = request.content_length(payload.len() as i64).body(body::stream(&payload));
         let request = request.customize().interceptor(body::Signed::new(&payload)).send();
         let answer = async { request.await.map(drop).map_err(|error| map(error, "PUT", &self.path)) };
         match self.shared.send(Operation::Put, TRANSFER, answer).await {
@@ -73,11 +69,6 @@ impl Writer {
             other => other,
         }
     }
-}
-
-fn encryption(shared: &Shared) -> Option<ServerSideEncryption> {
-    let kind = if shared.config.key_id.is_some() { ServerSideEncryption::AwsKms } else { ServerSideEncryption::Aes256 };
-    shared.config.encrypt.then_some(kind)
 }
 
 #[async_trait]
@@ -125,12 +116,7 @@ impl ObjectWriter for Writer {
 
 impl Upload {
     async fn create(shared: Arc<Shared>, path: String) -> Result<Self, Error> {
-        let config = &shared.config;
-        let mut request = shared.client.create_multipart_upload().bucket(&config.bucket).key(&path);
-        request = request.content_type("application/octet-stream").set_ssekms_key_id(config.key_id.clone());
-        request = request.set_server_side_encryption(encryption(&shared));
-        request = request.set_storage_class(config.storage_class.as_deref().map(Into::into));
-        let request = request.set_acl(config.object_acl.as_deref().map(Into::into)).send();
+        let request = shared.create_upload(&path).send();
         let answer = async { request.await.map_err(|error| map(error, "CreateMultipartUpload", &path)) };
         let created = shared.send(Operation::Create, SHORT, answer).await?;
         let missing = || Error::refused(format!("CreateMultipartUpload {path}: the response has no upload ID"));
@@ -150,8 +136,8 @@ impl Upload {
         self.next += 1;
         let (shared, path, id) = (self.shared.clone(), self.path.clone(), self.id.clone());
         self.running.spawn(async move {
-            let request = shared.client.upload_part().bucket(&shared.config.bucket).key(&path).upload_id(&*id);
-            let request = request.part_number(number).content_length(payload.len() as i64).body(body::stream(&payload));
+            let request = shared.upload_part(&path, &id, number, payload.md5());
+            let request = request.content_length(payload.len() as i64).body(body::stream(&payload));
             let request = request.customize().interceptor(body::Signed::new(&payload)).send();
             let answer = async { request.await.map_err(|error| map(error, "UploadPart", &path)) };
             let sent = shared.send(Operation::Part, TRANSFER, answer).await?;

@@ -195,9 +195,13 @@ impl Loader {
             s3.force_path_style = true;
             self.uses("storage.s3.forcepathstyle", true, None);
         }
-        s3.storage_class = s3.storage_class.filter(|class| !class.eq_ignore_ascii_case("none"));
+        s3.storage_class = s3.storage_class.map(|class| class.to_ascii_uppercase()).filter(|class| class != "NONE");
         if !is_chosen {
             return None;
+        }
+        if matches!(s3.storage_class.as_deref(), Some("GLACIER" | "DEEP_ARCHIVE")) {
+            let fix = "choose a class whose objects can be read at once, such as STANDARD";
+            self.mistake("storage.s3.storageclass", "nobody could pull images of this class", fix);
         }
         if s3.bucket.is_empty() {
             self.mistake("storage.s3.bucket", "the s3 driver needs a bucket", "set the name of an existing bucket");

@@ -1,4 +1,5 @@
 mod server;
+mod services;
 
 use super::*;
 use crate::blobstore::contract;
@@ -51,6 +52,10 @@ async fn a_real_service_keeps_the_contract() {
 
 /// Store at an in-process S3 service. The other values must live as long as the test.
 async fn local() -> (S3, Server, (tempfile::TempDir, JoinSet<()>)) {
+    local_with(config::S3::default()).await
+}
+
+async fn local_with(config: config::S3) -> (S3, Server, (tempfile::TempDir, JoinSet<()>)) {
     let (folder, mut tasks) = (tempfile::tempdir().unwrap(), JoinSet::new());
     let server = Server::start(folder.path(), &mut tasks).await;
     let store = open(config::S3 {
@@ -61,7 +66,7 @@ async fn local() -> (S3, Server, (tempfile::TempDir, JoinSet<()>)) {
         secret_key: Some("secret".to_owned()),
         root_directory: "root".to_owned(),
         force_path_style: true,
-        ..config::S3::default()
+        ..config
     });
     (store.await, server, (folder, tasks))
 }

@@ -26,6 +26,8 @@ pub(super) enum Fault {
     ErrorIn200,
     /// Status 404 without a body, like from a proxy; the request is not executed.
     Bare404,
+    /// This status and body; the request is not executed.
+    Answer(u16, &'static str),
 }
 
 /// Number of uploads per listing.
@@ -39,6 +41,8 @@ pub(super) struct Server {
     service: S3Service,
     faults: Arc<Mutex<Vec<(Kind, Fault)>>>,
     seen: Arc<Mutex<Vec<String>>>,
+    /// Query and headers of each request.
+    pub(super) heads: Arc<Mutex<Vec<(String, http::HeaderMap)>>>,
     /// Unfinished multipart uploads as path and ID. The service itself cannot list them.
     uploads: Arc<Mutex<Vec<(String, String)>>>,
     pub(super) endpoint: String,
@@ -55,7 +59,7 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
         let (faults, seen, uploads) = (Arc::default(), Arc::default(), Arc::default());
-        let server = Self { service: builder.build(), faults, seen, uploads, endpoint };
+        let server = Self { service: builder.build(), faults, seen, heads: Arc::default(), uploads, endpoint };
         let serving = server.clone();
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
@@ -93,6 +97,7 @@ impl Server {
         let path = request.uri().path().trim_start_matches("/bucket/").to_owned();
         let method = request.method().clone();
         self.seen.lock().push(format!("{} {query}", request.method()));
+        self.heads.lock().push((query.clone(), request.headers().clone()));
         let fault = {
             let mut faults = self.faults.lock();
             let at = faults.iter().position(|((method, piece), _)| method == request.method() && query.contains(piece));
@@ -118,6 +123,7 @@ impl Server {
                 Some(Fault::ErrorIn200) => {
                     return text(StatusCode::OK, "<Error><Code>InternalError</Code><Message>no</Message></Error>");
                 }
+                Some(Fault::Answer(status, body)) => return text(StatusCode::from_u16(status).unwrap(), body),
                 Some(Fault::Bare404) => return text(StatusCode::NOT_FOUND, ""),
                 Some(Fault::LostAnswer | Fault::Truncated) | None => {}
             }

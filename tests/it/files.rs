@@ -15,7 +15,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const HASH: &str = "$2y$04$KCS4BpyY8w6OuOPuy6q5x.DJfaWj3Op/cYYkDFtr1Up4xpK2QjFqG";
 const MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// What `>` writes in Windows PowerShell.
+/// The text as `>` writes it in Windows PowerShell.
 fn powershell(text: &str) -> Vec<u8> {
     format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
 }

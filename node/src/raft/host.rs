@@ -30,7 +30,7 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-/// What a starting node can learn from the blob store.
+/// Knowledge that a starting node gets from the blob store.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     /// Source of the metadata for nodes that would form a new cluster. `None`: it starts empty.

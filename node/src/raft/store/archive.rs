@@ -1,4 +1,4 @@
-//! What the archive of the metadata (`backup`) reads from Raft.
+//! Reads of the log and the state for the archive of the metadata (`backup`).
 
 use super::RaftStore;
 use crate::{

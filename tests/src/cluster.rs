@@ -410,10 +410,10 @@ impl Cluster {
                 continue;
             }
             let start = std::time::Instant::now();
-            while !node.is_ready().await {
+            while let Err(reason) = Client::new([node.ops.clone()]).get("/readyz").await {
                 let process = node.process();
                 assert!(process.is_running(), "a node ended: {}", process.log_tail());
-                assert!(start.elapsed() < Duration::from_secs(60), "not ready: {}", process.log_tail());
+                assert!(start.elapsed() < Duration::from_secs(60), "not ready: {reason:#}\n{}", process.log_tail());
                 tokio::time::sleep(Duration::from_millis(25)).await;
             }
         }

@@ -70,10 +70,10 @@ impl Process {
         self.wait(limit).await
     }
 
-    /// The last lines of its log.
+    /// The last lines of its log, without those of the access log.
     pub fn log_tail(&self) -> String {
         let text = self.log_text();
-        let lines: Vec<_> = text.lines().collect();
+        let lines: Vec<_> = text.lines().filter(|line| !line.contains(r#""target":"access""#)).collect();
         lines[lines.len().saturating_sub(40)..].join("\n")
     }
 

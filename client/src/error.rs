@@ -185,6 +185,28 @@ impl Error {
             .find_map(|error| error.downcast_ref())
     }
 
+    /// This error and its causes. An I/O error is followed by the error that it wraps.
+    fn chain(&self) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+        std::iter::successors(Some(self as &(dyn std::error::Error + 'static)), |error| {
+            match (error.downcast_ref::<io::Error>(), error.downcast_ref::<Arc<Self>>()) {
+                (Some(error), _) => error.get_ref().map(|inner| inner as &(dyn std::error::Error + 'static)),
+                (_, Some(shared)) => Some(&**shared),
+                _ => error.source(),
+            }
+        })
+    }
+
+    /// The innermost error of this type, for example the reason why a login or a connection has failed.
+    pub fn root(&self) -> &Self {
+        self.chain().filter_map(|error| error.downcast_ref()).last().unwrap_or(self)
+    }
+
+    /// True if the certificate of the server is not trusted, has expired, or is for another name.
+    pub fn is_distrust(&self) -> bool {
+        let is_invalid = |error| matches!(error, Some(&rustls::Error::InvalidCertificate(_)));
+        matches!(self.root(), Self::Certificate(_)) || self.chain().any(|error| is_invalid(error.downcast_ref()))
+    }
+
     /// Response that rejected the request or its login, with all headers. For a login, it came from the token server.
     pub fn refusal(&self) -> Option<&Refusal> {
         match self {

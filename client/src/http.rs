@@ -3,14 +3,16 @@
 
 mod body;
 mod connect;
+mod proxies;
+mod trust;
 
 pub use body::Body;
-pub use connect::Proxies;
+pub use connect::{Connector, Guard, Stream};
+pub use proxies::Proxies;
 
 use crate::{Error, OciError};
-use ::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri, header, uri::Authority};
+use ::http::{HeaderMap, Method, Request, StatusCode, Uri, header, uri::Authority};
 use bytes::{Bytes, BytesMut};
-use connect::Connector;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
 use hyper_util::{
@@ -18,8 +20,9 @@ use hyper_util::{
     rt::{TokioExecutor, TokioTimer},
 };
 use serde::Deserialize;
-use std::{io, path::PathBuf, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::timeout;
+use url::Url;
 
 /// Maximum number of idle connections per server.
 const IDLE_MAX: usize = 256;
@@ -82,13 +85,23 @@ impl Client {
     /// # Errors
     /// [`Error::Certificate`] if a certificate or the key cannot be used.
     pub fn new(settings: Settings) -> Result<Self, Error> {
+        Self::guarded(settings, None)
+    }
+
+    pub(crate) fn guarded(settings: Settings, guard: Option<Arc<dyn Guard>>) -> Result<Self, Error> {
         let Settings { answer_timeout, redirects_max, .. } = settings;
-        let connector = Connector::new(settings)?;
+        let mut connector = Connector::new(settings)?;
+        connector.guard = guard;
         let pool = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_max_idle_per_host(IDLE_MAX)
             .build(connector.clone());
         Ok(Self(Arc::new(Inner { pool, connector, answer_timeout, redirects_max })))
+    }
+
+    /// True if this token server may get credentials.
+    pub(crate) fn trusts(&self, token_server: &Uri) -> bool {
+        self.0.connector.guard.as_ref().is_none_or(|guard| guard.trusts(token_server))
     }
 
     /// Sends a request to its absolute URL, and returns when the head of the response arrives. If an idle connection is closed
@@ -203,22 +216,34 @@ impl Reply {
     pub fn redirect(&self, base: &Uri) -> Option<Uri> {
         let redirects = [301, 302, 303, 307, 308].contains(&self.status.as_u16());
         let location = self.headers.get(header::LOCATION).filter(|_| redirects)?;
-        resolve(base, location)
+        resolve(base, &String::from_utf8_lossy(location.as_bytes()))
     }
 }
 
-/// Resolves a `Location` header: a URL, `//host/path`, or a path on the same server.
-fn resolve(base: &Uri, location: &HeaderValue) -> Option<Uri> {
-    let location = location.to_str().ok()?;
-    if location.starts_with("http://") || location.starts_with("https://") {
-        return location.parse().ok();
+/// Resolves a reference (RFC 3986). `None` unless it leads to an http(s) URL.
+pub(crate) fn resolve(base: &Uri, reference: &str) -> Option<Uri> {
+    let is_http = |uri: &Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+    // A signature may cover the exact text of a URL.
+    let exact = reference.parse().ok().filter(|uri| is_http(uri) && reference.is_ascii());
+    exact.or_else(|| Url::parse(&base.to_string()).ok()?.join(reference).ok()?.as_str().parse().ok()).filter(is_http)
+}
+
+/// Host of a URL, without the brackets of an IPv6 address.
+pub fn host_of(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+/// Port of a URL, or else that of its scheme.
+pub fn port_of(uri: &Uri) -> u16 {
+    uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 })
+}
+
+/// True for an address that only this link reaches. That includes the IPv6 network in which AWS offers credentials.
+pub fn is_link_local(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(address) => address.is_link_local(),
+        IpAddr::V6(address) => address.is_unicast_link_local() || address.segments().starts_with(&[0xfd00, 0xec2]),
     }
-    if location.starts_with("//") {
-        return format!("{}:{location}", base.scheme_str()?).parse().ok();
-    }
-    let mut parts = base.clone().into_parts();
-    parts.path_and_query = Some(location.parse().ok().filter(|_| location.starts_with('/'))?);
-    Uri::from_parts(parts).ok()
 }
 
 /// A response with its complete body.

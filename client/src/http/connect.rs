@@ -1,162 +1,155 @@
 //! Connections: with or without TLS, direct or through a proxy, or to a Unix socket.
 
-use super::Settings;
+use super::{Proxies, Settings, host_of, trust};
 use crate::Error;
 use ::http::{HeaderValue, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::{
-    client::{
-        legacy::connect::{Connected, Connection, HttpConnector, proxy::Tunnel},
-        proxy::matcher::{Intercept, Matcher},
-    },
+    client::legacy::connect::{Connected, Connection, HttpConnector, dns::Name, proxy::Tunnel},
     rt::TokioIo,
 };
-use rustls::{
-    ClientConfig, RootCertStore,
-    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
-};
+use rustls::ClientConfig;
 use std::{
+    fmt,
+    future::{Ready, ready},
     io,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     path::PathBuf,
     pin::Pin,
-    sync::{Arc, OnceLock},
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
+    vec,
 };
 use tokio::{
-    net::{TcpStream, UnixStream},
+    net::{TcpStream, UnixStream, lookup_host},
+    sync::OnceCell,
     time::timeout,
 };
 use tower_service::Service;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Opens connections for [`super::Client`].
+/// Limits where a server can send its client, by a redirect or by naming a token server.
+pub trait Guard: fmt::Debug + Send + Sync {
+    /// Called before each connection. `addresses` are those of `target`; empty if a proxy resolves its name. The error is the
+    /// reason why it must not be contacted.
+    fn admit(&self, target: &Uri, addresses: &[IpAddr]) -> Result<(), &'static str>;
+
+    /// True if this token server may get the credentials. Otherwise it is asked without them.
+    fn trusts(&self, token_server: &Uri) -> bool;
+}
+
+/// Opens connections for [`super::Client`], and for other clients that are built on hyper.
 #[derive(Clone, Debug)]
-pub(super) struct Connector {
-    tcp: HttpConnector,
-    tls: Arc<Tls>,
+pub struct Connector {
+    /// Without given certificates it is only created for the first TLS connection, because loading the CAs of the system is slow.
+    tls: Arc<OnceCell<ClientConfig>>,
     proxies: Option<Proxies>,
     socket: Option<Arc<PathBuf>>,
     timeout: Duration,
+    is_http2: bool,
+    pub(super) guard: Option<Arc<dyn Guard>>,
 }
 
-/// TLS configuration. Without given certificates it is only created for the first TLS connection, because loading the CAs of the
-/// system is slow.
-#[derive(Debug, Default)]
-struct Tls(OnceLock<Arc<ClientConfig>>);
-
 impl Connector {
-    pub(super) fn new(settings: Settings) -> Result<Self, Error> {
-        let Settings { authorities, identity, proxies, connect_timeout, socket, .. } = settings;
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.enforce_http(false);
-        let tls = Tls::default();
-        if authorities.is_some() || identity.is_some() {
-            let config = client_config(authorities.as_deref(), identity)?;
-            tls.0.set(config).expect("it is new");
-        }
-        Ok(Self { tcp, tls: Arc::new(tls), proxies, socket: socket.map(Arc::new), timeout: connect_timeout })
+    /// Uses the settings that concern connections.
+    ///
+    /// # Errors
+    /// [`Error::Certificate`] if a certificate or the key cannot be used.
+    pub fn new(settings: Settings) -> Result<Self, Error> {
+        let Settings { authorities, identity, proxies, connect_timeout: timeout, socket, .. } = settings;
+        let is_given = authorities.is_some() || identity.is_some();
+        let tls = is_given.then(|| trust::config(authorities.as_deref(), identity)).transpose()?;
+        let (tls, socket) = (Arc::new(OnceCell::new_with(tls)), socket.map(Arc::new));
+        Ok(Self { tls, proxies, socket, timeout, is_http2: false, guard: None })
     }
 
-    /// Proxy credentials for a request without TLS. TLS requests use a tunnel, which has its own.
-    pub(super) fn proxy_authorization(&self, target: &Uri) -> Option<HeaderValue> {
+    /// The same for HTTP/2. A proxy is always used as a tunnel.
+    #[must_use]
+    pub fn http2(self) -> Self {
+        Self { is_http2: true, ..self }
+    }
+
+    /// Value of `Proxy-Authorization` for a request without TLS. TLS requests use a tunnel, which has its own.
+    pub fn proxy_authorization(&self, target: &Uri) -> Option<HeaderValue> {
         let proxies = self.proxies.as_ref().filter(|_| target.scheme_str() == Some("http"))?;
         proxies.of(target)?.basic_auth().cloned()
     }
 
     async fn connect(self, target: Uri) -> Result<Stream, BoxError> {
-        if let Some(path) = self.socket {
-            return Ok(Stream::Unix(TokioIo::new(UnixStream::connect(&*path).await?)));
+        if let Some(path) = &self.socket {
+            return Ok(Stream::Unix(TokioIo::new(UnixStream::connect(&**path).await?)));
         }
-        let tls = match (target.scheme_str(), self.tls.0.get()) {
-            (_, Some(tls)) => tls.clone(),
-            (Some("https"), None) => {
-                let tls = tokio::task::spawn_blocking(|| client_config(None, None)).await??;
-                self.tls.0.get_or_init(|| tls).clone()
-            }
-            // Not used, because the connection has no TLS.
-            _ => Arc::new(builder()?.with_root_certificates(RootCertStore::empty()).with_no_client_auth()),
+        let Some(proxy) = self.proxies.as_ref().and_then(|proxies| proxies.of(&target)) else {
+            // The connection uses the addresses that were checked: a second lookup could give others.
+            let addresses = Addresses::of(&target).await?;
+            self.admit(&target, addresses.0.iter().map(SocketAddr::ip))?;
+            return Ok(Stream::Direct(self.open(addresses.connector(), target).await?));
         };
-        let Some(proxy) = self.proxies.and_then(|proxies| proxies.of(&target)) else {
-            return Ok(Stream::Direct(HttpsConnector::from((self.tcp, tls)).call(target).await?));
-        };
-        if target.scheme_str() != Some("https") {
-            return Ok(Stream::ToProxy(HttpsConnector::from((self.tcp, tls)).call(proxy.uri().clone()).await?));
+        self.admit(&target, host_of(&target).parse())?;
+        let tcp = Addresses::of(proxy.uri()).await?.connector();
+        if target.scheme_str() != Some("https") && !self.is_http2 {
+            return Ok(Stream::ToProxy(self.open(tcp, proxy.uri().clone()).await?));
         }
-        let mut tunnel = Tunnel::new(proxy.uri().clone(), self.tcp);
+        let mut tunnel = Tunnel::new(proxy.uri().clone(), tcp);
         if let Some(authorization) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(authorization.clone());
         }
-        Ok(Stream::Direct(HttpsConnector::from((tunnel, tls)).call(target).await?))
-    }
-}
-
-/// Proxies for connections with and without TLS. Loopback addresses are always contacted directly.
-#[derive(Clone, Debug)]
-pub struct Proxies(Arc<Matcher>);
-
-impl Proxies {
-    /// `http` and `https` are proxy URLs, optionally with user and password; empty for no proxy. `except` is a comma-separated
-    /// list of hosts, domains and networks to contact directly.
-    pub fn new(http: &str, https: &str, except: &str) -> Self {
-        Self(Arc::new(Matcher::builder().http(http).https(https).no(except).build()))
+        Ok(Stream::Direct(self.open(tunnel, target).await?))
     }
 
-    /// Reads the variables `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in lower or upper case.
-    pub fn from_env() -> Option<Self> {
-        let variable = |name: &str| {
-            let value = std::env::var(name).or_else(|_| std::env::var(name.to_ascii_uppercase()));
-            value.ok().filter(|value| !value.is_empty())
-        };
-        let all = variable("all_proxy");
-        let [http, https] = ["http_proxy", "https_proxy"].map(|name| variable(name).or_else(|| all.clone()));
-        let except = variable("no_proxy").unwrap_or_default();
-        let is_set = http.is_some() || https.is_some();
-        is_set.then(|| Self::new(&http.unwrap_or_default(), &https.unwrap_or_default(), &except))
+    fn admit(&self, target: &Uri, addresses: impl IntoIterator<Item = IpAddr>) -> Result<(), Error> {
+        let Some(guard) = &self.guard else { return Ok(()) };
+        let admitted = guard.admit(target, &Vec::from_iter(addresses));
+        admitted.map_err(|reason| Error::Address { url: host_of(target).to_owned(), reason })
     }
 
-    fn of(&self, target: &Uri) -> Option<Intercept> {
-        let host = target.host()?.trim_matches(['[', ']']);
-        let is_here = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-        if is_here { None } else { self.0.intercept(target) }
-    }
-}
-
-fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier>, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()
-}
-
-fn client_config(authorities: Option<&[u8]>, identity: Option<(Vec<u8>, Vec<u8>)>) -> Result<Arc<ClientConfig>, Error> {
-    let failed = |error: BoxError| Error::Certificate(error);
-    let certificates = |pem: &[u8]| -> Result<Vec<CertificateDer<'static>>, Error> {
-        let text = crate::text::pem(pem);
-        CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|error| failed(error.into()))
-    };
-    let mut roots = RootCertStore::empty();
-    match authorities {
-        Some(pem) => {
-            for certificate in certificates(pem)? {
-                roots.add(certificate).map_err(|error| failed(error.into()))?;
-            }
-            if roots.is_empty() {
-                return Err(failed("the CA file contains no certificate".into()));
-            }
+    /// Connects through `transport`, with TLS if `target` asks for it.
+    async fn open<T>(&self, mut transport: T, target: Uri) -> Result<MaybeHttpsStream<TokioIo<TcpStream>>, BoxError>
+    where
+        T: Service<Uri, Response = TokioIo<TcpStream>, Error: Into<BoxError>, Future: Send + 'static>,
+    {
+        if target.scheme_str() != Some("https") {
+            return Ok(MaybeHttpsStream::Http(transport.call(target).await.map_err(Into::into)?));
         }
-        None => _ = roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs),
+        let load = async || Ok::<_, BoxError>(tokio::task::spawn_blocking(|| trust::config(None, None)).await??);
+        let mut tls = self.tls.get_or_try_init(load).await?.clone();
+        tls.alpn_protocols.extend(self.is_http2.then(|| b"h2".to_vec()));
+        HttpsConnector::from((transport, tls)).call(target).await
     }
-    let config = builder().map_err(|error| failed(error.into()))?.with_root_certificates(roots);
-    Ok(Arc::new(match identity {
-        Some((chain, key)) => {
-            let key = PrivateKeyDer::from_pem_slice(&crate::text::pem(&key)).map_err(|error| failed(error.into()))?;
-            config.with_client_auth_cert(certificates(&chain)?, key).map_err(|error| failed(error.into()))?
-        }
-        None => config.with_no_client_auth(),
-    }))
+}
+
+/// The addresses of a host, as a resolver that always returns them.
+#[derive(Clone)]
+struct Addresses(Vec<SocketAddr>);
+
+impl Addresses {
+    async fn of(target: &Uri) -> io::Result<Self> {
+        Ok(Self(lookup_host((host_of(target), 0)).await?.collect()))
+    }
+
+    fn connector(self) -> HttpConnector<Self> {
+        let mut tcp = HttpConnector::new_with_resolver(self);
+        tcp.set_nodelay(true);
+        tcp.enforce_http(false);
+        tcp
+    }
+}
+
+impl Service<Name> for Addresses {
+    type Response = vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = Ready<io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Name) -> Self::Future {
+        ready(Ok(self.0.clone().into_iter()))
+    }
 }
 
 impl Service<Uri> for Connector {
@@ -178,7 +171,8 @@ impl Service<Uri> for Connector {
 }
 
 /// A connection.
-pub(super) enum Stream {
+#[non_exhaustive]
+pub enum Stream {
     /// To the server, directly or through a tunnel.
     Direct(MaybeHttpsStream<TokioIo<TcpStream>>),
     /// To a proxy that expects absolute URLs.

@@ -177,10 +177,14 @@ fn redirects_lead_to_urls_and_paths() {
         ("https://b/z", Some("https://b/z")),
         ("/z?q", Some("http://a:1/z?q")),
         ("//b/z", Some("http://b/z")),
-        ("z", None),
+        ("z", Some("http://a:1/z")),
+        ("../files/z", Some("http://a:1/files/z")),
+        ("?next", Some("http://a:1/x?next")),
+        ("HTTP://b/a b/ä?c d", Some("http://b/a%20b/%C3%A4?c%20d")),
+        ("https://b/./z?a='b'", Some("https://b/./z?a='b'")),
         ("ftp://b", None),
     ] {
-        let found = resolve(&base, &HeaderValue::from_static(location)).map(|uri| uri.to_string());
+        let found = resolve(&base, location).map(|uri| uri.to_string());
         assert_eq!(found.as_deref(), expected, "{location}");
     }
 }

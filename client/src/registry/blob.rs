@@ -49,6 +49,11 @@ impl Blob {
         Self { hasher: None, ..self }
     }
 
+    /// True if the registry has ignored the range, so that the bytes before it are received in vain.
+    pub fn is_skipping(&self) -> bool {
+        self.skip > 0
+    }
+
     /// Next bytes; `None` at the end. For a whole blob, the last bytes are only returned if all of them have the requested
     /// digest.
     ///

@@ -1,7 +1,10 @@
 //! Lists: tags, repositories and referrers.
 
-use super::{ANSWER_BYTES_MAX, Registry, parse_uri, pull::ACCEPT};
-use crate::{Error, http::Body};
+use super::{ANSWER_BYTES_MAX, Registry, pull::ACCEPT};
+use crate::{
+    Error,
+    http::{Body, resolve},
+};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use http::{HeaderMap, Method, StatusCode, header};
 use serde::{Deserialize, de::DeserializeOwned};
@@ -78,7 +81,7 @@ impl Registry {
     /// the fallback tag, as specified. end-12a
     pub async fn referrers(&self, repository: &RepositoryName, subject: &Digest) -> Result<Vec<Referrer>, Error> {
         let pages = match self.pages(format!("/v2/{repository}/referrers/{subject}")).await {
-            Err(error) if error.status().is_some_and(is_unsupported) => self.fallback(repository, subject).await?,
+            Err(error) if is_unsupported(&error) => self.fallback(repository, subject).await?,
             pages => pages?,
         };
         Ok(pages.into_iter().filter_map(|page: Index| page.manifests).flatten().filter_map(referrer).collect())
@@ -127,14 +130,14 @@ fn next(headers: &HeaderMap, path: &str) -> Result<Option<String>, Error> {
         return Ok(None);
     }
     // The host is ignored: credentials are only sent to the registry itself.
-    let url = parse_uri(url)?;
-    let next = url.path_and_query().map(|next| next.as_str()).filter(|next| next.starts_with('/'));
-    next.map(|next| Some(next.to_owned())).ok_or_else(bad)
+    let url = format!("http://registry{path}").parse().ok().and_then(|base| resolve(&base, url)).ok_or_else(bad)?;
+    url.path_and_query().map(|next| Some(next.to_string())).ok_or_else(bad)
 }
 
-/// True for the responses of registries without the referrers API.
-fn is_unsupported(status: StatusCode) -> bool {
-    matches!(status.as_u16(), 400 | 404 | 405 | 406)
+/// True for the responses of registries without the referrers API. Some send a web page.
+fn is_unsupported(error: &Error) -> bool {
+    matches!(error, Error::Json { .. })
+        || matches!(error.status().map(u16::from), Some(400 | 404 | 405 | 406 | 500 | 501))
 }
 
 /// `None` for a digest of an unknown algorithm.

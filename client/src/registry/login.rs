@@ -30,6 +30,8 @@ const TOKEN_BYTES_MAX: usize = 1 << 20;
 /// Lifetime in seconds of a token whose server does not state it, as specified.
 const TOKEN_LIFE: u64 = 60;
 const DAY: u64 = 24 * 60 * 60;
+/// Shortest time between two runs of a credential helper that status 403 causes. Usually it only means a missing permission.
+const RERUN: Duration = Duration::from_secs(10);
 /// Maximum number of sessions. Beyond it, all are forgotten, which costs one more challenge for each repository.
 const SESSIONS_MAX: usize = 10_000;
 
@@ -52,6 +54,10 @@ impl Area {
             _ => "pull,push",
         };
         Self { repository: path[..end].trim_start_matches("/v2/").to_owned(), actions }
+    }
+
+    fn scope(&self) -> String {
+        format!("repository:{}:{}", self.repository, self.actions)
     }
 }
 
@@ -95,6 +101,8 @@ pub(super) struct Login {
     credentials: Credentials,
     /// Password from the credential helper.
     helper: Once<Authorization>,
+    /// Time at which status 403 has last made the helper run.
+    rerun: Mutex<Option<Instant>>,
     sessions: Mutex<HashMap<Area, Arc<Session>>>,
 }
 
@@ -107,7 +115,15 @@ impl fmt::Debug for Login {
 impl Login {
     pub(super) fn new(client: Client, (scheme, server): &(Scheme, Authority), credentials: Credentials) -> Self {
         let (server, is_encrypted) = (server.clone(), *scheme == Scheme::HTTPS);
-        Self { client, server, is_encrypted, credentials, helper: Once::default(), sessions: Mutex::default() }
+        Self {
+            client,
+            server,
+            is_encrypted,
+            credentials,
+            helper: Once::default(),
+            rerun: Mutex::default(),
+            sessions: Mutex::default(),
+        }
     }
 
     /// Session of an area, if the registry has sent a challenge for it.
@@ -130,7 +146,7 @@ impl Login {
                     && bearer.scopes.is_empty()
                     && !area.repository.is_empty()
                 {
-                    bearer.scopes.push(format!("repository:{}:{}", area.repository, area.actions));
+                    bearer.scopes.push(area.scope());
                 }
                 match known.filter(|known| known.challenge == challenge) {
                     // The token is valid, but the user has no permission.
@@ -141,8 +157,39 @@ impl Login {
             }
             // The response of Amazon's public registry to an expired token.
             StatusCode::BAD_REQUEST if sent.is_some() => known,
+            // The response of Amazon ECR to an expired password.
+            StatusCode::FORBIDDEN if sent.is_some() && self.doubt_helper() => known,
             _ => None,
         }
+    }
+
+    /// True if `reply` to a request without a login may hide a private repository. Some registries only challenge at `/v2/`.
+    pub(super) fn may_be_hidden(&self, area: &Area, reply: &Reply) -> bool {
+        !matches!(self.credentials, Credentials::Anonymous)
+            && !area.repository.is_empty()
+            && !reply.redirected
+            && matches!(reply.status.as_u16(), 401 | 403 | 404)
+    }
+
+    /// Session for the login that `root`, a response to `/v2/`, asks for.
+    pub(super) fn challenged_at_root(&self, area: &Area, root: &Reply) -> Option<Arc<Session>> {
+        let (mut challenge, _) = Challenge::of(&root.headers).filter(|_| !root.redirected)?;
+        if let Challenge::Bearer(bearer) = &mut challenge {
+            bearer.scopes = vec![area.scope()];
+        }
+        Some(self.begin(area, challenge))
+    }
+
+    /// Forgets the password of the credential helper, unless that was done a moment ago. True if it does.
+    fn doubt_helper(&self) -> bool {
+        let mut rerun = self.rerun.lock();
+        let is_due =
+            matches!(self.credentials, Credentials::Helper { .. }) && rerun.is_none_or(|at| at.elapsed() >= RERUN);
+        if is_due {
+            *rerun = Some(Instant::now());
+            self.helper.forget();
+        }
+        is_due
     }
 
     /// Authorization for a session, other than `refused`; `None` if there is no other.
@@ -199,13 +246,16 @@ impl Login {
     async fn token(&self, bearer: &Bearer) -> Result<Authorization, Arc<Error>> {
         let uri = bearer.uri()?;
         let host = uri.authority().map(Authority::as_str).unwrap_or_default();
-        let password = self.password(host, None).await?;
+        let password = if self.client.trusts(&uri) { self.password(host, None).await? } else { None };
         if password.is_some() && self.is_encrypted && uri.scheme() != Some(&Scheme::HTTPS) {
             let reason = "the registry names a token server without TLS, which must not get the password";
             return Err(Arc::new(Error::Address { url: bearer.realm.clone(), reason }));
         }
         let first = self.ask(&uri, password.as_ref()).await;
-        let Some(password) = password.filter(|_| first.as_ref().is_err_and(is_unauthorized)) else { return Ok(first?) };
+        let is_doubtful = |error: &Error| {
+            is_unauthorized(error) || error.status() == Some(StatusCode::FORBIDDEN) && self.doubt_helper()
+        };
+        let Some(password) = password.filter(|_| first.as_ref().is_err_and(is_doubtful)) else { return Ok(first?) };
         // The password of a credential helper can expire.
         match self.password(host, Some(&password.value)).await? {
             Some(other) if other.value != password.value => Ok(self.ask(&uri, Some(&other)).await?),

@@ -30,11 +30,11 @@ pub use push::Upload;
 use crate::{
     Error,
     error::Refusal,
-    http::{Answer, Body, Client, Reply, Settings},
+    http::{Answer, Body, Client, Guard, Reply, Settings},
 };
 use http::{
     HeaderMap, HeaderValue, Method, Request, StatusCode, Uri,
-    header::{AUTHORIZATION, HeaderName, USER_AGENT},
+    header::{ACCEPT_ENCODING, AUTHORIZATION, HeaderName, USER_AGENT},
     uri::{Authority, Scheme},
 };
 use login::{Area, Login};
@@ -80,16 +80,31 @@ impl Registry {
 
     /// Creates an anonymous client for a registry with several addresses. Requests use them in turn, even those of one upload.
     pub fn spread(bases: &[impl AsRef<str>]) -> Result<Self, Error> {
-        Self::build(bases, Credentials::Anonymous, Settings::default())
+        Self::build(bases, Credentials::Anonymous, Settings::default(), None)
     }
 
     /// Creates a client with credentials for the registry at `base`. `settings` are those of its connections, except for
     /// `redirects_max`.
     pub fn with(base: &str, credentials: Credentials, settings: Settings) -> Result<Self, Error> {
-        Self::build(&[base], credentials, settings)
+        Self::build(&[base], credentials, settings, None)
     }
 
-    fn build(bases: &[impl AsRef<str>], credentials: Credentials, settings: Settings) -> Result<Self, Error> {
+    /// Like [`Registry::with`], for a registry that is not trusted with the choice of further servers.
+    pub fn guarded(
+        base: &str,
+        credentials: Credentials,
+        settings: Settings,
+        guard: Arc<dyn Guard>,
+    ) -> Result<Self, Error> {
+        Self::build(&[base], credentials, settings, Some(guard))
+    }
+
+    fn build(
+        bases: &[impl AsRef<str>],
+        credentials: Credentials,
+        settings: Settings,
+        guard: Option<Arc<dyn Guard>>,
+    ) -> Result<Self, Error> {
         let parsed = bases.iter().map(|base| origin(base.as_ref())).collect::<Result<Vec<_>, _>>()?;
         let Some((_, _, prefix)) = parsed.first().cloned() else {
             return Err(Error::Address { url: String::new(), reason: "no address was given" });
@@ -98,7 +113,7 @@ impl Registry {
             let reason = "all addresses of a registry must have the same path";
             return Err(Error::Address { url: bases[other].as_ref().to_owned(), reason });
         }
-        let client = Client::new(Settings { redirects_max: REDIRECTS_MAX, ..settings })?;
+        let client = Client::guarded(Settings { redirects_max: REDIRECTS_MAX, ..settings }, guard)?;
         let bases: Vec<_> = parsed.into_iter().map(|(scheme, authority, _)| (scheme, authority)).collect();
         let access = Access::Login(Arc::new(Login::new(client.clone(), &bases[0], credentials)));
         Ok(Self(Arc::new(Inner { client, bases, prefix, next: AtomicUsize::new(0), access })))
@@ -138,7 +153,13 @@ impl Registry {
         let again = body.copy();
         let reply = self.send(&method, path, headers, known.as_ref().map(|known| &known.value), body).await?;
         let Some(body) = again else { return Ok(reply) };
-        let Some(session) = login.challenged(&area, &reply, known.as_ref()) else { return Ok(reply) };
+        let mut session = login.challenged(&area, &reply, known.as_ref());
+        if session.is_none() && known.is_none() && login.may_be_hidden(&area, &reply) {
+            let root = self.send(&Method::GET, "/v2/", &[], None, Body::empty()).await?;
+            session = login.challenged_at_root(&area, &root);
+            root.discard().await;
+        }
+        let Some(session) = session else { return Ok(reply) };
         let Some(fresh) = login.authorize(&session, known.as_ref()).await? else { return Ok(reply) };
         reply.discard().await;
         self.send(&method, path, headers, Some(&fresh.value), body).await
@@ -160,6 +181,10 @@ impl Registry {
         let mut request = Request::builder().method(method.clone()).uri(uri).header(USER_AGENT, AGENT);
         for (name, value) in headers {
             request = request.header(name, *value);
+        }
+        // Without this header, a server may compress, and then no digest matches.
+        if headers.iter().all(|(name, _)| name != ACCEPT_ENCODING) {
+            request = request.header(ACCEPT_ENCODING, "identity");
         }
         if let Some(value) = authorization {
             request = request.header(AUTHORIZATION, value);

@@ -32,6 +32,11 @@ impl<T: Clone + Send + Sync + 'static> Once<T> {
         };
         running.await
     }
+
+    /// Makes the next caller fetch the value again.
+    pub(super) fn forget(&self) {
+        *self.0.lock() = None;
+    }
 }
 
 #[cfg(test)]

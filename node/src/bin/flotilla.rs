@@ -287,17 +287,23 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
         Ok(loaded) => loaded,
         Err(mistakes) => return refused(&mistakes),
     };
-    let variable = |name| std::env::var(name).unwrap_or_default();
-    let export = !variable("OTEL_EXPORTER_OTLP_ENDPOINT").is_empty() && variable("OTEL_TRACES_EXPORTER") != "none";
     // The exporter needs the runtime for its connection.
     let telemetry = {
         let _inside = runtime.enter();
-        telemetry::init(&config.log, config.cluster.as_ref().map_or("single", |cluster| &cluster.advertise), export)
+        telemetry::init(&config.log, config.cluster.as_ref().map_or("single", |cluster| &cluster.advertise))
     };
     let telemetry = match telemetry {
         Ok(telemetry) => telemetry,
         Err(error) => return failed(&error),
     };
+    if let Some(name) = flotilla_client::http::Proxies::unusable_variable() {
+        warn!("{name} is not the URL of an HTTP proxy: write http://host:port, and percent-encode a password in it");
+    }
+    if let Some(file) = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty())
+        && let Err(error) = std::fs::File::open(&file)
+    {
+        warn!("SSL_CERT_FILE has no effect: cannot read {}: {error}", file.display());
+    }
     for notice in notices {
         match notice.is_warning {
             true => warn!(target: telemetry::DOORS, key = notice.key, "{notice}"),

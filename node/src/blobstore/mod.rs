@@ -158,7 +158,17 @@ pub trait BlobStore: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
-    /// Presigned URL of the object, valid for `life`; `None` if the store does not support such URLs.
+    /// Writes and deletes `key` with each kind of request that a push and its collection need. `key` must not be that of a blob.
+    async fn try_requests(&self, _key: &Key) -> Result<(), Error> {
+        Ok(())
+    }
+
+    /// True if each request may cost money.
+    fn is_billed(&self) -> bool {
+        false
+    }
+
+    /// Presigned URL of the object, valid for at most `life`; `None` if the store cannot give one.
     async fn presign(&self, _key: &Key, _life: Duration) -> Result<Option<String>, Error> {
         Ok(None)
     }

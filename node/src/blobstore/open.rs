@@ -15,7 +15,7 @@ pub async fn open(
         }
         config::Driver::S3(driver) => {
             let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir, metrics.clone());
-            Ok(Arc::new(s3::S3::open(config::S3::clone(driver), budget, lifecycle, metrics).await?))
+            Ok(Arc::new(s3::S3::open(config::S3::clone(driver), budget, lifecycle, metrics)?))
         }
     }
 }

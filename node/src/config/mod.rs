@@ -42,7 +42,7 @@ pub use sections::{
     log::{AccessLog, Formatter, Level, Log},
     notifications::{Endpoint, Events, Notifications},
     pages::Pages,
-    proxy::{Login, Proxy, Upstream},
+    proxy::{DOCKER_HUB, Login, Proxy, Upstream},
     storage::{Driver, Filesystem, S3, Storage},
     tls::{ClientCertificates, HttpTls, TlsVersion},
     validation::Validation,

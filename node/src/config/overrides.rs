@@ -25,7 +25,7 @@ pub(super) struct Applied {
 
 /// Applies the variables whose names begin with `REGISTRY_`.
 pub(super) fn apply(tree: &mut Value, env: impl IntoIterator<Item = (String, String)>) -> Applied {
-    let mut variables: Vec<_> = env.into_iter().filter(|(name, _)| name.starts_with(PREFIX)).collect();
+    let (mut variables, others): (Vec<_>, Vec<_>) = env.into_iter().partition(|(name, _)| name.starts_with(PREFIX));
     variables.sort();
     let mut applied = Applied::default();
     let (links, variables): (Vec<_>, Vec<_>) = variables.into_iter().partition(|(name, text)| service_link(name, text));
@@ -84,7 +84,26 @@ pub(super) fn apply(tree: &mut Value, env: impl IntoIterator<Item = (String, Str
         }
     }
     scalar_sections(tree);
+    applied.origins.extend(aws_endpoint(tree, &others));
     applied
+}
+
+/// Sets a missing `storage.s3.regionendpoint` from the variables that the tools of AWS use. Returns its origin.
+fn aws_endpoint(tree: &mut Value, env: &[(String, String)]) -> Option<(String, String, String)> {
+    let find = |wanted: &str| env.iter().find(|(name, text)| name == wanted && !text.is_empty());
+    let is_off = find("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS").is_some_and(|(_, text)| text.eq_ignore_ascii_case("true"));
+    let (name, url) = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"].into_iter().find_map(find).filter(|_| !is_off)?;
+    let (_, s3) = tree
+        .get_mut("storage")?
+        .as_object_mut()?
+        .iter_mut()
+        .find(|(key, _)| ["s3", "s3aws"].contains(&key.as_str()))?;
+    let slot = s3.as_object_mut()?.entry("regionendpoint").or_insert(Value::Null);
+    if !slot.is_null() && *slot != "" {
+        return None;
+    }
+    *slot = Value::String(url.clone());
+    Some(("storage.s3.regionendpoint".to_owned(), name.clone(), url.clone()))
 }
 
 /// True if the variable describes a Kubernetes Service (or a legacy Docker link) whose name starts with `registry`. Kubernetes

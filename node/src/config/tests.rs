@@ -263,7 +263,7 @@ fn what_would_take_effect_is_refused_and_what_would_not_is_a_notice() {
         ("policy: {repository: {classes: []}}", true),
         ("notifications: {events: {includereferences: true}, endpoints: []}", true),
         ("notifications: {endpoints: [{url: 'http://a/x'}, {url: 'http://b/x', ignore: {actions: [pull]}}]}", true),
-        ("notifications: {endpoints: [{url: 'http://a/x'}, {url: 'http://a/y'}]}", false),
+        ("notifications: {endpoints: [{url: 'http://a/x'}, {url: 'http://a/y'}]}", true),
         ("notifications: {endpoints: [{url: 'http://a/x'}, {url: 'http://a/y', disabled: true}]}", true),
         ("notifications: {endpoints: [{name: a}]}", false),
         ("notifications: {endpoints: [{url: 'http://a/x', mediatype: application/json}]}", false),
@@ -401,7 +401,7 @@ fn plain_names_belong_to_the_upstream_at_the_remote_url() {
     let hub =
         proxy("{remoteurl: 'https://registry-1.docker.io', username: ann}", &[("REGISTRY_PROXY_PASSWORD", "1e3")]);
     let (url, login) = ("https://registry-1.docker.io".to_owned(), Login::Password("ann".into(), "1e3".into()));
-    assert_eq!(hub.upstreams, [Upstream { name: "docker.io".into(), url, login }]);
+    assert_eq!(hub.upstreams, [Upstream { name: "docker.io".into(), url, login, trusted_hosts: Vec::new() }]);
     assert_eq!((hub.default, hub.ttl), (Some(0), Some(Duration::from_secs(168 * 3600))));
     assert_eq!(proxy("{remoteurl: 'http://localhost:5001/'}", &[]).upstreams[0].name, "localhost:5001");
 

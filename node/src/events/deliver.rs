@@ -1,4 +1,4 @@
-//! Delivers the events of the state to an endpoint: several at once, but those of one repository in their order. Only the
+//! Delivers the events of the state to an endpoint: those of one repository in their order. Only the
 //! leader does this. The state has a cursor for each endpoint, from which a new leader continues. So an event can arrive twice,
 //! with the same ID.
 
@@ -21,8 +21,8 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of requests at the same time.
-const REQUESTS_MAX: usize = 8;
+/// Number of repositories whose events take turns, unless `concurrency` is higher. So an event that is refused holds up no others.
+const TURNS: usize = 8;
 /// Maximum number of events that are remembered. If one event is refused again and again, this many later ones are still
 /// delivered.
 const REMEMBERED_MAX: usize = 256;
@@ -56,7 +56,7 @@ impl Worker for Deliveries {
         let (mut done, mut saved) = (0, Instant::now());
         while !stop.is_cancelled() && (self.setup.leads)() {
             let is_end = self.read(&mut outbox)?;
-            while requests.len() < REQUESTS_MAX
+            while requests.len() < TURNS.max(self.endpoint.config.concurrency)
                 && let Some((number, event)) = outbox.next()
             {
                 let (endpoint, body) = (self.endpoint.clone(), self.body(&event));

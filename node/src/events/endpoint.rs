@@ -35,8 +35,12 @@ pub struct Endpoint {
     failures: Mutex<Failures>,
     /// Time of the last message about lost events.
     reported: Throttle,
+    /// The same for the message about a wrong URL.
+    moved: Throttle,
     /// While the endpoint fails, there is only one attempt at a time.
     turn: Semaphore,
+    /// Limits the requests at the same time, for changes and pulls together.
+    places: Semaphore,
 }
 
 /// Failures since the last success.
@@ -59,12 +63,14 @@ impl Endpoint {
         let (failures, reported, turn) = (Mutex::default(), Throttle::default(), Semaphore::new(1));
         Ok(Arc::new(Self {
             added: metrics.added(&config.name),
+            places: Semaphore::new(config.concurrency),
             config,
             metrics,
             client,
             headers,
             failures,
             reported,
+            moved: Throttle::default(),
             turn,
         }))
     }
@@ -95,6 +101,7 @@ impl Endpoint {
 
     /// Sends an event once. Returns true if the receiver has accepted it.
     async fn attempt(&self, body: Bytes) -> bool {
+        let _place = self.places.acquire().await;
         let _turn = if self.rest().is_some() { self.turn.acquire().await.ok() } else { None };
         // The attempt before this one may have succeeded.
         if let Some(rest) = self.rest() {
@@ -164,6 +171,13 @@ impl Endpoint {
             let status = reply.status;
             reply.discard().await;
             if !matches!(status, StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT) {
+                // Status 302 and 303 can follow a request that has had its effect.
+                if status == StatusCode::MOVED_PERMANENTLY {
+                    let name = &self.config.name;
+                    self.moved.warn(|| {
+                        format!("notifications: endpoint {name} has moved, and gets no events: correct its URL")
+                    });
+                }
                 (method, body) = (Method::GET, Bytes::new());
             }
             if !may_know_headers(&uri, &next) {

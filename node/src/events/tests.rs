@@ -239,7 +239,7 @@ async fn refused_events_are_repeated_before_the_next_ones_of_the_repository() {
 #[tokio::test]
 async fn an_endpoint_that_fails_gets_one_request_at_a_time() {
     let (receiver, dir) = (Receiver::start().await, tempfile::tempdir().unwrap());
-    let scene = Scene::open(&receiver.url(), ", threshold: 2, backoff: 200ms", dir.path());
+    let scene = Scene::open(&receiver.url(), ", threshold: 2, backoff: 200ms, concurrency: 8", dir.path());
     for _ in 0..12 {
         receiver.will_answer(500, "");
     }

@@ -160,10 +160,10 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
             (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable)
         }
         Error::Upstream(error, unknown) => match error {
-            proxy::Error::Absent(_) | proxy::Error::Denied(_) => (StatusCode::NOT_FOUND, *unknown),
+            proxy::Error::Absent { .. } | proxy::Error::Denied(_) => (StatusCode::NOT_FOUND, *unknown),
             proxy::Error::Away { limited: true, .. } => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
             proxy::Error::Away { limited: false, .. } => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
-            proxy::Error::Wrong(_) => (StatusCode::BAD_GATEWAY, ErrorCode::Unavailable),
+            proxy::Error::Wrong(_) | proxy::Error::Unusable(..) => (StatusCode::BAD_GATEWAY, ErrorCode::Unavailable),
             proxy::Error::Registry(error) => answer(error),
         },
         Error::Registry(error) => answer(error),

@@ -117,7 +117,10 @@ fn owned(mut endpoint: Endpoint, head: &Parts, setup: &Setup) -> Route {
     let ns = Query::of(&head.uri).get("ns").filter(|ns| !setup.origins.is_host(ns));
     match proxy.names().find(name, ns.as_deref()) {
         Place::Here => Route::Endpoint(endpoint, None),
-        Place::Unknown => Route::Nothing(PathError::Upstream),
+        Place::Unknown => {
+            ns.inspect(|ns| proxy.report_unknown(ns));
+            Route::Nothing(PathError::Upstream)
+        }
         Place::Upstream(image) => {
             name.clone_from(image.repository());
             Route::Endpoint(endpoint, Some(image))

@@ -18,6 +18,7 @@ mod start;
 mod stop;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod web;
 
 use crate::{
@@ -47,13 +48,14 @@ use crate::{
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
 use open::Opened;
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use std::{
     sync::{Arc, OnceLock, Weak},
     time::Duration,
 };
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 /// Time between two passes of the worker that ends expired sessions.
 const REAP_INTERVAL: Duration = Duration::from_secs(5);
@@ -107,6 +109,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         readiness: watch::Sender::new(Readiness::Starting("waiting for the cluster".into())),
         raft,
         ownership,
+        store_refusal: Arc::default(),
         archiver: Arc::default(),
         registry,
         proxy,
@@ -177,6 +180,8 @@ struct Node {
     readiness: watch::Sender<Readiness>,
     raft: Arc<RaftStore>,
     ownership: Ownership,
+    /// Set while the blob store refuses the trial write.
+    store_refusal: Arc<Mutex<Option<String>>>,
     /// Set when the archive runs. Weak, because Raft asks it for problems, and it uses Raft.
     archiver: Arc<OnceLock<Weak<Archiver>>>,
     blobs: Arc<dyn BlobStore>,
@@ -220,18 +225,6 @@ impl Node {
     /// Worker for the audit log of this node, if there is one.
     fn audit_marks(&self) -> Option<AuditMarks> {
         Some(AuditMarks::new(self.raft.clone(), self.audit.clone()?, self.raft.status().name))
-    }
-
-    /// Logs warnings about settings of the store that would delete blobs. Runs in the background. Errors are only logged at level
-    /// `debug`.
-    fn warn_of_hazards(&self) {
-        let blobs = self.blobs.clone();
-        self.lifecycle.spawn(async move {
-            match blobs.hazards().await {
-                Ok(hazards) => hazards.iter().for_each(|hazard| warn!("{hazard}")),
-                Err(error) => debug!("cannot check the store's settings for rules that delete blobs: {error}"),
-            }
-        });
     }
 
     fn say(&self, readiness: Readiness) {

@@ -8,6 +8,7 @@ impl Node {
     pub(super) fn report_problems(&self, refusals: Vec<Refusal>) {
         let (readiness, health) = (self.readiness.subscribe(), self.health.clone());
         let (ownership, archiver) = (self.ownership.clone(), self.archiver.clone());
+        let store_refusal = self.store_refusal.clone();
         self.raft.report_problems(Box::new(move || {
             let unready = match &*readiness.borrow() {
                 Readiness::Ready => None,
@@ -21,6 +22,7 @@ impl Node {
                         .is_out()
                         .then(|| format!("health checks fail, so clients are refused: {}", health.kinds_out()))
                 })
+                .or_else(|| store_refusal.lock().clone())
                 .or_else(|| archiver.get()?.upgrade()?.problem())
                 .or_else(|| ownership.problem())
                 .or_else(|| refusals.iter().find_map(Refusal::problem))

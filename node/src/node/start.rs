@@ -78,6 +78,7 @@ impl Node {
         if let Some(proxy) = &self.proxy {
             proxy::check(proxy)?;
         }
+        self.try_store().await?;
         while let Some(reason) = self.unsettled().await {
             self.say(Readiness::Starting(reason));
             tokio::time::sleep(POLL).await;

@@ -3,7 +3,7 @@
 
 use crate::{
     backup::{format::Place, read::each, write},
-    blobstore::{BlobStore, Key},
+    blobstore::{BlobStore, Error, Key},
 };
 use anyhow::Context;
 use bytes::Bytes;
@@ -11,10 +11,11 @@ use futures_util::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
-use tracing::debug;
 
 /// Time between two looks for calls.
 const LOOK: Duration = Duration::from_secs(1);
+/// Addition to it, and to the wait for an answer, if requests cost money.
+const THRIFT: Duration = Duration::from_secs(1);
 /// Limits of the time for one look. The next one uses another connection, and gets more time: the store may only be slow.
 const LOOK_MAX: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(32));
 /// Shortest wait of a node for an answer.
@@ -28,7 +29,9 @@ const KEPT: u64 = 100;
 /// Time without a new call after which all are deleted.
 const QUIET: Duration = Duration::from_secs(600);
 /// Longest time between two listings. Requests for single objects cost less, and are enough while there are no calls.
-const LIST_EVERY: Duration = Duration::from_secs(30);
+const LIST_EVERY: Duration = Duration::from_secs(600);
+/// Time after the deletion of all calls in which a caller may still continue their numbers.
+const LATE: Duration = Duration::from_secs(30);
 /// Number of the last calls that are read.
 const READ_MAX: usize = 8;
 /// Largest size of a call in bytes, and of the description of its caller in characters.
@@ -75,7 +78,7 @@ impl Line<'_> {
         let number = calls.last().max(answers.last()).map_or(0, |last| last.saturating_add(1));
         let begun = Instant::now();
         write::object(self.store, self.key(CALLS, number)?, vec![serde_json::to_vec(caller)?.into()]).await?;
-        let deadline = Instant::now() + patience + begun.elapsed() * SLOW;
+        let deadline = Instant::now() + patience + self.thrift() + begun.elapsed() * SLOW;
         while Instant::now() < deadline {
             sleep(POLL).await;
             if self.numbers(ANSWERS).await?.last() >= Some(&number) {
@@ -102,22 +105,37 @@ impl Line<'_> {
         Ok(false)
     }
 
-    /// Answers calls, and tells `called` who has made them. Never returns. With `is_directory`, each look is a listing.
-    pub(super) async fn answer(&self, is_directory: bool, called: impl Fn(&str) + Send + Sync) {
-        let mut known = Known { next: None, called: Instant::now(), listed: None, is_busy: true };
-        let mut limit = LOOK_MAX.0;
+    /// Answers calls unless the node `is_relieved`, and tells `called` who has made them, and `failed` why the last look has failed. Never returns. With `is_directory`, each
+    /// look is a listing.
+    pub(super) async fn answer(
+        &self,
+        is_directory: bool,
+        is_relieved: impl Fn() -> bool + Send + Sync,
+        called: impl Fn(&str) + Send + Sync,
+        failed: impl Fn(Option<String>) + Send + Sync,
+    ) {
+        let nothing = || Known { next: None, called: Instant::now(), listed: None, is_busy: true };
+        let (mut known, mut limit) = (nothing(), LOOK_MAX.0);
         loop {
+            while is_relieved() {
+                known = nothing();
+                failed(None);
+                sleep(POLL).await;
+            }
             let begun = Instant::now();
             let looked = timeout(limit, self.look(is_directory, &mut known, &called)).await;
             // A look with an answer takes several requests.
             limit = (begun.elapsed() * if looked.is_ok() { SLOW } else { 2 }).clamp(LOOK_MAX.0, LOOK_MAX.1);
-            match looked {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => debug!("cannot look for calls: {error:#}"),
-                Err(_) => debug!("cannot look for calls: the blob store does not answer"),
-            }
-            sleep(LOOK).await;
+            let failure = looked.context("the blob store does not answer").flatten().err();
+            failed(
+                failure.map(|error| format!("cannot answer other processes that ask for the blob store: {error:#}")),
+            );
+            sleep(LOOK + self.thrift()).await;
         }
+    }
+
+    fn thrift(&self) -> Duration {
+        if self.store.is_billed() { THRIFT } else { Duration::ZERO }
     }
 
     async fn look(
@@ -130,13 +148,14 @@ impl Line<'_> {
             self.make_folders().await?;
         }
         let is_due = is_directory || known.is_busy || known.listed.is_none_or(|at| at.elapsed() >= LIST_EVERY);
-        if !is_due && self.store.length(&self.key(CALLS, 0)?).await?.is_none() {
-            return Ok(());
+        // `length` would need a second request to be sure that the object is missing.
+        if !is_due && let Err(error) = self.store.read(&self.key(CALLS, 0)?, 0..1).await {
+            return if matches!(error, Error::NotFound { .. }) { Ok(()) } else { Err(error.into()) };
         }
         let (calls, answers) = tokio::try_join!(self.numbers(CALLS), self.numbers(ANSWERS))?;
         let last = calls.last().max(answers.last()).copied();
         // A caller may have listed the objects just before they were deleted.
-        let was_busy = known.is_busy && known.called.elapsed() < QUIET + LIST_EVERY && known.next > Some(0);
+        let was_busy = known.is_busy && known.called.elapsed() < QUIET + LATE && known.next > Some(0);
         (known.listed, known.is_busy) = (Some(Instant::now()), last.is_some() || was_busy);
         let open = calls.iter().rev().take(READ_MAX).filter(|number| !answers.contains(number));
         for number in open {
@@ -237,7 +256,7 @@ mod tests {
                 assert!(line.is_answered(&caller, ANSWER_WAIT).await.unwrap());
             };
             tokio::select! {
-                () = line.answer(is_directory, |who| callers.lock().push(who.to_owned())) => {}
+                () = line.answer(is_directory, || false, |who| callers.lock().push(who.to_owned()), drop) => {}
                 () = scene => {}
             }
             let callers = callers.into_inner();
@@ -258,7 +277,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = line.answer(false, |_| {}) => {}
+            () = line.answer(false, || false, |_| {}, drop) => {}
             () = scene => {}
         }
         for kind in [CALLS, ANSWERS] {

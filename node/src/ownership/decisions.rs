@@ -55,7 +55,7 @@ pub(crate) async fn ensure_silent(
 pub(crate) async fn while_answering<T>(blobs: &dyn BlobStore, marker: &Marker, work: impl Future<Output = T>) -> T {
     let line = Line { store: blobs, place: marker.into() };
     let answer = async {
-        line.answer(true, |_| {}).await;
+        line.answer(true, || false, |_| {}, drop).await;
         std::future::pending().await
     };
     tokio::select! {

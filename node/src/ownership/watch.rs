@@ -15,10 +15,14 @@ use crate::{
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tracing::{error, info, warn};
+use tracing::{debug, error, info, warn};
 
 /// Time between two reads of the marker.
 const WATCH: Duration = Duration::from_secs(3);
+/// The same if requests cost money.
+const WATCH_BILLED: Duration = Duration::from_secs(6);
+/// The same while the leader watches for this node. Every change passes the fence of the leader.
+const WATCH_RELIEVED: Duration = Duration::from_secs(30);
 /// The same after a read that did not find this cluster's marker.
 const WATCH_AGAIN: Duration = Duration::from_secs(1);
 /// Time between two looks for the record of the store, until the node has one.
@@ -39,6 +43,8 @@ pub(super) struct Watched {
     trouble: Option<String>,
     /// True once the marker was that of this cluster.
     has_owned: bool,
+    /// Reason why the last look for calls has failed.
+    unanswered: Option<String>,
     /// The last caller, and the time of its call.
     caller: Option<(String, Instant)>,
 }
@@ -46,12 +52,13 @@ pub(super) struct Watched {
 impl Ownership {
     /// Problem of the store or its marker, or the process that asks for the store.
     pub fn problem(&self) -> Option<String> {
-        let Watched { reading, trouble, caller, .. } = &self.seen().watched;
+        let Watched { reading, trouble, caller, unanswered, .. } = &self.seen().watched;
         let hangs = reading.is_some_and(|since| since.elapsed() > HEDGE * 2);
         let caller = caller.as_ref().filter(|(_, at)| at.elapsed() < CALLED);
         (hangs.then(|| away("it does not answer")))
             .or_else(|| trouble.clone())
             .or_else(|| caller.map(|(who, _)| asks(who)))
+            .or_else(|| unanswered.clone())
     }
 
     /// Runs while the node does, and never returns. `fence` gets a reason when another cluster owns the store, and `None` when the
@@ -70,6 +77,13 @@ impl Ownership {
             }
         };
         let line = Line { store: self.blobs(), place: place_of(&store) };
+        // Where requests cost money, the leader does the work of its followers.
+        let is_relieved = || self.blobs().is_billed() && raft.has_sound_leader();
+        // As the problem of a leader, this makes its followers answer.
+        let failed = |failure: Option<String>| match failure {
+            Some(failure) if !self.blobs().is_billed() => debug!("{failure}"),
+            failure => self.seen().watched.unanswered = failure,
+        };
         let step_back = async {
             // A node that serves reads nothing more from the store for this.
             while !(raft.obstacle().is_some() && self.step_back(raft, &store, lifecycle).await) {
@@ -81,14 +95,19 @@ impl Ownership {
             while raft.cluster_id().is_none() || !self.seen().watched.has_owned {
                 sleep(POLL).await;
             }
-            line.answer(self.0.is_directory, called).await;
+            line.answer(self.0.is_directory, is_relieved, called, failed).await;
         };
-        tokio::join!(answer, self.watch_marker(&store, fence), step_back);
+        tokio::join!(answer, self.watch_marker(&store, is_relieved, fence), step_back);
     }
 
     /// Closes the fence after two reads that found the marker of another cluster. A marker that is missing, outdated or cannot be
     /// read changes nothing: an outage of the store must not stop changes of the metadata.
-    async fn watch_marker(&self, store: &wire::Store, fence: impl Fn(Option<String>) + Send) {
+    async fn watch_marker(
+        &self,
+        store: &wire::Store,
+        is_relieved: impl Fn() -> bool + Send,
+        fence: impl Fn(Option<String>) + Send,
+    ) {
         let (mut is_foreign, mut is_closed, mut trouble) = (false, false, None::<String>);
         loop {
             self.seen().watched.reading = Some(Instant::now());
@@ -128,7 +147,15 @@ impl Ownership {
                 (watched.reading, watched.trouble) = (None, trouble.and(now.clone()));
             }
             trouble = now;
-            sleep(if is_foreign || trouble.is_some() { WATCH_AGAIN } else { WATCH }).await;
+            if is_foreign || trouble.is_some() {
+                sleep(WATCH_AGAIN).await;
+                continue;
+            }
+            let read = Instant::now();
+            sleep(if self.blobs().is_billed() { WATCH_BILLED } else { WATCH }).await;
+            while is_relieved() && read.elapsed() < WATCH_RELIEVED {
+                sleep(POLL).await;
+            }
         }
     }
 
@@ -220,7 +247,7 @@ mod tests {
             wire::Store { cluster_id: "a".into(), incarnation: "i".into(), token: "t".into(), marked: true, earlier };
         ours.write(&*blobs).await.expect("written");
         let (sender, mut fences) = mpsc::channel(8);
-        let watching = ownership.watch_marker(&store, move |reason| sender.try_send(reason).expect("room"));
+        let watching = ownership.watch_marker(&store, || false, move |reason| sender.try_send(reason).expect("room"));
         let scene = async {
             sleep(WATCH * 2).await;
             assert_eq!(ownership.problem(), None);

@@ -1,6 +1,6 @@
 //! Blobs of upstreams.
 
-use super::{ABSENT, Error, Image, Proxy, downloads::Phase};
+use super::{Error, Image, Proxy, downloads::Phase};
 use crate::{
     auth::{Grant, Pull},
     blobstore::{self, ByteStream, fs::spool::Spool},
@@ -34,11 +34,12 @@ pub enum Blob {
 /// A blob that is still arriving.
 #[derive(Clone)]
 pub struct Arriving {
-    proxy: Proxy,
+    pub(super) proxy: Proxy,
+    pub(super) image: Image,
     grant: Grant<Pull>,
-    digest: Digest,
+    pub(super) digest: Digest,
     size: u64,
-    spool: Weak<Spool>,
+    pub(super) spool: Weak<Spool>,
     phase: watch::Receiver<Phase>,
 }
 
@@ -98,7 +99,7 @@ impl Proxy {
                 Err(error) => return Err(error.into()),
             }
             let key = (grant.repository().clone(), digest);
-            if let Some(Err(absent @ Error::Absent(_))) = self.0.sizes.known(&key) {
+            if let Some(Err(absent @ Error::Absent { .. })) = self.0.sizes.known(&key) {
                 return Err(absent);
             }
             let mut phase = self.download(image, digest);
@@ -106,10 +107,18 @@ impl Proxy {
             match asked {
                 Ok(Phase::Arriving(size, spool)) => {
                     let (proxy, grant, spool) = (self.clone(), grant.clone(), Arc::downgrade(&spool));
-                    return Ok(Blob::Arriving(Arriving { proxy, grant, digest, size, spool, phase }));
+                    return Ok(Blob::Arriving(Arriving {
+                        proxy,
+                        image: image.clone(),
+                        grant,
+                        digest,
+                        size,
+                        spool,
+                        phase,
+                    }));
                 }
-                Ok(Phase::Failed(absent @ Error::Absent(_))) => {
-                    _ = self.0.sizes.get(key, || ready((Err(absent.clone()), ABSENT))).await;
+                Ok(Phase::Failed(absent @ Error::Absent { .. })) => {
+                    _ = self.0.sizes.get(key, || ready((Err(absent.clone()), self.0.config.recheck))).await;
                     return Err(absent);
                 }
                 Ok(Phase::Failed(error)) => return Err(error),

@@ -5,21 +5,33 @@ use std::{sync::Arc, time::Duration};
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// The upstream does not have the content.
-    #[error("{0} does not have it")]
-    Absent(Arc<str>),
+    #[error("{upstream} does not have it")]
+    Absent {
+        /// Name of the upstream.
+        upstream: Arc<str>,
+        /// True if the response was that of a registry. A reverse proxy without its backend also sends status 404.
+        is_stated: bool,
+    },
     /// The upstream requires a login, or does not permit the access. It also says so if an image does not exist.
-    #[error("{0} denies access: the image does not exist there, or the credentials for it are missing")]
+    #[error(
+        "{0} denies access: the image does not exist there, or the credentials for it are missing or lack the permission"
+    )]
     Denied(Arc<str>),
     /// No request can be sent to the upstream now, and the cache does not have the content.
-    #[error("{upstream} {}; try again later", reason(.limited))]
+    #[error("{upstream} {cause}; try again later")]
     Away {
         /// Name of the upstream.
         upstream: Arc<str>,
         /// True if the upstream has refused a request because there were too many.
         limited: bool,
+        /// What the upstream does, as the rest of a sentence.
+        cause: &'static str,
         /// Time after which a new request may succeed.
         retry_after: Duration,
     },
+    /// The upstream cannot be used until an operator acts. The text is the rest of a sentence.
+    #[error("{0} {1}")]
+    Unusable(Arc<str>, &'static str),
     /// The content that the upstream sent does not have the requested digest.
     #[error("{0} sent content with a wrong digest")]
     Wrong(Arc<str>),
@@ -28,8 +40,11 @@ pub enum Error {
     Registry(Arc<registry::Error>),
 }
 
-fn reason(limited: &bool) -> &'static str {
-    if *limited { "accepts no more requests for now" } else { "does not respond" }
+impl Error {
+    /// True if the upstream has said nothing about the content.
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(self, Self::Away { .. } | Self::Unusable(..))
+    }
 }
 
 impl From<registry::Error> for Error {

@@ -24,7 +24,7 @@ impl Worker for Limits {
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
         let mut done = 0;
         for upstream in &self.0.0.upstreams {
-            done += u64::from(upstream.review_limit().await?);
+            done += upstream.review_pauses().await?;
         }
         Ok(Report { done, more: false })
     }

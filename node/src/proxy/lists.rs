@@ -1,12 +1,12 @@
-//! Tags and referrers of upstreams. If an upstream cannot be asked, they come from the cache.
+//! Tags and referrers of upstreams. If an upstream cannot be asked, they come from the cache, or from its last answer.
 
-use super::{Error, Image, Proxy, RETRY, UPSTREAM_WAIT};
+use super::{Error, Image, Proxy, RETRY, UPSTREAM_WAIT, last::question};
 use crate::{
     auth::{Grant, Pull},
     registry::{Page, Referrer, Referrers},
 };
 use flotilla_client::registry as client;
-use flotilla_proto::oci::Digest;
+use flotilla_proto::oci::{Digest, Reference};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -84,22 +84,39 @@ impl Proxy {
         after: Option<Digest>,
         limit: usize,
     ) -> Result<(Referrers, bool), Error> {
+        let is_next = |referrer: &&Referrer| {
+            after.is_none_or(|after| referrer.digest > after)
+                && artifact_type.is_none_or(|wanted| referrer.artifact_type.as_deref() == Some(wanted))
+        };
+        let page = |all: &[Referrer]| Referrers::first_of(all.iter().filter(is_next), limit);
+        let question = question(image, subject);
+        let (last, stored) = (
+            self.0.last.get(&question),
+            self.0.parts.registry.referrers(grant, subject, artifact_type, after, limit).await,
+        );
+        // An empty list would mean that there are none.
+        let stored = stored.ok().filter(|found| !found.page.is_empty());
+        let had_some = last.as_ref().map_or(stored.is_some(), |last| !last.is_empty());
         let (proxy, wanted, of) = (self.clone(), image.clone(), *subject);
         let look = move || async move {
-            let fetch = async { proxy.upstream(&wanted).referrers(&wanted, &of).await.map(sorted) };
+            let fetch = async {
+                let found = sorted(proxy.upstream(&wanted).referrers(&wanted, &of).await?);
+                // Status 404 looks like an empty list, also if the upstream has lost the whole image.
+                if found.is_empty() && had_some {
+                    proxy.upstream(&wanted).head(&wanted, &Reference::Digest(of)).await?;
+                }
+                proxy.0.last.set(question, Some(&found));
+                Ok(found)
+            };
             proxy.fetch_list(&wanted, fetch, memory_of).await
         };
-        let remote = async {
-            let found = self.0.referrers.get((image.repository().clone(), *subject), look).await?;
-            let is_next = |referrer: &&Referrer| {
-                after.is_none_or(|after| referrer.digest > after)
-                    && artifact_type.is_none_or(|wanted| referrer.artifact_type.as_deref() == Some(wanted))
-            };
-            Ok(Referrers::first_of(found.items.iter().filter(is_next), limit))
-        };
-        let cached = self.0.parts.registry.referrers(grant, subject, artifact_type, after, limit).await;
-        // An empty list would mean that there are none.
-        self.list(image, remote, cached.ok().filter(|found| !found.page.is_empty())).await
+        let remote =
+            async { Ok(page(&self.0.referrers.get((image.repository().clone(), *subject), look).await?.items)) };
+        match self.list(image, remote, last.as_deref().map(page).or(stored)).await {
+            Err(error) if error.is_outage() && self.was_none(image, &question).await => Ok((page(&[]), true)),
+            Err(Error::Absent { .. }) => Ok((page(&[]), false)),
+            listed => listed,
+        }
     }
 
     /// Fetches a list when it is its turn. Also returns the time for which the result may be remembered.
@@ -131,13 +148,14 @@ impl Proxy {
         // A long list takes many requests, so a working upstream gets more time than for a tag.
         match timeout(self.upstream(image).patience() * 4, remote).await {
             Ok(Ok(list)) => Ok((list, false)),
-            Ok(Err(error @ Error::Absent(_))) => Err(error),
+            Ok(Err(error @ Error::Absent { is_stated: true, .. })) if self.0.config.follow_deletes => Err(error),
             Ok(Err(_)) | Err(_) => Ok((cached, true)),
         }
     }
 }
 
-fn memory_of(referrer: &Referrer) -> usize {
+/// Approximate memory of a referrer in bytes.
+pub(super) fn memory_of(referrer: &Referrer) -> usize {
     let annotations = referrer.annotations.iter().flat_map(|(key, value)| [key, value]);
     let texts = annotations.chain(&referrer.artifact_type).chain([&referrer.media_type]);
     size_of::<Referrer>() + texts.map(|text| TEXT_BYTES + text.len()).sum::<usize>()

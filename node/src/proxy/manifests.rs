@@ -1,6 +1,11 @@
 //! Manifests of upstreams.
 
-use super::{Error, Image, Kind, Proxy, resolved::is_due, upstream::Head};
+use super::{
+    Error, Image, Kind, Proxy,
+    last::question,
+    resolved::{is_due, is_whole},
+    upstream::Head,
+};
 use crate::{
     auth::{Grant, Pull},
     registry::{self, Manifest, Served, StoredManifest},
@@ -59,16 +64,45 @@ impl Proxy {
         Ok(found)
     }
 
-    /// The manifest to which the tag points at the upstream. If the upstream cannot be asked, the one in the cache.
+    /// The manifest to which the tag points at the upstream. If the upstream cannot be asked, or has lost it, the one in the cache.
     async fn by_tag(&self, grant: &Grant<Pull>, image: &Image, tag: &Tag, is_head: bool) -> Result<Found, Error> {
         let Some(cached) = self.cached(grant, &Reference::Tag(tag.clone())).await? else {
             return self.latest(grant, image, tag, is_head, None).await;
         };
         // The query goes on in the background.
-        match timeout(self.upstream(image).patience(), self.latest(grant, image, tag, is_head, Some(&cached))).await {
+        let latest =
+            timeout(self.upstream(image).patience(), self.latest(grant, image, tag, is_head, Some(&cached))).await;
+        if self.0.config.follow_deletes {
+            // With the digest, because an answer from before this image was cached says nothing about it.
+            let question = question(image, &format_args!("{tag}@{}", cached.manifest.digest));
+            match &latest {
+                Ok(Ok(_)) => self.0.last.set(question, None),
+                Ok(Err(Error::Absent { is_stated: true, .. })) => self.0.last.set(question, Some(&[])),
+                Ok(Err(_)) | Err(_) => {}
+            }
+            if self.0.last.is_none(&question) {
+                return Err(self.upstream(image).absent());
+            }
+        }
+        match latest {
             Ok(Ok(found)) => Ok(found),
-            Ok(Err(error @ Error::Absent(_))) => Err(error),
+            Ok(Err(error @ Error::Absent { is_stated: true, .. }))
+                if !is_whole(&self.0.parts.metadata.view()?, image.repository(), &cached.manifest.digest)? =>
+            {
+                Err(error)
+            }
             Ok(Err(_)) | Err(_) => Ok(Found { is_stale: true, ..cached }),
+        }
+    }
+
+    /// Headers of a tag that the cache lacks. During an outage, it is still absent if it was before.
+    async fn look_for_new(&self, image: &Image, tag: &Tag) -> Result<Head, Error> {
+        let (upstream, question) = (self.upstream(image), question(image, tag));
+        let patience = if self.0.last.is_none(&question) { upstream.patience() } else { Duration::MAX };
+        let looked = timeout(patience, self.look(image, &Reference::Tag(tag.clone()))).await;
+        match looked.unwrap_or_else(|_| Err(upstream.away(false, Duration::ZERO))) {
+            Err(error) if error.is_outage() && self.was_none(image, &question).await => Err(upstream.absent()),
+            looked => looked,
         }
     }
 
@@ -82,10 +116,14 @@ impl Proxy {
         cached: Option<&Found>,
     ) -> Result<Found, Error> {
         let reference = Reference::Tag(tag.clone());
-        let Head { digest, .. } = self.look(image, &reference).await?;
+        let Head { digest, .. } = match cached {
+            Some(_) => self.look(image, &reference).await?,
+            None => self.look_for_new(image, tag).await?,
+        };
         if let Some(cached) = cached.filter(|cached| cached.manifest.digest == digest) {
             return Ok(cached.clone());
         }
+        self.0.resolved.add(image, tag, digest);
         let found = match is_head {
             true => self.head(grant, image, &reference, digest).await?,
             false => self.by_digest(grant, image, digest).await?,
@@ -153,6 +191,13 @@ impl Proxy {
         let (proxy, wanted, by) = (self.clone(), image.clone(), reference.clone());
         let look = move || async move {
             let result = proxy.upstream(&wanted).head(&wanted, &by).await;
+            if let Reference::Tag(tag) = &by {
+                match &result {
+                    Ok(_) => proxy.0.last.set(question(&wanted, tag), None),
+                    Err(Error::Absent { .. }) => proxy.0.last.set(question(&wanted, tag), Some(&[])),
+                    Err(_) => {}
+                }
+            }
             let life = proxy.life(&result);
             (result, life)
         };
@@ -162,8 +207,10 @@ impl Proxy {
     /// Fetches a manifest from a node that is earlier in the order, or else from the upstream, and stores it.
     async fn fetch_manifest(&self, image: &Image, digest: Digest) -> Result<Fetched, Error> {
         for node in self.earlier(&digest) {
-            if let Some(result) = self.manifest_of(node, image, &digest).await {
-                return result.map(|(media_type, body)| Fetched { media_type, body, is_stored: true });
+            match self.manifest_of(node, image, &digest).await {
+                Some(Err(Error::Absent { .. })) if self.0.resolved.tag_of(image, &digest).is_some() => break,
+                Some(result) => return result.map(|(media_type, body)| Fetched { media_type, body, is_stored: true }),
+                None => {}
             }
         }
         let reference = Reference::Digest(digest);
@@ -173,7 +220,15 @@ impl Proxy {
             return Ok(Fetched { media_type: manifest.media_type, body, is_stored: true });
         }
         let (upstream, parts) = (self.upstream(image), &self.0.parts);
-        let fetched = upstream.manifest(image, &reference).await?;
+        let fetched = match upstream.manifest(image, &reference).await {
+            // Some registries serve manifests only by their tag.
+            Err(absent @ Error::Absent { .. }) => {
+                let tag = self.0.resolved.tag_of(image, &digest).ok_or_else(|| absent.clone())?;
+                let fetched = upstream.manifest(image, &Reference::Tag(tag)).await?;
+                Some(fetched).filter(|fetched| Digest::of(digest.algorithm(), &fetched.body) == digest).ok_or(absent)?
+            }
+            fetched => fetched?,
+        };
         parts.metrics.pulled(Kind::Manifest, fetched.body.len() as u64);
         // Without parameters, such as `charset`.
         let media_type = fetched.media_type.split(';').next().unwrap_or_default().trim().to_owned();

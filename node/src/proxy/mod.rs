@@ -8,6 +8,8 @@ mod blobs;
 mod downloads;
 mod error;
 mod eviction;
+mod guard;
+mod last;
 mod limits;
 mod lists;
 mod manifests;
@@ -16,6 +18,7 @@ mod metrics;
 mod names;
 mod nodes;
 mod operators;
+mod ranges;
 mod resolved;
 mod start;
 mod upstream;
@@ -43,12 +46,18 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use downloads::Downloads;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
+use last::Last;
 use lists::{List, Room};
 use manifests::Fetched;
 use memo::Memo;
+use parking_lot::Mutex;
 use resolved::Resolved;
-use std::{path::PathBuf, sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep, timeout_at};
+use std::{collections::HashSet, path::PathBuf, sync::Arc, time::Duration};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout_at},
+};
+use tracing::warn;
 use upstream::{Head, Upstream};
 use uses::Noted;
 
@@ -56,8 +65,8 @@ use uses::Noted;
 const UPSTREAM_WAIT: Duration = Duration::from_secs(20);
 /// Time between two attempts.
 const RETRY: Duration = Duration::from_secs(1);
-/// Time for which the absence of content is remembered.
-const ABSENT: Duration = Duration::from_secs(60);
+/// Maximum number of unknown registries that are reported, and the longest name of one.
+const UNKNOWN_MAX: (usize, usize) = (100, 260);
 /// Maximum number of remembered results of each kind.
 const REMEMBERED_MAX: usize = 100_000;
 /// Maximum number of remembered manifests.
@@ -93,6 +102,11 @@ struct Inner {
     tags: Memo<RepositoryName, Arc<List<String>>>,
     referrers: Memo<(RepositoryName, Digest), Arc<List<Referrer>>>,
     list_room: Room,
+    last: Last,
+    /// Limits the ranges that are fetched by themselves.
+    ranges: Arc<Semaphore>,
+    /// Registries that clients have asked for in vain.
+    unknown: Mutex<HashSet<String>>,
 }
 
 /// Parts of the node that the cache uses.
@@ -135,6 +149,9 @@ impl Proxy {
             tags: Memo::new(lifecycle.clone(), LISTS_MAX),
             referrers: Memo::new(lifecycle.clone(), LISTS_MAX),
             list_room: Room::default(),
+            last: Last::default(),
+            ranges: Arc::new(Semaphore::new(ranges::RANGES_MAX)),
+            unknown: Mutex::default(),
             config,
             parts,
         })))
@@ -150,6 +167,16 @@ impl Proxy {
         self.0.parts.metrics.served(kind, bytes, is_hit);
     }
 
+    /// Logs once that a client has asked for an image of the registry `ns`, which is not known.
+    pub fn report_unknown(&self, ns: &str) {
+        let mut unknown = self.0.unknown.lock();
+        if unknown.len() < UNKNOWN_MAX.0 && ns.len() <= UNKNOWN_MAX.1 && unknown.insert(ns.to_owned()) {
+            warn!(
+                "a client asks for images of {ns:?}: add it to proxy.upstreams to cache them, or to proxy.aliases if it means this registry"
+            );
+        }
+    }
+
     fn upstream(&self, image: &Image) -> &Upstream {
         &self.0.upstreams[image.upstream]
     }
@@ -157,8 +184,7 @@ impl Proxy {
     /// Time for which a result of an upstream is valid.
     fn life<T>(&self, result: &Result<T, Error>) -> Duration {
         match result {
-            Ok(_) | Err(Error::Denied(_)) => self.0.config.recheck,
-            Err(Error::Absent(_)) => ABSENT,
+            Ok(_) | Err(Error::Denied(_) | Error::Absent { .. }) => self.0.config.recheck,
             Err(_) => Duration::ZERO,
         }
     }

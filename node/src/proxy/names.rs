@@ -3,6 +3,7 @@
 //! Each image of an upstream has one repository here, which begins with the name of the upstream: `docker.io/library/nginx`. Clients
 //! also ask for it as `library/nginx`, if plain names belong to this upstream, or as `library/nginx?ns=docker.io`.
 
+use super::guard::is_localhost;
 use crate::{
     auth::{Cache, Grant, matches},
     config,
@@ -10,7 +11,8 @@ use crate::{
     registry::Upstreams,
 };
 use flotilla_proto::{metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire};
-use std::sync::Arc;
+use http::uri::Authority;
+use std::{net::IpAddr, sync::Arc};
 
 /// Name of Docker Hub. Its official images have the prefix `library/`, which people omit.
 const DOCKER_HUB: &str = "docker.io";
@@ -71,6 +73,8 @@ struct Inner {
     default: Option<usize>,
     /// Patterns of plain names that are local nevertheless.
     local: Vec<String>,
+    /// Further hosts of this registry.
+    aliases: Vec<String>,
 }
 
 impl Upstreams for Names {
@@ -88,15 +92,30 @@ impl Names {
         let names = config.upstreams.iter().map(|upstream| upstream.name.clone());
         // A repository name cannot contain the colon before a port.
         let upstreams = names.map(|name| (name.clone(), name.replace(':', "_"))).collect();
-        Self(Arc::new(Inner { upstreams, default: config.default, local: config.local.clone() }))
+        Self(Arc::new(Inner {
+            upstreams,
+            default: config.default,
+            local: config.local.clone(),
+            aliases: config.aliases.clone(),
+        }))
     }
 
     /// Finds the owner of `name`. `ns` is the registry that the client names besides, as containerd does.
     pub fn find(&self, name: &RepositoryName, ns: Option<&str>) -> Place {
-        let Inner { upstreams, default, local } = &*self.0;
-        if let Some(ns) = ns {
-            let named = upstreams.iter().position(|(name, _)| name == ns);
-            return named.map_or(Place::Unknown, |at| self.image(at, name.as_str(), false));
+        let Inner { upstreams, default, local, aliases } = &*self.0;
+        if let Some(ns) = ns.map(str::to_ascii_lowercase) {
+            let named = |wanted: &str| upstreams.iter().position(|(name, _)| name == wanted);
+            // docker asks a mirror for the same images, without `ns`.
+            let is_hub = ns == DOCKER_HUB || config::DOCKER_HUB.contains(&ns.as_str());
+            if let Some(at) = named(&ns).or_else(|| named(DOCKER_HUB).or(*default).filter(|_| is_hub)) {
+                // With `override_path` in `hosts.toml`, the name has the upstream, too.
+                let rest = name.as_str().split_once('/').filter(|(first, _)| *first == upstreams[at].1);
+                return self.image(at, rest.map_or(name.as_str(), |(_, rest)| rest), false);
+            }
+            let is_same = |alias: &String| alias.trim_end_matches(":443") == ns.trim_end_matches(":443");
+            if !aliases.iter().any(is_same) && !is_loopback(&ns) {
+                return Place::Unknown;
+            }
         }
         if let Some((first, rest)) = name.as_str().split_once('/')
             && let Some(at) = upstreams.iter().position(|(_, prefix)| prefix == first)
@@ -171,6 +190,12 @@ impl Names {
     }
 }
 
+/// True for a host, which may have a port, that means the client's own machine.
+fn is_loopback(authority: &str) -> bool {
+    let is_here = |host: &str| is_localhost(host) || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
+    authority.parse().is_ok_and(|authority: Authority| is_here(authority.host().trim_matches(['[', ']'])))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,6 +234,7 @@ mod tests {
             ("team/app", Some("docker.io"), "docker.io/team/app team/app", "unknown"),
             ("ghcr.io/org/app", None, "ghcr.io/org/app org/app", "ghcr.io/org/app org/app"),
             ("org/app", Some("ghcr.io"), "ghcr.io/org/app org/app", "ghcr.io/org/app org/app"),
+            ("ghcr.io/org/app", Some("ghcr.io"), "ghcr.io/org/app org/app", "ghcr.io/org/app org/app"),
             ("a", Some("h:5000"), "h_5000/a a", "h_5000/a a"),
             ("h_5000/a", None, "h_5000/a a", "h_5000/a a"),
             ("a", Some("h_5000"), "unknown", "unknown"),
@@ -219,6 +245,23 @@ mod tests {
             assert_eq!(find(&plain, name, ns), without, "{name} {ns:?} without remoteurl");
         }
         assert_eq!(find(&hub, &"a".repeat(250), None), "unknown");
+    }
+
+    #[test]
+    fn containerd_may_name_the_hub_for_its_mirror_and_this_registry_by_other_names() {
+        let mirror = names("{remoteurl: 'HTTPS://Mirror.test/', local: [team/**], aliases: ['Kind-Registry:5000']}");
+        for ns in ["docker.io", "registry-1.docker.io", "mirror.test"] {
+            assert_eq!(find(&mirror, "library/a", Some(ns)), "mirror.test/library/a library/a", "{ns}");
+        }
+        for ns in ["localhost:5001", "k3d-a.localhost", "127.0.0.1:1", "[::1]:1", "kind-registry:5000"] {
+            assert_eq!(find(&mirror, "team/app", Some(ns)), "here", "{ns}");
+        }
+        for ns in ["ghcr.io", "kind-registry", "localhost.example"] {
+            assert_eq!(find(&mirror, "team/app", Some(ns)), "unknown", "{ns}");
+        }
+        let both = names("{remoteurl: 'http://localhost:1', upstreams: [{name: docker.io, remoteurl: 'https://h'}]}");
+        assert_eq!(find(&both, "a/b", Some("docker.io")), "docker.io/a/b a/b");
+        assert_eq!(find(&both, "a/b", Some("localhost:1")), "localhost_1/a/b a/b");
     }
 
     #[test]

@@ -44,6 +44,9 @@ impl Nodes for RaftStore {
 /// Kind of content, and the first part of its path.
 const BLOBS: &str = "blobs";
 const MANIFESTS: &str = "manifests";
+/// The same for the question if the last answer of the upstream was "there is none", and the longest wait for the response.
+const NONE: &str = "none";
+const NONE_MAX: Duration = Duration::from_secs(1);
 
 impl Proxy {
     /// The live nodes that are before this one in the order for `digest`.
@@ -106,6 +109,11 @@ impl Proxy {
         Some(Ok(Some((size, content.boxed()))))
     }
 
+    /// True if the last answer that another node has received was "there is none".
+    pub(super) async fn is_none_at(&self, node: u64, image: &Image, question: &Digest) -> bool {
+        matches!(timeout(NONE_MAX, self.ask(node, image, NONE, question, 0)).await, Ok(Some(Ok(_))))
+    }
+
     /// Sends a request to another node. `None` if it fails there, but may succeed on the next one.
     async fn ask(
         &self,
@@ -162,6 +170,7 @@ impl Proxy {
         match kind {
             BLOBS => Some(self.send_blob(&image, digest, from).await),
             MANIFESTS => Some(self.send_manifest(&image, digest).await),
+            NONE => self.0.last.is_none(&digest).then(|| Ok(empty(StatusCode::NO_CONTENT))),
             _ => None,
         }
     }
@@ -200,11 +209,13 @@ fn empty(status: StatusCode) -> Response<Content> {
 /// Response for an error.
 fn refusal(error: &Error) -> Response<Content> {
     let (status, seconds) = match error {
-        Error::Absent(_) => (StatusCode::NOT_FOUND, None),
+        Error::Absent { .. } => (StatusCode::NOT_FOUND, None),
         Error::Denied(_) => (StatusCode::FORBIDDEN, None),
         Error::Wrong(_) => (StatusCode::BAD_GATEWAY, None),
         Error::Away { limited: true, retry_after, .. } => (StatusCode::TOO_MANY_REQUESTS, Some(retry_after.as_secs())),
-        Error::Away { limited: false, .. } | Error::Registry(_) => (StatusCode::SERVICE_UNAVAILABLE, None),
+        Error::Away { limited: false, .. } | Error::Unusable(..) | Error::Registry(_) => {
+            (StatusCode::SERVICE_UNAVAILABLE, None)
+        }
     };
     let mut response = empty(status);
     if let Some(seconds) = seconds {

@@ -5,13 +5,20 @@ use super::{Error, Found, Image, Proxy};
 use crate::metadata::{self, View, query::RepositoryId};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, mem::take, time::Duration};
+use serde_json::Value;
+use std::{
+    collections::{BTreeSet, HashMap},
+    mem::take,
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// Maximum number of tags that a node remembers. Further ones are ignored.
 const TAGS_MAX: usize = 10_000;
 /// Time after which a tag is forgotten if no client has requested the manifest.
 const LIFE: Duration = Duration::from_secs(300);
+/// Platform of a manifest that is no index.
+const ANY: &str = "*";
 
 type Tags = HashMap<(RepositoryName, Tag), Target>;
 
@@ -34,6 +41,13 @@ impl Resolved {
             let target = Target { image: image.clone(), digest, until: Instant::now() + LIFE };
             tags.insert((image.repository().clone(), tag.clone()), target);
         }
+    }
+
+    /// A tag that points to `digest`.
+    pub(super) fn tag_of(&self, image: &Image, digest: &Digest) -> Option<Tag> {
+        let tags = self.lock();
+        let found = tags.iter().find(|((name, _), target)| target.digest == *digest && name == image.repository());
+        found.map(|((_, tag), _)| tag.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, Tags> {
@@ -80,25 +94,49 @@ impl Proxy {
     }
 }
 
-/// True if the cached tag may move to the manifest `to`. A complete image is only replaced by another one, because clients get it
-/// while the upstream is away.
+/// True if the cached tag may move to the manifest `to`. Clients get the cached one while the upstream is away, so it is only replaced
+/// when each of its whole platforms is whole in the new one.
 pub(super) fn is_due(view: &View, name: &RepositoryName, tag: &Tag, to: &Digest) -> Result<bool, metadata::Error> {
     let Some(id) = view.repository(name)?.map(|repository| repository.id) else { return Ok(true) };
     let Some(tagged) = view.tag(id, tag)? else { return Ok(true) };
-    Ok(is_complete(view, id, to)? || !is_complete(view, id, &tagged.digest)?)
+    let (old, new) = (whole_platforms(view, id, &tagged.digest)?, whole_platforms(view, id, to)?);
+    Ok(old.is_subset(&new) || new.contains(ANY) || old.contains(ANY) && !new.is_empty())
 }
 
-/// True if the repository has all blobs of a manifest, or of one platform of an index.
-fn is_complete(view: &View, id: RepositoryId, digest: &Digest) -> Result<bool, metadata::Error> {
-    let children = view.manifest(id, digest)?.map(|manifest| manifest.children).unwrap_or_default();
-    'images: for digest in children.iter().filter_map(|child| Digest::from_bytes(child)).chain([*digest]) {
-        let Some(image) = view.manifest(id, &digest)?.filter(|image| !image.blobs.is_empty()) else { continue };
-        for blob in image.blobs.iter().filter_map(|blob| Digest::from_bytes(blob)) {
-            if view.blob(id, &blob)?.is_none() {
-                continue 'images;
-            }
-        }
-        return Ok(true);
+/// True if the cache has all blobs of a manifest, or of one platform of an index.
+pub(super) fn is_whole(view: &View, name: &RepositoryName, digest: &Digest) -> Result<bool, metadata::Error> {
+    let Some(repository) = view.repository(name)? else { return Ok(false) };
+    Ok(!whole_platforms(view, repository.id, digest)?.is_empty())
+}
+
+/// The platforms of an index whose blobs the repository has, without attestations. For another manifest, only [`ANY`].
+fn whole_platforms(view: &View, id: RepositoryId, digest: &Digest) -> Result<BTreeSet<String>, metadata::Error> {
+    if has_blobs(view, id, digest)? {
+        return Ok([ANY.to_owned()].into());
     }
-    Ok(false)
+    let index: Value = serde_json::from_slice(&view.manifest_body(id, digest)?.unwrap_or_default()).unwrap_or_default();
+    let mut whole = BTreeSet::new();
+    for child in index["manifests"].as_array().into_iter().flatten() {
+        let part = |key: &str| child["platform"][key].as_str().unwrap_or_default();
+        // `arm64` and `arm64/v8` are the same.
+        let variant = Some(part("variant")).filter(|variant| *variant != "v8").unwrap_or_default();
+        if let Some(digest) = child["digest"].as_str().and_then(|digest| digest.parse().ok())
+            && part("os") != "unknown"
+            && has_blobs(view, id, &digest)?
+        {
+            whole.insert([part("os"), part("architecture"), variant].join("/"));
+        }
+    }
+    Ok(whole)
+}
+
+/// True if a manifest has blobs, and the repository has all of them.
+fn has_blobs(view: &View, id: RepositoryId, digest: &Digest) -> Result<bool, metadata::Error> {
+    let blobs = view.manifest(id, digest)?.map(|manifest| manifest.blobs).unwrap_or_default();
+    for blob in blobs.iter().filter_map(|blob| Digest::from_bytes(blob)) {
+        if view.blob(id, &blob)?.is_none() {
+            return Ok(false);
+        }
+    }
+    Ok(!blobs.is_empty())
 }

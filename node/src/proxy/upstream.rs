@@ -1,33 +1,35 @@
 //! Requests to another registry, with its limits and outages.
 //!
-//! If the registry refuses a request because there were too many, all nodes pause (`PauseUpstream`). The leader finds out when the
-//! limit is over. After other errors, only this node pauses, because the cause may be its own network: a single request then finds out
+//! If the registry refuses a request because there were too many, such requests pause (`limits`), on all nodes if it lasts
+//! (`pauses`). After other errors, only this node pauses, because the cause may be its own network: a single request then finds out
 //! if the registry is back.
 
-use super::{Error, RETRY, metrics::Metrics, names::Image};
+mod limits;
+mod login;
+mod pauses;
+
+use super::{Error, RETRY, guard::Guard, metrics::Metrics, names::Image};
 use crate::{
-    clock::millis,
     config::{self, Login},
     metadata::MetadataStore,
+    telemetry::Throttle,
 };
 use anyhow::Context as _;
 use flotilla_client::{
     self as client,
-    error::Refusal,
     http::Settings,
     registry::{Blob, Credentials, Manifest, Referrer, digest_of},
     text,
 };
-use flotilla_proto::{
-    metadata::CACHE_LEVEL,
-    oci::{Digest, Reference, RepositoryName},
-    wire::metadata as wire,
-};
-use http::{HeaderMap, StatusCode};
-use parking_lot::{Mutex, MutexGuard};
+use flotilla_proto::oci::{Digest, Reference, RepositoryName};
+use http::{HeaderMap, header::CONTENT_TYPE};
+use limits::{Kind, Limits};
+use login::Password;
+use parking_lot::Mutex;
+use serde_json::Value;
 use std::{collections::HashSet, error::Error as _, ops::Range, sync::Arc, time::Duration};
 use tokio::time::{Instant, error::Elapsed, timeout};
-use tracing::{info, warn};
+use tracing::warn;
 
 /// Longest wait for the head of a response.
 const ANSWER_MAX: Duration = Duration::from_secs(15);
@@ -42,14 +44,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(10);
 const SUSPECTS_MAX: usize = 1_000;
 /// Time after a pause during which requests for cached tags do not wait for the registry.
 const DOUBT: Duration = Duration::from_secs(60);
-/// First pause after a limit without `Retry-After`, and the longest one. It doubles in between. Clients wait longer than the
-/// first one.
-const LIMIT: Duration = Duration::from_secs(5);
-const LIMIT_MAX: Duration = Duration::from_secs(3_600);
-/// Maximum by which the replicated time is behind, in milliseconds.
-const LAG_MS: u64 = 5_000;
-/// Time after the end of a pause after which nodes no longer wait for the leader, in milliseconds.
-const FORGOTTEN_MS: u64 = 60_000;
+const STRANGE: &str = "sent a response that is incomplete, too long, or not that of a registry";
+const SILENT: &str = "does not respond";
 
 /// Another registry whose images are cached.
 pub(super) struct Upstream {
@@ -59,6 +55,7 @@ pub(super) struct Upstream {
     metadata: Arc<dyn MetadataStore>,
     metrics: Metrics,
     state: Mutex<State>,
+    warned: Throttle,
 }
 
 /// State as this node knows it.
@@ -70,8 +67,11 @@ struct State {
     pause: Duration,
     /// Repositories whose requests have failed during this outage. The error may concern only them.
     suspects: HashSet<RepositoryName>,
-    /// Length and end of the last pause after a limit, until the registry sends content again.
-    limit: Option<(Duration, Instant)>,
+    /// What has caused this outage, as the rest of a sentence.
+    cause: Option<&'static str>,
+    limits: Limits,
+    /// `None` without credentials.
+    password: Option<Password>,
     /// Requests that the registry still permits, if it has said so.
     remaining: Option<u64>,
 }
@@ -102,80 +102,92 @@ impl Upstream {
             Login::Helper(command, lifetime) => Credentials::Helper { command, lifetime },
         };
         let settings = Settings { answer_timeout: Some(ANSWER_MAX), ..Settings::default() };
-        let client = client::Registry::with(&config.url, credentials, settings).context("invalid URL")?;
+        let password = Password::of(&config.login);
+        let guard =
+            Guard::new(config.url.parse().context("invalid URL")?, config.trusted_hosts.clone(), password.is_some());
+        let client =
+            client::Registry::guarded(&config.url, credentials, settings, Arc::new(guard)).context("invalid URL")?;
         let (name, url) = (config.name.as_str().into(), config.url.clone());
-        Ok(Self { name, url, client, metadata, metrics, state: Mutex::default() })
+        let state = Mutex::new(State { password, ..State::default() });
+        Ok(Self { name, url, client, metadata, metrics, state, warned: Throttle::default() })
     }
 
-    /// Headers of a manifest.
+    /// Headers of a manifest. Some registries refuse `HEAD`, or leave out headers: then `GET` decides.
     pub(super) async fn head(&self, image: &Image, reference: &Reference) -> Result<Head, Error> {
         let request = self.client.head_manifest(&image.remote, reference);
-        let found = self.request(image, &reference.to_string(), request).await?.ok_or_else(|| self.absent())?;
-        self.note_quota(&found.headers);
-        let Manifest { digest, media_type, size, .. } = found;
-        if let Reference::Digest(digest) = reference {
-            return Ok(Head { digest: *digest, media_type, size });
+        let head = self.request(image, Kind::Other, &reference.to_string(), lenient(request)).await?;
+        if let Some(Manifest { digest, media_type, size, headers, .. }) = head.clone().ok().flatten() {
+            self.note_quota(&headers);
+            let digest = if let Reference::Digest(digest) = reference { Some(*digest) } else { digest };
+            if let Some(digest) = digest {
+                return Ok(Head { digest, media_type, size });
+            }
         }
-        if let Some(digest) = digest {
-            return Ok(Head { digest, media_type, size });
+        match self.manifest(image, reference).await {
+            Ok(Manifest { media_type, body, .. }) => {
+                let digest = if let Reference::Digest(digest) = reference { *digest } else { digest_of(&body) };
+                Ok(Head { digest, media_type, size: Some(body.len() as u64) })
+            }
+            Err(Error::Away { limited: true, .. }) if head == Ok(None) => Err(self.absent()),
+            Err(error) => Err(error),
         }
-        // Some registries do not send the digest.
-        let Manifest { media_type, body, .. } = self.manifest(image, reference).await?;
-        Ok(Head { digest: digest_of(&body), media_type, size: Some(body.len() as u64) })
     }
 
     /// A manifest with its bytes.
     pub(super) async fn manifest(&self, image: &Image, reference: &Reference) -> Result<Manifest, Error> {
         let request = self.client.get_manifest(&image.remote, reference);
-        let manifest = self.request(image, &reference.to_string(), request).await?;
+        let manifest = self.request(image, Kind::Pull, &reference.to_string(), request).await?;
         self.note_quota(&manifest.headers);
-        self.state().limit = None;
+        // No digest shows that the response for a tag is a page about maintenance, or for a login.
+        let is_manifest = |document: Value| document.get("schemaVersion").or(document.get("mediaType")).is_some();
+        if matches!(reference, Reference::Tag(_)) && !serde_json::from_slice(&manifest.body).is_ok_and(is_manifest) {
+            self.warned.warn(|| format!("{} sent {:?} in place of a manifest", self.name, manifest.media_type));
+            return Err(Error::Unusable(self.name.clone(), STRANGE));
+        }
         Ok(manifest)
     }
 
-    /// Size of a blob.
+    /// Size of a blob. Amazon's public registry refuses `HEAD` for all blobs.
     pub(super) async fn head_blob(&self, image: &Image, digest: &Digest) -> Result<u64, Error> {
-        let request = self.client.head_blob(&image.remote, digest);
-        match self.request(image, &digest.to_string(), request).await {
-            // Amazon's public registry refuses `HEAD` for all blobs.
-            Err(denied @ Error::Denied(_)) => self.blob(image, digest, Some(0..1)).await?.size.ok_or(denied),
-            size => size?.ok_or_else(|| self.absent()),
+        let request = lenient(self.client.head_blob(&image.remote, digest));
+        if let Ok(Some(size)) = self.request(image, Kind::Other, &digest.to_string(), request).await? {
+            return Ok(size);
         }
+        let size = self.blob(image, digest, Some(0..1)).await?.size;
+        size.ok_or_else(|| Error::Unusable(self.name.clone(), "does not tell the size of a blob"))
     }
 
     /// Starts the download of a blob, or of a part of it.
     pub(super) async fn blob(&self, image: &Image, digest: &Digest, part: Option<Range<u64>>) -> Result<Blob, Error> {
-        let blob = self.request(image, &digest.to_string(), self.client.get_blob(&image.remote, digest, part)).await?;
-        self.state().limit = None;
-        Ok(blob)
+        self.request(image, Kind::Other, &digest.to_string(), self.client.get_blob(&image.remote, digest, part)).await
     }
 
     /// Error for a download that could not be continued.
     pub(super) async fn broke_off(&self, image: &Image, digest: &Digest, error: &client::Error) -> Error {
         match error.limit() {
-            Some(refusal) => self.limit(image, &digest.to_string(), refusal).await,
+            Some(refusal) => self.limit(image, Kind::Other, &digest.to_string(), refusal).await,
             None => self.failed(image, error),
         }
     }
 
     /// All tags of an image.
     pub(super) async fn tags(&self, image: &Image) -> Result<Vec<String>, Error> {
-        self.request(image, "latest", self.client.tags(&image.remote)).await
+        self.request(image, Kind::Other, "latest", self.client.tags(&image.remote)).await
     }
 
     /// All manifests that refer to `subject`.
     pub(super) async fn referrers(&self, image: &Image, subject: &Digest) -> Result<Vec<Referrer>, Error> {
-        self.request(image, &subject.to_string(), self.client.referrers(&image.remote, subject)).await
+        self.request(image, Kind::Other, &subject.to_string(), self.client.referrers(&image.remote, subject)).await
     }
 
     /// True if the last request has failed, not long ago.
     fn is_failing(&self) -> bool {
-        self.state().until.is_some_and(|until| Instant::now() < until + DOUBT)
+        self.state.lock().until.is_some_and(|until| Instant::now() < until + DOUBT)
     }
 
     /// True if the registry has said that it will refuse the next pull.
     pub(super) fn is_exhausted(&self) -> bool {
-        self.state().remaining == Some(0)
+        self.state.lock().remaining == Some(0)
     }
 
     /// Longest wait for the registry if the cache can answer instead.
@@ -187,48 +199,55 @@ impl Upstream {
     async fn request<T>(
         &self,
         image: &Image,
+        kind: Kind,
         reference: &str,
         request: impl Future<Output = Result<T, client::Error>>,
     ) -> Result<T, Error> {
+        self.check_password()?;
+        if let Some(left) = self.limited(image, kind)? {
+            return Err(self.away(true, left));
+        }
         self.check(image)?;
         let late = |late: Elapsed| Err(client::Error::Exchange { address: self.name.to_string(), source: late.into() });
         let error = match timeout(REQUEST_MAX, request).await.unwrap_or_else(late) {
             Ok(value) => {
                 self.metrics.asked("ok");
                 self.end_pause();
+                self.state.lock().limits.pass(&image.remote, kind);
                 return Ok(value);
             }
             Err(error) => error,
         };
-        if let Some(refusal) = error.limit() {
-            return Err(self.limit(image, reference, refusal).await);
+        let status = error.status().map(u16::from).filter(|status| (400..500).contains(status) && *status != 408);
+        if is_blocked(&error) || status.is_none() && error.limit().is_none() && !login::is_refused(&error) {
+            self.metrics.asked("failed");
+            return Err(self.failed(image, &error));
         }
-        Err(match error.status() {
-            Some(status) if status.is_client_error() && status != StatusCode::REQUEST_TIMEOUT => {
-                self.metrics.asked("absent");
-                self.end_pause();
-                match status {
-                    StatusCode::NOT_FOUND | StatusCode::GONE => self.absent(),
-                    _ => Error::Denied(self.name.clone()),
-                }
+        self.end_pause();
+        if let Some(refusal) = error.limit() {
+            return Err(self.limit(image, kind, reference, refusal).await);
+        }
+        self.metrics.asked("absent");
+        Err(match status {
+            Some(status @ (404 | 410)) => {
+                let is_stated = status == 410 || error.refusal().is_some_and(|refusal| !refusal.errors.is_empty());
+                Error::Absent { upstream: self.name.clone(), is_stated }
             }
-            _ => {
-                self.metrics.asked("failed");
-                self.failed(image, &error)
-            }
+            _ if login::is_refused(&error) => self.denied().await,
+            _ => Error::Denied(self.name.clone()),
         })
     }
 
-    /// Fails during a pause.
+    /// Fails during an outage.
     fn check(&self, image: &Image) -> Result<(), Error> {
-        if let Some(left) = self.limited()? {
-            return Err(self.away(true, left));
-        }
-        let (mut state, now) = (self.state(), Instant::now());
+        let (mut state, now) = (self.state.lock(), Instant::now());
         // Clients of other repositories get the first attempt, so that a single broken one does not keep them waiting.
         let delay = if state.suspects.contains(&image.remote) { RETRY * 2 } else { Duration::ZERO };
         match state.until.map(|until| until + delay) {
-            Some(until) if now < until => Err(self.away(false, until - now)),
+            Some(until) if now < until => {
+                drop(state);
+                Err(self.away(false, until - now))
+            }
             // This request finds out if the registry is back. The others go on waiting.
             Some(_) => {
                 state.pause = (state.pause * 2).min(OUTAGE_MAX);
@@ -239,66 +258,25 @@ impl Upstream {
         }
     }
 
-    /// Time until the end of a pause of all nodes.
-    fn limited(&self) -> Result<Option<Duration>, Error> {
-        let view = self.metadata.view()?;
-        let Some(pause) = view.pause(&self.name)? else { return Ok(None) };
-        let mono = view.mono()?;
-        let is_over = mono >= pause.until_mono.saturating_add(FORGOTTEN_MS);
-        Ok((!is_over).then(|| Duration::from_millis(pause.until_mono.saturating_sub(mono))))
-    }
-
-    /// Pauses all nodes after a refusal.
-    async fn limit(&self, image: &Image, reference: &str, refusal: &Refusal) -> Error {
-        self.metrics.asked("limited");
-        self.note_quota(&refusal.headers);
-        let pause = refusal.retry_after.unwrap_or_else(|| self.next_limit()).min(LIMIT_MAX);
-        // Takes effect at once, and also if the pause cannot be replicated.
-        self.pause(pause);
-        let command = wire::PauseUpstream {
-            upstream: self.name.to_string(),
-            pause_ms: millis(pause).saturating_add(LAG_MS),
-            repository: image.remote.to_string(),
-            reference: reference.to_owned(),
-        };
-        let level = self.metadata.view().and_then(|view| view.cluster()).map_or(0, |cluster| cluster.feature_level);
-        if level >= CACHE_LEVEL {
-            match self.metadata.change(command).await {
-                Ok(_) => warn!("{} accepts no more requests: all nodes pause for {} s", self.name, pause.as_secs()),
-                Err(error) => warn!(%error, "{} accepts no more requests, but only this node knows it", self.name),
-            }
-        }
-        self.away(true, pause)
-    }
-
-    /// Length of a pause without `Retry-After`. It doubles here, too: the leader's `HEAD` may succeed while `GET` is refused.
-    fn next_limit(&self) -> Duration {
-        let (mut state, now) = (self.state(), Instant::now());
-        let pause = match state.limit {
-            None => LIMIT,
-            // This request was sent before the pause began.
-            Some((pause, end)) if now < end => return pause,
-            Some((pause, _)) => (pause * 2).min(LIMIT_MAX),
-        };
-        state.limit = Some((pause, now + pause));
-        pause
-    }
-
-    /// Pauses this node, unless it already does. Returns false in this case.
-    fn pause(&self, pause: Duration) -> bool {
-        let (mut state, until) = (self.state(), Instant::now() + pause);
+    /// Pauses this node because a request for `image` has failed. Returns false if it already does.
+    fn pause(&self, image: &Image, cause: &'static str) -> bool {
+        let (mut state, now) = (self.state.lock(), Instant::now());
         let is_first = state.until.is_none();
-        if state.until.is_none_or(|before| before < until) {
-            let pause = state.pause.max(pause).max(OUTAGE);
-            (state.until, state.pause) = (Some(Instant::now() + pause), pause);
+        if state.until.is_none_or(|before| before < now + OUTAGE) {
+            state.pause = state.pause.max(OUTAGE);
+            state.until = Some(now + state.pause);
         }
+        if state.suspects.len() < SUSPECTS_MAX {
+            state.suspects.insert(image.remote.clone());
+        }
+        state.cause = Some(cause);
         is_first
     }
 
     /// Ends the pause of this node, because the registry has responded.
     fn end_pause(&self) {
-        let mut state = self.state();
-        (state.until, state.pause) = (None, Duration::ZERO);
+        let mut state = self.state.lock();
+        (state.until, state.pause, state.cause) = (None, Duration::ZERO, None);
         state.suspects.clear();
     }
 
@@ -306,97 +284,85 @@ impl Upstream {
     fn failed(&self, image: &Image, error: &client::Error) -> Error {
         let causes = std::iter::successors(error.source(), |cause| (**cause).source());
         let text = causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"));
-        match error {
+        let unusable = |cause| {
+            self.warned.warn(|| format!("a request to {} failed: {text}", self.name));
+            Error::Unusable(self.name.clone(), cause)
+        };
+        let cause = match error.root() {
             client::Error::DigestMismatch { .. } => {
                 warn!("{} sent content with a wrong digest: {text}", self.name);
                 return Error::Wrong(self.name.clone());
             }
-            client::Error::Connect { .. }
-            | client::Error::Exchange { .. }
-            | client::Error::Login { .. }
-            | client::Error::Refused(_) => {
-                if self.pause(OUTAGE) {
-                    warn!("requests to {} fail; cached images are still served: {text}", self.name);
-                }
-                let suspects = &mut self.state().suspects;
-                if suspects.len() < SUSPECTS_MAX {
-                    suspects.insert(image.remote.clone());
-                }
+            _ if is_blocked(error) => {
+                return unusable("cannot be reached: a firewall, a proxy or its CDN refuses the request");
             }
-            _ => warn!("a request to {} failed: {text}", self.name),
+            _ if error.is_distrust() => return unusable("has a certificate that is not trusted: see SSL_CERT_FILE"),
+            client::Error::Address { .. } => return unusable("names a server that must not be used: see the log"),
+            client::Error::Refused(refusal) if refusal.status.is_redirection() => {
+                return unusable("redirects too often, or to no usable address");
+            }
+            client::Error::Connect { .. } | client::Error::Exchange { .. } => SILENT,
+            client::Error::Refused(_) => "responds with errors",
+            client::Error::Helper { .. } => "cannot be asked, because its credential helper fails",
+            _ => return unusable(STRANGE),
+        };
+        if self.pause(image, cause) {
+            warn!("requests to {} fail; cached images are still served: {text}", self.name);
         }
         self.away(false, OUTAGE)
     }
 
     /// Error for content that the registry does not have.
     pub(super) fn absent(&self) -> Error {
-        Error::Absent(self.name.clone())
+        Error::Absent { upstream: self.name.clone(), is_stated: false }
     }
 
     /// Error for a request that cannot be sent now.
     pub(super) fn away(&self, limited: bool, left: Duration) -> Error {
-        Error::Away { upstream: self.name.clone(), limited, retry_after: left.max(Duration::from_secs(1)) }
-    }
-
-    /// Ends a pause of all nodes if the limit is over, or prolongs it. Only the leader calls this.
-    pub(super) async fn review_limit(&self) -> anyhow::Result<bool> {
-        let view = self.metadata.view()?;
-        let mono = view.mono()?;
-        let Some(pause) = view.pause(&self.name)?.filter(|pause| pause.until_mono <= mono) else { return Ok(false) };
-        drop(view);
-        let (remote, reference): (Option<RepositoryName>, Option<Reference>) =
-            (pause.repository.parse().ok(), pause.reference.parse().ok());
-        // The time that the registry asks for, if it still refuses requests.
-        let mut refused = None;
-        if let (Some(remote), Some(reference)) = (remote, reference) {
-            // A `HEAD` does not count as a pull.
-            match self.client.head_manifest(&remote, &reference).await {
-                Ok(found) => {
-                    let remaining = found.and_then(|found| self.note_quota(&found.headers));
-                    refused = (remaining == Some(0)).then_some(None);
-                }
-                Err(error) => refused = error.limit().map(|refusal| refusal.retry_after),
-            }
-            self.metrics.asked(if refused.is_some() { "limited" } else { "ok" });
-        }
-        let doubled = Duration::from_millis(pause.pause_ms.saturating_mul(2));
-        let length = |asked: Option<Duration>| asked.unwrap_or(doubled).clamp(OUTAGE, LIMIT_MAX);
-        let pause_ms = refused.map_or(0, |asked| millis(length(asked)).saturating_add(LAG_MS));
-        let (upstream, repository, reference) = (self.name.to_string(), pause.repository, pause.reference);
-        self.metadata.change(wire::PauseUpstream { upstream, pause_ms, repository, reference }).await?;
-        match pause_ms {
-            0 => info!("{} accepts requests again", self.name),
-            _ => info!("{} still accepts no requests: the next attempt is in {} s", self.name, pause_ms / 1_000),
-        }
-        Ok(true)
+        let cause =
+            if limited { "accepts no more requests for now" } else { self.state.lock().cause.unwrap_or(SILENT) };
+        Error::Away { upstream: self.name.clone(), limited, cause, retry_after: left.max(Duration::from_secs(1)) }
     }
 
     /// Remaining requests, the error of a test request, and the time until the end of a pause, for operators.
     pub(super) async fn report(&self) -> (Option<u64>, Option<String>, Option<Duration>) {
-        let paused = self.limited().ok().flatten();
-        let problem = match paused {
-            Some(_) => Some("accepts no more requests for now".to_owned()),
+        let (refuses, paused) = self.widest_pause().unzip();
+        let problem = match refuses.or_else(|| Some(self.check_password().err()?.to_string())) {
+            Some(problem) => Some(problem),
             None => match timeout(ANSWER_MAX, self.client.ping()).await {
                 Ok(Ok(())) => None,
                 // It may require a login, but it responds.
                 Ok(Err(error)) if error.status().is_some_and(|status| status.is_client_error()) => None,
                 Ok(Err(error)) => Some(format!("{:#}", anyhow::Error::new(error))),
-                Err(_) => Some("does not respond".to_owned()),
+                Err(_) => Some(SILENT.to_owned()),
             },
         };
-        (self.state().remaining, problem, paused)
+        (self.state.lock().remaining, problem, paused)
     }
 
     /// Records the number of permitted requests, in the form `76;w=21600`.
     fn note_quota(&self, headers: &HeaderMap) -> Option<u64> {
         let text = headers.get("ratelimit-remaining")?.to_str().ok()?;
         let remaining = text.split(';').next()?.trim().parse().ok();
-        self.state().remaining = remaining;
+        self.state.lock().remaining = remaining;
         remaining
     }
+}
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock()
+/// True for a refusal that is not that of a registry, which would send JSON.
+fn is_blocked(error: &client::Error) -> bool {
+    error.refusal().is_some_and(|refusal| {
+        let kind = refusal.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+        refusal.status == 407 || refusal.status == 403 && (kind.contains("/html") || kind.contains("/xml"))
+    })
+}
+
+/// The result of a `HEAD` request. The inner error is for one that `GET` may not have.
+async fn lenient<T>(head: impl Future<Output = Result<T, client::Error>>) -> Result<Result<T, ()>, client::Error> {
+    match head.await {
+        Err(client::Error::Header { .. }) => Ok(Err(())),
+        Err(error) if matches!(error.status().map(u16::from), Some(400..=407 | 409..=428 | 501)) => Ok(Err(())),
+        result => result.map(Ok),
     }
 }
 

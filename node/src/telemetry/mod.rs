@@ -2,6 +2,7 @@
 //! [`exposition`] writes the metrics page. Of the other modules, this one only uses `config`, for the section `log`.
 
 mod append;
+mod collector;
 pub mod exposition;
 mod fields;
 pub mod metrics;
@@ -18,8 +19,10 @@ pub use writer::LogWriter;
 use crate::config::{Formatter, Level, Log};
 use anyhow::Context as _;
 use opentelemetry::trace::TracerProvider as _;
+use opentelemetry_otlp::WithTonicConfig as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::time::Duration;
+use tonic::transport::Channel;
 use tracing_subscriber::{Layer as _, filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
 
 /// Log levels of libraries whose `info` lines are only useful to their authors. Failed heartbeats would warn ten times a second.
@@ -47,13 +50,13 @@ impl Drop for Telemetry {
     }
 }
 
-/// Installs the process's subscriber. Log lines go to stderr, as with registry:2. If `export` is true, spans are exported by
-/// OTLP; the exporter reads its endpoint and headers from the usual `OTEL_*` variables. Call this inside the runtime that lives
+/// Installs the process's subscriber. Log lines go to stderr, as with registry:2. Spans are exported by OTLP if the usual
+/// `OTEL_*` variables name a collector. Call this inside the runtime that lives
 /// as long as the process.
 ///
 /// # Errors
 /// If a subscriber is already installed, or the exporter's variables are invalid.
-pub fn init(log: &Log, node: &str, export: bool) -> anyhow::Result<Telemetry> {
+pub fn init(log: &Log, node: &str) -> anyhow::Result<Telemetry> {
     let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let quiet = if matches!(log.level, Level::Error | Level::Trace) { String::new() } else { format!(",{QUIET}") };
     let filter: Targets = format!("{}{quiet},{DOORS}=info", log.level.name()).parse().context("log.level")?;
@@ -62,7 +65,7 @@ pub fn init(log: &Log, node: &str, export: bool) -> anyhow::Result<Telemetry> {
         Formatter::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
         Formatter::Text => lines.with_ansi(false).boxed(),
     };
-    let traces = if export { Some(provider(node)?) } else { None };
+    let traces = collector::channel()?.map(|channel| provider(node, channel)).transpose()?;
     let spans = traces.as_ref().map(|traces| tracing_opentelemetry::layer().with_tracer(traces.tracer("flotilla")));
     tracing_subscriber::registry()
         .with(filter)
@@ -74,9 +77,12 @@ pub fn init(log: &Log, node: &str, export: bool) -> anyhow::Result<Telemetry> {
     Ok(Telemetry { writer, traces })
 }
 
-fn provider(node: &str) -> anyhow::Result<SdkTracerProvider> {
-    let exporter =
-        opentelemetry_otlp::SpanExporter::builder().with_tonic().build().context("cannot export spans by OTLP")?;
+fn provider(node: &str, channel: Channel) -> anyhow::Result<SdkTracerProvider> {
+    let exporter = opentelemetry_otlp::SpanExporter::builder()
+        .with_tonic()
+        .with_channel(channel)
+        .build()
+        .context("cannot export spans by OTLP")?;
     let name = opentelemetry::KeyValue::new("service.instance.id", node.to_owned());
     let resource = opentelemetry_sdk::Resource::builder().with_service_name("flotilla").with_attribute(name).build();
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build())

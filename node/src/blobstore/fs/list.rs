@@ -84,6 +84,8 @@ impl Shared {
         if let Some(lost) = self.lost() {
             return Err(lost);
         }
+        // The traversal reports any error.
+        drop(self.afresh(&folder, Path::metadata));
         let mut walk = Walk { after, take };
         walk.folder(&folder, prefix).map_err(|error| failed(&folder, error))?;
         Ok(())

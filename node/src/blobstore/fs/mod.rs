@@ -68,6 +68,23 @@ impl Shared {
         self.root.join(key.as_str())
     }
 
+    /// Runs `action` on a path that another machine may have created. Network file systems remember for a while that a name was
+    /// missing, so before a missing file is believed, they are made to look again.
+    fn afresh<T>(&self, path: &Path, action: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
+        match action(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => return result,
+        }
+        let mut folder = self.root.clone();
+        for name in path.strip_prefix(&self.root).unwrap_or(Path::new("")) {
+            // NFS checks a folder when it is opened, and FUSE a name that is to be created. A link to a folder always fails.
+            drop(fs::File::open(&folder));
+            drop(fs::hard_link(&folder, folder.join(name)));
+            folder.push(name);
+        }
+        action(path)
+    }
+
     /// Error for a missing file: either the object does not exist, or the whole store is missing.
     fn missing(&self, key: &Key) -> Error {
         self.lost().unwrap_or_else(|| Error::NotFound { key: key.to_string() })
@@ -82,7 +99,7 @@ impl Shared {
 
     fn read_marker(&self) -> Result<Option<Bytes>, Error> {
         let path = self.root.join(MARKER);
-        match fs::metadata(&path) {
+        match self.afresh(&path, Path::metadata) {
             Ok(found) if found.len() <= MARKER_MAX => {}
             Ok(_) => return Err(Error::refused(format!("{} is too large", path.display()))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -126,7 +143,7 @@ impl BlobStore for Filesystem {
 
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error> {
         let (shared, key) = (self.0.clone(), key.clone());
-        let length = blocking(move || match fs::metadata(shared.path(&key)) {
+        let length = blocking(move || match shared.afresh(&shared.path(&key), Path::metadata) {
             Ok(found) => Ok(Some(found.len())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => match shared.missing(&key) {
                 Error::NotFound { .. } => Ok(None),

@@ -33,7 +33,7 @@ pub(super) async fn read(shared: Arc<Shared>, key: Key, range: Range<u64>) -> Re
     let memory = if wanted <= SMALL { vec![0; usize::try_from(wanted).unwrap_or_default()] } else { Vec::new() };
     let (file, bytes) = blocking(move || {
         let path = opening.path(&opening_key);
-        let file = File::open(&path).map_err(|error| match error.kind() {
+        let file = opening.afresh(&path, |path| File::open(path)).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => opening.missing(&opening_key),
             _ => failed(&path, error),
         })?;

@@ -165,6 +165,11 @@ impl Spool {
         Ok(Some(bytes).filter(|_| self.held.borrow().start <= at))
     }
 
+    /// Offset up to which readers need not wait.
+    pub fn released(&self) -> u64 {
+        self.held.borrow().released
+    }
+
     /// Waits until the bytes before `start` may be replaced.
     async fn replace(&self, start: u64) {
         if self.held.borrow().start < start {

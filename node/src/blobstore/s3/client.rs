@@ -1,34 +1,29 @@
-use super::retries;
+use super::{error::causes, keys::Keys, retries, transport::Transport};
 use crate::{
     blobstore::{Error, Metrics},
     config,
 };
+use aws_credential_types::provider::{ProvideCredentials as _, error::CredentialsError};
 use aws_sdk_s3::{
     Client, Config,
     config::{
-        BehaviorVersion, Credentials, Region, RequestChecksumCalculation, ResponseChecksumValidation, SharedHttpClient,
+        BehaviorVersion, Credentials, IdentityCache, Region, RequestChecksumCalculation, ResponseChecksumValidation,
         StalledStreamProtectionConfig, timeout::TimeoutConfig,
     },
 };
-use aws_smithy_http_client::{
-    Builder,
-    tls::{Provider, rustls_provider::CryptoMode},
+use flotilla_client::{
+    http::{Connector, Settings},
+    text,
 };
-use std::time::Duration;
+use futures_util::FutureExt as _;
+use std::{env, future::ready, path::Path, time::Duration};
 
 const CONNECT: Duration = Duration::from_secs(3);
 /// Timeout of one attempt. A part of 16 MiB needs about 280 KiB/s.
 const ATTEMPT: Duration = Duration::from_secs(60);
-const IDLE: Duration = Duration::from_secs(20);
-const IDLE_MAX: usize = 64;
 
-/// Creates a client for `config`. Fails if the settings can never work.
-pub(super) async fn client(config: &config::S3, metrics: Metrics) -> Result<Client, Error> {
-    let http = Builder::new()
-        .tls_provider(Provider::Rustls(CryptoMode::Ring))
-        .pool_idle_timeout(IDLE)
-        .pool_max_idle_per_host(IDLE_MAX)
-        .build_https();
+/// Creates a client for `config`, and its keys. Fails if the settings can never work.
+pub(super) fn client(config: &config::S3, metrics: Metrics) -> Result<(Client, Keys), Error> {
     let endpoint =
         config.region_endpoint.as_deref().filter(|text| !text.is_empty()).map(|text| endpoint(text, config.secure));
     if config.skip_verify && !endpoint.as_deref().is_some_and(|url| url.starts_with("http://")) {
@@ -36,28 +31,25 @@ pub(super) async fn client(config: &config::S3, metrics: Metrics) -> Result<Clie
         return Err(Error::refused(fix));
     }
     let region = Region::new(if config.region.is_empty() { "us-east-1".to_owned() } else { config.region.clone() });
+    let transport = transport()?;
+    let keys = keys(config, transport.clone(), region.clone());
+    let wants_fips = env::var("AWS_USE_FIPS_ENDPOINT").is_ok_and(|value| value.eq_ignore_ascii_case("true"));
     let mut builder = Config::builder()
         .behavior_version(BehaviorVersion::latest())
-        .http_client(http.clone())
-        .region(region.clone())
+        .http_client(transport)
+        .credentials_provider(keys.clone())
+        .interceptor(keys.clone())
+        .identity_cache(IdentityCache::no_cache())
+        .region(region)
+        .use_fips(wants_fips && endpoint.is_none() && config.redirect_endpoint.is_none())
         .force_path_style(config.force_path_style)
         .request_checksum_calculation(RequestChecksumCalculation::WhenRequired)
         .response_checksum_validation(ResponseChecksumValidation::WhenRequired)
         // Readers have their own timeout. This protection would mistake a slow client for a stalled store.
         .stalled_stream_protection(StalledStreamProtectionConfig::disabled())
-        .timeout_config(TimeoutConfig::builder().connect_timeout(CONNECT).operation_attempt_timeout(ATTEMPT).build());
-    builder = retries::configure(builder, metrics);
-    if let Some(url) = endpoint {
-        builder = builder.endpoint_url(url);
-    }
-    match (&config.access_key, &config.secret_key) {
-        (Some(id), Some(secret)) => {
-            let keys = Credentials::new(id, secret, config.session_token.clone(), None, "config");
-            builder = builder.credentials_provider(keys);
-        }
-        _ => builder = chain(builder, http, region).await?,
-    }
-    Ok(Client::from_conf(builder.build()))
+        .timeout_config(TimeoutConfig::builder().operation_attempt_timeout(ATTEMPT).build());
+    builder.set_endpoint_url(endpoint);
+    Ok((Client::from_conf(retries::configure(builder, metrics).build()), keys))
 }
 
 /// The same client with another endpoint, for presigned URLs.
@@ -65,17 +57,35 @@ pub(super) fn leading_to(client: &Client, url: &str, secure: bool) -> Client {
     Client::from_conf(client.config().to_builder().endpoint_url(endpoint(url, secure)).build())
 }
 
-/// Adds the default credential chain: environment, profile, web identity, container and instance metadata.
-async fn chain(
-    builder: aws_sdk_s3::config::Builder,
-    http: SharedHttpClient,
-    region: Region,
-) -> Result<aws_sdk_s3::config::Builder, Error> {
-    let shared = aws_config::defaults(BehaviorVersion::latest()).http_client(http).region(region).load().await;
-    let Some(provider) = shared.credentials_provider() else {
-        return Err(Error::refused("no S3 credentials: set storage.s3.accesskey and storage.s3.secretkey"));
+/// As with the tools of AWS, the CAs in `AWS_CA_BUNDLE` replace those of the system.
+fn transport() -> Result<Transport, Error> {
+    let file = env::var_os("AWS_CA_BUNDLE").filter(|file| !file.is_empty());
+    let name = file.clone().unwrap_or_default();
+    let unusable = |error: &(dyn std::error::Error + 'static)| {
+        Error::refused(format!("AWS_CA_BUNDLE {name:?}: {}", causes(error)))
     };
-    Ok(builder.credentials_provider(provider))
+    let bundle = file.map(|file| text::read(Path::new(&file), text::FILE_BYTES_MAX)).transpose();
+    let authorities = bundle.map_err(|error| unusable(&error))?.map(String::into_bytes);
+    let connector = Connector::new(Settings { authorities, connect_timeout: CONNECT, ..Settings::default() });
+    Ok(Transport::new(connector.map_err(|error| unusable(&error))?))
+}
+
+/// The configured keys, or else the default chain: environment, profile, web identity, container and instance metadata.
+fn keys(config: &config::S3, transport: Transport, region: Region) -> Keys {
+    if let (Some(id), Some(secret)) = (&config.access_key, &config.secret_key) {
+        let keys = Credentials::new(id, secret, config.session_token.clone(), None, "config");
+        return Keys::new(move || ready(Ok(keys.clone())).boxed());
+    }
+    // A new chain each time, because one reads its files only once.
+    Keys::new(move || {
+        let chain =
+            aws_config::defaults(BehaviorVersion::latest()).http_client(transport.clone()).region(region.clone());
+        let fetch = async move {
+            let none = || CredentialsError::not_loaded("set storage.s3.accesskey and storage.s3.secretkey");
+            chain.load().await.credentials_provider().ok_or_else(none)?.provide_credentials().await
+        };
+        fetch.boxed()
+    })
 }
 
 /// Converts `regionendpoint` to a URL. If it has no scheme, `secure` selects `https` or `http`.

@@ -1,5 +1,5 @@
 use crate::blobstore::Error;
-use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
+use aws_sdk_s3::error::{ProvideErrorMetadata, SdkError};
 use aws_smithy_runtime_api::client::orchestrator::HttpResponse;
 
 /// Converts the error of a request. `action` and `path` describe the request.
@@ -8,18 +8,46 @@ where
     E: std::error::Error + ProvideErrorMetadata + Send + Sync + 'static,
 {
     let status = error.raw_response().map(|response| response.status().as_u16());
-    let code = error.code().unwrap_or_default().to_owned();
-    let context = match (&error, error.message()) {
-        (SdkError::ServiceError(_), Some(message)) => format!("{action} {path}: {code} {message}"),
-        (SdkError::ServiceError(_), None) => format!("{action} {path}: {}", status.unwrap_or_default()),
-        _ => format!("{action} {path}: {}", DisplayErrorContext(&error)),
+    let region = error.raw_response().and_then(|response| response.headers().get("x-amz-bucket-region"));
+    let code = error.code().unwrap_or_default();
+    let cause = match (&error, error.message()) {
+        (SdkError::ServiceError(_), Some(message)) => format!("{code} {message}"),
+        (SdkError::ServiceError(_), None) => format!("{} {code}", status.unwrap_or_default()).trim_end().to_owned(),
+        _ => causes(&error),
     };
-    match by_code(&code, status, context) {
+    let advice = match (status, code, region) {
+        (Some(301 | 307 | 400), _, Some(region)) => format!("; the bucket is in {region}: check storage.s3.region"),
+        (Some(403), "AccessDenied" | "", _) => format!("; the keys need {}", permission(action)),
+        _ => String::new(),
+    };
+    match by_code(code, status, format!("{action} {path}: {cause}")) {
         Error::NotFound { .. } => Error::NotFound { key: path.to_owned() },
-        Error::Unavailable { context, .. } => Error::Unavailable { context, source: Some(Box::new(error)) },
-        Error::Refused { context, .. } => Error::Refused { context, source: Some(Box::new(error)) },
-        full => full,
+        Error::Refused { context, .. } => Error::refused(context + &advice),
+        other => other,
     }
+}
+
+/// The permissions that an action needs on AWS.
+fn permission(action: &str) -> &'static str {
+    match action.split(' ').next().unwrap_or_default() {
+        "GET" | "HEAD" => "s3:GetObject, and s3:ListBucket to learn that an object is missing",
+        "LIST" => "s3:ListBucket",
+        "DELETE" | "DeleteObjects" => "s3:DeleteObject",
+        "ListMultipartUploads" => "s3:ListBucketMultipartUploads",
+        "ListParts" => "s3:ListMultipartUploadParts",
+        "AbortMultipartUpload" => "s3:AbortMultipartUpload",
+        "GetBucketVersioning" => "s3:GetBucketVersioning",
+        "GetBucketLifecycleConfiguration" => "s3:GetLifecycleConfiguration",
+        _ => "s3:PutObject, and the bucket's policy may demand `encrypt`, `keyid` or `objectacl`",
+    }
+}
+
+/// An error and its causes as one line.
+pub(super) fn causes(error: &(dyn std::error::Error + 'static)) -> String {
+    let mut texts: Vec<_> =
+        std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string).collect();
+    texts.dedup();
+    texts.join(": ")
 }
 
 /// Selects the error by the store's error code, or by the HTTP status if the code is empty or unknown. `status` is `None` if

@@ -1,11 +1,8 @@
-//! Listings of a bucket, and checks of its lifecycle rules and versioning.
+//! Listings of a bucket.
 
 use super::{SHORT, Shared, error::map};
 use crate::blobstore::{Error, Key, Listed, Operation, Page, Upload};
-use aws_sdk_s3::{
-    error::ProvideErrorMetadata,
-    types::{BucketVersioningStatus, ExpirationStatus, LifecycleRule, Object},
-};
+use aws_sdk_s3::{error::ProvideErrorMetadata, types::Object};
 
 /// Maximum number of objects or uploads per page.
 const PAGE: i32 = 1_000;
@@ -119,53 +116,6 @@ impl Shared {
         };
         self.send(Operation::Abort, SHORT, answer).await
     }
-
-    /// Warnings about lifecycle rules that delete our objects, and about versioning, which keeps deleted objects.
-    pub(super) async fn hazards(&self) -> Result<Vec<String>, Error> {
-        // Many stores support only one of these requests.
-        let (expiring, versions) = (self.expiring().await, self.versions().await);
-        let mut told = match (expiring, &versions) {
-            (Err(error), Err(_)) => return Err(error),
-            (expiring, _) => expiring.unwrap_or_default(),
-        };
-        told.extend(versions.ok().flatten());
-        Ok(told)
-    }
-
-    async fn versions(&self) -> Result<Option<String>, Error> {
-        let bucket = &self.config.bucket;
-        let request = self.client.get_bucket_versioning().bucket(bucket).send();
-        let answer = async { request.await.map_err(|error| map(error, "GetBucketVersioning of", bucket)) };
-        let answer = self.send(Operation::Read, SHORT, answer).await?;
-        let keeps = answer.status() == Some(&BucketVersioningStatus::Enabled);
-        Ok(keeps.then(|| {
-            format!(
-                "versioning of bucket {bucket} is enabled: deleted blobs use space until a lifecycle rule \
-                 (NoncurrentVersionExpiration) removes them"
-            )
-        }))
-    }
-
-    async fn expiring(&self) -> Result<Vec<String>, Error> {
-        let request = self.client.get_bucket_lifecycle_configuration().bucket(&self.config.bucket).send();
-        let answer = async {
-            match request.await {
-                Ok(answer) => Ok(Some(answer)),
-                Err(error) if error.code() == Some("NoSuchLifecycleConfiguration") => Ok(None),
-                Err(error) => Err(map(error, "GetBucketLifecycleConfiguration of", &self.config.bucket)),
-            }
-        };
-        let Some(answer) = self.send(Operation::Read, SHORT, answer).await? else { return Ok(Vec::new()) };
-        let expiring = answer.rules().iter().filter(|rule| expires(rule, &self.prefix));
-        let told = expiring.map(|rule| {
-            let (id, bucket) = (rule.id().unwrap_or("(unnamed)"), &self.config.bucket);
-            format!(
-                "lifecycle rule {id} of bucket {bucket} deletes objects under /{}: disable it, or blobs will be lost",
-                self.prefix
-            )
-        });
-        Ok(told.collect())
-    }
 }
 
 /// Converts `NotFound`: for a listing, it can only mean that the bucket does not exist.
@@ -173,40 +123,5 @@ fn bucket_is_missing(error: Error) -> Error {
     match error {
         Error::NotFound { key } => Error::refused(format!("LIST {key}: the bucket does not exist")),
         other => other,
-    }
-}
-
-/// True if the rule deletes current objects, and may apply to objects under `root`.
-fn expires(rule: &LifecycleRule, root: &str) -> bool {
-    let deletes = rule.expiration().is_some_and(|when| when.days().is_some() || when.date().is_some());
-    let filter = rule.filter();
-    #[expect(deprecated, reason = "old rules have their prefix there")]
-    let of_rule = rule.prefix();
-    let prefix = filter
-        .and_then(|filter| filter.prefix().or_else(|| filter.and().and_then(|and| and.prefix())))
-        .or(of_rule)
-        .unwrap_or_default();
-    *rule.status() == ExpirationStatus::Enabled && deletes && (root.starts_with(prefix) || prefix.starts_with(root))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use aws_sdk_s3::types::{LifecycleExpiration, LifecycleRuleFilter};
-
-    #[test]
-    fn only_rules_that_delete_what_is_ours_are_hazards() {
-        let rule = |prefix: &str, status: ExpirationStatus, days: Option<i32>| {
-            let expiration = LifecycleExpiration::builder().set_days(days).build();
-            let filter = LifecycleRuleFilter::builder().prefix(prefix).build();
-            LifecycleRule::builder().status(status).filter(filter).expiration(expiration).build().expect("a rule")
-        };
-        let (enabled, disabled) = (ExpirationStatus::Enabled, ExpirationStatus::Disabled);
-        for prefix in ["", "root/", "ro", "root/c/i/"] {
-            assert!(expires(&rule(prefix, enabled.clone(), Some(30)), "root/"), "{prefix}");
-            assert!(!expires(&rule(prefix, disabled.clone(), Some(30)), "root/"), "{prefix}");
-            assert!(!expires(&rule(prefix, enabled.clone(), None), "root/"), "{prefix}");
-        }
-        assert!(!expires(&rule("logs/", enabled, Some(30)), "root/"));
     }
 }

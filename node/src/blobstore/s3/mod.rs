@@ -7,10 +7,13 @@
 mod body;
 mod client;
 mod error;
+mod hazards;
+mod keys;
 mod list;
 mod reader;
 mod requests;
 mod retries;
+mod transport;
 mod writer;
 
 use super::{
@@ -44,6 +47,8 @@ const DELETE: Duration = Duration::from_secs(60);
 const DELETE_MAX: usize = 1000;
 /// Concurrent DeleteObject requests, if the store does not support DeleteObjects.
 const SINGLY: usize = 16;
+/// Shortest life of the keys that sign a redirect. With less, the node sends the bytes itself.
+const URL_LIFE_MIN: Duration = Duration::from_secs(60);
 
 /// Blob store in an S3 bucket.
 #[derive(Clone)]
@@ -53,6 +58,7 @@ struct Shared {
     client: Client,
     /// Signs the URLs that clients are redirected to.
     signer: Client,
+    keys: keys::Keys,
     config: config::S3,
     /// Prefix of all keys: empty, or with a trailing slash.
     prefix: String,
@@ -65,13 +71,8 @@ struct Shared {
 
 impl S3 {
     /// Creates the store for `config.bucket`. Sends no request to the bucket yet.
-    pub async fn open(
-        config: config::S3,
-        budget: Budget,
-        lifecycle: Lifecycle,
-        metrics: Metrics,
-    ) -> Result<Self, Error> {
-        let client = client::client(&config, metrics.clone()).await?;
+    pub fn open(config: config::S3, budget: Budget, lifecycle: Lifecycle, metrics: Metrics) -> Result<Self, Error> {
+        let (client, keys) = client::client(&config, metrics.clone())?;
         let signer = match &config.redirect_endpoint {
             Some(url) => client::leading_to(&client, url, config.secure),
             None => client.clone(),
@@ -79,7 +80,18 @@ impl S3 {
         let root = config.root_directory.trim_matches('/');
         let prefix = if root.is_empty() { String::new() } else { format!("{root}/") };
         let (requests, transfers) = (Semaphore::new(REQUESTS_MAX), Semaphore::new(TRANSFERS_MAX));
-        Ok(Self(Arc::new(Shared { client, signer, config, prefix, budget, requests, transfers, lifecycle, metrics })))
+        Ok(Self(Arc::new(Shared {
+            client,
+            signer,
+            keys,
+            config,
+            prefix,
+            budget,
+            requests,
+            transfers,
+            lifecycle,
+            metrics,
+        })))
     }
 }
 
@@ -262,7 +274,24 @@ impl BlobStore for S3 {
         self.0.hazards().await
     }
 
+    async fn try_requests(&self, key: &Key) -> Result<(), Error> {
+        for has_parts in [false, true] {
+            writer::trial(self.0.clone(), key, has_parts).await?;
+        }
+        self.0.delete_one(key.clone()).await.result
+    }
+
+    fn is_billed(&self) -> bool {
+        true
+    }
+
     async fn presign(&self, key: &Key, life: Duration) -> Result<Option<String>, Error> {
+        // A URL ends with its keys.
+        let left = keys::life(&self.0.keys.get().await.map_err(Error::unavailable)?).unwrap_or(Duration::MAX);
+        if left < URL_LIFE_MIN {
+            return Ok(None);
+        }
+        let life = life.min(left);
         let terms = PresigningConfig::expires_in(life).map_err(|error| Error::refused(format!("presign: {error}")))?;
         let path = self.0.path(key);
         let request = self.0.signer.get_object().bucket(&self.0.config.bucket).key(&path);

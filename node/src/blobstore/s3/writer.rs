@@ -71,6 +71,16 @@ impl Writer {
     }
 }
 
+/// Writes one byte, at once or as the only part of an upload. With a KMS key, parts need a further permission.
+pub(super) async fn trial(shared: Arc<Shared>, key: &Key, has_parts: bool) -> Result<(), Error> {
+    let mut writer = Box::new(Writer::new(shared.clone(), key));
+    if has_parts {
+        writer.upload = Some(Upload::create(shared, writer.path.clone()).await?);
+    }
+    writer.write(Bytes::from_static(b"\n")).await?;
+    writer.finish().await.map(drop)
+}
+
 #[async_trait]
 impl ObjectWriter for Writer {
     async fn write(&mut self, mut bytes: Bytes) -> Result<(), Error> {

@@ -77,6 +77,10 @@ impl Config {
         let (htpasswd, token) = (loader.htpasswd(), loader.token());
         let notifications = loader.notifications();
         let mut gc = loader.gc();
+        if matches!(storage.driver, Driver::S3(_)) && !loader.is_written("gc.rehash") {
+            gc.rehash = gc::Rehash::Off;
+            loader.uses("gc.rehash", "off", None);
+        }
         let is_alone = cluster.as_ref().is_none_or(|cluster| cluster.peers.is_empty());
         let keeps_disk = !is_alone || !matches!(storage.driver, Driver::S3(_)) || loader.is_written("cluster.datadir");
         let backup = loader.backup(&mut gc, keeps_disk);

@@ -8,7 +8,10 @@ use crate::config::{
 };
 use ::http::Uri;
 use base64::{Engine, prelude::BASE64_STANDARD};
-use flotilla_proto::metadata::ENDPOINTS_MAX;
+use flotilla_proto::{
+    metadata::ENDPOINTS_MAX,
+    oci::{Algorithm, Digest},
+};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::{fmt, time::Duration};
@@ -25,7 +28,7 @@ pub struct Notifications {
 /// One element of `notifications.endpoints`.
 #[derive(Clone)]
 pub struct Endpoint {
-    /// `name`, or the host of the URL. No other endpoint has it.
+    /// `name`, or the host of the URL. If an earlier endpoint has it, a suffix is added.
     pub name: String,
     /// `url` without user and password; the rest can be secret, too
     pub url: Uri,
@@ -39,6 +42,8 @@ pub struct Endpoint {
     pub threshold: u32,
     /// `backoff`
     pub backoff: Duration,
+    /// `concurrency`: maximum number of requests of a node at the same time
+    pub concurrency: usize,
     ignored_types: Vec<String>,
     ignored_actions: Vec<String>,
 }
@@ -62,8 +67,9 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// list the content of manifests in their events
     key("notifications.events.includereferences", "false");
     /// list of `{name, url, headers, timeout, threshold, backoff, ignore: {mediatypes, actions}, ignoredmediatypes, mediatype,
-    /// disabled}`. The registry sends each event to each URL; see [events.md](events.md). After `threshold` failures in a row,
-    /// it waits for `backoff` before each attempt. Defaults: `timeout: 1s`, `threshold: 10`, `backoff: 1s`, and for `mediatype`
+    /// concurrency, disabled}`. The registry sends each event to each URL; see [events.md](events.md). After `threshold` failures in a row,
+    /// it waits for `backoff` before each attempt. `concurrency` is the number of requests that a node sends at the same time,
+    /// up to 64. Defaults: `concurrency: 1`, `timeout: 1s`, `threshold: 10`, `backoff: 1s`, and for `mediatype`
     /// that of registry:2, `application/vnd.docker.distribution.events.v1+json`; version 3 has `v2` there
     key(ENDPOINTS);
     /// record the changes of the registry for `flotillactl events`. With an endpoint, they are always recorded
@@ -74,7 +80,8 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key(SIZE, "256MiB");
 };
 
-const NAMES: [&str; 10] = [
+const NAMES: [&str; 11] = [
+    "concurrency",
     "name",
     "disabled",
     "url",
@@ -91,6 +98,7 @@ const MEDIA_TYPES: [&str; 2] =
     ["application/vnd.docker.distribution.events.v1+json", "application/vnd.docker.distribution.events.v2+json"];
 /// Maximum length of the name of an endpoint.
 const NAME_BYTES_MAX: usize = 100;
+const CONCURRENCY_MAX: u32 = 64;
 /// Defaults of registry:2.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -120,9 +128,11 @@ impl Loader {
             if !self.get(&path).is_some_and(is_enabled) {
                 continue;
             }
-            let Some(endpoint) = self.endpoint(&path) else { continue };
+            let Some(mut endpoint) = self.endpoint(&path) else { continue };
             if endpoints.iter().any(|other| other.name == endpoint.name) {
-                self.mistake(&path, "another endpoint has the same name", "give each endpoint its own `name`");
+                endpoint.name = other_name(&endpoint, &endpoints);
+                let text = format!("has the name of another endpoint, so it is called `{}`: set `name`", endpoint.name);
+                self.warn(&path, text);
             }
             endpoints.push(endpoint);
         }
@@ -163,6 +173,7 @@ impl Loader {
             timeout: positive("timeout").unwrap_or(TIMEOUT),
             threshold: self.number_at(&at("threshold"), THRESHOLD, u32::MAX),
             backoff: positive("backoff").unwrap_or(BACKOFF),
+            concurrency: self.number_at(&at("concurrency"), 1, CONCURRENCY_MAX) as usize,
             ignored_types: [self.texts_at(&at("ignoredmediatypes")), self.texts_at(&at("ignore.mediatypes"))].concat(),
             ignored_actions: self.texts_at(&at("ignore.actions")),
             url,
@@ -192,6 +203,17 @@ impl Loader {
             self.mistake(SIZE, "expected a size of at least 1MiB", "write a size, like `256MiB`");
         }
         Events { enabled: enabled || is_needed, keep, size: size.unwrap_or(SIZE_MIN) }
+    }
+}
+
+/// A name that none of `others` has. Its suffix depends on the URL, so that it stays the same if further endpoints come and go.
+fn other_name(endpoint: &Endpoint, others: &[Endpoint]) -> String {
+    let hash = Digest::of(Algorithm::Sha256, endpoint.url.to_string().as_bytes()).hex();
+    let start = &endpoint.name[..endpoint.name.floor_char_boundary(NAME_BYTES_MAX - 16)];
+    let name = format!("{start}-{}", &hash[..8]);
+    match others.iter().filter(|other| other.name.starts_with(&name)).count() {
+        0 => name,
+        earlier => format!("{name}-{}", earlier + 1),
     }
 }
 

@@ -20,6 +20,10 @@ pub struct Proxy {
     pub default: Option<usize>,
     /// `local`
     pub local: Vec<String>,
+    /// `aliases`, in lower case
+    pub aliases: Vec<String>,
+    /// `followdeletes`
+    pub follow_deletes: bool,
     /// `ttl`; `None` if cached images are kept
     pub ttl: Option<Duration>,
     /// `recheck`
@@ -37,6 +41,8 @@ pub struct Upstream {
     pub url: String,
     /// `username`, `password`, `passwordfile` and `exec`
     pub login: Login,
+    /// `trustedhosts`, in lower case
+    pub trusted_hosts: Vec<String>,
 }
 
 /// Credentials for an upstream.
@@ -66,8 +72,10 @@ impl fmt::Debug for Login {
 const URL: &str = "proxy.remoteurl";
 const UPSTREAMS: &str = "proxy.upstreams";
 const LOCAL: &str = "proxy.local";
+const ALIASES: &str = "proxy.aliases";
+const TRUSTED: &str = "proxy.trustedhosts";
 /// Hosts of Docker Hub. Images name it `docker.io`.
-const DOCKER_HUB: [&str; 3] = ["registry-1.docker.io", "index.docker.io", "registry.hub.docker.com"];
+pub const DOCKER_HUB: [&str; 3] = ["registry-1.docker.io", "index.docker.io", "registry.hub.docker.com"];
 /// Maximum number of upstreams.
 const UPSTREAMS_MAX: usize = 100;
 
@@ -85,15 +93,23 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key("proxy.exec.command");
     /// time for which its output is used. By default, it runs again when the password is rejected
     key("proxy.exec.lifetime", "off");
+    /// list of hosts, optionally with a port, that `remoteurl` may send the nodes to although they are on this machine or link-local.
+    /// As token servers they get the credentials, also outside of the domain of `remoteurl`
+    key(TRUSTED);
     /// a cached image is removed if it was not pulled for this time; `0` keeps it
     key("proxy.ttl", "168h");
     /// list of `{name, remoteurl}` for more registries. `name` is the host in the names of images, like `ghcr.io`: clients pull
-    /// `ghcr.io/org/app` from this registry. `username`, `password`, `passwordfile` and `exec` are possible, too
+    /// `ghcr.io/org/app` from this registry. `username`, `password`, `passwordfile`, `exec` and `trustedhosts` are possible, too
     key(UPSTREAMS);
     /// list of patterns, like `team/**`, for repositories of this registry; with `remoteurl`, all others without the name of an
     /// upstream belong to the registry there
     key(LOCAL);
-    /// time after which a node asks the upstream again if a tag has moved
+    /// list of further names by which containerd knows this registry, like `registry.internal:5000`. `http.host` and loopback names
+    /// need not be listed
+    key(ALIASES);
+    /// stop serving a cached tag when the upstream says that it does not exist any more
+    key("proxy.followdeletes", "false");
+    /// time after which a node asks the upstream again if a tag has moved, or if missing content has appeared
     key("proxy.recheck", "10s");
     /// maximum size of all cached images, like `500GiB`; those that were not pulled for the longest time are removed first. A
     /// layer counts once for each repository. `off` removes the limit
@@ -117,7 +133,7 @@ impl Kind for Size {
 impl Loader {
     pub(super) fn proxy(&self) -> Option<Proxy> {
         let url: Option<String> = self.read(URL);
-        let url = url.map(|url| url.trim_end_matches('/').to_owned());
+        let url = url.as_deref().map(normal);
         let [user, password, file, command] =
             ["proxy.username", "proxy.password", "proxy.passwordfile", "proxy.exec.command"]
                 .map(|path| self.read::<Option<String>>(path));
@@ -125,7 +141,11 @@ impl Loader {
         let ttl = Some(self.read("proxy.ttl")).filter(|ttl: &Duration| !ttl.is_zero());
         let (recheck, local) = (self.read("proxy.recheck"), self.read::<Vec<String>>(LOCAL));
         let size = self.read::<Size>("proxy.size").0;
-        let mut upstreams = self.upstreams();
+        let [aliases, trusted_hosts] = [ALIASES, TRUSTED].map(|path| {
+            let form = "write a list like `[registry.example.com, 'auth.example.com:8443']`";
+            hosts(self.read(path)).map_err(|problem| self.mistake(path, problem, form)).unwrap_or_default()
+        });
+        let (follow_deletes, mut upstreams) = (self.read("proxy.followdeletes"), self.upstreams());
         if url.is_none() && upstreams.is_empty() {
             if self.get("proxy").and_then(Value::as_object).is_some_and(|section| !section.is_empty()) {
                 self.ignored("proxy", "no effect without `remoteurl` or `upstreams`");
@@ -147,6 +167,7 @@ impl Loader {
                 if upstreams[at].login == Login::Anonymous {
                     upstreams[at].login = login;
                 }
+                upstreams[at].trusted_hosts.extend(trusted_hosts);
                 return Some(at);
             }
             let name = authority(&url).map(|host| if DOCKER_HUB.contains(&host) { "docker.io" } else { host });
@@ -155,7 +176,7 @@ impl Loader {
                 self.mistake(URL, "expected the URL of a registry", fix);
                 return None;
             };
-            upstreams.push(Upstream { name, url, login });
+            upstreams.push(Upstream { name, url, login, trusted_hosts });
             Some(upstreams.len() - 1)
         });
         for (at, upstream) in upstreams.iter().enumerate() {
@@ -166,7 +187,7 @@ impl Loader {
                 self.mistake(UPSTREAMS, problem, "remove one of the two, or use the same `remoteurl` for both");
             }
         }
-        Some(Proxy { upstreams, default, local, ttl, recheck, size })
+        Some(Proxy { upstreams, default, local, aliases, follow_deletes, ttl, recheck, size })
     }
 
     fn upstreams(&self) -> Vec<Upstream> {
@@ -188,7 +209,7 @@ impl Loader {
 }
 
 fn upstream(item: &Value) -> Result<Upstream, String> {
-    const NAMES: [&str; 6] = ["name", "remoteurl", "username", "password", "passwordfile", "exec"];
+    const NAMES: [&str; 7] = ["name", "remoteurl", "username", "password", "passwordfile", "exec", "trustedhosts"];
     let none = Map::new();
     let map = item.as_object().ok_or("expected a map")?;
     let exec = map.get("exec").and_then(Value::as_object).unwrap_or(&none);
@@ -201,13 +222,32 @@ fn upstream(item: &Value) -> Result<Upstream, String> {
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     };
-    let name = text(map, "name").filter(|name| is_name(name)).ok_or("`name` must be a host, like `ghcr.io`")?;
-    let url = text(map, "remoteurl").filter(|url| authority(url).is_some());
-    let url = url.ok_or("`remoteurl` must be a URL without user and password")?.trim_end_matches('/').to_owned();
+    let name = text(map, "name")
+        .map(|name| name.to_ascii_lowercase())
+        .filter(|name| is_name(name))
+        .ok_or("`name` must be a host, like `ghcr.io`")?;
+    let url = text(map, "remoteurl").as_deref().map(normal).filter(|url| authority(url).is_some());
+    let url = url.ok_or("`remoteurl` must be a URL without user and password")?;
     let lifetime = text(exec, "lifetime").map(|text| duration(&text).ok_or("`exec.lifetime` must be a duration"));
     let [user, password, file] = ["username", "password", "passwordfile"].map(|key| text(map, key));
     let login = login(user, password, file, text(exec, "command"), lifetime.transpose()?)?;
-    Ok(Upstream { name, url, login })
+    let listed = Vec::<String>::parse(map.get("trustedhosts").unwrap_or(&Value::Null));
+    let trusted_hosts = hosts(listed.map_err(|_| "`trustedhosts` must be a list")?)?;
+    Ok(Upstream { name, url, login, trusted_hosts })
+}
+
+/// Checks a list of hosts, which may have ports.
+fn hosts(listed: Vec<String>) -> Result<Vec<String>, &'static str> {
+    match listed.iter().all(|host| crate::config::authority::is_sound(host) && !host.contains(['*', '/', '@'])) {
+        true => Ok(listed.iter().map(|host| host.to_ascii_lowercase()).collect()),
+        false => Err("expected hosts, without a scheme, a path or a pattern"),
+    }
+}
+
+/// A URL with its scheme and host in lower case, and without a slash at its end.
+fn normal(url: &str) -> String {
+    let path = url.match_indices('/').nth(2).map_or(url.len(), |(at, _)| at);
+    url[..path].to_ascii_lowercase() + url[path..].trim_end_matches('/')
 }
 
 /// As in registry:2, a credential helper has priority.

@@ -77,9 +77,9 @@ section! {
         bucket: String = "storage.s3.bucket";
         /// region of the bucket; required without `regionendpoint`
         region: String = "storage.s3.region", "us-east-1";
-        /// URL or host of an S3-compatible service other than AWS
+        /// URL or host of an S3-compatible service other than AWS. By default that in `AWS_ENDPOINT_URL_S3` or `AWS_ENDPOINT_URL`
         region_endpoint: Option<String> = "storage.s3.regionendpoint";
-        /// access key ID. By default the AWS credential chain is used: environment, web identity, instance metadata
+        /// access key ID. By default the AWS credential chain is used: environment, profile, web identity, container, instance metadata
         access_key: Option<String> = "storage.s3.accesskey";
         /// secret key for `accesskey`
         secret_key: Option<String> = "storage.s3.secretkey";

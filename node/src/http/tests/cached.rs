@@ -244,7 +244,7 @@ async fn a_tag_follows_the_upstream_and_is_served_while_this_refuses_requests() 
         let found = world.cache.get(path).await.expect(200);
         assert_eq!((found.field("docker-content-digest"), found.field("warning")), (last.as_str(), ""));
     }
-    world.force(429, &[], "");
+    world.force(429, &[("retry-after", "60")], "");
     world.transfers();
     for _ in 0..3 {
         let found = world.cache.get(path).await.expect(200);
@@ -315,7 +315,8 @@ async fn a_blob_of_the_cluster_is_shared_only_if_the_upstream_has_it_too() {
     let answer = world.cache.get(&format!("/v2/team/app/blobs/{secret}")).await.expect(404);
     assert_eq!(answer.code(), "BLOB_UNKNOWN");
     assert_eq!(world.cache.get(&format!("/v2/team/app/blobs/{common}")).await.expect(200).body, "common");
-    assert_eq!(world.transfers(), [] as [&str; 0]);
+    // `GET` checks the 404 for `HEAD`.
+    assert_eq!(world.transfers(), [format!("GET /v2/team/app/blobs/{secret} bytes=0-0")]);
 }
 
 #[tokio::test]
@@ -425,9 +426,19 @@ async fn a_pause_doubles_until_the_upstream_permits_pulls_again() {
     let world = World::start(1, "").await;
     world.upstream.push_image("team/app", "v1", b"layer").await;
     world.pull("team/app", b"layer").await;
-    world.force(429, &[], "");
-    world.pull("team/app", b"layer").await;
-    let pause = || world.cache.metadata.view().unwrap().pause(&world.config.upstreams[0].name).unwrap();
+    world.force(429, &[("ratelimit-remaining", "0;w=21600")], "");
+    let (path, key) =
+        (format!("/v2/team/app/manifests/{}", digest_of(b"new")), format!("{} pulls", world.config.upstreams[0].name));
+    let pause = || world.cache.metadata.view().unwrap().pause(&key).unwrap();
+    let paused = async {
+        while pause().is_none() {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::select! {
+        () = paused => {}
+        answer = world.cache.get(&path) => panic!("no pause before the status {}", answer.status),
+    }
     for (status, remaining) in [(429, "0"), (200, "0;w=21600"), (200, "7;w=21600")] {
         world.force(status, &[("ratelimit-remaining", remaining), ("content-type", MANIFEST)], "{}");
         let before = pause().unwrap().pause_ms;
@@ -436,7 +447,7 @@ async fn a_pause_doubles_until_the_upstream_permits_pulls_again() {
         for _ in 0..2 {
             Limits::new(world.proxies[0].clone()).pass(&CancellationToken::new()).await.unwrap();
         }
-        assert_eq!(*world.seen.lock(), ["HEAD /v2/team/app/manifests/v1"]);
+        assert_eq!(*world.seen.lock(), [format!("HEAD {path}")]);
         assert_eq!(pause().map(|pause| pause.pause_ms >= 2 * before), remaining.starts_with('0').then_some(true));
     }
 }

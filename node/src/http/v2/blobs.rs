@@ -112,7 +112,7 @@ impl Source {
         match self {
             Self::Store(registry, blob) => registry.read_blob(blob, range).await,
             Self::Cache(_, proxy, blob) => proxy.read_blob(blob, range).await,
-            Self::Upstream(arriving) => Ok(arriving.read(range)),
+            Self::Upstream(arriving) => Ok(arriving.read_soon(range)),
         }
     }
 }

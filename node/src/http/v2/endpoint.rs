@@ -44,7 +44,7 @@ pub enum PathError {
     #[error(transparent)]
     Digest(#[from] DigestError),
     /// The query names another registry, as containerd does, but this one does not cache it.
-    #[error("`ns` is not the name of an upstream of this registry")]
+    #[error("`ns` is not the name of an upstream of this registry, nor in proxy.aliases")]
     Upstream,
     /// The id was not created by this registry.
     #[error("the upload id was not created by this registry")]

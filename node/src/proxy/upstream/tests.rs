@@ -5,7 +5,8 @@ use crate::{
     metadata::local::LocalStore,
     proxy::{Names, Place, UPSTREAM_WAIT},
 };
-use http::Method;
+use flotilla_client::error::Refusal;
+use http::{Method, StatusCode};
 use std::future::{pending, ready};
 use tokio::time::sleep;
 
@@ -31,7 +32,7 @@ fn refused(status: StatusCode) -> Answer {
 #[tokio::test(start_paused = true)]
 async fn a_response_that_stops_in_the_middle_is_an_outage() {
     let (upstream, image) = upstream();
-    let stuck = upstream.request(&image, "v1", pending::<Answer>()).await;
+    let stuck = upstream.request(&image, Kind::Other, "v1", pending::<Answer>()).await;
     assert!(matches!(stuck, Err(Error::Away { limited: false, .. })), "{stuck:?}");
     assert!(upstream.is_failing());
 }
@@ -40,13 +41,13 @@ async fn a_response_that_stops_in_the_middle_is_an_outage() {
 async fn any_response_ends_an_outage() {
     let (upstream, image) = upstream();
     for status in [StatusCode::NOT_FOUND, StatusCode::UNAUTHORIZED] {
-        upstream.request(&image, "v1", ready(refused(StatusCode::BAD_GATEWAY))).await.unwrap_err();
-        let paused = upstream.request(&image, "v1", ready(Ok(()))).await;
+        upstream.request(&image, Kind::Other, "v1", ready(refused(StatusCode::BAD_GATEWAY))).await.unwrap_err();
+        let paused = upstream.request(&image, Kind::Other, "v1", ready(Ok(()))).await;
         assert!(matches!(paused, Err(Error::Away { .. })), "{paused:?}");
         sleep(OUTAGE + RETRY * 2).await;
-        let answered = upstream.request(&image, "v1", ready(refused(status))).await;
-        assert!(matches!(answered, Err(Error::Absent(_) | Error::Denied(_))), "{answered:?}");
-        upstream.request(&image, "v1", ready(Ok(()))).await.unwrap();
+        let answered = upstream.request(&image, Kind::Other, "v1", ready(refused(status))).await;
+        assert!(matches!(answered, Err(Error::Absent { .. } | Error::Denied(_))), "{answered:?}");
+        upstream.request(&image, Kind::Other, "v1", ready(Ok(()))).await.unwrap();
     }
 }
 
@@ -54,11 +55,11 @@ async fn any_response_ends_an_outage() {
 async fn a_client_that_waits_is_served_if_a_long_outage_ends() {
     let (upstream, image) = upstream();
     for _ in 0..600 {
-        upstream.request(&image, "v1", ready(refused(StatusCode::BAD_GATEWAY))).await.unwrap_err();
+        upstream.request(&image, Kind::Other, "v1", ready(refused(StatusCode::BAD_GATEWAY))).await.unwrap_err();
         sleep(RETRY).await;
     }
     let served = async {
-        while upstream.request(&image, "v1", ready(Ok(()))).await.is_err() {
+        while upstream.request(&image, Kind::Other, "v1", ready(Ok(()))).await.is_err() {
             sleep(RETRY).await;
         }
     };
@@ -73,8 +74,11 @@ async fn a_broken_repository_does_not_keep_others_waiting() {
     let mut waited = Duration::ZERO;
     for _ in 0..100 {
         // Many clients want the broken one, so one of them always comes first.
-        upstream.request(&broken, "v1", ready(refused(StatusCode::INTERNAL_SERVER_ERROR))).await.unwrap_err();
-        let is_served = upstream.request(&other, "v1", ready(Ok(()))).await.is_ok();
+        upstream
+            .request(&broken, Kind::Other, "v1", ready(refused(StatusCode::INTERNAL_SERVER_ERROR)))
+            .await
+            .unwrap_err();
+        let is_served = upstream.request(&other, Kind::Other, "v1", ready(Ok(()))).await.is_ok();
         waited = if is_served { Duration::ZERO } else { waited + RETRY };
         assert!(waited <= OUTAGE + RETRY);
         sleep(RETRY).await;
@@ -82,28 +86,10 @@ async fn a_broken_repository_does_not_keep_others_waiting() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pause_doubles_with_each_refusal_even_if_other_requests_succeed() {
-    let (upstream, image) = upstream();
-    for expected in [LIMIT, LIMIT * 2, LIMIT * 4] {
-        let send = || {
-            upstream.request(&image, "v1", async {
-                sleep(RETRY).await;
-                refused(StatusCode::TOO_MANY_REQUESTS)
-            })
-        };
-        for error in <[_; 2]>::from(tokio::join!(send(), send())).map(Result::unwrap_err) {
-            assert!(matches!(error, Error::Away { retry_after, .. } if retry_after == expected), "{error:?}");
-        }
-        sleep(expected).await;
-        upstream.request(&image, "v1", ready(Ok(()))).await.unwrap();
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn only_not_found_means_that_content_is_absent() {
     let (upstream, image) = upstream();
     for status in [400, 404, 405, 407, 410, 421] {
-        let answer = upstream.request(&image, "v1", ready(refused(status.try_into().unwrap()))).await;
-        assert_eq!(matches!(answer, Err(Error::Absent(_))), [404, 410].contains(&status), "{status}");
+        let answer = upstream.request(&image, Kind::Other, "v1", ready(refused(status.try_into().unwrap()))).await;
+        assert_eq!(matches!(answer, Err(Error::Absent { .. })), [404, 410].contains(&status), "{status}");
     }
 }

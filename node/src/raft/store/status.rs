@@ -137,6 +137,13 @@ impl RaftStore {
         is_due.then(|| "waiting for the leader to give this node its seat".to_owned())
     }
 
+    /// True if another node leads, and has just reported that it has no problem.
+    pub fn has_sound_leader(&self) -> bool {
+        let Some(parts) = self.host.parts() else { return false };
+        let leader = parts.replica.live_leader().and_then(|leader| parts.replica.agreement.last(leader));
+        leader.is_some_and(|(since, answer)| since < compare::LATELY && answer.problem.is_empty())
+    }
+
     /// Measures of a member, which may be this node.
     pub fn measured(&self, node: u64) -> Measured {
         let Some(parts) = self.host.parts() else { return Measured::default() };

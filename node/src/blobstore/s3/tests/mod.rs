@@ -8,28 +8,25 @@ use server::{Fault, Server};
 use tokio::task::JoinSet;
 
 /// Store at a real S3 service, if the environment configures one.
-async fn real() -> Option<S3> {
+fn real() -> Option<S3> {
     let value = |name: &str| std::env::var(name).ok();
     let Some(endpoint) = value("FLOTILLA_TEST_S3_ENDPOINT") else {
         eprintln!("skipped: FLOTILLA_TEST_S3_ENDPOINT is not set");
         return None;
     };
-    Some(
-        open(config::S3 {
-            bucket: value("FLOTILLA_TEST_S3_BUCKET").expect("FLOTILLA_TEST_S3_BUCKET beside the endpoint"),
-            region: value("AWS_REGION").unwrap_or_default(),
-            region_endpoint: Some(endpoint),
-            root_directory: format!("/contract-{}", uuid::Uuid::new_v4()),
-            force_path_style: true,
-            ..config::S3::default()
-        })
-        .await,
-    )
+    Some(open(config::S3 {
+        bucket: value("FLOTILLA_TEST_S3_BUCKET").expect("FLOTILLA_TEST_S3_BUCKET beside the endpoint"),
+        region: value("AWS_REGION").unwrap_or_default(),
+        region_endpoint: Some(endpoint),
+        root_directory: format!("/contract-{}", uuid::Uuid::new_v4()),
+        force_path_style: true,
+        ..config::S3::default()
+    }))
 }
 
-async fn open(config: config::S3) -> S3 {
+fn open(config: config::S3) -> S3 {
     let budget = Budget::new(24 << 20, 1 << 30, std::env::temp_dir(), Metrics::default());
-    S3::open(config, budget, Lifecycle::new(), Metrics::default()).await.unwrap()
+    S3::open(config, budget, Lifecycle::new(), Metrics::default()).unwrap()
 }
 
 /// Checks that the store contains only the marker, and no uploads.
@@ -45,7 +42,7 @@ async fn left_clean(store: &S3) {
 
 #[tokio::test]
 async fn a_real_service_keeps_the_contract() {
-    let Some(store) = real().await else { return };
+    let Some(store) = real() else { return };
     contract::run(&store).await;
     left_clean(&store).await;
 }
@@ -68,7 +65,7 @@ async fn local_with(config: config::S3) -> (S3, Server, (tempfile::TempDir, Join
         force_path_style: true,
         ..config
     });
-    (store.await, server, (folder, tasks))
+    (store, server, (folder, tasks))
 }
 
 const LONG: usize = contract::PART + 1000;
@@ -177,7 +174,7 @@ async fn a_signed_url_is_for_one_object_and_a_short_time() {
 
     // Clients may reach the store at a different address than the node does.
     let config = config::S3 { redirect_endpoint: Some("https://cdn.example".into()), ..store.0.config.clone() };
-    let store = open(config).await;
+    let store = open(config);
     let url = store.presign(&key, Duration::from_secs(900)).await.unwrap().unwrap();
     assert!(url.starts_with(&format!("https://cdn.example/bucket/root/{key}?")), "{url}");
     assert_eq!(server.seen(), [""; 0], "signing asks nobody");
@@ -219,7 +216,7 @@ async fn uploads_that_were_left_are_listed_and_aborted(store: &S3, count: usize)
 
 #[tokio::test]
 async fn a_real_service_lists_and_aborts_uploads() {
-    let Some(store) = real().await else { return };
+    let Some(store) = real() else { return };
     uploads_that_were_left_are_listed_and_aborted(&store, 1_003).await;
     let hazards = store.hazards().await;
     assert!(hazards.as_ref().is_ok_and(Vec::is_empty), "{hazards:?}");

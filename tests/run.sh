@@ -7,7 +7,7 @@
 #   tests/run.sh it NAME          the integration tests whose names contain NAME
 #   tests/run.sh deep [STAGE...]  the long forms, before a release; takes hours. Its further stages are releases (upgrades from
 #                                 each release), fuzz (ten minutes for each target), and timing, compare, gc and costs, which
-#                                 need the machine for themselves
+#                                 need the machine for themselves. It also tries SeaweedFS
 #
 # quick, test and it use an incremental, lightly optimised build.
 #
@@ -26,17 +26,20 @@ DENY_VERSION=0.19.0
 NEXTEST_VERSION=0.9.143
 ORAS_VERSION=0.2.43
 AXE_VERSION=4.11.0
+MINIO_VERSION=2025.01.20.14.49.07
+SEAWEEDFS_VERSION=4.18
 PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap docker-registry apache2-utils wrk iproute2
     iptables jq openssl curl procps libfaketime libeatmydata1 python3-minimal python3-venv rsyslog chromium chromium-driver nginx
-    fonts-liberation)
+    fonts-liberation bindfs)
 command -v npm >/dev/null || PACKAGES+=(npm)
-STAGES=(install fmt clippy targets deny doc build unit integration)
+STAGES=(install fmt clippy targets deny doc build unit stores integration)
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
 packages=(--workspace) # a single package would select other features, and compile the dependencies again
 case ${1:-} in
 deep)
     shift
     STAGES+=(releases fuzz timing compare gc costs)
+    export FLOTILLA_STORES=${FLOTILLA_STORES:-minio seaweedfs}
     export FLOTILLA_LAYER_MIB=${FLOTILLA_LAYER_MIB:-1024} FLOTILLA_CHURN_SECONDS=${FLOTILLA_CHURN_SECONDS:-1800}
     export FLOTILLA_PULLS=${FLOTILLA_PULLS:-1000} FLOTILLA_EVENT_KILLS=${FLOTILLA_EVENT_KILLS:-20}
     export FLOTILLA_FAILOVERS=${FLOTILLA_FAILOVERS:-100} FLOTILLA_CRASHES=${FLOTILLA_CRASHES:-100}
@@ -56,6 +59,9 @@ esac
 
 export FLOTILLA_CACHE=${FLOTILLA_CACHE:-$HOME/.cache/flotilla}
 export FLOTILLA_GARAGE=${FLOTILLA_GARAGE:-$FLOTILLA_CACHE/garage-$GARAGE_VERSION/bin/garage}
+export FLOTILLA_MINIO=${FLOTILLA_MINIO:-$FLOTILLA_CACHE/minio-server-$MINIO_VERSION/bin/minio}
+export FLOTILLA_SEAWEEDFS=${FLOTILLA_SEAWEEDFS:-$FLOTILLA_CACHE/seaweedfs-$SEAWEEDFS_VERSION/bin/weed}
+export FLOTILLA_STORES=${FLOTILLA_STORES:-minio}
 export FLOTILLA_ORAS=${FLOTILLA_ORAS:-$FLOTILLA_CACHE/oras-$ORAS_VERSION/bin/python}
 export FLOTILLA_AXE=${FLOTILLA_AXE:-$FLOTILLA_CACHE/axe-core-$AXE_VERSION/package/axe.min.js}
 export AWS_EC2_METADATA_DISABLED=true
@@ -97,14 +103,20 @@ stage() {
     echo "<== $name: $result in $((SECONDS - start)) s"
 }
 
+# conda_install PACKAGE VERSION: conda-forge's build of a program, in the cache.
+conda_install() {
+    local root=$FLOTILLA_CACHE/$1-$2
+    [ -d "$root/bin" ] && return 0
+    command -v micromamba >/dev/null || return 1
+    micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge "$1==$2" && return 0
+    rm -rf "$root"
+    return 1
+}
+
 # install_tool CRATE VERSION: puts a tool into the cache. With micromamba, conda-forge's build saves minutes of compiling.
 install_tool() {
     local root=$FLOTILLA_CACHE/$1-$2
-    [ -x "$root/bin/$1" ] && return 0
-    if command -v micromamba >/dev/null; then
-        micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge "$1==$2" && return 0
-        rm -rf "$root"
-    fi
+    conda_install "$1" "$2" && return 0
     echo "building $1 $2 into $root"
     # From a folder outside the workspace, and with a build that favours compile time: these are tools, not products.
     (cd "$scratch" && CARGO_TARGET_DIR=$scratch/target CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_DEBUG=0 \
@@ -156,6 +168,10 @@ stage_install() {
         skip packages "not root on a Debian machine: tests whose programs are missing are skipped"
     fi
     install_tool garage "$GARAGE_VERSION" || skip garage "it could not be built: tests on S3 are skipped"
+    conda_install minio-server "$MINIO_VERSION" || skip minio "it needs micromamba: its tests are skipped"
+    if [[ $FLOTILLA_STORES = *seaweedfs* ]]; then
+        conda_install seaweedfs "$SEAWEEDFS_VERSION" || skip seaweedfs "it needs micromamba: its tests are skipped"
+    fi
     pip_install oras "$ORAS_VERSION" || skip oras "it could not be installed: its test is skipped"
     npm_unpack axe-core "$AXE_VERSION" || skip axe-core "it could not be installed: its test is skipped"
     install_tool cargo-deny "$DENY_VERSION" || skip cargo-deny "it could not be built"
@@ -235,6 +251,28 @@ stage_unit() {
     compgen -G '/usr/lib/*/faketime/libfaketime.so.1' >/dev/null ||
         skip unit-sim "libfaketime is not installed: no cluster was simulated"
     run_tests
+}
+
+# keeps_contract KIND: the same suite on MinIO or SeaweedFS, without and with versioning.
+keeps_contract() (
+    local program=FLOTILLA_${1^^} ports bucket
+    [ -x "${!program}" ] || { skip "stores-$1" "it is not installed"; return 0; }
+    read -ra ports < <(python3 -c 'import socket
+held = [socket.create_server(("127.0.0.1", 0)) for _ in range(8)]
+print(*(one.getsockname()[1] for one in held))')
+    sh tests/lib/store.sh serve "$1" "$scratch/$1" "${ports[@]}" >"$scratch/$1.log" 2>&1 &
+    server=$!
+    trap 'kill -KILL "$server"' EXIT
+    sh tests/lib/store.sh buckets "${ports[0]}" || { tail "$scratch/$1.log"; return 1; }
+    export FLOTILLA_TEST_S3_ENDPOINT=http://127.0.0.1:${ports[0]} AWS_ACCESS_KEY_ID=testkey AWS_SECRET_ACCESS_KEY=testsecret123
+    for bucket in plain-1 versioned-1; do
+        FLOTILLA_TEST_S3_BUCKET=$bucket run_tests --lib a_real_service_keeps_the_contract || return 1
+    done
+)
+
+stage_stores() {
+    local kind
+    for kind in $FLOTILLA_STORES; do keeps_contract "$kind" || return 1; done
 }
 
 # The fuzz targets are a workspace of their own, which no other stage compiles: see docs/fuzzing.md.

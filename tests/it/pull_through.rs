@@ -3,6 +3,7 @@
 
 mod faults;
 mod guide;
+mod habits;
 mod names;
 mod size;
 mod speed;

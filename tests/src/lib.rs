@@ -22,6 +22,7 @@ pub mod history;
 pub mod http;
 pub mod images;
 pub mod linearizable;
+pub mod mock;
 pub mod netns;
 pub mod nginx;
 pub mod openapi;

@@ -2,11 +2,11 @@
 //!
 //! Advisories about tokens and their keys are in `external_tokens.rs` and beside the code that verifies them. There are no
 //! default passwords (CVE-2026-4404, CVE-2019-17444), no users made by a request (CVE-2019-16097) and no right to create only
-//! (CVE-2026-31801).
+//! (CVE-2026-31801). Those about upstreams are in `pull_through/habits.rs`.
 
 use super::*;
 use crate::garage;
-use flotilla_tests::{cluster::Storage, skip};
+use flotilla_tests::cluster::Storage;
 
 /// CVE-2026-41888: what a switch forbids was allowed for another verb or another spelling. The read-only mode is in
 /// `operators.rs`.
@@ -49,10 +49,6 @@ async fn without_deletes_nothing_can_be_deleted() {
     run.ask(put_as(OCI_MANIFEST, "team/app moved", &moved), yes(201)).await;
     run.ask(put_as(OCI_MANIFEST, "team/app moved", &run.image), yes(201)).await;
     run.ask(get(format!("/v2/team/app/manifests/{}", digest_of(moved.as_bytes()))), yes(200).body(&moved)).await;
-    skip(
-        "advisories",
-        "CVE-2026-33540, CVE-2026-32591: token servers and redirects of a configured upstream are trusted",
-    );
     run.finish().await;
 }
 

@@ -164,7 +164,8 @@ async fn cached_images_are_pulled_while_the_upstream_refuses_or_is_away() {
     assert!(refusal.retry_after.is_some(), "{refusal:?}");
     assert!((5..25).contains(&waited.as_secs()), "refused after {waited:?}");
     let seen = cache.upstream.seen();
-    assert!(refused.elapsed() < Duration::from_secs(WAIT) && seen.len() <= 1, "{seen:?}");
+    // One request for each repository.
+    assert!(refused.elapsed() < Duration::from_secs(WAIT) && seen.len() <= 2, "{seen:?}");
     let status = cache.cluster.nodes[1].ask(&["proxy", "status"]).await;
     assert!(status.contains("accepts no more requests"), "{status}");
 
@@ -214,10 +215,11 @@ async fn blobs_are_shared_without_head_and_missing_ones_are_asked_for_once() {
     }
     assert!(cache.upstream.seen().iter().any(|request| request.status == 401));
     let path = format!("/v2/library/one/blobs/sha256:{}", "0".repeat(64));
+    let began = Instant::now();
     for _ in 0..3 {
         assert_eq!(cache.cluster.client().send(http::Method::GET, &path).await.unwrap().status, 404);
     }
-    assert_eq!(cache.upstream.seen().len(), 1);
+    assert!(cache.upstream.seen().len() as u64 <= 1 + began.elapsed().as_secs() / RECHECK.as_secs());
     let node = &cache.cluster.nodes[0];
     assert!(node.ask(&["proxy", "purge"]).await.starts_with("2 repositories"));
     assert!(node.ask(&["proxy", "status"]).await.contains("cached: 0 repositories"));

@@ -49,9 +49,15 @@ async fn one_image_of_an_upstream_has_several_names_and_is_fetched_once() {
     }
     assert!(hub.seen().iter().chain(&other.seen()).all(|request| request.method == Method::HEAD));
 
-    // An address in `ns` is not contacted.
-    let path = format!("/v2/library/app/manifests/v1?ns={}", stranger.listen);
-    client.send(Method::GET, &path).await.unwrap().expect(404).unwrap();
+    // An address in `ns` is not contacted. One on loopback means this registry.
+    for (ns, status) in [(stranger.listen.as_str(), 200), ("stranger.test", 404)] {
+        client
+            .send(Method::GET, &format!("/v2/library/app/manifests/v1?ns={ns}"))
+            .await
+            .unwrap()
+            .expect(status)
+            .unwrap();
+    }
     assert!(stranger.seen().is_empty());
 
     // Names of upstreams refuse pushes, as in registry:2.

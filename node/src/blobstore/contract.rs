@@ -160,8 +160,8 @@ async fn listings_name_what_is_there(store: &dyn BlobStore) {
     assert!(found.iter().map(String::as_str).eq(keys.iter().map(Key::as_str)), "{} of {}", found.len(), keys.len());
     let page = store.list(&prefix, Some(keys[998].as_str())).await.unwrap();
     assert_eq!((page.objects.len(), page.more), (4, false));
-    // `after` may be any text, not only a key.
-    let page = store.list(&Key::prefix("listed", "i1"), Some("listed/i1/10")).await.unwrap();
+    // `after` need not be a key.
+    let page = store.list(&Key::prefix("listed", "i1"), Some("listed/i1/10/")).await.unwrap();
     let named: Vec<_> = page.objects.iter().map(|object| object.key.as_str()).collect();
     let mut expected: Vec<_> = others.iter().map(Key::as_str).filter(|key| *key > "listed/i1/10").collect();
     expected.sort_unstable();

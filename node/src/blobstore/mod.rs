@@ -132,7 +132,7 @@ pub trait BlobStore: Send + Sync + 'static {
     async fn delete(&self, keys: Vec<Key>) -> Vec<Deleted>;
 
     /// Lists the objects whose keys start with `prefix` and sort after `after`. `prefix` consists of complete path
-    /// segments, each with its trailing slash.
+    /// segments, each with its trailing slash. `after` must not be a folder without its slash: SeaweedFS would skip that folder.
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Page, Error>;
 
     /// Lists unfinished writes under `prefix`, including those of processes that no longer run. The list may be incomplete:

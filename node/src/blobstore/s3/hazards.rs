@@ -38,7 +38,11 @@ impl Shared {
                 Err(error) => Err(map(error, "GetBucketLifecycleConfiguration of", &self.config.bucket)),
             }
         };
-        self.send(Operation::Read, SHORT, answer).await
+        match self.send(Operation::Read, SHORT, answer).await {
+            // Garage sends no error code.
+            Err(Error::NotFound { .. }) => Ok(Vec::new()),
+            rules => rules,
+        }
     }
 }
 

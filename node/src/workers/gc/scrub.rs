@@ -84,7 +84,7 @@ fn expect_all(view: &View, recorded: Vec<(String, wire::Object)>) -> anyhow::Res
 /// Random start key, so that restarts do not always begin with the same objects. The next round reaches the keys before it.
 fn anywhere(prefix: &str, hours: u64) -> String {
     let (hour, shard) = (rand::random::<u64>() % (hours + 1), rand::random::<u8>());
-    format!("{prefix}{hour}/{shard:02x}")
+    format!("{prefix}{hour}/{shard:02x}/")
 }
 
 /// Time between two pages at `rate` objects per minute.

@@ -84,7 +84,8 @@ async fn push_pull_and_collect(storage: Storage) {
     let bytes = Client::new(location.split('/').nth(2)).get(&path_of(location)).await.unwrap().body;
     assert_eq!(digest_of(&bytes), digest);
     cluster.nodes[1].ask(&["verify", "--hash"]).await;
-    cluster.nodes[1].ask(&["status", "--check"]).await;
+    let is_healthy = async || cluster.nodes[1].operate(&["status", "--check"], LIMIT).await.unwrap().status.success();
+    wait_for("a status without problems", LIMIT, || async { is_healthy().await.then_some(()) }).await;
 }
 
 async fn restore_a_long_archive(storage: Storage) {

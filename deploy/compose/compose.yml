@@ -28,6 +28,7 @@ services:
   balancer:
     image: haproxy:2.6
     depends_on: [node1, node2, node3]
+    restart: unless-stopped
     ports: ["5000:5000"]
     volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 

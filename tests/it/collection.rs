@@ -81,12 +81,11 @@ async fn all_nodes_share_the_deletes_and_the_leader_takes_those_of_a_dead_one() 
     push_and_cancel(&cluster.client(), "first", 60).await;
     let objects = || async { by_session(&store.objects().await.ok()?).ok().map(|sessions| sessions.len()) };
     wait_for("one object for each blob", LIMIT, || async { (objects().await? == 60).then_some(()) }).await;
-    let mut deleted = Vec::new();
+    // A node counts its objects after they are gone.
     for node in &cluster.nodes {
-        deleted.push(counted(node, "flotilla_gc_objects_deleted_total").await);
+        let has_shared = async || counted(node, "flotilla_gc_objects_deleted_total").await >= 5;
+        wait_for("each node to do its part", LIMIT, || async { has_shared().await.then_some(()) }).await;
     }
-    println!("objects deleted by each node: {deleted:?}");
-    assert!(deleted.iter().all(|deleted| *deleted >= 5), "somebody did not do its part: {deleted:?}");
 
     let leader = cluster.leader().await;
     let dead = (leader + 1) % 3;

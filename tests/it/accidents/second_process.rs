@@ -43,7 +43,9 @@ async fn staging_never_takes_the_bucket_of_production_that_cannot_reach_it() {
     start_all(&mut early);
     problem(&early.nodes[0], "still uses").await;
     problem(&production.nodes[1], &format!("a node without metadata ({})", early.nodes[0].cluster)).await;
-    assert!(production.nodes[1].log_text().contains("asks for the blob store"));
+    // The leader answers calls.
+    let is_logged = || production.nodes.iter().any(|node| node.log_text().contains("asks for the blob store"));
+    wait_for("a warning", LIMIT, || async { is_logged().then_some(()) }).await;
     let (code, page) = ctl(&early.nodes[0], &["store", "take"]).await;
     assert!(code == 1 && page.contains("stop all its nodes first"), "{page}");
 

@@ -24,7 +24,7 @@ pub enum Error {
         upstream: Arc<str>,
         /// True if the upstream has refused a request because there were too many.
         limited: bool,
-        /// What the upstream does, as the rest of a sentence.
+        /// Behaviour of the upstream, as the rest of a sentence.
         cause: &'static str,
         /// Time after which a new request may succeed.
         retry_after: Duration,

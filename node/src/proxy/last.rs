@@ -21,7 +21,7 @@ pub(super) type Answer = Arc<[Referrer]>;
 #[derive(Default)]
 pub(super) struct Last(Mutex<Generations>);
 
-/// When the new generation is full, it replaces the old one.
+/// Two generations of answers. A full new one replaces the old one.
 #[derive(Default)]
 struct Generations {
     new: HashMap<Digest, Answer>,

@@ -67,7 +67,7 @@ struct State {
     pause: Duration,
     /// Repositories whose requests have failed during this outage. The error may concern only them.
     suspects: HashSet<RepositoryName>,
-    /// What has caused this outage, as the rest of a sentence.
+    /// Cause of this outage, as the rest of a sentence.
     cause: Option<&'static str>,
     limits: Limits,
     /// `None` without credentials.

@@ -43,7 +43,7 @@ impl Scope {
     }
 }
 
-/// What a response with status 429 says.
+/// Facts about a response with status 429.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Refused {
     pub(super) retry_after: Option<Duration>,

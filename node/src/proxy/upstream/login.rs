@@ -14,7 +14,7 @@ const PAUSE: Duration = Duration::from_secs(60);
 const GROWTH: u32 = 10;
 const REJECTED: &str = "rejects the login: check the user and password in the section `proxy`";
 
-/// What this node knows about its password.
+/// Last check and rejection of the password.
 pub(super) struct Password {
     first_pause: Duration,
     checked: Option<Instant>,

@@ -1,5 +1,6 @@
 //! The Flotilla server. [`node`] is the composition root. `docs/ARCHITECTURE.md` describes all modules and their order.
 
+pub mod acme;
 pub mod audit;
 pub mod auth;
 pub mod backup;
@@ -7,6 +8,7 @@ pub mod blobstore;
 pub mod clock;
 pub mod command;
 pub mod config;
+pub mod container;
 pub mod dev;
 pub mod events;
 mod files;

@@ -316,6 +316,9 @@ pub struct CompareResponse {
 pub struct ProposeRequest {
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub operations: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// of the operations that belong to a trace, as in the header of W3C
+    #[prost(string, repeated, tag = "2")]
+    pub traceparents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeResponse {

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 60, 61, 62, 63, 70, 71, 72"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 60, 61, 62, 63, 70, 71, 72"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -140,6 +140,8 @@ pub mod command {
         AddTokenKey(super::AddTokenKey),
         #[prost(message, tag = "52")]
         EndLogin(super::EndLogin),
+        #[prost(message, tag = "53")]
+        SetAcme(super::SetAcme),
         #[prost(message, tag = "60")]
         CacheManifest(super::CacheManifest),
         #[prost(message, tag = "61")]
@@ -528,6 +530,15 @@ pub struct EndLogin {
     pub login_id: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "2")]
     pub until_mono: u64,
+}
+/// Replaces the record `Acme` by one whose `version` is higher by one. Otherwise nothing changes, and the count is 0. Needs feature
+/// level 4.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetAcme {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(message, optional, tag = "2")]
+    pub acme: ::core::option::Option<Acme>,
 }
 /// Stores a manifest of an upstream, with tags. Its blobs and children need not exist. Fails with `Unsupported` if the repository
 /// has manifests that clients pushed. `expect` and `allow_missing_children` are ignored.
@@ -1300,6 +1311,75 @@ pub struct TokenKey {
     pub made_mono: u64,
     #[prost(uint64, optional, tag = "3")]
     pub replaced_mono: ::core::option::Option<u64>,
+}
+/// The record `Acme` with the number of its changes.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AcmeRecord {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(message, optional, tag = "2")]
+    pub acme: ::core::option::Option<Acme>,
+}
+/// The cluster's dealings with the authority of `http.tls.letsencrypt`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct Acme {
+    /// URL of the authority at the last attempt
+    #[prost(string, tag = "1")]
+    pub directory: ::prost::alloc::string::String,
+    /// names of the last attempt
+    #[prost(string, repeated, tag = "2")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// JSON with its URL and key; empty if there is none
+    #[prost(bytes = "bytes", tag = "3")]
+    pub account: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "4")]
+    pub order: ::core::option::Option<AcmeOrder>,
+    #[prost(message, optional, tag = "5")]
+    pub certificate: ::core::option::Option<AcmeCertificate>,
+    /// no order for these names and this authority begins earlier
+    #[prost(uint64, tag = "6")]
+    pub next_wall: u64,
+    /// since the last certificate
+    #[prost(uint32, tag = "7")]
+    pub attempts: u32,
+    /// of the last attempt; empty while it lasts, and after a success
+    #[prost(string, tag = "8")]
+    pub failure: ::prost::alloc::string::String,
+}
+/// An order that is not complete.
+#[derive(Clone, PartialEq, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct AcmeOrder {
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// of the certificate, as PKCS #8
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "3")]
+    pub challenges: ::prost::alloc::vec::Vec<AcmeChallenge>,
+}
+/// The answer to a challenge of type TLS-ALPN-01.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcmeChallenge {
+    #[prost(string, tag = "1")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct AcmeCertificate {
+    /// PEM
+    #[prost(string, tag = "1")]
+    pub chain: ::prost::alloc::string::String,
+    /// PKCS #8
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub directory: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -43,6 +43,27 @@ fn delays() -> wire::GcDelays {
     }
 }
 
+fn acme() -> Option<wire::Acme> {
+    let (directory, hosts) = ("https://ca.example/dir".to_owned(), vec!["a.example".to_owned()]);
+    let challenges = vec![wire::AcmeChallenge { host: hosts[0].clone(), digest: bytes(1, 32) }];
+    let chain = "chain".to_owned();
+    Some(wire::Acme {
+        account: bytes(2, 8),
+        order: Some(wire::AcmeOrder { url: "https://ca.example/1".to_owned(), key: bytes(3, 8), challenges }),
+        certificate: Some(wire::AcmeCertificate {
+            chain,
+            key: bytes(4, 8),
+            directory: directory.clone(),
+            hosts: hosts.clone(),
+        }),
+        directory,
+        hosts,
+        next_wall: 5,
+        attempts: 6,
+        failure: "why".to_owned(),
+    })
+}
+
 fn event_settings() -> wire::EventSettings {
     wire::EventSettings { on: true, keep_ms: 86_400_000, bytes_max: 256 << 20 }
 }
@@ -185,6 +206,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             key: segment().key,
             crcs: bytes(3, 8),
         }),
+        Command::SetAcme(wire::SetAcme { version: 2, acme: acme() }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -231,6 +253,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::MoveCursors(_) => "move_cursors",
             Command::EndLogin(_) => "end_login",
             Command::SetChecksums(_) => "set_checksums",
+            Command::SetAcme(_) => "set_acme",
             Command::MarkAudit(_) => "mark_audit",
         };
         (name, command)
@@ -492,6 +515,7 @@ fn records_keep_their_bytes() {
     let outcome = Some(wire::Outcome { kind: Some(Outcome::Done(wire::Done { count: 1 })) });
     check_record("remembered", wire::Remembered { outcome, at_mono: 5 });
     let (repository, reference) = ("library/nginx".to_owned(), "v1".to_owned());
+    check_record("acme", wire::AcmeRecord { version: 2, acme: acme() });
     check_record("pause", wire::Pause { until_mono: 5, pause_ms: 60_000, repository, reference });
     check_record(
         "event",

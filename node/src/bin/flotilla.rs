@@ -2,7 +2,7 @@
 
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use flotilla_client::flags;
-use flotilla_node::{command, config, dev, lifecycle::Lifecycle, node, raft, raft::Failure, telemetry};
+use flotilla_node::{command, config, container, dev, lifecycle::Lifecycle, node, raft, raft::Failure, telemetry};
 use flotilla_proto::admin::Collect;
 use std::{
     io::Write as _,
@@ -118,6 +118,11 @@ enum Command {
     Config(Config),
     /// Run a complete cluster on this machine, for trials and tests
     Dev(dev::Options),
+    /// Exit with 0 if the node on this machine is ready, and else with 1
+    Ready {
+        /// Configuration file of the node [default: that of the running node]
+        config: Option<PathBuf>,
+    },
 }
 
 #[derive(Subcommand)]
@@ -141,6 +146,12 @@ fn arguments() -> Arguments {
 }
 
 fn main() -> ExitCode {
+    // Before the arguments are parsed: they may be those of any other program.
+    if std::env::args_os().nth(1).is_some_and(|word| word == "entrypoint") {
+        let program = Arguments::command();
+        let commands: Vec<&str> = program.get_subcommands().map(clap::Command::get_name).collect();
+        return failed(&container::enter(std::env::args_os().skip(2).collect(), &commands));
+    }
     let arguments = arguments();
     raise_open_files();
     // With huge pages, sparsely used regions of the allocator and of thread stacks take physical memory completely. If this call
@@ -184,6 +195,10 @@ fn main() -> ExitCode {
             }
         }
         Command::Config(Config::Check { config }) => check(config.as_deref()),
+        Command::Ready { config } => match runtime.block_on(container::ready(config)) {
+            Ok(answer) => print(&answer),
+            Err(error) => failed(&error),
+        },
         Command::Dev(options) => match runtime.block_on(dev::run(options)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error),

@@ -1,4 +1,4 @@
-use crate::telemetry::{Counts, Tally};
+use crate::telemetry::{Counts, Tally, spans::step};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeLabelValue},
@@ -12,6 +12,7 @@ use std::{
     sync::{Arc, atomic::AtomicU64},
 };
 use tokio::time::Instant;
+use tracing::{Instrument as _, field::Empty};
 
 /// Operations of the blob store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, EncodeLabelValue)]
@@ -188,7 +189,12 @@ impl Metrics {
         work: impl Future<Output = Result<T, super::Error>>,
     ) -> Result<T, super::Error> {
         let started = Instant::now();
-        let result = work.await;
+        let name = || format!("store {operation:?}").to_lowercase();
+        let span = step!("store", otel.name = name(), otel.kind = "client", otel.status_code = Empty);
+        let result = work.instrument(span.clone()).await;
+        if result.as_ref().is_err_and(|error| !matches!(error, super::Error::NotFound { .. })) {
+            span.record("otel.status_code", "error");
+        }
         self.record(operation, started, result.as_ref().err());
         result
     }

@@ -20,6 +20,8 @@ pub struct Checked {
     pub page: String,
     /// False if a node would not start because of one of its files or ports.
     pub starts: bool,
+    /// The reasons for that.
+    pub errors: Vec<String>,
 }
 
 /// Prints the configuration that a node would use, and checks the files that it names.
@@ -47,7 +49,7 @@ pub fn check(file: Option<&Path>, env: impl IntoIterator<Item = (String, String)
         // Writing to a string cannot fail.
         let _ = writeln!(page, "# {kind}: {}", visible(text));
     }
-    Ok(Checked { page, starts: errors.is_empty() })
+    Ok(Checked { page, starts: errors.is_empty(), errors })
 }
 
 /// An error for each two keys with one port.

@@ -59,7 +59,9 @@ impl Inspected {
         let config = &self.loaded.config;
         let mut files = Vec::new();
         if let Some(tls) = &config.http.tls {
-            files.extend([("http.tls.certificate", &tls.certificate), ("http.tls.key", &tls.key)]);
+            if let super::ServerCertificate::Files { chain, key } = &tls.certificate {
+                files.extend([("http.tls.certificate", chain), ("http.tls.key", key)]);
+            }
             let authorities = tls.clients.iter().flat_map(|clients| &clients.authorities);
             files.extend(authorities.map(|path| ("http.tls.clientcas", path)));
         }

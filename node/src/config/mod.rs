@@ -34,7 +34,7 @@ pub use sections::{
     audit::Audit,
     auth::{Htpasswd, TokenAuth},
     backup::Backup,
-    cluster::{Cluster, ClusterTls},
+    cluster::{Cluster, ClusterTls, Voters},
     gc::{Breaker, Gc, Rehash},
     health::{Check, Checked, Health, HttpService, Pace},
     http::{Host, Http, Net},
@@ -44,7 +44,7 @@ pub use sections::{
     pages::Pages,
     proxy::{DOCKER_HUB, Login, Proxy, Upstream},
     storage::{Driver, Filesystem, S3, Storage},
-    tls::{ClientCertificates, HttpTls, TlsVersion},
+    tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
     validation::Validation,
     web::Web,
 };

@@ -161,7 +161,8 @@ impl Metrics {
         self.reloads.get_or_create(&[("result", result)]).inc();
     }
 
-    fn serves(&self, not_after: Option<u64>) {
+    /// Sets the expiry of the certificate, in Unix seconds.
+    pub fn serves(&self, not_after: Option<u64>) {
         self.expiry.set(not_after.and_then(|seconds| i64::try_from(seconds).ok()).unwrap_or_default());
     }
 }

@@ -27,12 +27,35 @@ use crate::{
     lifecycle::{Lifecycle, Readiness},
     proxy::Image,
     registry,
+    telemetry::spans,
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use tokio::time::Instant;
-use tracing::{Instrument, debug, error, info_span};
+use tracing::{Instrument, Span, debug, error, field::Empty, info_span};
+
+/// The span of a request in its trace. Probes have none.
+fn traced(head: &Parts, route: &Route, id: &str) -> Span {
+    if matches!(route, Route::Probe(_)) {
+        return Span::none();
+    }
+    let span = info_span!(
+        target: spans::TARGET,
+        "request",
+        otel.name = format!("{} {}", head.method, route.label()),
+        otel.kind = "server",
+        otel.status_code = Empty,
+        request.id = id,
+        http.method = head.method.as_str(),
+        http.request.method = head.method.as_str(),
+        http.response.status_code = Empty,
+        url.path = head.uri.path(),
+        oci.repository = route.repository(),
+    );
+    spans::follow_client(&span, &head.headers);
+    span
+}
 
 impl Front {
     /// Like [`Front::handle`], but runs writes in a tracked task: a client that disconnects right after the last byte of its body
@@ -74,18 +97,26 @@ impl Front {
 
         let repository = route.repository();
         let span = info_span!("request", request.id = %id, http.method = %head.method, oci.repository = repository);
+        let traced = traced(&head, &route, &id);
         let who = Who::default();
         let note = |code, received, sent| {
             let (user, took) = (who.verified(), began.elapsed());
             let answered = Answered { method: &head.method, endpoint: label, code, took, received, sent };
             self.setup().metrics.answered(&answered);
+            traced.record("http.response.status_code", i64::from(code));
+            traced.record("otel.status_code", (code >= 500).then_some("error"));
             let entry = Entry { id: &id, head: &head, client, user, status: code, bytes: sent, took };
             span.in_scope(|| self.setup().access_log.note(&entry));
         };
         let abandoned = OnDrop::new(|| note(CLIENT_GONE, 0, 0));
         let mut response = match flaw {
             Some(flaw) => error::respond(&flaw),
-            None => self.answer(&head, &route, &body, &origin, &who).instrument(span.clone()).await,
+            None => {
+                self.answer(&head, &route, &body, &origin, &who)
+                    .instrument(traced.clone())
+                    .instrument(span.clone())
+                    .await
+            }
         };
         let broken = body.is_broken();
         let late = body.is_late() && !response.status().is_success();

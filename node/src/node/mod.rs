@@ -10,6 +10,7 @@
 
 mod access;
 pub(crate) mod listen;
+mod metrics;
 mod open;
 mod ports;
 mod problem;
@@ -50,6 +51,7 @@ use futures_util::future::LocalBoxFuture;
 use open::Opened;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
+use sd_notify::NotifyState;
 use std::{
     sync::{Arc, OnceLock, Weak},
     time::Duration,
@@ -117,11 +119,12 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     };
     let (gc_metrics, backup_metrics) = (gc::Metrics::register(&mut metrics), backup::Metrics::register(&mut metrics));
     metrics.register_collector(Box::new(operator::StateMetrics::new(node.raft.clone())));
+    metrics.register_collector(Box::new(metrics::Metrics::of(&node)));
     let fenced = Gauge::<i64>::default();
     metrics.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
     // These services run until this function returns.
     let mut services = node.serve_operators(opened.ops.take(), Arc::new(metrics))?;
-    node.report_problems(opened.refusals.clone());
+    node.report_problems(&opened);
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
         let fence = |reason: Option<String>| {
@@ -158,6 +161,22 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let result = node.serve(accepting, archiver.as_deref()).await;
     node.close_logs().await;
     result
+}
+
+/// Tells systemd how this node is, if its unit has `Type=notify`.
+fn notify(readiness: &Readiness) {
+    let status = match readiness {
+        Readiness::Starting(why) => format!("starting: {why}"),
+        Readiness::Ready => "ready".to_owned(),
+        Readiness::Degraded => "degraded: no leader".to_owned(),
+        Readiness::Unready(why) => format!("unready: {why}"),
+    };
+    let status = flotilla_client::text::visible(&status);
+    let ready = readiness.is_ready().then_some(NotifyState::Ready);
+    let states: Vec<_> = ready.into_iter().chain([NotifyState::Status(&status)]).collect();
+    if let Err(error) = sd_notify::notify(false, &states) {
+        warn!("cannot tell systemd the state of this node: {error}");
+    }
 }
 
 /// `cluster.newstore`
@@ -232,6 +251,7 @@ impl Node {
             let changed = *now != readiness;
             if changed {
                 info!("readiness: {readiness:?}");
+                notify(&readiness);
                 *now = readiness;
             }
             changed

@@ -4,10 +4,11 @@ mod volume;
 
 use super::{access, listen};
 use crate::{
+    acme::Served,
     audit::Audit,
     auth::Access,
     blobstore::{self, BlobStore},
-    config::{Config, Driver},
+    config::{Config, Driver, LetsEncrypt, ServerCertificate},
     files::Refusal,
     health,
     http::{AccessLog, connection::tls},
@@ -32,8 +33,17 @@ pub(super) struct Opened {
     pub(super) ops: Option<TcpSocket>,
     pub(super) public: listen::Taken,
     pub(super) tls: Option<tls::Acceptor>,
+    /// Set if the cluster orders the certificate of the public address.
+    pub(super) ordered: Option<Ordered>,
     /// Reasons why changed files with users, keys or certificates are not in force.
     pub(super) refusals: Vec<Refusal>,
+}
+
+/// Parts for `http.tls.letsencrypt`.
+pub(super) struct Ordered {
+    pub(super) wanted: LetsEncrypt,
+    pub(super) served: Arc<Served>,
+    pub(super) metrics: tls::Metrics,
 }
 
 impl Opened {
@@ -58,10 +68,16 @@ impl Opened {
         };
         let (access, mut refusals) = access::open(config, lifecycle)?;
         let public = listen::public(&config.http).await.context("http.addr")?;
+        let mut ordered = None;
         let tls = match config.http.tls.clone() {
             Some(tls) => {
                 let metrics = tls::Metrics::new(registry, "flotilla_http_tls");
-                let reloader = tls::Reloader::open(tls, metrics).context("http.tls")?;
+                let served = Arc::<Served>::default();
+                if let ServerCertificate::Ordered(wanted) = &tls.certificate {
+                    ordered =
+                        Some(Ordered { wanted: wanted.clone(), served: served.clone(), metrics: metrics.clone() });
+                }
+                let reloader = tls::Reloader::open_with(tls, served, metrics).context("http.tls")?;
                 refusals.push(reloader.refusal());
                 let acceptor = reloader.acceptor();
                 lifecycle.spawn(reloader.run(lifecycle.draining().clone()));
@@ -72,6 +88,6 @@ impl Opened {
         let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, registry));
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
-        Ok(Self { blobs, checks, access, access_log, audit, ops, public, tls, refusals })
+        Ok(Self { blobs, checks, access, access_log, audit, ops, public, tls, ordered, refusals })
     }
 }

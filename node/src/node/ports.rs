@@ -1,7 +1,11 @@
 //! Opens the ports of a node for operators and for clients.
 
-use super::{Node, access, listen, open::Opened};
+use super::{
+    Node, access, listen,
+    open::{Opened, Ordered},
+};
 use crate::{
+    acme,
     http::{self, connection::server},
     lifecycle::Lifecycle,
     metadata::MetadataStore,
@@ -58,8 +62,15 @@ impl Node {
 
     /// Starts to accept clients at the public address.
     pub(super) fn accept(&self, opened: Opened, cluster_id: String) -> anyhow::Result<JoinHandle<()>> {
-        let Opened { checks, mut access, public, tls, .. } = opened;
+        let Opened { checks, mut access, public, mut tls, ordered, .. } = opened;
         let metadata: Arc<dyn MetadataStore> = self.raft.clone();
+        if let Some(Ordered { wanted, served, metrics }) = ordered {
+            let mut follower = acme::Follower::new(metadata.clone(), wanted.clone(), served, metrics);
+            follower.follow().context("http.tls.letsencrypt")?;
+            self.supervisor.run(follower, acme::INTERVAL);
+            self.supervisor.run(acme::Orders::new(metadata.clone(), wanted), acme::INTERVAL);
+            tls = tls.map(|tls| tls.answering(acme::Challenges(metadata.clone())));
+        }
         self.health.run(checks, &self.lifecycle);
         let web = self.web(&cluster_id);
         if let Some(issuer) = access::issuer(&self.config, &metadata, cluster_id) {

@@ -1,11 +1,13 @@
 //! The problem that a node reports about itself, in its own status and in that of the other nodes.
 
-use super::Node;
+use super::{Node, open::Opened};
 use crate::{files::Refusal, lifecycle::Readiness};
 
 impl Node {
     /// Tells Raft how to find the reason why this node does not serve clients, or why their pushes are not safe.
-    pub(super) fn report_problems(&self, refusals: Vec<Refusal>) {
+    pub(super) fn report_problems(&self, opened: &Opened) {
+        let (refusals, served) =
+            (opened.refusals.clone(), opened.ordered.as_ref().map(|ordered| ordered.served.clone()));
         let (readiness, health) = (self.readiness.subscribe(), self.health.clone());
         let (ownership, archiver) = (self.ownership.clone(), self.archiver.clone());
         let store_refusal = self.store_refusal.clone();
@@ -25,6 +27,7 @@ impl Node {
                 .or_else(|| store_refusal.lock().clone())
                 .or_else(|| archiver.get()?.upgrade()?.problem())
                 .or_else(|| ownership.problem())
+                .or_else(|| served.as_ref()?.problem())
                 .or_else(|| refusals.iter().find_map(Refusal::problem))
         }));
     }

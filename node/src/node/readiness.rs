@@ -30,7 +30,7 @@ pub(super) fn decide(health: &Health) -> Option<Readiness> {
         Health { unread_for, .. } if *unread_for < FRESH => Some(Readiness::Ready),
         Health { unread_for, .. } if *unread_for < STALE => None,
         Health { others_serve: true, .. } => unready("cannot reach the leader, but other nodes can"),
-        Health { hears_nobody: true, .. } => unready("no other node answers"),
+        Health { hears_nobody: true, .. } => unready("no majority: no other node answers"),
         _ => Some(Readiness::Degraded),
     }
 }

@@ -94,6 +94,10 @@ fn silent(status: &Status, voter: bool) -> Option<(&Member, String)> {
 fn silent_voter(status: &Status, dead_after: Option<Duration>) -> Option<String> {
     let (member, text) = silent(status, true)?;
     Some(match (spare(status), dead_after) {
+        (None, _) if status.voters_wanted > 3 => format!(
+            "{text}; no other node can take its seat: add one, or run flotillactl cluster voters {}",
+            status.voters_wanted - 2
+        ),
         (None, _) => format!("{text}; no other node can take its seat: add one"),
         (Some(_), Some(after)) => format!("{text}; another node takes its seat after {}", time(after.as_secs())),
         (Some(_), None) => format!("{text}, or replace it with flotillactl node replace {}", member.id),

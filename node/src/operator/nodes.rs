@@ -2,6 +2,7 @@
 
 use super::LEADER_WAIT;
 use crate::{
+    config::address,
     metadata::MetadataStore,
     raft::{ChangeError, Node, NodeChange, RaftStore},
 };
@@ -47,6 +48,9 @@ pub(super) async fn set_voters(raft: &RaftStore, count: u32) -> anyhow::Result<S
     if ![1, 3, 5, 7].contains(&count) {
         bail!(Refused("the number of voters must be 1, 3, 5 or 7".to_owned()));
     }
+    if raft.has_declared_voters() {
+        bail!(Refused("cluster.voters in the configuration sets the number of voters: change it there".to_owned()));
+    }
     members(raft).await?;
     if raft.view()?.cluster()?.feature_level < VOTERS_LEVEL {
         let next = "upgrade all nodes, then run flotillactl cluster upgrade";
@@ -65,10 +69,13 @@ pub(super) async fn members(raft: &RaftStore) -> anyhow::Result<Vec<Node>> {
     Ok(raft.status().nodes)
 }
 
-/// The only node with this ID, name or address.
+/// The only node with this ID, name or address, or else with this host or its first label.
 fn find<'a>(nodes: &'a [Node], text: &str) -> Result<&'a Node, Refused> {
     let is_meant = |node: &&Node| node.id.to_string() == text || node.name == text || node.address == text;
-    let found: Vec<&Node> = nodes.iter().filter(is_meant).collect();
+    let mut found: Vec<&Node> = nodes.iter().filter(is_meant).collect();
+    if found.is_empty() {
+        found.extend(nodes.iter().filter(|node| has_host(&node.address, text)));
+    }
     match found[..] {
         [node] => Ok(node),
         [] => Err(Refused(format!("no member is named {text:?}; see flotillactl node list"))),
@@ -77,6 +84,12 @@ fn find<'a>(nodes: &'a [Node], text: &str) -> Result<&'a Node, Refused> {
             Err(Refused(format!("{text:?} matches nodes {}: use the ID", ids.join(" and "))))
         }
     }
+}
+
+fn has_host(address: &str, text: &str) -> bool {
+    let Some((host, _)) = address::split(address) else { return false };
+    // The first part of an IP address would look like an ID.
+    host == text || host.split('.').next() == Some(text) && text.parse::<u64>().is_err()
 }
 
 async fn change(raft: &RaftStore, change: NodeChange) -> anyhow::Result<Seats> {
@@ -119,8 +132,11 @@ mod tests {
             disk_id: Default::default(),
             voter: true,
         };
-        let nodes = [node(1, "a:1"), node(2, "b:1"), node(65_601, "b:1")];
-        for (text, id) in [("1", 1), ("a:1", 1), ("name-2", 2), ("65601", 65_601)] {
+        let nodes =
+            [node(1, "a:1"), node(2, "b:1"), node(65_601, "b:1"), node(7, "pod-3.all.svc:1"), node(8, "3.0.0.1:1")];
+        for (text, id) in
+            [("1", 1), ("a:1", 1), ("name-2", 2), ("65601", 65_601), ("pod-3", 7), ("pod-3.all.svc", 7), ("3.0.0.1", 8)]
+        {
             assert_eq!(find(&nodes, text).unwrap().id, id);
         }
         let refused = |text| find(&nodes, text).unwrap_err().to_string();

@@ -124,7 +124,8 @@ pub fn removed(node: u64) -> String {
 
 /// Failure with which a node stops when it learns that it was removed.
 pub fn removal(node: u64) -> Failure {
-    let reason = format!("{}: to let it join as a new node, empty its data directory", removed(node));
+    let reason =
+        format!("{}: to let it join as a new node, empty its data directory, or delete its volume", removed(node));
     Failure { reason, lasts: true }
 }
 

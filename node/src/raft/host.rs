@@ -2,12 +2,12 @@
 //! has started.
 
 use super::{
-    error::{Error, Failure},
+    error::{self, Error, Failure},
     handlers::{Answerer, Handler},
     members,
     metrics::Metrics,
-    net::peers::Peers,
-    offline::Origin,
+    net::{names, peers::Peers},
+    offline::{Aside, Origin},
     options::Options,
     replica::{Replica, barrier::Barrier, opened::Opened, propose::Proposer, witness::Witness},
     slot::Slot,
@@ -146,6 +146,11 @@ impl Host {
         NodeInfo { name: address.clone(), address, disk_id: self.identity.get().disk_id }
     }
 
+    /// Addresses of `cluster.peers`, with or without this node.
+    pub async fn listed_peers(&self) -> Vec<String> {
+        names::peers(self.cluster.as_ref()).await
+    }
+
     /// Runs a task on the runtime of Raft. The node waits for it when it stops.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         // In a box, so that tokio's code for a task is compiled only once.
@@ -209,6 +214,19 @@ impl Host {
             parts = tokio::time::timeout_at(deadline, self.parts.wait()) => parts.ok(),
             () = self.stopping.cancelled() => self.parts.get(),
         }
+    }
+
+    /// Stops this node, which was removed from the cluster. With `cluster.forgetafter`, its next start joins as a new node.
+    pub fn fail_as_removed(&self, node_id: u64) {
+        let rejoins = self.cluster.as_ref().is_some_and(|cluster| cluster.forget_after.is_some());
+        let Failure { reason, lasts } = match rejoins.then(|| Aside::Removed.request(&self.dir)) {
+            Some(Ok(_)) => Failure {
+                reason: format!("{}: its next start joins as a new node", error::removed(node_id)),
+                lasts: false,
+            },
+            Some(Err(_)) | None => error::removal(node_id),
+        };
+        self.fail(reason, lasts);
     }
 
     /// Reports a fatal failure of the Raft part.

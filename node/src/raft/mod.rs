@@ -49,6 +49,5 @@ pub use replica::archive::{Archived, StateCopy};
 pub use status::{Node, Status};
 pub use storage::dir::make_dir;
 pub use storage::log::tail::Loss;
-pub use store::Measured;
-pub use store::{Health, RaftStore};
+pub use store::{Health, Measured, RaftStore, Vitals};
 pub use threads::Threads;

@@ -23,6 +23,7 @@ use flotilla_proto::{
 use futures_util::{StreamExt, stream};
 use std::{future::Future, time::Duration};
 use tokio::time::{Instant, timeout};
+use tracing::Instrument as _;
 use tracing::{info, warn};
 use uuid::Uuid;
 
@@ -315,7 +316,7 @@ impl Registry {
         id: Uuid,
         task: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
-        let task = self.0.lifecycle.spawn(task);
+        let task = self.0.lifecycle.spawn(task.in_current_span());
         match timeout(self.0.settings.patience, task).await {
             Ok(Ok(result)) => result,
             Ok(Err(error)) => Err(Error::Internal(format!("the commit task failed: {error}"))),

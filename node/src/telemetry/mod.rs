@@ -3,10 +3,12 @@
 
 mod append;
 mod collector;
+mod export;
 pub mod exposition;
 mod fields;
 pub mod metrics;
 mod repeats;
+pub mod spans;
 mod tally;
 mod throttle;
 mod writer;
@@ -19,11 +21,14 @@ pub use writer::LogWriter;
 use crate::config::{Formatter, Level, Log};
 use anyhow::Context as _;
 use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_otlp::WithTonicConfig as _;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use std::time::Duration;
-use tonic::transport::Channel;
-use tracing_subscriber::{Layer as _, filter::Targets, layer::SubscriberExt as _, util::SubscriberInitExt as _};
+use tracing_subscriber::{
+    Layer as _,
+    filter::{LevelFilter, Targets},
+    layer::SubscriberExt as _,
+    util::SubscriberInitExt as _,
+};
 
 /// Log levels of libraries whose `info` lines are only useful to their authors. Failed heartbeats would warn ten times a second.
 const QUIET: &str = "openraft=warn,raft_log=warn,h2=warn,hyper=warn,hyper_util=warn,tonic=warn,tower=warn,rustls=warn,\
@@ -59,31 +64,35 @@ impl Drop for Telemetry {
 pub fn init(log: &Log, node: &str) -> anyhow::Result<Telemetry> {
     let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let quiet = if matches!(log.level, Level::Error | Level::Trace) { String::new() } else { format!(",{QUIET}") };
-    let filter: Targets = format!("{}{quiet},{DOORS}=info", log.level.name()).parse().context("log.level")?;
+    let logged: Targets = format!("{}{quiet},{DOORS}=info", log.level.name()).parse().context("log.level")?;
+    let logged = logged.with_target(spans::TARGET, LevelFilter::OFF);
     let lines = tracing_subscriber::fmt::layer().with_writer(fields::Labelled::new(writer.clone(), log));
     let lines = match log.formatter {
         Formatter::Json => lines.json().flatten_event(true).with_span_list(false).boxed(),
         Formatter::Text => lines.with_ansi(false).boxed(),
     };
-    let traces = collector::channel()?.map(|channel| provider(node, channel)).transpose()?;
-    let spans = traces.as_ref().map(|traces| tracing_opentelemetry::layer().with_tracer(traces.tracer("flotilla")));
+    let traces = export::provider(node)?;
+    let (filter, output) = match &traces {
+        None => (logged, lines),
+        Some(traces) => {
+            let exported = tracing_opentelemetry::layer().with_tracer(traces.tracer("flotilla"));
+            let exported =
+                exported.with_location(false).with_threads(false).with_target(false).with_tracked_inactivity(false);
+            let exported = exported.with_filter(Targets::new().with_target(spans::TARGET, LevelFilter::INFO));
+            let both = logged.clone().with_target(spans::TARGET, LevelFilter::INFO);
+            (both, lines.with_filter(logged).and_then(exported).boxed())
+        }
+    };
     tracing_subscriber::registry()
         .with(filter)
         .with(matches!(log.level, Level::Warn | Level::Info).then(repeats::Repeats::default))
-        .with(lines)
-        .with(spans)
+        .with(output)
         .try_init()
         .context("telemetry is already installed")?;
+    let variables =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    for name in export::unsupported(variables) {
+        tracing::warn!("{name} has no effect: this variable or its value is not supported; see docs/monitoring.md");
+    }
     Ok(Telemetry { writer, traces })
-}
-
-fn provider(node: &str, channel: Channel) -> anyhow::Result<SdkTracerProvider> {
-    let exporter = opentelemetry_otlp::SpanExporter::builder()
-        .with_tonic()
-        .with_channel(channel)
-        .build()
-        .context("cannot export spans by OTLP")?;
-    let name = opentelemetry::KeyValue::new("service.instance.id", node.to_owned());
-    let resource = opentelemetry_sdk::Resource::builder().with_service_name("flotilla").with_attribute(name).build();
-    Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build())
 }

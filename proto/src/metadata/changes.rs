@@ -1,6 +1,6 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
-use super::{CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL};
+use super::{ACME_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL};
 use crate::wire::metadata::{self as wire, command, outcome};
 
 /// Properties of a command.
@@ -151,6 +151,7 @@ changes! {
     SetGcMode(1, Later, AnyNode) => ModeOutcome { Done, Unsupported };
     AddTokenKey(1, Later, AnyNode) => Done;
     EndLogin(WEB_LEVEL, Later, AnyNode) => Done;
+    SetAcme(ACME_LEVEL, Later, AnyNode) => Done;
     CacheManifest(CACHE_LEVEL, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
     UseManifests(CACHE_LEVEL, Later, AnyNode) => Done;
     EvictManifests(CACHE_LEVEL, Later, AnyNode) => Done;

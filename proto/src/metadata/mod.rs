@@ -44,7 +44,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      made them",
     "the web page lists repositories and tags by their last push and shows who pushed them, and signing out ends a login on \
      all nodes",
-    "blobs get stronger checksums, and `flotillactl verify --hash` gives them to the blobs that are stored already",
+    "blobs get stronger checksums, and `flotillactl verify --hash` gives them to the blobs that are stored already; \
+     certificates can be ordered from Let's Encrypt",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -61,6 +62,9 @@ pub const WEB_LEVEL: u32 = 3;
 
 /// Feature level from which segments have `crcs`, and `SetChecksums` may be proposed. Older versions would drop the field.
 pub const CRC_LEVEL: u32 = 4;
+
+/// Feature level from which `SetAcme` may be proposed.
+pub const ACME_LEVEL: u32 = 4;
 
 /// Maximum number of endpoints of webhooks.
 pub const ENDPOINTS_MAX: usize = 100;

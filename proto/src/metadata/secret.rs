@@ -1,13 +1,17 @@
 //! Secrets in messages. Their fields have the option `debug_redact` in `metadata.proto`. They are not printed, and archives in the
 //! blob store do not contain them.
 
-use crate::wire::metadata::{AddTokenKey, TokenKey};
+use crate::wire::metadata::{Acme, AcmeCertificate, AcmeOrder, AddTokenKey, TokenKey};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use std::fmt;
 
 /// Messages that are stored and contain secrets. Each has a path of field numbers for every secret. The test `generated` compares
 /// this list with `metadata.proto`.
-pub const SECRETS: &[(&str, &[&[u32]])] = &[("Batch", &[&[1, 3, 51, 2]]), ("TokenKey", &[&[1]])];
+pub const SECRETS: &[(&str, &[&[u32]])] = &[
+    ("Batch", &[&[1, 3, 51, 2], &[1, 3, 53, 2, 3], &[1, 3, 53, 2, 4, 2], &[1, 3, 53, 2, 5, 2]]),
+    ("TokenKey", &[&[1]]),
+    ("AcmeRecord", &[&[2, 3], &[2, 4, 2], &[2, 5, 2]]),
+];
 
 /// Overwrites the secrets of an encoded message with zeros. All other bytes stay the same. Returns false if the message is damaged.
 #[must_use]
@@ -64,6 +68,24 @@ impl fmt::Debug for TokenKey {
             .field("made_mono", &self.made_mono)
             .field("replaced_mono", &self.replaced_mono)
             .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for Acme {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Acme").field("hosts", &self.hosts).field("failure", &self.failure).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for AcmeOrder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AcmeOrder").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for AcmeCertificate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("AcmeCertificate").field("hosts", &self.hosts).finish_non_exhaustive()
     }
 }
 

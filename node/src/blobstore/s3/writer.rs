@@ -8,6 +8,7 @@ use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart};
 use bytes::Bytes;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
+use tracing::Instrument as _;
 
 /// Length of every part except the last. R2 requires parts of equal length.
 pub(super) const PART: usize = BUFFER_MAX;
@@ -145,14 +146,15 @@ impl Upload {
         let number = self.next;
         self.next += 1;
         let (shared, path, id) = (self.shared.clone(), self.path.clone(), self.id.clone());
-        self.running.spawn(async move {
+        let part = async move {
             let request = shared.upload_part(&path, &id, number, payload.md5());
             let request = request.content_length(payload.len() as i64).body(body::stream(&payload));
             let request = request.customize().interceptor(body::Signed::new(&payload)).send();
             let answer = async { request.await.map_err(|error| map(error, "UploadPart", &path)) };
             let sent = shared.send(Operation::Part, TRANSFER, answer).await?;
             Ok(CompletedPart::builder().part_number(number).set_e_tag(sent.e_tag).build())
-        });
+        };
+        self.running.spawn(part.in_current_span());
         Ok(())
     }
 

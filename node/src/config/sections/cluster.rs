@@ -1,6 +1,11 @@
 //! Section `cluster`.
 
-use crate::config::{address, key::section, load::Loader};
+use crate::config::{
+    address,
+    key::section,
+    kind::{Kind, Wrong, choice},
+    load::Loader,
+};
 use serde_json::Value;
 use std::{path::PathBuf, time::Duration};
 
@@ -16,13 +21,19 @@ section! {
         addr: String = "cluster.addr", "127.0.0.1:5001";
         /// address at which peers reach this node, if it differs from `addr`
         advertise: String = "cluster.advertise";
-        /// cluster addresses of all nodes: a list, or one DNS name with port
+        /// cluster addresses of all nodes: a list, or one DNS name with port that has the addresses of all. Each certificate must
+        /// then be valid for this name, too
         "cluster.peers";
         /// number of new nodes that form a new cluster; required with `peers`
         bootstrap_expect: usize = "cluster.bootstrapexpect", "1";
         /// a voter that has not answered for this time gives its seat to another node that has caught up; at least `5s`. `off`
         /// disables this
         dead_after: Option<Duration> = "cluster.deadafter", "10m";
+        /// [number of voters](members.md#number-of-voters): `1`, `3`, `5`, `7`, or `auto` to follow the number of nodes. By default,
+        /// `flotillactl cluster voters` sets it
+        voters: Option<Voters> = "cluster.voters";
+        /// a learner that has not answered for this time is removed, and a removed node joins again as a new one; at least `5s`
+        forget_after: Option<Duration> = "cluster.forgetafter", "off";
         /// after an update, use the features of the new version as soon as all nodes run it. By default,
         /// `flotillactl cluster upgrade` does this, and you can go back to the old version until then. A new cluster always uses
         /// all features
@@ -45,7 +56,24 @@ section! {
     }
 }
 
-/// Minimum of `cluster.deadafter`.
+/// `cluster.voters`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Voters {
+    /// This number.
+    Fixed(usize),
+    /// The largest odd number that the nodes can fill.
+    Auto,
+}
+
+impl Kind for Option<Voters> {
+    fn parse(value: &Value) -> Result<Self, Wrong> {
+        use Voters::{Auto, Fixed};
+        let words = [("1", Fixed(1)), ("3", Fixed(3)), ("5", Fixed(5)), ("7", Fixed(7)), ("auto", Auto)];
+        if value.is_null() { Ok(None) } else { choice(value, &words).map(Some) }
+    }
+}
+
+/// Minimum of `cluster.deadafter` and `cluster.forgetafter`.
 const DEAD_AFTER_MIN: Duration = Duration::from_secs(5);
 
 /// Section `cluster.tls`: mutual TLS of the cluster port.
@@ -76,9 +104,10 @@ impl Loader {
         if cluster.bootstrap_expect > 7 {
             self.mistake("cluster.bootstrapexpect", "expected a number from 1 to 7", "write 3 or 5");
         }
-        if cluster.dead_after.is_some_and(|time| time < DEAD_AFTER_MIN) {
-            let fix = "write a longer time, like `10m`, or `off`";
-            self.mistake("cluster.deadafter", "this time is shorter than 5s", fix);
+        for (path, time) in [("cluster.deadafter", cluster.dead_after), ("cluster.forgetafter", cluster.forget_after)] {
+            if time.is_some_and(|time| time < DEAD_AFTER_MIN) {
+                self.mistake(path, "this time is shorter than 5s", "write a longer time, like `10m`, or `off`");
+            }
         }
         if !address::is_loopback(&cluster.addr) && cluster.tls.is_none() && address::split(&cluster.addr).is_some() {
             let fix = "set cluster.tls.{certificate,key,ca}, or listen on a loopback address";

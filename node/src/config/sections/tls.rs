@@ -1,22 +1,21 @@
 //! Section `http.tls`: TLS of the public address.
 
 use crate::config::{
-    key::{Key, keys, refused},
+    Host, address,
+    key::{Key, ignored, keys},
     kind::{Kind, Wrong, choice, wrong},
     load::Loader,
     suites,
     value::effective,
 };
 use serde_json::Value;
-use std::path::PathBuf;
+use std::{net::IpAddr, path::PathBuf};
 
 /// Section `http.tls`.
 #[derive(Clone, Debug)]
 pub struct HttpTls {
-    /// `certificate`: PEM file with the certificate chain
-    pub certificate: PathBuf,
-    /// `key`: PEM file with the private key
-    pub key: PathBuf,
+    /// Source of the certificate.
+    pub certificate: ServerCertificate,
     /// `minimumtls`
     pub minimum: TlsVersion,
     /// `http.http2.disabled`, negated
@@ -27,6 +26,37 @@ pub struct HttpTls {
     pub clients: Option<ClientCertificates>,
 }
 
+/// Source of the certificate of the public address.
+#[derive(Clone, Debug)]
+pub enum ServerCertificate {
+    /// Files of the operator.
+    Files {
+        /// `certificate`: PEM file with the certificate chain
+        chain: PathBuf,
+        /// `key`: PEM file with the private key
+        key: PathBuf,
+    },
+    /// The cluster orders it.
+    Ordered(LetsEncrypt),
+}
+
+/// Section `http.tls.letsencrypt`.
+#[derive(Clone, Debug)]
+pub struct LetsEncrypt {
+    /// `hosts`, in lower case and sorted
+    pub hosts: Vec<String>,
+    /// `email`
+    pub email: Option<String>,
+    /// `directoryurl`
+    pub directory: String,
+}
+
+/// Largest number of names in a certificate of Let's Encrypt.
+const HOSTS_MAX: usize = 100;
+const HOSTS: &str = "http.tls.letsencrypt.hosts";
+const EMAIL: &str = "http.tls.letsencrypt.email";
+const DIRECTORY: &str = "http.tls.letsencrypt.directoryurl";
+const CACHE: &str = "http.tls.letsencrypt.cachefile";
 const MINIMUM: &str = "http.tls.minimumtls";
 const SUITES: &str = "http.tls.ciphersuites";
 const AUTHORITIES: &str = "http.tls.clientcas";
@@ -50,20 +80,15 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// with `clientcas`: `require-and-verify-client-cert`, or `verify-client-cert-if-given` to also accept clients without
     /// a certificate
     key(CLIENTS, "require-and-verify-client-cert");
-    [
-        refused(
-            "http.tls.letsencrypt",
-            orders_certificates,
-            "automatic certificates from Let's Encrypt are not supported",
-            "let an ACME client write the files of `http.tls.certificate` and `key`; they are reloaded when they change",
-        ),
-    ]
+    /// names for a certificate from [Let's Encrypt](lets-encrypt.md), instead of `certificate` and `key`. With `cachefile`, the
+    /// default is the host of `http.host`. By setting this, you agree to the terms of the authority
+    key(HOSTS);
+    /// address for messages of the authority
+    key(EMAIL);
+    /// URL of another authority that speaks ACME
+    key(DIRECTORY, "https://acme-v02.api.letsencrypt.org/directory");
+    [ignored(CACHE, "the account and the certificate are part of the cluster's metadata")]
 };
-
-/// True if the section asks for certificates. An e-mail address alone does not.
-fn orders_certificates(letsencrypt: &Value) -> bool {
-    ["cachefile", "hosts"].into_iter().any(|key| letsencrypt.get(key).is_some_and(effective))
-}
 
 /// Requirements for client certificates.
 #[derive(Clone, Debug)]
@@ -123,12 +148,50 @@ impl Loader {
             self.notice(MINIMUM, "is raised to `tls1.2`, the lowest supported version");
         }
         let (suites, clients) = (self.suites(), self.clients());
-        if certificate.is_none() && key.is_none() && clients.is_some() {
+        let ordered = self.lets_encrypt();
+        if ordered.is_some() && certificate.is_some() {
+            let fix = "remove `http.tls.letsencrypt`, or `certificate` and `key`";
+            self.mistake(paths[0], "a certificate comes from a file or from Let's Encrypt, not from both", fix);
+        }
+        if certificate.is_none() && key.is_none() && ordered.is_none() && clients.is_some() {
             let fix = "set http.tls.certificate and http.tls.key";
             self.mistake(AUTHORITIES, "client certificates need TLS", fix);
         }
         let is_http1_only: bool = self.read("http.http2.disabled");
-        Some(HttpTls { certificate: certificate?, key: key?, minimum, http2: !is_http1_only, suites, clients })
+        let files = certificate.zip(key).map(|(chain, key)| ServerCertificate::Files { chain, key });
+        let certificate = files.or(ordered.map(ServerCertificate::Ordered))?;
+        Some(HttpTls { certificate, minimum, http2: !is_http1_only, suites, clients })
+    }
+
+    fn lets_encrypt(&self) -> Option<LetsEncrypt> {
+        let (mut hosts, email, directory): (Vec<String>, Option<String>, String) =
+            (self.read(HOSTS), self.read(EMAIL), self.read(DIRECTORY));
+        // An e-mail address alone does not ask for certificates.
+        if hosts.is_empty() && !self.get(CACHE).is_some_and(effective) {
+            self.has_no_effect("http.tls.letsencrypt");
+            return None;
+        }
+        if hosts.is_empty() {
+            let authority = self.get("http.host").and_then(|host| Host::parse(host).ok()).map(|host| host.authority);
+            hosts.extend(authority.map(|text| address::split(&text).map_or(&*text, |(host, _)| host).to_owned()));
+            self.uses(HOSTS, hosts.clone(), Some("http.host"));
+        }
+        let hosts = hosts.iter().flat_map(|text| text.split([',', ' '])).filter(|host| !host.is_empty());
+        let mut hosts: Vec<String> = hosts.map(|host| host.trim_end_matches('.').to_ascii_lowercase()).collect();
+        hosts.sort();
+        hosts.dedup();
+        let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        let is_name = |host: &str| host.split('.').all(is_label) && host.parse::<IpAddr>().is_err();
+        if let Some(host) = hosts.iter().find(|host| !is_name(host)) {
+            let fix = "write names like `registry.example.com`, without scheme, port or `*`";
+            self.mistake(HOSTS, format!("{host:?} is not a DNS name"), fix);
+        } else if !(1..=HOSTS_MAX).contains(&hosts.len()) {
+            self.mistake(HOSTS, "a certificate needs 1 to 100 names", "write `[registry.example.com]`");
+        }
+        if !directory.starts_with("https://") || directory.parse::<http::Uri>().is_err() {
+            self.mistake(DIRECTORY, "expected a URL with https", "write the URL of the authority's directory");
+        }
+        Some(LetsEncrypt { hosts, email: email.filter(|email| !email.is_empty()), directory })
     }
 
     fn suites(&self) -> Option<Vec<u16>> {

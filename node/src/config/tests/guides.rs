@@ -29,7 +29,8 @@ fn tls_by_variables() {
     let http = loaded(FILE, &env).unwrap().config.http;
     let tls = http.tls.unwrap();
     assert_eq!(http.addr, "0.0.0.0:443");
-    assert_eq!((tls.certificate, tls.key), ("/certs/domain.crt".into(), "/certs/domain.key".into()));
+    let crate::config::ServerCertificate::Files { chain, key } = tls.certificate else { panic!("{tls:?}") };
+    assert_eq!((chain, key), ("/certs/domain.crt".into(), "/certs/domain.key".into()));
 }
 
 #[test]
@@ -324,7 +325,7 @@ const FIELD: &[(&str, &str, &str, &str)] = &[
         "HTTP_HOST=https://docker.example.com  \
          HTTP_TLS_LETSENCRYPT_CACHEFILE=/etc/docker/registry/letsencrypt.json  \
          HTTP_TLS_LETSENCRYPT_EMAIL=admin@example.com",
-        "ACME client",
+        "",
     ),
     ("read-only during a collection", FILE, "STORAGE_MAINTENANCE_READONLY={\"enabled\": true}", ""),
     (

@@ -19,7 +19,13 @@ pub(super) struct Secure {
 
 /// TLS settings for a certificate file and a key file.
 pub(super) fn config(certificate: PathBuf, key: PathBuf, minimum: TlsVersion) -> HttpTls {
-    HttpTls { certificate, key, minimum, http2: true, suites: None, clients: None }
+    HttpTls {
+        certificate: crate::config::ServerCertificate::Files { chain: certificate, key },
+        minimum,
+        http2: true,
+        suites: None,
+        clients: None,
+    }
 }
 
 async fn secure(minimum: TlsVersion) -> Secure {

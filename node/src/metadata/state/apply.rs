@@ -154,6 +154,7 @@ impl Machine<'_> {
             Command::AllocateNodeId(command) => self.allocate_node_id(command),
             Command::AddTokenKey(command) => self.add_token_key(command),
             Command::EndLogin(command) => self.end_login(command),
+            Command::SetAcme(command) => self.set_acme(command),
             Command::CacheManifest(command) => self.cache_manifest(command),
             Command::UseManifests(command) => self.use_manifests(command),
             Command::EvictManifests(command) => self.evict_manifests(command),

@@ -84,6 +84,8 @@ pub(crate) enum Table {
     TokenKey = 0x60,
     /// mono at which its token expires, login → nothing
     EndedLogin = 0x61,
+    /// () → `AcmeRecord`
+    Acme = 0x62,
     /// mono, repository, digest → nothing: cached manifests by their last use
     Used = 0x70,
     /// repository, digest → `Link`: blobs that cached manifests reference, but the repository does not have

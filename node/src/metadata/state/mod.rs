@@ -6,6 +6,7 @@
 //! `keys` defines the tables and their keys. `apply` matches the commands; the other files implement them, grouped by subject.
 //! [`invariants`] checks that the records are consistent.
 
+mod acme;
 mod apply;
 mod audit;
 mod blobs;

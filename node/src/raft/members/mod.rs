@@ -6,6 +6,8 @@
 
 mod seats;
 
+pub(super) use seats::ELASTIC_MIN;
+
 use super::{
     error::removed,
     quorum::{self, was_removed},
@@ -13,7 +15,7 @@ use super::{
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
 use crate::{
-    config,
+    config::{self, Voters},
     metadata::{Command, Outcome},
 };
 use flotilla_proto::{
@@ -204,6 +206,9 @@ impl Task {
         if metrics.state != ServerState::Leader {
             return;
         }
+        if facts.is_settled && self.declared().is_some() {
+            self.record_voters(facts.wanted).await;
+        }
         let Some(step) = seats::next_step(&facts) else {
             let auto = self.cluster.as_ref().is_some_and(|cluster| cluster.auto_upgrade);
             upkeep::raise_feature_level(&self.replica, auto).await;
@@ -288,7 +293,7 @@ impl Task {
         replica.metrics.voters.set(figure(voters.len()));
         replica.metrics.voters_wanted.set(i64::from(set));
         replica.metrics.members_silent.set(figure(self.silent.len()));
-        Facts {
+        let mut facts = Facts {
             is_joint: configs.len() > 1,
             is_settled: is_settled(metrics),
             me,
@@ -297,23 +302,38 @@ impl Task {
             silent: self.silent.clone(),
             unfit: unfit.map(|(id, _)| *id).collect(),
             dead_after: self.cluster.as_ref().and_then(|cluster| cluster.dead_after),
+            forget_after: self.cluster.as_ref().and_then(|cluster| cluster.forget_after),
+            is_elastic: self.declared() == Some(Voters::Auto),
             voters,
             addresses,
-        }
+        };
+        facts.wanted = match self.declared() {
+            Some(Voters::Fixed(count)) => count,
+            Some(Voters::Auto) => facts.fillable(),
+            None => wanted,
+        };
+        facts
+    }
+
+    /// `cluster.voters`
+    fn declared(&self) -> Option<Voters> {
+        self.cluster.as_ref()?.voters
     }
 
     fn state(&self) -> meta::Cluster {
         self.replica.state.view().and_then(|view| view.cluster()).unwrap_or_default()
     }
 
-    /// Records the number of voters, unless there is one already. From then on, `cluster.bootstrapexpect` does not change it.
+    /// Records the number of voters, if it is declared or there is none yet. From then on, `cluster.bootstrapexpect` does not change
+    /// it.
     async fn record_voters(&self, count: usize) {
         let state = self.state();
-        if self.cluster.is_none() || state.voters > 0 || state.feature_level < VOTERS_LEVEL {
+        let (count, first) = (u32::try_from(count).unwrap_or(VOTERS_MAX).min(VOTERS_MAX), self.declared().is_none());
+        let is_recorded = if first { state.voters > 0 } else { state.voters == count };
+        if self.cluster.is_none() || is_recorded || state.feature_level < VOTERS_LEVEL {
             return;
         }
-        let count = u32::try_from(count).unwrap_or(VOTERS_MAX).min(VOTERS_MAX);
-        let command = Command::SetVoters(meta::SetVoters { count, first: true });
+        let command = Command::SetVoters(meta::SetVoters { count, first });
         if let Err(error) = propose::write_command(&self.replica, command).await {
             tracing::debug!(%error, "the number of voters could not be recorded; it will be tried again");
         }

@@ -6,11 +6,15 @@
 
 use super::NodeChange;
 use crate::raft::{quorum, replica::compare::LATELY};
+use flotilla_proto::metadata::VOTERS_MAX;
 use std::{
     cmp::Ordering,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
+
+/// Number of voters below which a cluster with `cluster.voters: auto` does not shrink.
+pub const ELASTIC_MIN: usize = 3;
 
 /// State of the members, as this node knows it.
 #[derive(Clone, Debug, Default)]
@@ -35,6 +39,10 @@ pub struct Facts {
     pub unfit: BTreeSet<u64>,
     /// Time after which a silent voter loses its seat; `None` if it keeps it.
     pub dead_after: Option<Duration>,
+    /// Time after which a silent learner is removed; `None` if it stays.
+    pub forget_after: Option<Duration>,
+    /// True if the number of voters follows that of the nodes.
+    pub is_elastic: bool,
 }
 
 /// A change of the membership.
@@ -68,6 +76,20 @@ impl Facts {
 
     fn is_dead(&self, id: u64) -> bool {
         self.dead_after.is_some_and(|limit| self.silent.get(&id).is_some_and(|time| *time >= limit))
+    }
+
+    /// Largest odd number of voters that the members can fill. A silent voter counts until it is dead. A cluster of several voters
+    /// never shrinks to one.
+    pub fn fillable(&self) -> usize {
+        let counts = |id: u64| match self.silent.contains_key(&id) {
+            true => self.voters.contains(&id) && !self.is_dead(id),
+            false => !self.unfit.contains(&id),
+        };
+        // A new disk and the one that it replaces have one address.
+        let places: BTreeSet<&String> =
+            self.addresses.iter().filter(|(id, _)| counts(**id)).map(|(_, at)| at).collect();
+        let least = if self.voters.len() > 1 { ELASTIC_MIN } else { 1 };
+        (places.len().saturating_sub(1) | 1).clamp(least, VOTERS_MAX as usize)
     }
 
     fn after(&self, gains: Option<u64>, loses: Option<u64>) -> BTreeSet<u64> {
@@ -115,7 +137,8 @@ pub fn next_step(facts: &Facts) -> Option<Step> {
     };
     // First, so that a disk that comes back late cannot take the seat of its successor.
     let mut learners = addresses.keys().copied().filter(|id| !voters.contains(id));
-    if let Some(old) = learners.find(|old| addresses.keys().any(|new| replaces(*new, *old))) {
+    let is_forgotten = |id: &u64| facts.forget_after.zip(silent.get(id)).is_some_and(|(limit, time)| *time >= limit);
+    if let Some(old) = learners.find(|old| is_forgotten(old) || addresses.keys().any(|new| replaces(*new, *old))) {
         return Some(Step::Remove(old));
     }
     let ready = facts.ready();
@@ -171,6 +194,7 @@ pub fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, Strin
             (Some(new.ok_or_else(reason)?), Some(node), false)
         }
         NodeChange::Resign(node) if !voters.contains(&node) => return Ok(None),
+        NodeChange::Resign(node) if facts.is_elastic && voters.len() > ELASTIC_MIN => (None, Some(node), true),
         NodeChange::Resign(node) => (Some(*ready.first().ok_or("no learner has caught up")?), Some(node), true),
         NodeChange::Promote(node) if voters.contains(&node) => return Ok(None),
         NodeChange::Promote(node) if !ready.contains(&node) => return Err(no_learner(node)),
@@ -243,7 +267,38 @@ mod tests {
             silent: silent.iter().copied().collect(),
             unfit: BTreeSet::new(),
             dead_after: Some(10 * MINUTE),
+            ..Facts::default()
         }
+    }
+
+    #[test]
+    fn the_number_of_voters_can_follow_the_nodes() {
+        let five = |silent: &[(u64, Duration)]| Facts {
+            voters: (1..=5).collect(),
+            is_elastic: true,
+            ..facts(&[4, 5], silent)
+        };
+        assert_eq!([&[][..], &[4], &[4, 5], &[4, 5, 6, 7, 8, 9]].map(|ids| facts(ids, &[]).fillable()), [3, 3, 5, 7]);
+        assert_eq!(facts(&[4, 5], &[(5, SECOND)]).fillable(), 3, "a silent learner fills no seat");
+        assert_eq!([&[(5, SECOND)], &[(5, 10 * MINUTE)]].map(|silent| five(silent).fillable()), [5, 3]);
+        assert_eq!(facts(&[], &[(3, 10 * MINUTE)]).fillable(), 3);
+        let alone = |ids: &[u64]| {
+            let addresses = ids.iter().map(|id| (*id, id.to_string())).collect();
+            Facts { voters: [1].into(), addresses, ..Facts::default() }.fillable()
+        };
+        assert_eq!([&[1][..], &[1, 2], &[1, 2, 3]].map(alone), [1, 1, 3]);
+        assert_eq!(step_for(&five(&[]), NodeChange::Resign(5)), Ok(vote([1, 2, 3, 4], true)));
+        assert!(step_for(&Facts { is_elastic: true, ..facts(&[], &[]) }, NodeChange::Resign(3)).is_err());
+    }
+
+    #[test]
+    fn only_learners_are_forgotten() {
+        let step = |silent: &[(u64, Duration)]| next_step(&Facts { forget_after: Some(MINUTE), ..facts(&[4], silent) });
+        assert_eq!(
+            [&[(4, SECOND)], &[(4, MINUTE)], &[(3, MINUTE)]].map(|silent| step(silent)),
+            [None, Some(Step::Remove(4)), None]
+        );
+        assert_eq!(next_step(&facts(&[4], &[(4, 1_000 * MINUTE)])), None);
     }
 
     fn vote<const N: usize>(voters: [u64; N], retain: bool) -> Option<Step> {

@@ -4,6 +4,7 @@ pub(super) mod ballots;
 pub(super) mod confirmations;
 pub(super) mod link;
 mod local_user;
+pub(super) mod names;
 pub(super) mod network;
 pub(super) mod peers;
 pub(super) mod tls;

@@ -3,6 +3,7 @@
 
 use super::{
     link::{Connection, Link},
+    names,
     tls::Tls,
 };
 use crate::raft::types::{DiskId, NodeInfo};
@@ -262,7 +263,7 @@ impl Peers {
 
 fn endpoint(address: &str) -> Result<Endpoint, tonic::transport::Error> {
     // With `https`, tonic would perform the TLS handshake itself.
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+    let endpoint = Endpoint::from_shared(format!("http://{}", names::target(address)))?;
     Ok(endpoint
         .http2_keep_alive_interval(Duration::from_secs(2))
         .keep_alive_timeout(Duration::from_secs(4))
@@ -294,7 +295,7 @@ impl Service<Uri> for Connector {
 }
 
 async fn open(link: Link, tls: Option<Tls>, address: String) -> io::Result<Connection> {
-    let stream = (link.dial)(address.clone()).await?;
+    let stream = (link.dial)(names::target(&address).to_owned()).await?;
     match tls {
         Some(tls) => tls.connect(&address, stream).await,
         None => Ok(stream),

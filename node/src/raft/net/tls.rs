@@ -4,7 +4,7 @@
 //! Each handshake uses the newest files. If the CA of a connected client is removed, the connection ends a little later. So a wrong
 //! CA file on all nodes would stop the cluster: a new file must also have the CA of the node's own certificate.
 
-use super::link::Connection;
+use super::{link::Connection, names::host};
 use crate::{
     clock,
     config::ClusterTls,
@@ -239,10 +239,4 @@ fn is_valid_for(chain: &[CertificateDer<'static>], name: &str) -> bool {
 
 fn now() -> UnixTime {
     UnixTime::since_unix_epoch(Duration::from_millis(clock::wall_ms()))
-}
-
-/// The host of `host:port`, without the brackets of an IPv6 address.
-fn host(address: &str) -> &str {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    host.trim_start_matches('[').trim_end_matches(']')
 }

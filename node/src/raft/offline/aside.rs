@@ -19,6 +19,8 @@ use std::{
 const REQUEST: &str = "set-aside";
 /// Folder for the metadata of a displaced node without a volume. The archive has all of it, so only the last one is kept.
 const DISPLACED: &str = "displaced";
+/// Folder for the metadata of a node that was removed. The cluster has all of it, so only the last one is kept.
+const REMOVED: &str = "removed";
 
 /// Name of a new folder: `purpose` and the time.
 pub(in crate::raft) fn dated(purpose: &str) -> String {
@@ -32,6 +34,8 @@ pub enum Aside {
     Chosen,
     /// Another node has continued the registry of a node without a volume.
     Displaced,
+    /// The cluster has removed this node.
+    Removed,
 }
 
 impl Aside {
@@ -40,6 +44,7 @@ impl Aside {
         match self {
             Self::Chosen => dated("aside"),
             Self::Displaced => DISPLACED.to_owned(),
+            Self::Removed => REMOVED.to_owned(),
         }
     }
 
@@ -54,12 +59,16 @@ impl Aside {
     pub fn carry_out(dir: &Path) -> Result<Option<(Self, PathBuf)>, Error> {
         let failed = |error| Error::Unusable(dir.join(REQUEST), error);
         let Some(folder) = if_exists(fs::read_to_string(dir.join(REQUEST))).map_err(failed)? else { return Ok(None) };
-        let cause = if folder == DISPLACED { Self::Displaced } else { Self::Chosen };
+        let cause = match folder.as_str() {
+            DISPLACED => Self::Displaced,
+            REMOVED => Self::Removed,
+            _ => Self::Chosen,
+        };
         // The folder exists if an earlier start was interrupted.
         let is_name = folder.starts_with("aside-") && !folder.contains('/');
         let folder = dir.join(if is_name { folder } else { cause.folder() });
         let identity = IdentityFile::open(dir)?;
-        if cause == Self::Displaced {
+        if cause != Self::Chosen {
             if_exists(fs::remove_dir_all(&folder)).map_err(failed)?;
         }
         identity.move_to(&folder).map_err(|error| Error::Unusable(folder.clone(), error))?;

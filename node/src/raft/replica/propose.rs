@@ -10,6 +10,7 @@ use crate::{
         measures::CLOCK_TOLERANCE_MS,
         types::{Proposal, TypeConfig},
     },
+    telemetry::spans,
 };
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flotilla_proto::{
@@ -24,6 +25,7 @@ use tokio::{
     time::Instant,
 };
 use tokio_util::task::TaskTracker;
+use tracing::Span;
 
 /// Largest number of changes in a batch.
 const BATCH_OPERATIONS_MAX: usize = 256;
@@ -75,6 +77,8 @@ struct Change {
     /// Encoded `Operation`.
     operation: Bytes,
     deadline: Instant,
+    /// Span of the caller, if it is traced.
+    traceparent: Option<String>,
     answer: oneshot::Sender<Result<Outcome, Error>>,
     /// Permit for its bytes, or the only permit for large changes.
     _room: OwnedSemaphorePermit,
@@ -138,7 +142,7 @@ impl Proposer {
         };
         let (answer, answered) = oneshot::channel();
         self.replica.metrics.proposals.inc();
-        let change = Change { operation, deadline, answer, _room: room };
+        let change = Change { operation, deadline, traceparent: spans::traceparent(), answer, _room: room };
         self.queue.try_send(change).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Error::Overloaded,
             mpsc::error::TrySendError::Closed(_) => Error::Stopping,
@@ -265,7 +269,9 @@ async fn submit(replica: &Replica, mut batch: Vec<Change>) {
 async fn attempt(replica: &Replica, batch: &[Change]) -> Result<(Vec<Bytes>, u64), AttemptError> {
     let (leader, node) = replica.leader().ok_or_else(|| AttemptError::Again("no leader is known".to_owned()))?;
     let operations = batch.iter().map(|change| change.operation.clone()).collect::<Vec<_>>();
+    let traceparents = batch.iter().filter_map(|change| change.traceparent.clone()).collect::<Vec<_>>();
     if leader == replica.me.node_id {
+        let _spans = spans_of_write(&traceparents, operations.len());
         let written = tokio::select! {
             written = write(replica, &operations) => written.map_err(AttemptError::Fatal)?,
             // The write may hang because of this node's disk. Then another node becomes the leader.
@@ -278,7 +284,7 @@ async fn attempt(replica: &Replica, batch: &[Change]) -> Result<(Vec<Bytes>, u64
     let again = |status: tonic::Status| AttemptError::Again(format!("leader {leader}: {}", status.message()));
     let seal = replica.me.seal(leader, &node).map_err(again)?;
     let mut client = replica.peers.forward(&node, &seal).map_err(again)?;
-    let request = wire::ProposeRequest { operations };
+    let request = wire::ProposeRequest { operations, traceparents };
     let answer = tokio::select! {
         answer = tokio::time::timeout(FORWARD_TIMEOUT, client.propose(request)) => answer,
         () = replica.leader_is_not(leader) => {
@@ -300,6 +306,17 @@ async fn attempt(replica: &Replica, batch: &[Change]) -> Result<(Vec<Bytes>, u64
             Err(AttemptError::Again(format!("node {leader} is no longer the leader")))
         }
     }
+}
+
+/// A span on the leader for each traced change of a batch. They end when they are dropped.
+fn spans_of_write(traceparents: &[String], operations: usize) -> Vec<Span> {
+    let span = |traceparent: &String| {
+        let span =
+            tracing::info_span!(target: spans::TARGET, parent: None, "commit", raft.operations = operations as i64);
+        spans::follow_node(&span, traceparent);
+        span
+    };
+    traceparents.iter().take(operations).map(span).collect()
 }
 
 /// Appends one entry as the leader and waits until it is applied. `None` if this node is not the leader.
@@ -359,6 +376,7 @@ pub(crate) async fn answer(
             *operation = with_time(operation, now);
         }
     }
+    let _spans = spans_of_write(&request.traceparents, operations.len());
     let result = match write(replica, &operations).await {
         Ok(Some((outcomes, index))) => Answer::Outcomes(wire::Outcomes { outcomes, index }),
         Ok(None) => Answer::NotLeader(not_leader(replica)),

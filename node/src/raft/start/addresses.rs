@@ -2,7 +2,7 @@
 
 use super::discovery::{POLL_SLOW, ask, ask_to_join, is_empty};
 use crate::raft::{
-    error::{self, Failure},
+    error,
     host::Host,
     replica::{Replica, compare},
     types::NodeInfo,
@@ -23,10 +23,12 @@ const SEEK_PAUSE: Duration = Duration::from_secs(2);
 /// majority have changed, no leader could be elected otherwise, and only a leader can update the membership. The search begins
 /// before this node votes, so that it can compare its log and vote with the others.
 pub async fn seek(host: Arc<Host>) {
-    let Some(cluster) = host.cluster.clone() else { return };
+    if host.cluster.is_none() {
+        return;
+    }
     while let Some(silent) = silent(&host) {
         if !silent.is_empty() {
-            let mut addresses: BTreeSet<String> = cluster.peers.iter().cloned().collect();
+            let mut addresses: BTreeSet<String> = host.listed_peers().await.into_iter().collect();
             addresses.extend(silent.values().map(|info| info.address.clone()));
             let answers = join_all(addresses.iter().map(|address| ask(&host, address))).await;
             let cluster_id = host.identity.get().member.map(|member| member.cluster_id);
@@ -68,15 +70,14 @@ pub async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
         let waits = is_empty(&replica) && host.identity.get().member.is_some();
         if listed.is_some() || waits {
             let leader = replica.leader().map(|(_, info)| info.address);
-            let peers = host.cluster.iter().flat_map(|cluster| cluster.peers.clone());
+            let peers = host.listed_peers().await;
             // This node may lead.
             let addresses: Vec<_> = leader.into_iter().chain(peers).chain([me.address.clone()]).collect();
             for address in addresses {
                 match ask_to_join(&host, &address, &me).await {
                     Some(Answer::Joined(_)) => break,
                     Some(Answer::Refused(reason)) if waits && reason == error::removed(node_id) => {
-                        let Failure { reason, lasts } = error::removal(node_id);
-                        return host.fail(reason, lasts);
+                        return host.fail_as_removed(node_id);
                     }
                     Some(Answer::Refused(reason)) => {
                         let text = || format!("the cluster does not accept address {}: {reason}", me.address);

@@ -212,8 +212,8 @@ impl Check<'_> {
             return false;
         }
         let members = self.opened.membership.membership().nodes().map(|(_, info)| &info.address);
-        let peers = self.host.cluster.iter().flat_map(|cluster| &cluster.peers);
-        let addresses: BTreeSet<&String> = members.chain(peers).filter(|address| !address.is_empty()).collect();
+        let peers = self.host.listed_peers().await;
+        let addresses: BTreeSet<&String> = members.chain(&peers).filter(|address| !address.is_empty()).collect();
         let asked = Instant::now();
         let answers = join_all(addresses.into_iter().map(|address| discovery::ask(self.host, address))).await;
         let ours = Some(&self.opened.me.cluster_id);

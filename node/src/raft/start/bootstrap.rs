@@ -14,6 +14,7 @@ use super::{
 use crate::raft::{
     error::Error,
     host::Host,
+    net::names,
     offline,
     replica::Replica,
     storage::identity::{Member, Promise},
@@ -40,6 +41,10 @@ const POLLS_QUICK: u32 = 200;
 /// Number of consecutive rounds in which a planned cluster could not be formed, after which this node gives it up.
 const HOPELESS_ROUNDS: u32 = 6;
 
+/// Reason why a new node waits while no member has a leader.
+const NO_MAJORITY: &str = "no majority: the cluster has no leader that could admit this empty node: start its other voters; if \
+                           their disks are lost, see docs/runbooks/lost-quorum.md";
+
 /// Assigns this node its id and starts its replica. Returns when that is done or the node stops. A node with a damaged disk joins
 /// as a new node, if there is a cluster to join.
 pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
@@ -54,7 +59,9 @@ pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
             done => return done,
         },
     };
-    let Some(cluster) = host.cluster.as_ref().filter(|cluster| cluster.peers.len() > 1) else { return Err(damage) };
+    if !host.cluster.as_ref().is_some_and(names::has_several) {
+        return Err(damage);
+    }
     tracing::error!(
         "{damage}: this node will move its data aside and join as a new node once the other nodes have a leader"
     );
@@ -63,7 +70,7 @@ pub async fn establish(host: Arc<Host>) -> Result<(), Error> {
     let (mut rounds, mut led_since) = (0_u32, None::<Instant>);
     loop {
         let asked = Instant::now();
-        let answers = join_all(cluster.peers.iter().map(|peer| ask(&host, peer))).await;
+        let answers = join_all(host.listed_peers().await.iter().map(|peer| ask(&host, peer))).await;
         let answers: Vec<_> = answers.into_iter().flatten().collect();
         led_since = has_leader(&answers).then(|| led_since.unwrap_or_else(Instant::now));
         // Nodes name their last leader for a while after the quorum was lost, and after a start. Without a quorum, this node could
@@ -199,12 +206,13 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
         }
     }
     let me = host.info();
-    let others: Vec<_> = cluster.peers.iter().filter(|peer| **peer != me.address).cloned().collect();
     let mut rounds = 0_u32;
     loop {
         if host.stopping.is_cancelled() {
             return Ok(());
         }
+        let mut others = host.listed_peers().await;
+        others.retain(|peer| *peer != me.address);
         let answers = join_all(others.iter().map(|peer| ask(host, peer))).await;
         let silent = others.iter().zip(&answers).filter(|(_, answer)| answer.is_none());
         let silent: Vec<&str> = silent.map(|(peer, _)| peer.as_str()).collect();
@@ -217,8 +225,9 @@ async fn discover(host: &Arc<Host>) -> Result<(), Error> {
             answers.iter().flatten().filter(|answer| answer.disk_id != me.disk_id.0.as_slice()).collect();
         let waits = seen.iter().find(|answer| !answer.obstacle.is_empty());
         let waits = waits.map(|answer| Arc::new(format!("the node at {} waits: {}", answer.address, answer.obstacle)));
-        host.peer_obstacle.store(waits);
         let running = seen.iter().any(|answer| answer.initialized);
+        let is_leaderless = running && seen.iter().all(|answer| answer.leader.is_none());
+        host.peer_obstacle.store(waits.or_else(|| is_leaderless.then(|| Arc::new(NO_MAJORITY.to_owned()))));
         if running {
             if join(host, &others, &me).await? {
                 return Ok(());
@@ -361,19 +370,23 @@ pub async fn promise(host: &Arc<Host>, request: wire::PromiseRequest) -> Result<
 /// has the cluster's log, and a disk of the list is not among them. This is safe: if the cluster had acknowledged anything, one
 /// of the peers would have its log, unless a majority of its disks is lost.
 async fn withdraw(host: Arc<Host>, replica: Arc<Replica>, promise: Promise) {
-    let Some(cluster) = host.cluster.clone() else { return };
     let mut hopeless = 0_u32;
     while hopeless < HOPELESS_ROUNDS {
         if host.stopping.run_until_cancelled(tokio::time::sleep(POLL_SLOW)).await.is_none() || !is_empty(&replica) {
             return;
         }
-        let answers = join_all(cluster.peers.iter().map(|peer| ask(&host, peer))).await;
+        let answers = join_all(host.listed_peers().await.iter().map(|peer| ask(&host, peer))).await;
         let Some(answers) = answers.into_iter().collect::<Option<Vec<_>>>() else {
             hopeless = 0;
             continue;
         };
         let is_there = |disk: &DiskId| answers.iter().any(|answer| answer.disk_id == disk.0.as_slice());
-        let is_hopeless = answers.iter().all(|answer| !answer.initialized)
+        // A name for all peers may lack the address of a node that is down.
+        let disks: BTreeSet<&[u8]> = answers.iter().map(|answer| &*answer.disk_id).collect();
+        let is_whole =
+            disks.len() >= promise.nodes.len() || host.cluster.as_ref().is_some_and(|cluster| cluster.peers.len() > 1);
+        let is_hopeless = is_whole
+            && answers.iter().all(|answer| !answer.initialized)
             && promise.nodes.values().any(|info| !is_there(&info.disk_id));
         hopeless = if is_hopeless { hopeless + 1 } else { 0 };
     }

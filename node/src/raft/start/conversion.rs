@@ -12,6 +12,7 @@ use super::{
 use crate::raft::{
     error::Error,
     host::{Host, Wait},
+    net::names,
     offline::format1::{
         Old, failed,
         switch::{self, Switch},
@@ -42,7 +43,7 @@ pub(super) async fn upgrade(host: &Arc<Host>) -> Result<(), Error> {
     let Some(member) = identity.member else { return set_aside(host) };
     let (dir, owned) = (host.dir.clone(), member.clone());
     let old = host.options.threads.block(move || Old::read(&dir, owned).and_then(Old::intact)).await;
-    let has_peers = host.cluster.as_ref().is_some_and(|cluster| cluster.peers.len() > 1);
+    let has_peers = host.cluster.as_ref().is_some_and(names::has_several);
     let old = match old.map_err(|error| failed(io::Error::other(error)))? {
         Ok(old) if old.last().is_none() => return set_aside(host),
         // The others may do without this node.
@@ -73,10 +74,11 @@ async fn wait_for_choice(host: &Host, member: &Member, old: Result<&Old, &Error>
     host.unconverted.store(Some(Arc::new(unconverted)));
     let own = old.ok().map(|old| (unconverted, old.membership()));
     let members = own.iter().flat_map(|(me, members)| members.nodes().filter(|(id, _)| **id != me.node_id));
-    let peers = host.cluster.iter().flat_map(|cluster| &cluster.peers);
-    let addresses: BTreeSet<&String> = members.map(|(_, info)| &info.address).chain(peers).collect();
+    let members: Vec<&String> = members.map(|(_, info)| &info.address).collect();
     let disk_id = host.identity.get().disk_id.to_bytes();
     loop {
+        let peers = host.listed_peers().await;
+        let addresses: BTreeSet<&String> = members.iter().copied().chain(&peers).collect();
         let ask = async |address: &String| Some((address.clone(), discovery::ask(host, address).await?));
         let answers = join_all(addresses.iter().copied().map(ask)).await.into_iter().flatten();
         let answers: BTreeMap<_, _> = answers.filter(|(_, answer)| answer.disk_id != disk_id).collect();

@@ -2,7 +2,7 @@
 
 use super::{addresses, admission};
 use crate::raft::{
-    error::{Error, Failure},
+    error::{self, Error, Failure},
     host::{Host, Parts},
     members,
     net::peers::LocalNode,
@@ -81,6 +81,7 @@ async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>, opened: Arc<O
         match replica.state.refusal() {
             // The refusal is more specific than openraft's error.
             Some(refusal) => host.fail(format!("{refusal}; see docs/damage.md"), true),
+            None if reason == error::removal(replica.me.node_id).reason => host.fail_as_removed(replica.me.node_id),
             None => host.fail(reason, lasts),
         }
     }

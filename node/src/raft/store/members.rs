@@ -6,6 +6,7 @@ use crate::raft::{
     members::{CHANGE_TIMEOUT, ChangeError, NodeChange},
     types::NodeInfo,
 };
+use crate::{config::Voters, raft::members::ELASTIC_MIN};
 use flotilla_proto::wire::cluster as wire;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -34,8 +35,10 @@ impl RaftStore {
         let Some(Parts { replica, .. }) = self.host.parts() else { return };
         let (me, nodes) = (replica.me.node_id, self.status().nodes);
         let is_voter = nodes.iter().any(|node| node.id == me && node.voter);
+        let is_spare = self.host.cluster.as_ref().is_some_and(|cluster| cluster.voters == Some(Voters::Auto))
+            && nodes.iter().filter(|node| node.voter).count() > ELASTIC_MIN;
         if is_voter
-            && nodes.iter().any(|node| !node.voter && replica.agreement.could_lead(node.id))
+            && (is_spare || nodes.iter().any(|node| !node.voter && replica.agreement.could_lead(node.id)))
             && let Err(error) = self.change_nodes(NodeChange::Resign(me), Instant::now() + CHANGE_TIMEOUT).await
         {
             tracing::warn!("this node stops, and keeps its seat: {error}");

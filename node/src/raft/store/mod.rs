@@ -5,7 +5,7 @@ mod members;
 mod status;
 mod transfer;
 
-pub use status::Measured;
+pub use status::{Measured, Vitals};
 
 use super::{
     error::{Error, Failure, not_yet},
@@ -27,6 +27,7 @@ use crate::{
     files::tls,
     lifecycle::Lifecycle,
     metadata::{self, Command, MetadataStore, Outcome, RequestInfo, View},
+    telemetry::spans::step,
 };
 use async_trait::async_trait;
 use flotilla_proto::wire::metadata as meta;
@@ -41,6 +42,7 @@ use tokio::{
     runtime::{Handle, Runtime},
     time::Instant,
 };
+use tracing::Instrument as _;
 
 /// Number of ticks for which an agreement on the history is valid.
 pub(super) const AGREEMENT_TICKS: u32 = 4;
@@ -372,12 +374,13 @@ impl MetadataStore for RaftStore {
         deadline: Instant,
     ) -> Result<Outcome, metadata::Error> {
         self.check_fence()?;
-        self.parts_by(deadline).await?.proposer.propose(request, command, deadline).await
+        let proposal = self.parts_by(deadline).await?.proposer.propose(request, command, deadline);
+        proposal.instrument(step!("propose")).await
     }
 
     async fn barrier(&self, deadline: Instant) -> Result<(), metadata::Error> {
         self.check_fence()?;
-        self.parts_by(deadline).await?.barrier.pass(deadline).await
+        self.parts_by(deadline).await?.barrier.pass(deadline).instrument(step!("barrier")).await
     }
 
     fn fresh_age(&self) -> Option<Duration> {

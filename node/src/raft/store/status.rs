@@ -33,6 +33,19 @@ pub struct Measured {
     pub clock_ahead_ms: Option<i64>,
 }
 
+/// Measures of this node's disk, and of its peers.
+#[derive(Clone, Debug)]
+pub struct Vitals {
+    /// Free bytes on the disk of the data directory.
+    pub disk_free: u64,
+    /// Size of this disk in bytes.
+    pub disk_size: u64,
+    /// Time that a synced write of the log takes.
+    pub sync: Duration,
+    /// For the address of each peer that has answered: the entries that this node has applied, and the peer had not.
+    pub lags: BTreeMap<String, u64>,
+}
+
 impl RaftStore {
     /// Time without an answer after which a member counts as silent.
     pub const SILENT: Duration = Duration::from_secs(2);
@@ -154,6 +167,17 @@ impl RaftStore {
         Measured { round_trip: measures.round_trip(node), clock_ahead_ms }
     }
 
+    /// Measures for monitoring; `None` before this node has an id.
+    pub fn vitals(&self) -> Option<Vitals> {
+        let replica = &self.host.parts()?.replica;
+        let (applied, (disk_free, disk_size)) = (replica.state.applied_index(), replica.disk.space());
+        let lag = |node: status::Node| {
+            Some((node.address, applied.saturating_sub(replica.agreement.last(node.id)?.1.applied)))
+        };
+        let lags = self.status().nodes.into_iter().filter_map(lag).collect();
+        Some(Vitals { disk_free, disk_size, sync: replica.log.sync_time(), lags })
+    }
+
     /// Reason why this node does not serve clients, or why their pushes are not safe.
     pub fn problem(&self) -> Option<String> {
         self.host.problem()
@@ -178,6 +202,11 @@ impl RaftStore {
             answers.insert(me, (Duration::ZERO, answer));
         }
         answers
+    }
+
+    /// True if the configuration has `cluster.voters`.
+    pub fn has_declared_voters(&self) -> bool {
+        self.host.cluster.as_ref().is_some_and(|cluster| cluster.voters.is_some())
     }
 
     /// `cluster.deadafter`. `None` if it is off, or if this node has no section `cluster`.

@@ -83,6 +83,8 @@ impl Cluster {
 
     pub fn config(&self, node: usize) -> config::Config {
         let cluster = config::Cluster {
+            voters: None,
+            forget_after: None,
             name: "test".into(),
             addr: self.addresses[node].clone(),
             advertise: self.addresses[node].clone(),

@@ -1,5 +1,6 @@
 use crate::{
-    config::{ClientCertificates, HttpTls, TlsVersion},
+    acme::Served,
+    config::{ClientCertificates, HttpTls, ServerCertificate, TlsVersion},
     files::{
         Contents, pem,
         tls::{Settings, Source},
@@ -9,23 +10,27 @@ use anyhow::Context;
 use rustls::{
     ServerConfig, SupportedCipherSuite,
     crypto::CryptoProvider,
-    server::{WebPkiClientVerifier, danger::ClientCertVerifier},
+    server::{ResolvesServerCert, WebPkiClientVerifier, danger::ClientCertVerifier},
     sign::SingleCertAndKey,
 };
 use std::sync::Arc;
 use tokio_rustls::TlsAcceptor;
 
-/// Files of `http.tls`.
-pub(super) fn source(config: HttpTls) -> Source<TlsAcceptor> {
-    let authorities = config.clients.iter().flat_map(|clients| &clients.authorities);
+/// Files of `http.tls`. `served` has the certificate if the cluster orders it.
+pub(super) fn source(config: HttpTls, served: Arc<Served>) -> Source<TlsAcceptor> {
+    let mut paths = match &config.certificate {
+        ServerCertificate::Files { chain, key } => vec![chain.clone(), key.clone()],
+        ServerCertificate::Ordered(_) => Vec::new(),
+    };
+    paths.extend(config.clients.iter().flat_map(|clients| clients.authorities.clone()));
     Source {
-        certificate: config.certificate.clone(),
-        paths: [&config.certificate, &config.key].into_iter().chain(authorities).cloned().collect(),
-        build: Box::new(move |contents| build(&config, contents)),
+        certificate: paths.first().cloned().unwrap_or_default(),
+        paths,
+        build: Box::new(move |contents| build(&config, &served, contents)),
     }
 }
 
-fn build(config: &HttpTls, contents: &Contents) -> anyhow::Result<Settings<TlsAcceptor>> {
+fn build(config: &HttpTls, served: &Arc<Served>, contents: &Contents) -> anyhow::Result<Settings<TlsAcceptor>> {
     let mut provider = rustls::crypto::ring::default_provider();
     if let Some(wanted) = &config.suites {
         provider.cipher_suites.retain(|suite| suite.tls13().is_some() || wanted.contains(&u16::from(suite.suite())));
@@ -36,13 +41,19 @@ fn build(config: &HttpTls, contents: &Contents) -> anyhow::Result<Settings<TlsAc
         TlsVersion::Tls12 | TlsVersion::Tls13 => &[&rustls::version::TLS13],
     };
     let provider = Arc::new(provider);
-    let pem::Pair { key, not_after, flaws } = pem::pair(&config.certificate, &config.key, contents, &provider)?;
+    let (resolver, not_after, flaws): (Arc<dyn ResolvesServerCert>, _, _) = match &config.certificate {
+        ServerCertificate::Files { chain, key } => {
+            let pem::Pair { key, not_after, flaws } = pem::pair(chain, key, contents, &provider)?;
+            (Arc::new(SingleCertAndKey::from(key)), not_after, flaws)
+        }
+        ServerCertificate::Ordered(_) => (served.clone(), None, Vec::new()),
+    };
     let builder = ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions)?;
     let builder = match &config.clients {
         Some(clients) => builder.with_client_cert_verifier(verifier(clients, contents, provider)?),
         None => builder.with_no_client_auth(),
     };
-    let mut server = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
+    let mut server = builder.with_cert_resolver(resolver);
     let protocols: &[&str] = if config.http2 { &["h2", "http/1.1"] } else { &["http/1.1"] };
     server.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
     Ok(Settings { value: Arc::new(server).into(), not_after, flaws })

@@ -10,13 +10,14 @@ pub use crate::files::tls::Metrics;
 
 use super::transport::{Stream, Transport};
 use crate::{
+    acme::{self, Challenges, Served},
     config::HttpTls,
     files::{self, tls::Settings},
 };
 use failures::Failures;
-use std::{sync::Arc, time::Duration};
-use tokio::{net::TcpStream, sync::watch, time::timeout};
-use tokio_rustls::TlsAcceptor;
+use std::{io, sync::Arc, time::Duration};
+use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
+use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 /// Maximum time from accepting a connection to the end of its handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
@@ -31,7 +32,7 @@ pub(crate) const PLAIN_HTTP: &[u8] = b"HTTP/1.0 400 Bad Request\r\ncontent-type:
 /// # Errors
 /// If a file cannot be read or used, or if certificate and key do not match.
 pub fn check(config: &HttpTls) -> anyhow::Result<Vec<String>> {
-    files::tls::check(&material::source(config.clone()))
+    files::tls::check(&material::source(config.clone(), Arc::default()))
 }
 
 /// Detects changed files of `http.tls` and updates every [`Acceptor`].
@@ -43,12 +44,20 @@ impl Reloader {
     /// # Errors
     /// As for [`check`].
     pub fn open(config: HttpTls, metrics: Metrics) -> anyhow::Result<Self> {
-        Self::new(material::source(config), metrics)
+        Self::open_with(config, Arc::default(), metrics)
+    }
+
+    /// Like [`Reloader::open`]. `served` has the certificate if the cluster orders it.
+    ///
+    /// # Errors
+    /// As for [`check`].
+    pub fn open_with(config: HttpTls, served: Arc<Served>, metrics: Metrics) -> anyhow::Result<Self> {
+        Self::new(material::source(config, served), metrics)
     }
 
     /// Acceptor for a listener. It uses reloaded files, too.
     pub fn acceptor(&self) -> Acceptor {
-        Acceptor { current: self.subscribe(), failures: Arc::default() }
+        Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None }
     }
 }
 
@@ -57,6 +66,31 @@ impl Reloader {
 pub struct Acceptor {
     current: watch::Receiver<Arc<Settings<TlsAcceptor>>>,
     failures: Arc<Failures>,
+    challenges: Option<Challenges>,
+}
+
+impl Acceptor {
+    /// Also answers the challenges of the authority that issues the certificate.
+    pub fn answering(self, challenges: Challenges) -> Self {
+        Self { challenges: Some(challenges), ..self }
+    }
+
+    /// Performs a handshake. `None` if it was for a challenge, which ends with it.
+    async fn accept(&self, stream: TcpStream) -> io::Result<Option<TlsStream<TcpStream>>> {
+        let current = self.current.borrow().value.clone();
+        let Some(challenges) = &self.challenges else { return current.accept(stream).await.map(Some) };
+        let begun = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+        let hello = begun.client_hello();
+        let is_challenge = hello.alpn().is_some_and(|mut protocols| protocols.any(|name| name == acme::PROTOCOL));
+        let Some(host) = hello.server_name().filter(|_| is_challenge).map(str::to_owned) else {
+            return begun.into_stream(current.config().clone()).await.map(Some);
+        };
+        match challenges.answer(&host).await {
+            Ok(settings) => begun.into_stream(settings).await?.shutdown().await?,
+            Err(error) => tracing::debug!(host, "cannot answer a challenge: {error:#}"),
+        }
+        Ok(None)
+    }
 }
 
 /// A connection after its handshake, a connection with plain HTTP that gets an error response, or nothing.
@@ -77,9 +111,9 @@ pub(crate) async fn open(stream: TcpStream, acceptor: Option<&Acceptor>) -> Open
             _ => return Opened::Nothing,
         }
         let peer = stream.peer_addr().ok();
-        let current = acceptor.current.borrow().value.clone();
-        match current.accept(stream).await {
-            Ok(stream) => Opened::Transport(Transport::new(Stream::Tls(Box::new(stream)))),
+        match acceptor.accept(stream).await {
+            Ok(None) => Opened::Nothing,
+            Ok(Some(stream)) => Opened::Transport(Transport::new(Stream::Tls(Box::new(stream)))),
             Err(error) => {
                 acceptor.failures.report(peer, &error);
                 Opened::Nothing

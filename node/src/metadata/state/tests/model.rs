@@ -346,7 +346,10 @@ impl Model {
             | Command::UseManifests(_)
             | Command::EvictManifests(_)
             | Command::PauseUpstream(_)
-            | Command::MarkAudit(_) => unreachable!("the pull-through cache and the audit log have their own tests"),
+            | Command::SetAcme(_)
+            | Command::MarkAudit(_) => {
+                unreachable!("the pull-through cache, certificates and the audit log have their own tests")
+            }
         }
     }
 

@@ -3,7 +3,7 @@
 use super::Survivor;
 use crate::raft::{
     error::Error,
-    net::{link::Link, peers::Peers, tls::Tls},
+    net::{link::Link, names, peers::Peers, tls::Tls},
     quorum::is_majority,
 };
 use flotilla_proto::wire::cluster as wire;
@@ -23,7 +23,8 @@ impl Survivor {
         let Some(cluster) = &self.cluster else { return Ok(None) };
         let tls = cluster.tls.as_ref().map(Tls::load).transpose()?;
         let peers = Peers::new(Link::default(), tls, tokio::runtime::Handle::current());
-        let mut addresses: BTreeSet<&String> = self.found.members.values().chain(&cluster.peers).collect();
+        let listed = names::peers(Some(cluster)).await;
+        let mut addresses: BTreeSet<&String> = self.found.members.values().chain(&listed).collect();
         addresses.remove(&cluster.advertise);
         let request = wire::DiscoverRequest {
             cluster_name: cluster.name.clone(),

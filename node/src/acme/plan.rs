@@ -1,0 +1,96 @@
+//! Rules for the time of an order. Authorities limit certificates and failures for each name, so the state remembers the next
+//! attempt, and restarts cause none. Times are Unix milliseconds, as certificates expire by the wall clock.
+
+use super::validity;
+use crate::config::LetsEncrypt;
+use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
+use std::ops::Range;
+
+/// Pause after the first attempt. Each further one is four times as long, up to an hour: Let's Encrypt allows five failures an hour.
+const PAUSE_FIRST_MS: u64 = 15_000;
+/// Longest pause after a success. If the next attempt is further ahead, a clock was wrong.
+const REST_MAX_MS: u64 = 24 * HOUR_MS;
+
+/// True if the last attempt was for this configuration.
+pub(super) fn is_same(acme: &wire::Acme, wanted: &LetsEncrypt) -> bool {
+    acme.directory == wanted.directory && acme.hosts == wanted.hosts
+}
+
+/// True if the certificate has all names, and more than a third of its time left.
+pub(super) fn suffices(acme: &wire::Acme, wanted: &LetsEncrypt, now: u64) -> bool {
+    acme.certificate.as_ref().is_some_and(|certificate| {
+        certificate.directory == wanted.directory
+            && wanted.hosts.iter().all(|host| certificate.hosts.contains(host))
+            && validity(certificate).is_some_and(|time| now < time.end - length(&time) / 3)
+    })
+}
+
+/// True if the leader is to begin an order, or to continue one.
+pub(super) fn is_due(acme: &wire::Acme, wanted: &LetsEncrypt, now: u64) -> bool {
+    let was_interrupted = acme.order.is_some() && acme.failure.is_empty();
+    let pauses = (1..=REST_MAX_MS).contains(&acme.next_wall.saturating_sub(now));
+    !suffices(acme, wanted, now) && (!is_same(acme, wanted) || was_interrupted || !pauses)
+}
+
+/// Pause after this number of attempts without a certificate.
+pub(super) fn pause(attempts: u32) -> u64 {
+    PAUSE_FIRST_MS.saturating_mul(4_u64.saturating_pow(attempts.saturating_sub(1))).min(HOUR_MS)
+}
+
+/// Pause after a new certificate. Without it, a clock that is far ahead would cause one order after another.
+pub(super) fn rest(validity: &Range<u64>) -> u64 {
+    (length(validity) / 3).min(REST_MAX_MS)
+}
+
+fn length(time: &Range<u64>) -> u64 {
+    time.end.saturating_sub(time.start)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 24 * HOUR_MS;
+
+    fn wanted(hosts: &[&str]) -> LetsEncrypt {
+        LetsEncrypt {
+            hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
+            email: None,
+            directory: "ca".into(),
+        }
+    }
+
+    /// A record whose certificate is valid for the first 90 days of 1970.
+    fn issued() -> wire::Acme {
+        let LetsEncrypt { hosts, directory, .. } = wanted(&["a", "b"]);
+        let mut parameters = rcgen::CertificateParams::new(hosts.clone()).unwrap();
+        (parameters.not_before, parameters.not_after) =
+            (rcgen::date_time_ymd(1970, 1, 1), rcgen::date_time_ymd(1970, 4, 1));
+        let chain = parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap().pem();
+        let certificate =
+            wire::AcmeCertificate { chain, key: "k".into(), directory: directory.clone(), hosts: hosts.clone() };
+        wire::Acme { directory, hosts, certificate: Some(certificate), next_wall: DAY, ..wire::Acme::default() }
+    }
+
+    #[test]
+    fn an_order_is_due_for_the_last_third_and_for_new_names() {
+        let (acme, same) = (issued(), wanted(&["a", "b"]));
+        assert_eq!([1, 59, 60, 100].map(|day| is_due(&acme, &same, day * DAY)), [false, false, true, true]);
+        assert!(!is_due(&acme, &wanted(&["a"]), 1));
+        assert!(is_due(&acme, &wanted(&["a", "c"]), 1));
+        assert!(is_due(&acme, &LetsEncrypt { directory: "other".into(), ..same.clone() }, 1));
+        assert!(is_due(&wire::Acme::default(), &same, 1));
+    }
+
+    #[test]
+    fn failures_pause_and_interruptions_do_not() {
+        let (same, now) = (wanted(&["a", "b"]), 70 * DAY);
+        let begun = wire::Acme { next_wall: now + pause(1), ..issued() };
+        assert!(!is_due(&begun, &same, now) && is_due(&begun, &same, now + pause(1)));
+        let interrupted = wire::Acme { order: Some(wire::AcmeOrder::default()), ..begun.clone() };
+        assert!(is_due(&interrupted, &same, now));
+        assert!(!is_due(&wire::Acme { failure: "no answer".into(), ..interrupted }, &same, now));
+        assert!(is_due(&wire::Acme { next_wall: now + 300 * DAY, ..begun }, &same, now), "a clock was ahead");
+        assert_eq!([1, 2, 3, 4, 5, u32::MAX].map(|attempts| pause(attempts) / 1_000), [15, 60, 240, 960, 3_600, 3_600]);
+    }
+}

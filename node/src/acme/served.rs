@@ -1,0 +1,102 @@
+//! The certificate that this node presents. It follows the one in the state.
+
+use super::{plan, validity};
+use crate::{
+    clock,
+    config::LetsEncrypt,
+    files::tls::Metrics,
+    metadata::{self, MetadataStore},
+    workers::{Report, Scope, Worker},
+};
+use async_trait::async_trait;
+use flotilla_proto::{metadata::ACME_LEVEL, wire::metadata as wire};
+use parking_lot::Mutex;
+use rustls::{
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{ClientHello, ResolvesServerCert},
+    sign::CertifiedKey,
+};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// The certificate for handshakes. Without one, they fail.
+#[derive(Debug, Default)]
+pub struct Served {
+    key: Mutex<Option<Arc<CertifiedKey>>>,
+    problem: Mutex<Option<String>>,
+}
+
+impl Served {
+    /// Reason why the certificate is missing, or is not renewed.
+    pub fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+}
+
+impl ResolvesServerCert for Served {
+    fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.key.lock().clone()
+    }
+}
+
+/// Reads a certificate, and checks that it matches its key.
+pub(super) fn load(certificate: &wire::AcmeCertificate) -> anyhow::Result<CertifiedKey> {
+    let chain = CertificateDer::pem_slice_iter(certificate.chain.as_bytes()).collect::<Result<_, _>>()?;
+    let key = PrivateKeyDer::Pkcs8(certificate.key.to_vec().into());
+    Ok(CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?)
+}
+
+/// Worker that keeps [`Served`] up to date.
+pub struct Follower {
+    metadata: Arc<dyn MetadataStore>,
+    wanted: LetsEncrypt,
+    served: Arc<Served>,
+    metrics: Metrics,
+    loaded: Option<wire::AcmeCertificate>,
+}
+
+impl Follower {
+    /// Creates the worker.
+    pub fn new(metadata: Arc<dyn MetadataStore>, wanted: LetsEncrypt, served: Arc<Served>, metrics: Metrics) -> Self {
+        Self { metadata, wanted, served, metrics, loaded: None }
+    }
+
+    /// Takes the certificate of the state. Returns true if it is new.
+    pub fn follow(&mut self) -> anyhow::Result<bool> {
+        let (_, acme) = self.metadata.view()?.acme()?;
+        *self.served.problem.lock() = self.problem(&acme)?;
+        let Some(certificate) = acme.certificate else { return Ok(false) };
+        self.metrics.serves(validity(&certificate).map(|time| time.end / 1_000));
+        let is_new = self.loaded.as_ref() != Some(&certificate);
+        if is_new {
+            *self.served.key.lock() = Some(Arc::new(load(&certificate)?));
+            self.loaded = Some(certificate);
+        }
+        Ok(is_new)
+    }
+
+    fn problem(&self, acme: &wire::Acme) -> Result<Option<String>, metadata::Error> {
+        if plan::suffices(acme, &self.wanted, clock::wall_ms()) {
+            return Ok(None);
+        }
+        let hosts = self.wanted.hosts.join(", ");
+        Ok(if self.metadata.view()?.cluster()?.feature_level < ACME_LEVEL {
+            Some(format!("the cluster cannot order a certificate for {hosts} yet: run flotillactl cluster upgrade"))
+        } else if !acme.failure.is_empty() {
+            let next = clock::rfc3339(acme.next_wall);
+            Some(format!("cannot obtain a certificate for {hosts}; the next attempt is at {next}: {}", acme.failure))
+        } else {
+            acme.certificate.is_none().then(|| format!("waiting for the first certificate for {hosts}"))
+        })
+    }
+}
+
+#[async_trait]
+impl Worker for Follower {
+    const NAME: &'static str = "certificate";
+    const SCOPE: Scope = Scope::EveryNode;
+
+    async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
+        Ok(Report { done: self.follow()?.into(), more: false })
+    }
+}

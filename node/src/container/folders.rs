@@ -1,0 +1,79 @@
+//! The folders that the registry writes to, and their owner.
+
+use super::rights::{Rights, USER};
+use crate::config::{Config, Driver, Net};
+use rustix::fs::{Access, AtFlags, CWD, accessat};
+use std::{
+    fs,
+    os::unix::fs::{MetadataExt as _, chown, lchown},
+    path::{Path, PathBuf},
+};
+
+pub(super) struct Folders {
+    /// The blob store, or else the data directory.
+    store: PathBuf,
+    data: PathBuf,
+    /// Folder of the public socket.
+    socket: Option<PathBuf>,
+}
+
+impl Folders {
+    pub(super) fn of(config: &Config) -> Self {
+        let store = match &config.storage.driver {
+            Driver::Filesystem(filesystem) => &filesystem.root_directory,
+            Driver::S3(_) => &config.data_dir,
+        };
+        let socket = Path::new(&config.http.addr).parent().filter(|_| config.http.net == Net::Unix);
+        Self { store: store.clone(), data: config.data_dir.clone(), socket: socket.map(Path::to_owned) }
+    }
+
+    /// True if the store has data of registry:2.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.store.join("docker/registry/v2").exists()
+    }
+
+    /// The first folder that this thread can neither make nor write to.
+    pub(super) fn unwritable(&self) -> Option<&PathBuf> {
+        let is_writable = |folder: &Path| {
+            fs::create_dir_all(folder).is_ok() && accessat(CWD, folder, Access::WRITE_OK, AtFlags::EACCESS).is_ok()
+        };
+        [&self.store, &self.data].into_iter().chain(&self.socket).find(|folder| !is_writable(folder))
+    }
+
+    /// Gives the folders to the user `flotilla`. Some network file systems refuse this, and others ignore it, so errors do not count.
+    pub(super) fn take_over(&self) {
+        for folder in [&self.store, &self.data] {
+            let is_made = Rights::User.with(|| fs::create_dir_all(folder).is_ok()) == Some(true);
+            if is_made || fs::create_dir_all(folder).is_ok() {
+                let _ = chown(folder, Some(USER), None);
+            }
+        }
+        let marker = self.store.join("flotilla.json");
+        give(&self.data, &marker);
+        // There can be millions of blobs, so they are only checked if another user wrote the marker of the store. Its own owner is
+        // changed last: an interrupted check is repeated.
+        let owner = |path: &Path| fs::metadata(path).ok().map(|file| file.uid());
+        if owner(&self.store) == Some(USER) && owner(&marker).is_some_and(|owner| owner != USER) {
+            eprintln!("entrypoint: giving all files in {} to user {USER}", self.store.display());
+            give(&self.store, &marker);
+            let _ = chown(&marker, Some(USER), None);
+        }
+    }
+}
+
+/// Gives all files below `root` except `last` to the user. Follows no links, and stays on one file system.
+fn give(root: &Path, last: &Path) {
+    let Ok(device) = fs::metadata(root).map(|root| root.dev()) else { return };
+    let mut folders = vec![root.to_owned()];
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
+            let (path, Ok(file)) = (entry.path(), entry.metadata()) else { continue };
+            if file.uid() != USER && path != last {
+                let _ = lchown(&path, Some(USER), None);
+            }
+            if file.is_dir() && file.dev() == device {
+                folders.push(path);
+            }
+        }
+    }
+}

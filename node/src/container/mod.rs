@@ -1,0 +1,15 @@
+//! What the container image needs besides a node: its entry point (`entry`), which chooses the user of the registry, and its
+//! health check (`ready`).
+
+mod entry;
+mod folders;
+mod ready;
+mod rights;
+
+pub use entry::enter;
+pub use ready::ready;
+
+/// Variables of this process, as the configuration reads them.
+fn env() -> impl Iterator<Item = (String, String)> {
+    std::env::vars_os().map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+}

@@ -1,0 +1,79 @@
+//! Metrics of the node as a whole. They are read at each scrape.
+
+use super::Node;
+use crate::{health::Health, lifecycle::Readiness, metadata::MetadataStore as _, raft::RaftStore};
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric as _},
+    metrics::{MetricType, gauge::ConstGauge},
+};
+use std::{fmt, sync::Arc};
+use tokio::sync::watch;
+
+/// Reads version, readiness, disk, peers and content of a node.
+pub(super) struct Metrics {
+    raft: Arc<RaftStore>,
+    readiness: watch::Receiver<Readiness>,
+    health: Health,
+}
+
+impl Metrics {
+    pub(super) fn of(node: &Node) -> Self {
+        Self { raft: node.raft.clone(), readiness: node.readiness.subscribe(), health: node.health.clone() }
+    }
+
+    fn state(&self) -> &'static str {
+        match *self.readiness.borrow() {
+            Readiness::Starting(_) => "starting",
+            Readiness::Ready if !self.health.is_out() => "ready",
+            Readiness::Degraded if !self.health.is_out() => "degraded",
+            _ => "unready",
+        }
+    }
+}
+
+impl fmt::Debug for Metrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Metrics")
+    }
+}
+
+impl Collector for Metrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let gauge = |value: u64| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
+        let mut family = |name, help, label: &str, values: &[(&str, u64)]| {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+            values.iter().try_for_each(|(text, value)| gauge(*value).encode(family.encode_family(&[(label, *text)])?))
+        };
+        family("flotilla_build_info", "1, with the version", "version", &[(env!("CARGO_PKG_VERSION"), 1)])?;
+        let now = self.state();
+        let states = ["starting", "ready", "degraded", "unready"].map(|state| (state, u64::from(state == now)));
+        family("flotilla_readiness", "1 for the state of this node", "state", &states)?;
+        // Before the node belongs to a cluster, there are no further values.
+        let cluster = self.raft.view().and_then(|view| view.cluster());
+        let (Some(vitals), Ok(cluster)) = (self.raft.vitals(), cluster) else { return Ok(()) };
+        let lags: Vec<_> = vitals.lags.iter().map(|(peer, lag)| (peer.as_str(), *lag)).collect();
+        family(
+            "flotilla_raft_peer_lag_entries",
+            "Entries that this node has applied, and a peer has not",
+            "peer",
+            &lags,
+        )?;
+        for (name, help, value) in [
+            ("flotilla_disk_free_bytes", "Room on the disk of the data directory", vitals.disk_free),
+            ("flotilla_disk_size_bytes", "Size of the disk of the data directory", vitals.disk_size),
+            ("flotilla_repositories", "Repositories", cluster.repositories),
+            ("flotilla_store_blobs", "Blobs in the store", cluster.blobs),
+            ("flotilla_store_bytes", "Bytes of the blobs in the store", cluster.blob_bytes),
+        ] {
+            gauge(value).encode(encoder.encode_descriptor(name, help, None, MetricType::Gauge)?)?;
+        }
+        let (name, help) = ("flotilla_raft_sync_seconds", "Time that a synced write of the log has lately taken");
+        ConstGauge::new(vitals.sync.as_secs_f64()).encode(encoder.encode_descriptor(
+            name,
+            help,
+            None,
+            MetricType::Gauge,
+        )?)
+    }
+}

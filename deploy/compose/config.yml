@@ -10,8 +10,13 @@ http:
   debug:
     addr: :5001
 storage:
-  filesystem:
-    rootdirectory: /var/lib/registry
+  s3:
+    bucket: registry
+    region: garage
+    regionendpoint: http://store:3900
+  # Clients do not reach this store.
+  redirect:
+    disable: true
   delete:
     enabled: true
 cluster:
@@ -22,6 +27,6 @@ cluster:
   peers: ["node1:7000", "node2:7000", "node3:7000"]
   bootstrapexpect: 3
   tls:
-    certificate: /etc/flotilla/tls/node.pem
-    key: /etc/flotilla/tls/node.key
-    ca: /etc/flotilla/tls/ca.pem
+    certificate: /secrets/node.pem
+    key: /secrets/node.key
+    ca: /secrets/ca.pem

@@ -1,0 +1,46 @@
+name: release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  package:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    # Its C library is the oldest that the programs run with.
+    container: rust:1.95.0-bookworm
+    steps:
+      - run: apt-get update && apt-get install -y --no-install-recommends apache2-utils busybox netcat-openbsd
+      - uses: actions/checkout@v4
+      - name: the tag names the version
+        run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - run: FLOTILLA_COMMIT=$(echo "$GITHUB_SHA" | cut -c1-7) bash deploy/package.sh dist
+      - uses: actions/upload-artifact@v4
+        with: {name: "${{ matrix.runner }}", path: dist}
+  publish:
+    needs: package
+    runs-on: ubuntu-24.04
+    permissions: {contents: write, packages: write}
+    env:
+      GH_TOKEN: ${{ github.token }}
+      IMAGE: ghcr.io/${{ github.repository }}
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/download-artifact@v4
+        with: {path: dist, merge-multiple: true}
+      - name: the image for both architectures
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          echo "$GH_TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
+          for arch in amd64 arm64; do
+            docker load --input "dist/flotilla-$version-image-$arch.tar"
+            docker tag "flotilla:$version" "$IMAGE:$version-$arch"
+            docker push "$IMAGE:$version-$arch"
+          done
+          docker buildx imagetools create --tag "$IMAGE:$version" "$IMAGE:$version-amd64" "$IMAGE:$version-arm64"
+      - run: helm package deploy/helm/flotilla --destination dist
+      - run: cd dist && sha256sum flotilla* >SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --notes "See CHANGELOG.md." dist/*

@@ -1,0 +1,36 @@
+{{- if and .Values.monitoring.rules (not .Values.monitoring.serviceMonitor) }}
+{{- fail "monitoring.rules needs monitoring.serviceMonitor" }}
+{{- end }}
+{{- if .Values.monitoring.serviceMonitor }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ include "flotilla.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "flotilla.selector" . | nindent 6 }}
+      app.kubernetes.io/component: peers
+  endpoints:
+    - {port: ops, path: {{ dig "http" "debug" "prometheus" "path" "/metrics" .Values.config | quote }}}
+{{- end }}
+{{- if .Values.monitoring.rules }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  name: {{ include "flotilla.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+{{- /* Each rule only counts for the series of this release's ServiceMonitor. */}}
+{{- $own := printf `label_replace(label_replace(vector(1), "namespace", %q, "", ""), "job", "%s-peers", "", "")` .Release.Namespace (include "flotilla.name" .) }}
+{{- $alerts := .Files.Get "files/alerts.yml" | fromYaml }}
+{{- range (first $alerts.groups).rules }}
+{{- $_ := set . "expr" (printf "(%s) and on (namespace, job) %s" .expr $own) }}
+{{- end }}
+spec: {{- toYaml $alerts | nindent 2 }}
+{{- end }}

@@ -1,0 +1,21 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "flotilla.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "flotilla.selector" . | nindent 6 }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 5000}]
+      from: {{ toJson .Values.networkPolicy.clients }}
+    - ports: [{port: 5001}]
+      from: {{ .Values.networkPolicy.monitoring | default (list (dict "podSelector" dict)) | toJson }}
+    - ports: [{port: 5100}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "flotilla.selector" . | nindent 14 }}
+{{- end }}

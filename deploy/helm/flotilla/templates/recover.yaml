@@ -1,0 +1,32 @@
+{{- if .Values.recover.pod }}
+{{- if not (regexMatch (print "^" (include "flotilla.name" .) "-[0-6]$") .Values.recover.pod) }}
+{{- fail (print "recover.pod must name a pod, like " (include "flotilla.name" .) "-0") }}
+{{- end }}
+apiVersion: batch/v1
+kind: Job
+# A Job cannot be changed, so each revision has its own.
+metadata:
+  name: {{ include "flotilla.name" . }}-recover-{{ .Release.Revision }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  backoffLimit: 0
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: {{ include "flotilla.name" . }}-recover}
+    spec:
+      restartPolicy: Never
+      {{- include "flotilla.pod" . | nindent 6 }}
+        - {name: data, persistentVolumeClaim: {claimName: data-{{ .Values.recover.pod }}}}
+      containers:
+        # Without arguments, the command changes nothing.
+        - command:
+            - sh
+            - -c
+            - while flotilla recover 2>&1 | grep -q 'in use by another process'; do sleep 1; done; exec flotilla recover "$@"
+            - sh
+          args: {{ toJson .Values.recover.arguments }}
+          {{- include "flotilla.container" . | nindent 10 }}
+            - {name: POD, value: {{ .Values.recover.pod }}}
+            {{- include "flotilla.advertise" . | nindent 12 }}
+{{- end }}

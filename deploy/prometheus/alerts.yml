@@ -1,0 +1,99 @@
+# Alerts for Flotilla (docs/monitoring.md). The nodes of one cluster must have the same labels `job` and `namespace`.
+groups:
+  - name: flotilla
+    rules:
+      - alert: FlotillaDown
+        expr: >-
+          count by (namespace, job) (max_over_time(flotilla_build_info[1d])) unless count by (namespace, job) (flotilla_build_info)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No node of the registry answers Prometheus.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotilladown
+      - alert: FlotillaNoQuorum
+        expr: >-
+          max by (namespace, job) (flotilla_readiness{state="ready"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No node is ready, so pushes and pulls by tag fail.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/lost-quorum.md
+      - alert: FlotillaStoreFails
+        expr: >-
+          sum by (namespace, job) (rate(flotilla_blobstore_operation_seconds_count{result=~"unavailable|full|refused"}[2m]))
+          / sum by (namespace, job) (rate(flotilla_blobstore_operation_seconds_count{operation!="presign"}[2m])) > 0.25
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: More than a quarter of the calls to the blob store fail.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillastorefails
+      - alert: FlotillaRequestsFail
+        expr: >-
+          sum by (namespace, job) (rate(flotilla_http_requests_total{code=~"5..", endpoint!="probe"}[5m]))
+          / sum by (namespace, job) (rate(flotilla_http_requests_total{endpoint!="probe"}[5m])) > 0.05
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: More than 5 % of the requests fail.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillarequestsfail
+      - alert: FlotillaNodeDown
+        expr: >-
+          (max by (namespace, job) (flotilla_raft_members_silent) > 0
+          or max by (namespace, job) (flotilla_raft_voters_wanted) > sum by (namespace, job) (flotilla_readiness{state="ready"}))
+          unless max by (namespace, job) (flotilla_readiness{state="ready"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node does not answer, or is not ready. One more failure may stop the registry.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/replace-node.md
+      - alert: FlotillaDiskFull
+        expr: >-
+          flotilla_disk_free_bytes / flotilla_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Less than 10 % of the disk of a node is free.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/full-disk.md
+      - alert: FlotillaArchiveOutdated
+        expr: >-
+          time() - max by (namespace, job) (flotilla_backup_complete_timestamp_seconds) > 60
+          and (max by (namespace, job) (flotilla_backup_complete_timestamp_seconds) > 0 or max by (namespace, job) (flotilla_backup_failures_total) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive of the metadata is behind, so a restore would lose pushes.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillaarchiveoutdated
+      - alert: FlotillaBlobsDamaged
+        expr: >-
+          max by (namespace, job) (flotilla_gc_suspect_blobs) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Blobs are missing or damaged in the store.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillablobsdamaged
+      - alert: FlotillaCollectionPaused
+        expr: >-
+          max by (namespace, job) (flotilla_gc_paused) == 1
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: Garbage collection has been paused for a day.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/gc.md#when-collection-is-paused
+      - alert: FlotillaCertificateMissing
+        expr: >-
+          max by (namespace, job) (flotilla_http_tls_certificate_expiry_timestamp_seconds) == 0
+          unless max by (namespace, job) (flotilla_readiness{state="ready"}) == 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The registry has no certificate from Let's Encrypt, so clients cannot connect.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/lets-encrypt.md#problems
+      - alert: FlotillaCertificateExpires
+        expr: >-
+          min by (namespace, job, instance) ({__name__=~"flotilla_(http|cluster)_tls_certificate_expiry_timestamp_seconds"} > 0)
+          < time() + 14 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate expires in less than 14 days.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/certificates.md

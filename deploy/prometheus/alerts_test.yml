@@ -1,0 +1,125 @@
+# For `promtool test rules`. Each alert fires for the job `fires`, and just does not for the others.
+rule_files: [alerts.yml]
+tests:
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_build_info{job="fires"}', values: 1 1 stale}
+      - {series: 'flotilla_build_info{job="nearly"}', values: 1 1 1 1 stale}
+      - {series: 'flotilla_build_info{job="one-left", instance="a"}', values: 1 stale}
+      - {series: 'flotilla_build_info{job="one-left", instance="b"}', values: 1+0x5}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaDown", alertstate="firing"}
+        eval_time: 5m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaDown", alertstate="firing", severity="critical", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_readiness{job="fires", state="ready"}', values: 1 1 0 0 0}
+      - {series: 'flotilla_readiness{job="nearly", state="ready"}', values: 1 1 1 0 0}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaNoQuorum", alertstate="firing"}
+        eval_time: 4m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaNoQuorum", alertstate="firing", severity="critical", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_blobstore_operation_seconds_count{job="fires", result="unavailable"}', values: 0+26x6}
+      - {series: 'flotilla_blobstore_operation_seconds_count{job="fires", result="ok"}', values: 0+74x6}
+      - {series: 'flotilla_blobstore_operation_seconds_count{job="nearly", result="refused"}', values: 0+24x6}
+      - {series: 'flotilla_blobstore_operation_seconds_count{job="nearly", result="notfound"}', values: 0+76x6}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaStoreFails", alertstate="firing"}
+        eval_time: 6m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaStoreFails", alertstate="firing", severity="critical", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_http_requests_total{job="fires", code="503"}', values: 0+6x15}
+      - {series: 'flotilla_http_requests_total{job="fires", code="200"}', values: 0+94x15}
+      - {series: 'flotilla_http_requests_total{job="nearly", code="500"}', values: 0+4x15}
+      - {series: 'flotilla_http_requests_total{job="nearly", code="404"}', values: 0+96x15}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaRequestsFail", alertstate="firing"}
+        eval_time: 15m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaRequestsFail", alertstate="firing", severity="critical", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_raft_members_silent{job="fires"}', values: 0 1+0x5}
+      - {series: 'flotilla_raft_members_silent{job="nearly"}', values: 0 0 1+0x4}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaNodeDown", alertstate="firing"}
+        eval_time: 6m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaNodeDown", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_raft_voters_wanted{job="fires"}', values: 2+0x6}
+      - {series: 'flotilla_readiness{job="fires", state="ready", instance="other"}', values: 1+0x6}
+      - {series: 'flotilla_raft_members_silent{job="no-quorum"}', values: 2+0x6}
+      - {series: 'flotilla_readiness{job="no-quorum", state="ready"}', values: 0+0x6}
+      - {series: 'flotilla_readiness{job="fires", state="ready"}', values: 1 0+0x5}
+      - {series: 'flotilla_raft_voters_wanted{job="nearly"}', values: 2+0x6}
+      - {series: 'flotilla_readiness{job="nearly", state="ready", instance="other"}', values: 1+0x6}
+      - {series: 'flotilla_readiness{job="nearly", state="ready"}', values: 0 0 0 1 0 0 0}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaNodeDown", alertstate="firing"}
+        eval_time: 6m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaNodeDown", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_disk_free_bytes{job="fires"}', values: 9+0x5}
+      - {series: 'flotilla_disk_size_bytes{job="fires"}', values: 100+0x5}
+      - {series: 'flotilla_disk_free_bytes{job="nearly"}', values: 11+0x5}
+      - {series: 'flotilla_disk_size_bytes{job="nearly"}', values: 100+0x5}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaDiskFull", alertstate="firing"}
+        eval_time: 5m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaDiskFull", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_complete_timestamp_seconds{job="fires"}', values: 60+0x8}
+      - {series: 'flotilla_backup_complete_timestamp_seconds{job="nearly"}', values: 120+0x8}
+      - {series: 'flotilla_backup_complete_timestamp_seconds{job="backup-is-off"}', values: 0+0x8}
+      - {series: 'flotilla_backup_failures_total{job="backup-is-off"}', values: 0+0x8}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaArchiveOutdated", alertstate="firing"}
+        eval_time: 8m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaArchiveOutdated", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_backup_complete_timestamp_seconds{job="fires"}', values: 0+0x8}
+      - {series: 'flotilla_backup_failures_total{job="fires"}', values: 0+5x8}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaArchiveOutdated", alertstate="firing"}
+        eval_time: 8m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaArchiveOutdated", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_gc_suspect_blobs{job="fires"}', values: 1+0x15}
+      - {series: 'flotilla_gc_suspect_blobs{job="nearly"}', values: 1+0x14 0}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaBlobsDamaged", alertstate="firing"}
+        eval_time: 15m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaBlobsDamaged", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 4m
+    input_series:
+      - {series: 'flotilla_gc_paused{job="fires"}', values: 1+0x360}
+      - {series: 'flotilla_gc_paused{job="nearly"}', values: 0 1+0x359}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaCollectionPaused", alertstate="firing"}
+        eval_time: 1d
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaCollectionPaused", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="fires"}', values: 1200000+0x60}
+      - {series: 'flotilla_cluster_tls_certificate_expiry_timestamp_seconds{job="fires"}', values: 9000000+0x60}
+      - {series: 'flotilla_cluster_tls_certificate_expiry_timestamp_seconds{job="nearly"}', values: 1220000+0x60}
+      - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="not-issued-yet"}', values: 0+0x60}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaCertificateExpires", alertstate="firing"}
+        eval_time: 1h
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaCertificateExpires", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="fires"}', values: 0+0x15}
+      - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="nearly"}', values: 0+0x14 9000000}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaCertificateMissing", alertstate="firing"}
+        eval_time: 15m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaCertificateMissing", alertstate="firing", severity="critical", job="fires"}', value: 1}]

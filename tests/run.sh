@@ -5,9 +5,9 @@
 #   tests/run.sh quick            format, lints, the fast unit tests, and one story on three nodes
 #   tests/run.sh test NAME        the unit tests whose names contain NAME
 #   tests/run.sh it NAME          the integration tests whose names contain NAME
-#   tests/run.sh deep [STAGE...]  the long forms, before a release; takes hours. Its further stages are releases (upgrades from
-#                                 each release), fuzz (ten minutes for each target), and timing, compare, gc and costs, which
-#                                 need the machine for themselves. It also tries SeaweedFS
+#   tests/run.sh deep [STAGE...]  the long forms, before a release; takes hours. Its further stages are deployments (Kubernetes
+#                                 and alerts), releases (upgrades from each release), fuzz (ten minutes for each target), and
+#                                 timing, compare, gc and costs, which need the machine for themselves. It also tries SeaweedFS
 #
 # quick, test and it use an incremental, lightly optimised build.
 #
@@ -28,9 +28,11 @@ ORAS_VERSION=0.2.43
 AXE_VERSION=4.11.0
 MINIO_VERSION=2025.01.20.14.49.07
 SEAWEEDFS_VERSION=4.18
+KUBERNETES_VERSION=1.34.3
 PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap docker-registry apache2-utils wrk iproute2
     iptables jq openssl curl procps libfaketime libeatmydata1 python3-minimal python3-venv rsyslog chromium chromium-driver nginx
-    fonts-liberation bindfs)
+    fonts-liberation bindfs binutils busybox ca-certificates containernetworking-plugins docker-compose netcat-openbsd
+    pebble prometheus)
 command -v npm >/dev/null || PACKAGES+=(npm)
 STAGES=(install fmt clippy targets deny doc build unit stores integration)
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
@@ -38,7 +40,7 @@ packages=(--workspace) # a single package would select other features, and compi
 case ${1:-} in
 deep)
     shift
-    STAGES+=(releases fuzz timing compare gc costs)
+    STAGES+=(deployments releases fuzz timing compare gc costs)
     export FLOTILLA_STORES=${FLOTILLA_STORES:-minio seaweedfs}
     export FLOTILLA_LAYER_MIB=${FLOTILLA_LAYER_MIB:-1024} FLOTILLA_CHURN_SECONDS=${FLOTILLA_CHURN_SECONDS:-1800}
     export FLOTILLA_PULLS=${FLOTILLA_PULLS:-1000} FLOTILLA_EVENT_KILLS=${FLOTILLA_EVENT_KILLS:-20}
@@ -62,6 +64,7 @@ export FLOTILLA_GARAGE=${FLOTILLA_GARAGE:-$FLOTILLA_CACHE/garage-$GARAGE_VERSION
 export FLOTILLA_MINIO=${FLOTILLA_MINIO:-$FLOTILLA_CACHE/minio-server-$MINIO_VERSION/bin/minio}
 export FLOTILLA_SEAWEEDFS=${FLOTILLA_SEAWEEDFS:-$FLOTILLA_CACHE/seaweedfs-$SEAWEEDFS_VERSION/bin/weed}
 export FLOTILLA_STORES=${FLOTILLA_STORES:-minio}
+export FLOTILLA_KUBERNETES=${FLOTILLA_KUBERNETES:-$FLOTILLA_CACHE/kubernetes-$KUBERNETES_VERSION/bin}
 export FLOTILLA_ORAS=${FLOTILLA_ORAS:-$FLOTILLA_CACHE/oras-$ORAS_VERSION/bin/python}
 export FLOTILLA_AXE=${FLOTILLA_AXE:-$FLOTILLA_CACHE/axe-core-$AXE_VERSION/package/axe.min.js}
 export AWS_EC2_METADATA_DISABLED=true
@@ -103,12 +106,12 @@ stage() {
     echo "<== $name: $result in $((SECONDS - start)) s"
 }
 
-# conda_install PACKAGE VERSION: conda-forge's build of a program, in the cache.
+# conda_install PACKAGE VERSION [PACKAGE==VERSION...]: conda-forge's build of a program, in the cache.
 conda_install() {
     local root=$FLOTILLA_CACHE/$1-$2
     [ -d "$root/bin" ] && return 0
     command -v micromamba >/dev/null || return 1
-    micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge "$1==$2" && return 0
+    micromamba create --quiet --yes --prefix "$root" --override-channels --channel conda-forge "$1==$2" "${@:3}" && return 0
     rm -rf "$root"
     return 1
 }
@@ -169,6 +172,8 @@ stage_install() {
     fi
     install_tool garage "$GARAGE_VERSION" || skip garage "it could not be built: tests on S3 are skipped"
     conda_install minio-server "$MINIO_VERSION" || skip minio "it needs micromamba: its tests are skipped"
+    conda_install kubernetes "$KUBERNETES_VERSION" etcd==3.4.16 coredns==1.8.4 kubernetes-helm==4.2.0 ||
+        skip kubernetes "it needs micromamba: the tests of the chart are skipped"
     if [[ $FLOTILLA_STORES = *seaweedfs* ]]; then
         conda_install seaweedfs "$SEAWEEDFS_VERSION" || skip seaweedfs "it needs micromamba: its tests are skipped"
     fi
@@ -300,6 +305,8 @@ stage_it() {
 }
 
 stage_story() { wanted=linearizable:: stage_it; }
+
+stage_deployments() { FLOTILLA_WHOLE=1 run_tests --profile deployments --test it; }
 
 stage_timing() { FLOTILLA_TIMING=1 run_tests --profile timing --test it; }
 

@@ -1,6 +1,10 @@
 //! The container image, built from its Dockerfile and used with compose files and commands from guides for registry:2. It has the
 //! name of that image here.
 
+use crate::{
+    deploy::{IMAGE_PARTS, VERSION, package},
+    faults::can,
+};
 use anyhow::{Context, Result};
 use flotilla_tests::{
     authority::Authority,
@@ -50,7 +54,7 @@ services:
     ports: ["5000:5000"]
     volumes: ["./folder:/var/lib/registry"]
     healthcheck:
-      test: ["CMD", "wget", "--no-verbose", "--tries=1", "--spider", "http://localhost:5000/v2/"]
+      test: ["CMD", "wget", "--no-verbose", "--tries=1", "--timeout=5", "--spider", "http://localhost:5000/v2/"]
   volume:
     command: serve /etc/docker/registry/config.yml
     environment: {REGISTRY_STORAGE_DELETE_ENABLED: "true"}
@@ -62,7 +66,7 @@ services:
     environment: ["REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY=/data/images"]
     volumes: ["./data:/data"]
     healthcheck:
-      test: ["CMD-SHELL", "wget -q -O - http://localhost:5000/v2/_catalog | grep repositories"]
+      test: ["CMD-SHELL", "wget -q -T 5 -O - http://localhost:5000/v2/_catalog | grep repositories"]
   user:
     user: "1000:1000"
     volumes: ["./user:/var/lib/registry"]
@@ -105,23 +109,28 @@ services:
     volumes: ["./config.yml:/etc/distribution/config.yml:ro"]
 "#;
 
-/// Pushes a blob, inside a container, at the address that answers.
+/// Pushes a blob to the container `$name`, at the address that answers.
 const PUSH: &str = "
 for url in localhost:5000 localhost:8080/registry https://testuser:testpassword@localhost \
-    \"--unix-socket /run/registry/http.sock localhost\"; do
-    curl -fsSk --data-binary abc -H content-type:application/octet-stream \\
+    '--unix-socket run/http.sock localhost'; do
+    nsenter --net --target $(docker inspect --format '{{.State.Pid}}' $name) \
+        curl -fsSk --noproxy '*' --data-binary abc -H content-type:application/octet-stream \
         $url/v2/team/app/blobs/uploads/?digest=sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad && exit
 done
 exit 1
 ";
 
 /// Commands that must succeed while the services run.
-const COMMANDS: [&str; 6] = [
+const COMMANDS: [&str; 10] = [
     "docker run --rm registry:2 --version | grep registry",
     "docker run --rm --entrypoint cat registry:2 /etc/docker/registry/config.yml | grep rootdirectory",
     "docker exec folder bin/registry garbage-collect /etc/docker/registry/config.yml | grep 'blobs marked'",
     "docker exec folder grep 'Uid:.10001' /proc/1/status",
-    "docker exec tls curl -sk https://localhost/v2/ | grep UNAUTHORIZED",
+    "docker exec tls grep 'CapEff:.0000000000000402' /proc/1/status",
+    "docker exec folder sh -c 'curl -s localhost:5000/nothing && ! curl -fs localhost:5000/nothing'",
+    "docker exec folder sh -c 'wget -qT3 -O- localhost:5000/v2/ && curl -sI localhost:5000/v2/' | grep 'HTTP/1.1 200'",
+    "docker exec tls wget --no-check-certificate --spider https://localhost/",
+    "docker run --rm registry:2 ready 2>&1 | grep 'does not answer'",
     // A folder of root, and a user who cannot write there.
     "docker run --rm --user 1000 -v $PWD/new:/var/lib/registry registry:2 2>&1 | grep 'chown -R 1000'",
 ];
@@ -142,7 +151,7 @@ impl Place {
         run(&mut command, LIMIT).await
     }
 
-    /// Builds the image. Its base images cannot be pulled here. Debian's root file system takes their place, with a `cargo` that
+    /// Builds the image. Its builder cannot be pulled here. Debian's root file system takes its place, with a `cargo` that
     /// copies the binaries of this workspace. Returns the reason if this machine cannot do it.
     async fn build(&self) -> Result<Option<String>> {
         let rootfs = match debian_rootfs().await? {
@@ -150,8 +159,8 @@ impl Place {
             Err(why) => return Ok(Some(why)),
         };
         let dockerfile = std::fs::read_to_string(format!("{REPOSITORY}/deploy/compose/Dockerfile"))?;
-        let mut bases = dockerfile.lines().filter_map(|line| line.strip_prefix("FROM ")?.split(' ').next());
-        let (rust, debian) = bases.next().zip(bases.next()).context("the image has two stages")?;
+        let rust = dockerfile.lines().find_map(|line| line.strip_prefix("FROM ")?.split(' ').next());
+        let (rust, debian) = (rust.context("the image has a base")?, "debian");
         self.sh(&format!("docker import {} rootfs", rootfs.display())).await?;
         let update = "FROM rootfs\\nRUN apt-get -o APT::Update::Error-Mode=any update\\n";
         if let Err(error) = self.sh(&format!("printf '{update}' | docker build --network host -t {debian} -")).await {
@@ -172,6 +181,21 @@ impl Place {
         );
         self.sh(&script).await?;
         Ok(None)
+    }
+
+    /// Checks that `deploy/package.sh` makes an image with the same settings, and that little is added to the programs.
+    async fn equals_the_packaged_image(&self) -> Result<()> {
+        self.sh(&format!("docker load --input {}", package(self.dir.path(), "image").await.display())).await?;
+        let format = "{{json .Config.Env}} {{.Config.Volumes}} {{.Config.ExposedPorts}} {{json .Config.Healthcheck}} \
+                      {{.Config.Entrypoint}} {{.Config.Cmd}} {{.Config.User}}";
+        let settings = async |image: &str| self.sh(&format!("docker inspect --format '{format}' {image}")).await;
+        assert_eq!(settings("registry:2").await?, settings(&format!("flotilla:{VERSION}")).await?);
+        // The programs of the tests are larger than those of a release.
+        let added = self
+            .sh("echo $(($(docker inspect --format '{{.Size}}' registry:2) - $(cat builder/flotilla* | wc -c)))")
+            .await?;
+        assert!(added.trim().parse::<u64>()? < 6_000_000, "{added}");
+        Ok(())
     }
 
     /// Starts the services of the compose file, and returns their names.
@@ -238,11 +262,15 @@ fn items(value: &Value) -> Vec<String> {
 #[tokio::test]
 async fn guides_for_registry_2_work_with_the_image() {
     let test = "guides_for_registry_2_work_with_the_image";
+    if !can(test, &[&IMAGE_PARTS[..], &["curl", "nsenter"]].concat()) {
+        return;
+    }
     let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
     let place = Place { engine, dir: TempDir::new().unwrap() };
     if let Some(why) = place.build().await.unwrap() {
         return skip(test, &why);
     }
+    place.equals_the_packaged_image().await.unwrap();
     let authority = Authority::new().unwrap();
     for file in ["tls.crt", "tls.key"] {
         std::fs::copy(authority.file(file), place.dir.path().join(file)).unwrap();
@@ -252,7 +280,7 @@ async fn guides_for_registry_2_work_with_the_image() {
     let services = place.up().await.unwrap();
     for name in &services {
         place.healthy(name).await.unwrap();
-        place.sh(&format!("docker exec {name} sh -c '{PUSH}'")).await.unwrap();
+        place.sh(&format!("name={name}{PUSH}")).await.unwrap();
     }
     for command in COMMANDS {
         place.sh(command).await.unwrap();

@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on panics, and so do its helpers")]
 
 mod accidents;
+mod alerts;
 mod audit;
 mod auth_docs;
 mod backup;
@@ -16,8 +17,10 @@ mod connections;
 mod costs;
 mod crash;
 mod cross_client;
+mod deploy;
 mod dev;
 mod differential;
+mod elastic;
 mod events;
 mod external_tokens;
 mod failover;
@@ -28,6 +31,7 @@ mod files;
 mod guides;
 mod hostile;
 mod image;
+mod lets_encrypt;
 mod lifecycle;
 mod linearizable;
 mod load;
@@ -55,6 +59,7 @@ mod scrub;
 mod stores;
 mod tls;
 mod tokens;
+mod traces;
 mod web;
 mod writes_once;
 

@@ -1,7 +1,7 @@
 //! Runs the commands of each page in `docs/runbooks` on a real cluster, and checks that they print what the page shows.
 
 mod machines;
-mod page;
+pub mod page;
 
 use crate::faults::{Disks, can, fill};
 use flotilla_tests::{

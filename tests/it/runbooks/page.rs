@@ -51,7 +51,8 @@ impl Step {
     /// True if the command only shows something: the reader repeats it until it prints what the page shows.
     pub fn is_question(&self) -> bool {
         let questions = ["flotillactl status", "flotillactl node list", "flotillactl gc status", "du "];
-        questions.iter().any(|question| self.command.starts_with(question)) || self.command.ends_with("--dry-run")
+        let command = self.command.rsplit(" -- ").next().unwrap_or_default();
+        questions.iter().any(|question| command.starts_with(question)) || self.command.ends_with("--dry-run")
     }
 }
 

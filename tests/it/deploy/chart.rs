@@ -1,0 +1,98 @@
+//! What the Helm chart renders.
+
+use super::{DEPLOY, VERSION, kube};
+use anyhow::Result;
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use flotilla_tests::{cluster::server, process::run, skip};
+use serde::Deserialize as _;
+use serde_json::Value;
+use std::{fs, path::Path, process::Command, time::Duration};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const BUCKET: &str = "config: {storage: {s3: {bucket: images, region: eu-central-1}}}";
+
+/// The objects for these values.
+async fn render(helm: &Path, dir: &Path, values: &str) -> Result<Vec<Value>> {
+    fs::write(dir.join("values.yml"), values)?;
+    let mut command = Command::new(helm);
+    command.args(["template", "images", &format!("{DEPLOY}/helm/flotilla"), "--namespace", "tools", "--values"]);
+    let text = run(command.arg(dir.join("values.yml")), LIMIT).await?;
+    serde_yaml_ng::Deserializer::from_str(&text).map(|document| Ok(Value::deserialize(document)?)).collect()
+}
+
+fn pod(objects: &[Value]) -> &Value {
+    &objects.iter().find(|object| object["kind"] == "StatefulSet").unwrap()["spec"]["template"]
+}
+
+#[tokio::test]
+async fn config_check_accepts_what_the_chart_renders() {
+    let Some(helm) = kube::programs().map(|bin| bin.join("helm")) else {
+        return skip("chart", "helm is not installed");
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let root = dir.path().display();
+    fs::write(dir.path().join("htpasswd"), "").unwrap();
+    let everything = format!(
+        "replicas: 5\nantiAffinity: required\nfileSecrets: [users]\nenvSecrets: [keys]\nenv: {{A: 1000000, B: 'a: b'}}
+ingress: {{host: images.example, tlsSecret: web}}\nnetworkPolicy: {{enabled: true}}
+monitoring: {{serviceMonitor: true, rules: true, labels: {{release: prometheus}}}}
+config:
+  storage: {{s3: {{bucket: images, regionendpoint: 'http://minio.tools.svc:9000'}}, delete: {{enabled: true}}}}
+  auth: {{htpasswd: {{realm: images, path: {root}/htpasswd}}}}
+  http: {{draintimeout: 1h}}
+  limits: {{connections: 1000000}}"
+    );
+    let ordered = "replicas: 1\nconfig: {storage: {s3: {bucket: b, region: r}}, http: {tls: {letsencrypt: {hosts: [a.example]}}}}";
+    let cache = "config: {proxy: {remoteurl: 'https://upstream.example'}, log: {level: warn}}";
+    for (values, kinds, line, grace) in [
+        ("{}", 4, "rootdirectory: /var/lib/registry", 660),
+        (cache, 4, "level: warn", 660),
+        (BUCKET, 6, "bootstrapexpect: 3", 660),
+        (ordered, 5, "a.example", 660),
+        (&everything, 10, "disable: true", 3_660),
+    ] {
+        let objects = render(&helm, dir.path(), values).await.unwrap();
+        assert_eq!(objects.len(), kinds, "{values}");
+        for (name, text) in objects.iter().filter_map(|object| object["data"].as_object()).flatten() {
+            let text = String::from_utf8(BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap()).unwrap();
+            fs::write(dir.path().join(name), text.replace("/etc/flotilla/cluster", &root.to_string())).unwrap();
+        }
+        let (spec, mut check) = (&pod(&objects)["spec"], Command::new(server()));
+        assert_eq!(spec["terminationGracePeriodSeconds"], grace);
+        assert!(spec["containers"][0]["image"].as_str().unwrap().ends_with(VERSION));
+        for variable in spec["containers"][0]["env"].as_array().unwrap() {
+            let value = variable["value"].as_str().unwrap_or_default().replace("$(POD)", "images-flotilla-0");
+            check.env(variable["name"].as_str().unwrap(), value);
+        }
+        let page = run(
+            check.args(["config", "check"]).env("REGISTRY_CONFIGURATION_PATH", dir.path().join("config.yml")),
+            LIMIT,
+        )
+        .await
+        .unwrap();
+        assert!(page.contains(line) && !page.contains("# warning: cluster"), "{page}");
+    }
+}
+
+#[tokio::test]
+async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configuration() {
+    let Some(helm) = kube::programs().map(|bin| bin.join("helm")) else {
+        return skip("chart", "helm is not installed");
+    };
+    let dir = tempfile::tempdir().unwrap();
+    for (values, reason) in [
+        ("replicas: 3", "needs a bucket"),
+        ("replicaCount: 3", "replicaCount"),
+        ("config: {http: {addr: ':443'}}", "the chart sets http.addr"),
+        ("config: {storage: {s3: {region: r}}}", "needs a bucket"),
+        ("recover: {pod: other-0}", "must name a pod"),
+    ] {
+        let refused = render(&helm, dir.path(), values).await.unwrap_err().to_string();
+        assert!(refused.contains(reason), "{refused}");
+    }
+    let mut pods = Vec::new();
+    for values in [BUCKET.to_owned(), format!("{BUCKET}\nreplicas: 5"), BUCKET.replace("images", "other")] {
+        pods.push(pod(&render(&helm, dir.path(), &values).await.unwrap()).clone());
+    }
+    assert!(pods[0] == pods[1] && pods[0] != pods[2]);
+}

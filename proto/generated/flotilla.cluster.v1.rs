@@ -310,6 +310,9 @@ pub struct CompareResponse {
     /// True if this node serves nothing until the blob store answers, a majority decides, or an operator does.
     #[prost(bool, tag = "23")]
     pub is_held: bool,
+    /// True if `is_fit` is false only because this node is about to stop.
+    #[prost(bool, tag = "24")]
+    pub is_leaving: bool,
 }
 /// `operations` are encoded `metadata.Operation`s. The outcomes are encoded `metadata.Outcome`s, in the same order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -62,3 +62,25 @@ async fn an_empty_node_says_that_the_cluster_has_no_majority() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn two_of_five_leave_while_a_third_is_down() {
+    let mut cluster = Cluster::builder().nodes(5).cluster_section("  voters: auto\n").start().await.unwrap();
+    has(&cluster, 5, 5).await;
+    cluster.nodes[1].kill();
+    let [.., fourth, fifth] = &mut cluster.nodes[..] else { unreachable!() };
+    tokio::try_join!(fourth.stop(), fifth.stop()).unwrap();
+    has(&cluster, 5, 3).await;
+    cluster.nodes[0].client().push_image("team/app", "v1", "two of three").await.unwrap();
+}
+
+#[tokio::test]
+async fn the_follower_of_a_leader_without_a_majority_says_so() {
+    let mut cluster = Cluster::builder().nodes(5).start().await.unwrap();
+    let leader = cluster.leader().await;
+    (2..5).for_each(|step| cluster.nodes[(leader + step) % 5].kill());
+    wait_for("the reason", LIMIT, || async {
+        cluster.nodes[(leader + 1) % 5].ask(&["status"]).await.starts_with("problem: no majority").then_some(())
+    })
+    .await;
+}

@@ -84,7 +84,13 @@ impl Follower {
             Some(format!("the cluster cannot order a certificate for {hosts} yet: run flotillactl cluster upgrade"))
         } else if !acme.failure.is_empty() {
             let next = clock::rfc3339(acme.next_wall);
-            Some(format!("cannot obtain a certificate for {hosts}; the next attempt is at {next}: {}", acme.failure))
+            let has_expired =
+                acme.certificate.as_ref().and_then(validity).is_some_and(|time| time.end < clock::wall_ms());
+            let state = if has_expired { "the certificate has expired, and clients refuse it: " } else { "" };
+            Some(format!(
+                "{state}cannot obtain a certificate for {hosts}; the next attempt is at {next}: {}",
+                acme.failure
+            ))
         } else {
             acme.certificate.is_none().then(|| format!("waiting for the first certificate for {hosts}"))
         })

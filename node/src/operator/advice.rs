@@ -95,7 +95,7 @@ fn silent_voter(status: &Status, dead_after: Option<Duration>) -> Option<String>
     let (member, text) = silent(status, true)?;
     Some(match (spare(status), dead_after) {
         (None, _) if status.voters_wanted > 3 => format!(
-            "{text}; no other node can take its seat: add one, or run flotillactl cluster voters {}",
+            "{text}; no other node can take its seat: add one, or lower the number (flotillactl cluster voters {}, or cluster.voters)",
             status.voters_wanted - 2
         ),
         (None, _) => format!("{text}; no other node can take its seat: add one"),

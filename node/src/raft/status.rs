@@ -111,6 +111,7 @@ pub async fn answer(
     let position = opened.state.position()?;
     let (disk_free, disk_size) = parts.map(|parts| parts.replica.disk.space()).unwrap_or_default();
     let role = parts.map(|parts| parts.replica.raft.server_metrics().borrow_watched().state);
+    let (works, is_leaving) = (parts.is_some_and(|parts| parts.replica.is_fit()), host.leaving.is_cancelled());
     Ok(wire::CompareResponse {
         vote: vote.as_ref().map(vote_to_wire),
         committed: committed.last.as_ref().map(log_id_to_wire),
@@ -120,7 +121,8 @@ pub async fn answer(
         // A node that has just started has not tried to reach others yet.
         reaches_you: parts
             .is_none_or(|parts| parts.replica.elapsed() < LATELY || parts.replica.agreement.reaches(asker)),
-        is_fit: parts.is_some_and(|parts| parts.replica.is_fit()) && !host.leaving.is_cancelled(),
+        is_fit: works && !is_leaving,
+        is_leaving: works && is_leaving,
         serves: parts.is_some_and(|parts| parts.barrier.fresh_age().is_some_and(|age| age < LATELY)),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         applied: position.applied.map_or(0, |id| id.index),

@@ -272,6 +272,9 @@ impl Task {
         let ago: BTreeMap<_, _> = ago.chain([(me, Some(Duration::ZERO))]).collect();
         self.silent = seats::count_silence(&self.silent, &voters, passed, replica.options.review * 2, &ago);
         let unfit = heard.iter().filter(|(_, last)| last.as_ref().is_some_and(|(_, answer)| !answer.is_fit));
+        let is_elastic = self.declared() == Some(Voters::Auto);
+        let leaving =
+            heard.iter().filter(|(_, last)| is_elastic && last.as_ref().is_some_and(|(_, answer)| answer.is_leaving));
 
         let last = metrics.last_log_index.unwrap_or(0);
         let matching = |id: u64| {
@@ -303,7 +306,8 @@ impl Task {
             unfit: unfit.map(|(id, _)| *id).collect(),
             dead_after: self.cluster.as_ref().and_then(|cluster| cluster.dead_after),
             forget_after: self.cluster.as_ref().and_then(|cluster| cluster.forget_after),
-            is_elastic: self.declared() == Some(Voters::Auto),
+            is_elastic,
+            leaving: leaving.map(|(id, _)| *id).collect(),
             voters,
             addresses,
         };

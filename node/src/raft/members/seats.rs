@@ -37,6 +37,8 @@ pub struct Facts {
     pub silent: BTreeMap<u64, Duration>,
     /// Members whose disk is full or does not respond, or that are about to stop.
     pub unfit: BTreeSet<u64>,
+    /// Unfit members whose disk works: they are about to stop. Empty unless `is_elastic`.
+    pub leaving: BTreeSet<u64>,
     /// Time after which a silent voter loses its seat; `None` if it keeps it.
     pub dead_after: Option<Duration>,
     /// Time after which a silent learner is removed; `None` if it stays.
@@ -68,10 +70,10 @@ impl Facts {
         !self.silent.contains_key(&id) && !self.unfit.contains(&id)
     }
 
-    /// The other voter that has been silent for the longest time. If all answer, one whose disk fails, or that with the highest id.
+    /// The other voter that is leaving, or else has been silent for the longest time. If all answer, one whose disk fails, or that with the highest id.
     fn weakest(&self) -> Option<u64> {
         let others = self.voters.iter().copied().filter(|id| *id != self.me);
-        others.max_by_key(|id| (self.silent.get(id).copied(), self.unfit.contains(id), *id))
+        others.max_by_key(|id| (self.leaving.contains(id), self.silent.get(id).copied(), self.unfit.contains(id), *id))
     }
 
     fn is_dead(&self, id: u64) -> bool {
@@ -109,7 +111,8 @@ impl Facts {
         }
         // If most voters are unfit already, replacing them one by one is a way out. Removing one is not: it may be the one that
         // still accepts entries.
-        let fit = |voters: &BTreeSet<u64>| voters.iter().filter(|id| self.is_fit(**id)).count();
+        let writes = |id: u64| self.is_fit(id) || self.leaving.contains(&id) && !self.silent.contains_key(&id);
+        let fit = |voters: &BTreeSet<u64>| voters.iter().filter(|id| writes(**id)).count();
         if !quorum::is_majority(fit(after), after.len()) && fit(after) <= fit(&self.voters) {
             return Err("writes would depend on a voter whose disk is full or hangs: repair it first".to_owned());
         }
@@ -289,6 +292,15 @@ mod tests {
         assert_eq!([&[1][..], &[1, 2], &[1, 2, 3]].map(alone), [1, 1, 3]);
         assert_eq!(step_for(&five(&[]), NodeChange::Resign(5)), Ok(vote([1, 2, 3, 4], true)));
         assert!(step_for(&Facts { is_elastic: true, ..facts(&[], &[]) }, NodeChange::Resign(3)).is_err());
+    }
+
+    #[test]
+    fn two_voters_can_leave_while_a_third_is_down() {
+        let mut facts = Facts { voters: (1..=5).collect(), is_elastic: true, ..facts(&[4, 5], &[(2, SECOND)]) };
+        (facts.unfit, facts.leaving) = ([4, 5].into(), [4, 5].into());
+        assert_eq!((facts.fillable(), next_step(&facts)), (3, vote([1, 2, 3, 4], true)));
+        facts.voters.remove(&5);
+        assert_eq!(step_for(&facts, NodeChange::Resign(4)), Ok(vote([1, 2, 3], true)));
     }
 
     #[test]

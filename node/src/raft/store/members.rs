@@ -15,6 +15,9 @@ use tonic::{Code, Response, Status};
 /// Pause before a request of an operator is sent to the leader again.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// Longest wait of a voter for the cluster to shrink. If several stop with their seats, the others may have no majority.
+const SHRINK_MAX: std::time::Duration = std::time::Duration::from_secs(60);
+
 impl RaftStore {
     /// Asks the leader to change the members, and repeats this until `deadline`. Every change can be repeated without harm.
     pub async fn change_nodes(&self, change: NodeChange, deadline: Instant) -> Result<(), ChangeError> {
@@ -29,17 +32,21 @@ impl RaftStore {
         changed.unwrap_or_else(|_| Err(ChangeError::Unavailable(late.to_owned())))
     }
 
-    /// Gives this node's seat to a learner, if there is one. Otherwise the cluster would be a voter short until `cluster.deadafter`
+    /// Gives this node's seat to a learner, if there is one, or lets an elastic cluster shrink. Otherwise the cluster would be a voter short until `cluster.deadafter`
     /// has passed, and the next stop could end its majority.
     pub async fn resign(&self) {
         let Some(Parts { replica, .. }) = self.host.parts() else { return };
         let (me, nodes) = (replica.me.node_id, self.status().nodes);
-        let is_voter = nodes.iter().any(|node| node.id == me && node.voter);
+        if !nodes.iter().any(|node| node.id == me && node.voter) {
+            return;
+        }
+        let mut staying = nodes.iter().filter(|node| replica.agreement.could_lead(node.id)).peekable();
         let is_spare = self.host.cluster.as_ref().is_some_and(|cluster| cluster.voters == Some(Voters::Auto))
-            && nodes.iter().filter(|node| node.voter).count() > ELASTIC_MIN;
-        if is_voter
-            && (is_spare || nodes.iter().any(|node| !node.voter && replica.agreement.could_lead(node.id)))
-            && let Err(error) = self.change_nodes(NodeChange::Resign(me), Instant::now() + CHANGE_TIMEOUT).await
+            && nodes.iter().filter(|node| node.voter).count() > ELASTIC_MIN
+            && staying.peek().is_some();
+        let limit = if is_spare { SHRINK_MAX } else { CHANGE_TIMEOUT };
+        if (is_spare || staying.any(|node| !node.voter))
+            && let Err(error) = self.change_nodes(NodeChange::Resign(me), Instant::now() + limit).await
         {
             tracing::warn!("this node stops, and keeps its seat: {error}");
         }

@@ -61,6 +61,14 @@ impl RaftStore {
         if let Some(parts) = self.host.parts()
             && let Some(leader) = parts.replica.live_leader()
         {
+            // A leader without a majority still sends heartbeats, but confirms no reads.
+            if parts.barrier.fresh_age().is_some_and(|age| age >= Self::SILENT) {
+                let members = parts.replica.raft.server_metrics().borrow_watched().membership_config.clone();
+                let missing = no_majority(members.membership(), |id| id == leader || answers(&parts.replica, id));
+                if missing.is_some() {
+                    return missing;
+                }
+            }
             let text = || format!("this node is catching up with the leader, node {leader}: wait for it");
             return is_catching_up(&parts.replica, leader).then(text);
         }
@@ -91,9 +99,7 @@ impl RaftStore {
         };
         let replica = &parts.replica;
         let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
-        let answers = |id: u64| {
-            id == replica.me.node_id || replica.agreement.last(id).is_some_and(|(since, _)| since < Self::SILENT)
-        };
+        let answers = |id: u64| answers(replica, id);
         let last = |id: u64| Some((id, replica.agreement.last(id).filter(|_| answers(id))?.1));
         let answered: Vec<_> = membership.voter_ids().filter_map(last).collect();
         if let Some((id, answer)) = answered.iter().find(|(_, answer)| answer.is_held) {
@@ -213,6 +219,11 @@ impl RaftStore {
     pub fn dead_after(&self) -> Option<Duration> {
         self.host.cluster.as_ref()?.dead_after
     }
+}
+
+/// True for this node, and for a member that has answered recently.
+fn answers(replica: &Replica, id: u64) -> bool {
+    id == replica.me.node_id || replica.agreement.last(id).is_some_and(|(since, _)| since < RaftStore::SILENT)
 }
 
 /// True if this node is far behind its leader, and has the disk space to follow it.

@@ -15,7 +15,15 @@ const BUCKET: &str = "config: {storage: {s3: {bucket: images, region: eu-central
 async fn render(helm: &Path, dir: &Path, values: &str) -> Result<Vec<Value>> {
     fs::write(dir.join("values.yml"), values)?;
     let mut command = Command::new(helm);
-    command.args(["template", "images", &format!("{DEPLOY}/helm/flotilla"), "--namespace", "tools", "--values"]);
+    command.args([
+        "template",
+        "images",
+        &format!("{DEPLOY}/helm/flotilla"),
+        "--namespace",
+        "tools",
+        "--no-hooks",
+        "--values",
+    ]);
     let text = run(command.arg(dir.join("values.yml")), LIMIT).await?;
     serde_yaml_ng::Deserializer::from_str(&text).map(|document| Ok(Value::deserialize(document)?)).collect()
 }

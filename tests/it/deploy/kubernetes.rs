@@ -116,6 +116,9 @@ impl Release {
 async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
     let Some(release) = Release::install("a_pod_runs_from_a_pushed_image", true).await else { return };
     let work = async {
+        // A typo reaches no pod, not even one that starts afterwards.
+        release.kube.attempt(&format!("{UPGRADE} --set config.cluster.deadaftr=1m")).await.unwrap_err();
+        assert!(release.kube.sh("kubectl logs job/flotilla-check").await.contains("cluster.deadaftr"));
         release.evict(1).await;
         release.runs_a_pod().await;
         release.is_healthy(3).await;

@@ -92,7 +92,28 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- add (ternary $seconds 600 (gt $seconds 0)) 60 }}
 {{- end }}
 
-{{/* What the pods of the nodes and of the Job have in common. */}}
+{{/* The files of the cluster port: those that exist, or else new ones. */}}
+{{- define "flotilla.certificates" -}}
+{{- with lookup "v1" "Secret" .Release.Namespace (print (include "flotilla.name" .) "-cluster") }}
+{{- toYaml .data }}
+{{- else }}
+{{- $peers := include "flotilla.peers" . }}
+{{- $ca := genCA "flotilla" 3650 }}
+{{- $own := genSignedCert "node" nil (list $peers (print "*." $peers)) 3650 $ca }}
+{{- dict "ca.crt" (b64enc $ca.Cert) "tls.crt" (b64enc $own.Cert) "tls.key" (b64enc $own.Key) | toYaml }}
+{{- end }}
+{{- end }}
+
+{{/* The volumes with the configuration and the certificates, for a list of the context and the suffixes of their Secrets. */}}
+{{- define "flotilla.files" -}}
+{{- $name := include "flotilla.name" (first .) -}}
+- {name: config, secret: {secretName: {{ $name }}-{{ index . 1 }}}}
+{{- if include "flotilla.bucket" (first .) }}
+- {name: cluster, secret: {secretName: {{ (first .).Values.clusterSecret | default (print $name "-" (index . 2)) | quote }}}}
+{{- end }}
+{{- end }}
+
+{{/* What the pods of the nodes and of the Jobs have in common. It ends with `volumes`, to which the caller adds `flotilla.files`. */}}
 {{- define "flotilla.pod" -}}
 enableServiceLinks: false
 automountServiceAccountToken: false
@@ -108,10 +129,6 @@ imagePullSecrets:
   {{- end }}
 volumes:
   - {name: tmp, emptyDir: {}}
-  - {name: config, secret: {secretName: {{ include "flotilla.name" . }}-config}}
-  {{- if include "flotilla.bucket" . }}
-  - {name: cluster, secret: {secretName: {{ .Values.clusterSecret | default (print (include "flotilla.name" .) "-cluster") | quote }}}}
-  {{- end }}
   {{- range $number, $name := .Values.fileSecrets }}
   - {name: secret-{{ $number }}, secret: {secretName: {{ quote $name }}}}
   {{- end }}

@@ -17,6 +17,7 @@ spec:
     spec:
       restartPolicy: Never
       {{- include "flotilla.pod" . | nindent 6 }}
+        {{- include "flotilla.files" (list . "config" "cluster") | nindent 8 }}
         - {name: data, persistentVolumeClaim: {claimName: data-{{ .Values.recover.pod }}}}
       containers:
         # Without arguments, the command changes nothing.

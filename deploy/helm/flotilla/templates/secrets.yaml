@@ -16,15 +16,5 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
 type: kubernetes.io/tls
-data:
-  {{- with lookup "v1" "Secret" .Release.Namespace (print (include "flotilla.name" .) "-cluster") }}
-  {{- toYaml .data | nindent 2 }}
-  {{- else }}
-  {{- $peers := include "flotilla.peers" . }}
-  {{- $ca := genCA "flotilla" 3650 }}
-  {{- $own := genSignedCert "node" nil (list $peers (print "*." $peers)) 3650 $ca }}
-  ca.crt: {{ b64enc $ca.Cert }}
-  tls.crt: {{ b64enc $own.Cert }}
-  tls.key: {{ b64enc $own.Key }}
-  {{- end }}
+data: {{- include "flotilla.certificates" . | nindent 2 }}
 {{- end }}

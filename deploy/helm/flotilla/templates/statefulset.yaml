@@ -32,6 +32,7 @@ spec:
       annotations: {{ include "flotilla.texts" (merge (dict "checksum/config" (include "flotilla.checksum" .)) .Values.podAnnotations) }}
     spec:
       {{- include "flotilla.pod" . | nindent 6 }}
+        {{- include "flotilla.files" (list . "config" "cluster") | nindent 8 }}
       terminationGracePeriodSeconds: {{ include "flotilla.grace" . }}
       {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml (include "flotilla.selector" .))) }}
       {{- if eq .Values.antiAffinity "required" }}

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Compares our registry with Debian's docker-registry, each a single node on its own directory, in alternating runs.
 #
-#   benches/compare.sh [--quick] [--check] [--rows REGEX] [--rounds N] [--out FILE]
+#   benches/compare.sh [--cluster] [--quick] [--check] [--rows REGEX] [--rounds N] [--out FILE]
 #
 # Prints a markdown table of medians, ratios (ours to theirs) and every round; writes JSON lines to --out.
 # --check  fails if a limit is violated (benches/src/report.rs).    --quick  one short round.
+# --cluster  three nodes of each side on MinIO (FLOTILLA_MINIO), without redirects. It has no limits.
 # Environment: BIN, a folder with the built binaries (default: build them in release mode);
 # OURS and THEIRS, commands that take the path of a configuration file; TMPDIR, parent of the data directories;
 # ACCESSLOG=off disables both access logs (default: on, as in production).
@@ -12,15 +13,16 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-rounds=5 seconds=4 warmup=0.5 pushes=24 check='' rows='.' out=''
+rounds=5 seconds=4 warmup=0.5 pushes=24 check='' rows='.' out='' cluster=''
 while [ $# -gt 0 ]; do
   case $1 in
     --quick) rounds=1 seconds=1.5 warmup=0.3 pushes=8 ;;
+    --cluster) cluster=yes rounds=3 ;;
     --check) check=--check ;;
     --rows) rows=$2; shift ;;
     --rounds) rounds=$2; shift ;;
     --out) out=$2; shift ;;
-    *) sed -n '2,12s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,11s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   esac
   shift
 done
@@ -33,22 +35,23 @@ if ! command -v "${theirs%% *}" >/dev/null; then
   echo "compare.sh: ${theirs%% *} is not installed (Debian: apt-get install docker-registry); nothing compared" >&2
   exit 3
 fi
+if [ -n "$cluster" ] && [ ! -x "${FLOTILLA_MINIO:-}" ]; then
+  echo "compare.sh: --cluster needs MinIO: set FLOTILLA_MINIO to its program; nothing compared" >&2
+  exit 3
+fi
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/flotilla-compare.XXXXXX")
 out=${out:-$work/results.jsonl}
 : >"$out"
-pid=''
+pids=() store=''
 stop() {
-  [ -n "$pid" ] || return 0
-  kill "$pid" 2>/dev/null || true
-  # Kill a server that does not stop within 20 s.
-  for _ in $(seq 200); do
-    kill -0 "$pid" 2>/dev/null || break
-    sleep 0.1
+  local pid
+  # A cluster would take seconds to stop softly, and its data is not needed.
+  for pid in "${pids[@]}" $store; do
+    kill -9 "$pid" 2>/dev/null || true
+    wait "$pid" 2>/dev/null || true
   done
-  kill -9 "$pid" 2>/dev/null || true
-  wait "$pid" 2>/dev/null || true
-  pid=''
+  pids=() store=''
 }
 cleanup() { stop; rm -rf "$work"; }
 trap cleanup EXIT
@@ -66,32 +69,46 @@ free_port() {
 disabled=false
 [ "${ACCESSLOG:-on}" = on ] || disabled=true
 
-# start SIDE COMMAND: starts a server; sets pid and url.
-start() {
+# serve SIDE COMMAND SECTIONS: starts a server; adds to pids and targets.
+serve() {
   local port
   port=$(free_port)
-  url=http://127.0.0.1:$port
-  mkdir -p "$work/data"
-  cat >"$work/$1.yml" <<YAML
+  cat >"$work/$port.yml" <<YAML
 version: 0.1
-log:
-  level: info
-  formatter: text
-  accesslog:
-    disabled: $disabled
-http:
-  addr: 127.0.0.1:$port
-storage:
-  filesystem:
-    rootdirectory: $work/data
-  cache:
-    blobdescriptor: inmemory
-  delete:
-    enabled: true
+log: {level: info, formatter: text, accesslog: {disabled: $disabled}}
+http: {addr: "127.0.0.1:$port", secret: shared}
+$3
 YAML
   # shellcheck disable=SC2086 # the command may include arguments
-  $2 "$work/$1.yml" >"$work/$1.log" 2>&1 &
-  pid=$!
+  AWS_EC2_METADATA_DISABLED=true env -u AWS_CA_BUNDLE $2 "$work/$port.yml" >>"$work/$1.log" 2>&1 &
+  pids+=($!) targets+=(--url "http://127.0.0.1:$port" --pid $!)
+}
+
+# start SIDE COMMAND: starts one server, or a store and three.
+start() {
+  local common='cache: {blobdescriptor: inmemory}, delete: {enabled: true}' peers=() peer sections
+  targets=()
+  mkdir -p "$work/data"
+  [ -n "$cluster" ] || { serve "$1" "$2" "storage: {filesystem: {rootdirectory: $work/data}, $common}" && return; }
+  store_port=$(free_port)
+  MINIO_PROMETHEUS_AUTH_TYPE=public sh tests/lib/store.sh serve minio "$work/data/store" "$store_port" >"$work/store.log" 2>&1 &
+  store=$!
+  sh tests/lib/store.sh buckets "$store_port" 2>>"$work/store.log"
+  for _ in 1 2 3; do peers+=("127.0.0.1:$(free_port)"); done
+  for peer in "${peers[@]}"; do
+    sections="storage: {$common, redirect: {disable: true}, s3: {bucket: plain-1, rootdirectory: /registry, region: us-east-1,
+  regionendpoint: 'http://127.0.0.1:$store_port', forcepathstyle: true, accesskey: testkey, secretkey: testsecret123}}"
+    [ "$1" = theirs ] || sections+="
+cluster: {datadir: '$work/data/$peer', addr: '$peer', peers: '${peers[*]}', bootstrapexpect: 3}"
+    serve "$1" "$2" "$sections"
+  done
+}
+
+# Prints the requests that the store has got, and its CPU time in milliseconds.
+store_figures() {
+  curl -sf --noproxy '*' "http://127.0.0.1:$store_port/minio/metrics/v3/api/requests" |
+    awk '/^minio_api_requests_total/ { sum += $NF } END { printf "%d | ", sum }'
+  awk '{ print ($14 + $15) * 10 }' "/proc/$store/stat"
 }
 
 # once ROW ROUND SIDE COMMAND LOADGEN-ARGUMENTS...: measures one side.
@@ -99,12 +116,13 @@ once() {
   local row=$1 round=$2 side=$3 command=$4
   shift 4
   start "$side" "$command"
-  if ! "$target/loadgen" run --url "$url" --wait 20 --pid "$pid" --warmup "$warmup" --seconds "$seconds" \
+  if ! "$target/loadgen" run "${targets[@]}" --wait 20 --warmup "$warmup" --seconds "$seconds" \
     --label "row=$row" --label "round=$round" --label "side=$side" "$@" >>"$out"; then
     echo "compare.sh: '$row' failed on $side; end of its log:" >&2
     tail -n 20 "$work/$side.log" >&2
     exit 1
   fi
+  [ -z "$cluster" ] || echo "| $row | $round | $side | $(tail -n 1 "$out" | jq .ops) | $(store_figures) |" >>"$work/store.md"
   stop
   # Delete the data before all of it is written back, then flush the rest, so that its writes do not disturb the next run.
   rm -rf "$work/data" "$work/$side.log"
@@ -129,6 +147,19 @@ row() {
 }
 
 KiB=1024 MiB=$((1024 * 1024))
+if [ -n "$cluster" ]; then
+  row 'manifest GET by tag' --scenario manifest-tag --concurrency 16
+  row 'blob GET 4 KiB' --scenario blob-get --size $((4 * KiB)) --concurrency 16
+  row 'blob GET 1 MiB' --scenario blob-get --size $MiB --concurrency 8
+  warmup=2 row 'blob GET 64 MiB' --scenario blob-get --size $((64 * MiB)) --objects 2 --concurrency 2
+  row 'push 1 KiB' --scenario push --size $KiB --concurrency 8
+  row 'image push and pull' --scenario image --layers 6 --size $((256 * KiB)) --concurrency 4
+  "$target/loadgen" report "$out"
+  printf '\nThe store, including its start, the setup and the warm-up:\n\n'
+  printf '| row | round | side | measured operations | requests | CPU (ms) |\n|---|---:|---|---:|---:|---:|\n'
+  cat "$work/store.md"
+  exit
+fi
 row 'manifest GET by tag' --scenario manifest-tag --concurrency 8
 row 'manifest GET by digest' --scenario manifest-digest --concurrency 8
 row 'blob GET 4 KiB' --scenario blob-get --size $((4 * KiB)) --concurrency 8

@@ -30,6 +30,7 @@ mod feed;
 mod files;
 mod guides;
 mod hostile;
+mod hot;
 mod image;
 mod lets_encrypt;
 mod lifecycle;

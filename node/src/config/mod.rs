@@ -34,6 +34,7 @@ pub use sections::{
     audit::Audit,
     auth::{Htpasswd, TokenAuth},
     backup::Backup,
+    blob_cache::{BlobCache, Room},
     cluster::{Cluster, ClusterTls, Voters},
     gc::{Breaker, Gc, Rehash},
     health::{Check, Checked, Health, HttpService, Pace},
@@ -69,6 +70,8 @@ pub struct Config {
     pub backup: Option<Backup>,
     /// `storage`
     pub storage: Storage,
+    /// `blobcache`
+    pub blob_cache: BlobCache,
     /// `validation`
     pub validation: Validation,
     /// `catalog` and `tags`

@@ -26,7 +26,7 @@ use crate::{
     audit::Audit,
     backup::{self, Archiver},
     blobstore::BlobStore,
-    config::{Config, Gc},
+    config::{Config, Driver, Gc},
     events::{self, Pulls, Webhooks, settings::EventSettings},
     health::Health,
     http,
@@ -36,7 +36,10 @@ use crate::{
     ownership::{Ownership, establish},
     proxy::{self, Proxy},
     raft::{self, RaftStore, offline::Aside},
-    registry::{Registry, Settings},
+    registry::{
+        Registry, Settings,
+        hot::{self, Hot},
+    },
     telemetry,
     workers::{
         Supervisor,
@@ -91,11 +94,14 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         let raft = raft.clone();
         Arc::new(move || raft.is_leader())
     };
+    let hot_metrics = hot::Metrics::register(&mut metrics);
+    let hot = matches!(config.storage.driver, Driver::S3(_))
+        .then(|| Hot::open(config.blob_cache, &config.data_dir, hot_metrics, &lifecycle));
     let registry = Registry::new(
         raft.clone(),
         opened.blobs.clone(),
         lifecycle.clone(),
-        Settings::of(&config, proxy::upstreams(&config)),
+        Settings { hot: hot.transpose().context("blobcache")?, ..Settings::of(&config, proxy::upstreams(&config)) },
     );
     let proxy = proxy::open(&config, &raft, &registry, &lifecycle, &mut metrics)?;
     let webhooks = events::open(&config, &raft, &mut metrics)?;

@@ -109,6 +109,8 @@ impl Registry {
             at: range.start,
             end: range.end,
             current: None,
+            copy: None,
+            skips_copies: false,
             ready: VecDeque::new(),
             reread: false,
         };
@@ -166,6 +168,10 @@ struct BlobReader {
     at: u64,
     end: u64,
     current: Option<Open>,
+    /// Bytes from a copy on this node, and the offset in the blob at which they should end.
+    copy: Option<(ByteStream, u64)>,
+    /// True after a copy has failed.
+    skips_copies: bool,
     /// Bytes to return next.
     ready: VecDeque<Bytes>,
     /// True if the record of the blob was already read a second time.
@@ -220,6 +226,13 @@ impl BlobReader {
     async fn open(&mut self) -> Result<(), blobstore::Error> {
         loop {
             let (key, segment, wanted) = self.place()?;
+            if let Some(hot) = self.registry.settings.hot.as_ref().filter(|_| !self.skips_copies) {
+                if let Some((stream, end)) = hot.read(&self.registry, &segment, wanted.clone()).await? {
+                    self.copy = Some((stream, self.at + end - wanted.start));
+                    return Ok(());
+                }
+                self.skips_copies = true;
+            }
             let (check, read) = Check::new(&segment, wanted.clone());
             match self.registry.blobs.read(&key, read.clone()).await {
                 Ok(stream) => {
@@ -242,6 +255,13 @@ impl BlobReader {
             }
             if self.at >= self.end {
                 return Ok(None);
+            }
+            if let Some((stream, end)) = &mut self.copy {
+                match stream.next().await {
+                    Some(bytes) => self.ready.push_back(bytes?),
+                    None => (self.skips_copies, self.copy) = (self.at < *end, None),
+                }
+                continue;
             }
             let Some(open) = &mut self.current else {
                 self.open().await?;

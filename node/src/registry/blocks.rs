@@ -17,7 +17,7 @@ use flotilla_proto::{metadata::CRC_LEVEL, wire::metadata as wire};
 use std::ops::Range;
 
 /// Size of a block in bytes; the last block of an object may be shorter.
-const BLOCK: u64 = 1 << 20;
+pub(super) const BLOCK: u64 = 1 << 20;
 /// Size of a checksum in bytes.
 const SUM: usize = 4;
 

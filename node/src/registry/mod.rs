@@ -11,6 +11,7 @@ mod cached;
 mod catalog;
 mod commits;
 mod error;
+pub mod hot;
 mod manifests;
 mod read;
 mod receive;

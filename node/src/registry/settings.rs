@@ -1,6 +1,6 @@
 //! Settings of the registry's operations.
 
-use super::{LayerUrls, Upstreams};
+use super::{LayerUrls, Upstreams, hot::Hot};
 use crate::config::Config;
 use std::{sync::Arc, time::Duration};
 
@@ -11,6 +11,8 @@ pub struct Settings {
     pub read_only: bool,
     /// Names that clients may not change, because they belong to other registries.
     pub upstreams: Option<Arc<dyn Upstreams>>,
+    /// Copies of blobs on this node, if the store is slower than its disk.
+    pub hot: Option<Arc<Hot>>,
     /// True if manifests, tags and blobs may be deleted.
     pub delete: bool,
     /// True if manifests and tags record who changed them, also while events are off.
@@ -51,6 +53,7 @@ impl Default for Settings {
         Self {
             read_only: false,
             upstreams: None,
+            hot: None,
             delete: false,
             redirect: true,
             sparse_indexes: false,

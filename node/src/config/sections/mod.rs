@@ -4,6 +4,7 @@ pub mod access;
 pub mod audit;
 pub mod auth;
 pub mod backup;
+pub mod blob_cache;
 pub mod cluster;
 mod elements;
 pub mod gc;
@@ -44,6 +45,7 @@ pub(super) const ALL: &[&[Key]] = &[
     storage::S3::KEYS,
     storage::Storage::KEYS,
     storage::KEYS,
+    blob_cache::BlobCache::KEYS,
     cluster::Cluster::KEYS,
     auth::KEYS,
     access::KEYS,
@@ -97,6 +99,7 @@ impl Config {
             gc,
             backup,
             storage,
+            blob_cache: blob_cache::BlobCache::read(loader),
             validation: Validation::read(loader),
             pages: Pages::read(loader),
             access: loader.access(htpasswd.is_some(), token.is_some()),

@@ -1,0 +1,29 @@
+//! Section `blobcache`.
+
+use crate::config::{
+    key::section,
+    kind::{Kind, Wrong, is_off, size, wrong},
+};
+use serde_json::Value;
+
+section! {
+    /// Section `blobcache`: this node's copies of blobs in a bucket.
+    #[derive(Clone, Copy, Debug)]
+    pub struct BlobCache {
+        /// memory for [copies](storage.md#hot-blobs) of blobs of up to 256 KiB, with `storage.s3`; `off` for none
+        memory: Room = "blobcache.memory", "32MiB";
+        /// room in the data directory for copies of larger ones; `off` for none
+        disk: Room = "blobcache.disk", "2GiB";
+    }
+}
+
+/// A size in bytes; 0 for `off`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room(pub u64);
+
+impl Kind for Room {
+    fn parse(value: &Value) -> Result<Self, Wrong> {
+        let bytes = if is_off(value) { Some(0) } else { value.as_str().and_then(size) };
+        bytes.map(Self).ok_or_else(|| wrong("expected a size", "write a size, like `256MiB` or `10GiB`, or `off`"))
+    }
+}

@@ -1,0 +1,173 @@
+//! The copy of a part of an object. One task fills it, at the speed of the store, and any number of readers follow. They only get
+//! bytes that matched the block checksums. A file has a CRC-32C for each piece in memory, so that a reader holds only one piece,
+//! and still finds damage before it sends a byte.
+
+use super::folder::CacheFile;
+use crate::{
+    blobstore::{self, BlobStore, ByteStream},
+    registry::blocks::{BLOCK, Check},
+};
+use bytes::Bytes;
+use flotilla_proto::wire::metadata as wire;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use rustix::buffer::spare_capacity;
+use std::{
+    fs::File,
+    io::{self, Write as _},
+    ops::Range,
+    sync::Arc,
+};
+use tokio::{sync::watch, task::spawn_blocking};
+
+/// Size of the pieces in which files are read. Objects of up to this size stay in memory.
+pub(super) const PIECE: u64 = 256 << 10;
+
+/// Reason why a chunk was not filled.
+#[derive(Clone, Debug)]
+pub(super) enum Failure {
+    /// The store does not answer.
+    Unavailable(String),
+    /// A read from the store finds out the rest, and handles it.
+    Other,
+}
+
+impl From<blobstore::Error> for Failure {
+    fn from(error: blobstore::Error) -> Self {
+        match error {
+            blobstore::Error::Unavailable { context, .. } => Self::Unavailable(context),
+            _ => Self::Other,
+        }
+    }
+}
+
+pub(super) struct Chunk {
+    length: u64,
+    /// `None` for a chunk in memory.
+    file: Option<CacheFile>,
+    progress: watch::Sender<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// Number of bytes that can be read.
+    verified: u64,
+    /// Content of a chunk in memory.
+    bytes: Bytes,
+    /// Checksums of the pieces of a file.
+    sums: Vec<u32>,
+    failure: Option<Failure>,
+}
+
+/// Runs work on a file. Its errors need no details, because the store takes over.
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> Result<T, Failure> {
+    let result = spawn_blocking(work).await.map_err(io::Error::other).flatten();
+    result.inspect_err(|error| tracing::debug!(%error, "cannot use a copy of a blob")).map_err(|_| Failure::Other)
+}
+
+impl Chunk {
+    pub(super) fn new(length: u64, file: Option<CacheFile>) -> Self {
+        Self { length, file, progress: watch::Sender::default() }
+    }
+
+    pub(super) fn length(&self) -> u64 {
+        self.length
+    }
+
+    /// Reads the bytes `part` of an object from the store. `part` consists of whole blocks.
+    pub(super) async fn fill(
+        self: &Arc<Self>,
+        blobs: &dyn BlobStore,
+        segment: &wire::Segment,
+        part: Range<u64>,
+    ) -> Result<(), Failure> {
+        let this = self.clone();
+        let file = match self.file {
+            Some(_) => blocking(move || this.file.as_ref().map(CacheFile::create).transpose()).await?.map(Arc::new),
+            None => None,
+        };
+        let (mut check, part) = Check::new(segment, part);
+        let mut stream = blobs.read(&segment.key.parse().map_err(|_| Failure::Other)?, part).await?;
+        let (mut frames, mut sums, mut length) = (Vec::new(), Vec::new(), 0);
+        while length < self.length {
+            let frame = stream.try_next().await?.ok_or(Failure::Other)?;
+            if length + frame.len() as u64 > self.length || check.update(&frame).is_err() {
+                return Err(Failure::Other);
+            }
+            let before = length;
+            length = add_sums(&mut sums, length, &frame);
+            frames.push(frame);
+            if length / BLOCK > before / BLOCK || length == self.length {
+                let frames = std::mem::take(&mut frames);
+                let bytes = match file.clone() {
+                    Some(file) => blocking(move || frames.iter().try_for_each(|frame| (&*file).write_all(frame)))
+                        .await
+                        .map(|()| Bytes::new())?,
+                    // A copy, because a frame keeps the whole buffer of its connection.
+                    None => frames.concat().into(),
+                };
+                let verified = if length == self.length { length } else { length / BLOCK * BLOCK };
+                self.progress.send_replace(Progress { verified, bytes, sums: sums.clone(), failure: None });
+            }
+        }
+        // The connection is only used again if its body was read to the end.
+        drop(stream.next().await);
+        Ok(())
+    }
+
+    /// Ends the wait of all readers.
+    pub(super) fn fail(&self, failure: Failure) {
+        self.progress.send_modify(|progress| progress.failure = Some(failure));
+    }
+
+    /// Waits until this number of bytes can be read.
+    pub(super) async fn wait_for(&self, length: u64) -> Result<(), Failure> {
+        let mut progress = self.progress.subscribe();
+        let progress = progress.wait_for(|now| now.verified >= length || now.failure.is_some()).await;
+        let progress = progress.map_err(|_| Failure::Other)?;
+        progress.failure.clone().filter(|_| progress.verified < length).map_or(Ok(()), Err)
+    }
+
+    /// The bytes `range`. If the copy fails, this calls `failed`, and ends early.
+    pub(super) fn read(self: Arc<Self>, range: Range<u64>, failed: impl FnOnce() + Send + 'static) -> ByteStream {
+        let next = move |(chunk, at, failed): (Arc<Self>, u64, _)| async move {
+            if at >= range.end {
+                return None;
+            }
+            let start = at / PIECE * PIECE;
+            let Ok(piece) = chunk.piece(start).await else {
+                let failed: Box<dyn FnOnce() + Send> = failed;
+                failed();
+                return None;
+            };
+            let end = range.end.min(start + piece.len() as u64);
+            Some((Ok(piece.slice((at - start) as usize..(end - start) as usize)), (chunk, end, failed)))
+        };
+        stream::unfold((self, range.start, Box::new(failed) as Box<dyn FnOnce() + Send>), next).boxed()
+    }
+
+    /// The piece that begins at `start`.
+    async fn piece(&self, start: u64) -> Result<Bytes, Failure> {
+        let length = PIECE.min(self.length - start);
+        self.wait_for(start + length).await?;
+        let Some(file) = &self.file else { return Ok(self.progress.borrow().bytes.clone()) };
+        let (path, sum) = (file.path.clone(), self.progress.borrow().sums.get((start / PIECE) as usize).copied());
+        blocking(move || {
+            let mut piece = Vec::with_capacity(length as usize);
+            rustix::io::pread(File::open(path)?, spare_capacity(&mut piece), start)?;
+            let is_intact = piece.len() as u64 == length && Some(crc32c::crc32c(&piece)) == sum;
+            is_intact.then(|| piece.into()).ok_or_else(|| io::ErrorKind::InvalidData.into())
+        })
+        .await
+    }
+}
+
+/// Adds bytes at offset `at` to the checksums of their pieces. Returns the offset after them.
+fn add_sums(sums: &mut Vec<u32>, mut at: u64, mut bytes: &[u8]) -> u64 {
+    while !bytes.is_empty() {
+        let (part, rest) = bytes.split_at(bytes.len().min((PIECE - at % PIECE) as usize));
+        let before = if at.is_multiple_of(PIECE) { 0 } else { sums.pop().unwrap_or_default() };
+        sums.push(crc32c::crc32c_append(before, part));
+        (at, bytes) = (at + part.len() as u64, rest);
+    }
+    at
+}

@@ -1,0 +1,128 @@
+//! Copies of hot blobs on the nodes, in front of a bucket.
+
+use crate::{
+    faults::{Disks, can, fill},
+    garage, on_garage,
+};
+use flotilla_tests::{
+    cluster::{Cluster, Node},
+    http::{Client, Noise, digest_of, empty},
+    wait_for,
+};
+use futures_util::{StreamExt as _, stream};
+use http::Method;
+use std::{fs, os::unix::fs::FileExt as _, path::PathBuf, time::Duration};
+
+const LIMIT: Duration = Duration::from_secs(60);
+const MIB: u64 = 1 << 20;
+
+/// Pushes a blob, and returns its path.
+async fn push(client: &Client, seed: u64, length: u64) -> String {
+    let noise = Noise::new(seed, length);
+    let digest = noise.digest();
+    client.push_blob("team/app", &digest, noise.body()).await.unwrap();
+    format!("/v2/team/app/blobs/{digest}")
+}
+
+async fn pull(client: &Client, path: &str) {
+    assert!(path.ends_with(&digest_of(&client.get(path).await.unwrap().body)), "{path}");
+}
+
+/// Bytes that a node has read from the store, including those of the archive.
+async fn read_bytes(node: &Node) -> u64 {
+    let page = Client::new([node.ops.clone()]).get("/metrics").await.unwrap().body;
+    let page = String::from_utf8_lossy(&page);
+    page.lines().find_map(|line| line.strip_prefix("flotilla_blobstore_read_bytes_total ")).unwrap().parse().unwrap()
+}
+
+fn files(node: &Node) -> Vec<PathBuf> {
+    fs::read_dir(node.data.join("blobcache")).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+}
+
+#[tokio::test]
+async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
+    let Some(mut store) = garage("a_thousand_pulls_read_each_blob_once_for_each_node").await else { return };
+    let cluster = on_garage(&store).await.start().await.unwrap();
+    let client = cluster.client();
+    let (sizes, mut blobs) = ([1_000, 100_000, MIB + 7], Vec::new());
+    for size in sizes {
+        blobs.push(push(&client, size, size).await);
+    }
+    let (nodes, blobs) = (&cluster.nodes, &blobs);
+    let image = |number: usize| async move {
+        for blob in blobs {
+            pull(&nodes[number % 3].client(), blob).await;
+        }
+    };
+    stream::iter(0..1_000).for_each_concurrent(100, image).await;
+    for node in nodes {
+        assert!((0..2 * sizes.iter().sum::<u64>()).contains(&read_bytes(node).await));
+    }
+    store.process().kill();
+    stream::iter(0..3).for_each(image).await;
+
+    // The copies answer only for repositories that hold the blob.
+    client.send(Method::GET, &blobs[0].replace("team/app", "team/other")).await.unwrap().expect(404).unwrap();
+    client.send(Method::DELETE, &blobs[2]).await.unwrap().expect(202).unwrap();
+    for node in nodes {
+        node.client().send(Method::GET, &blobs[2]).await.unwrap().expect(404).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn damaged_and_deleted_copies_cause_no_wrong_byte() {
+    let Some(store) = garage("damaged_and_deleted_copies_cause_no_wrong_byte").await else { return };
+    let cluster = on_garage(&store).await.nodes(1).start().await.unwrap();
+    let (client, node) = (cluster.client(), &cluster.nodes[0]);
+    let blob = push(&client, 1, 20 * MIB + 5).await;
+    let whole = client.get(&blob).await.unwrap().body;
+    let harms: [fn(&fs::File, &PathBuf); 4] = [
+        |_, _| {},
+        |file, _| file.write_all_at(b"wrong", 3 * MIB).unwrap(),
+        |file, _| file.set_len(MIB + 1).unwrap(),
+        |_, path| fs::remove_file(path).unwrap(),
+    ];
+    for harm in harms {
+        wait_for("a file for each chunk", LIMIT, || async {
+            pull(&client, &blob).await;
+            (files(node).len() == 2).then_some(())
+        })
+        .await;
+        files(node).iter().for_each(|path| harm(&fs::File::options().write(true).open(path).unwrap(), path));
+        pull(&client, &blob).await;
+        for (first, last) in
+            [(0, 0), (3 * MIB - 1, 3 * MIB + 9), (16 * MIB - 3, 19 * MIB + 3), (20 * MIB, 20 * MIB + 4)]
+        {
+            let part =
+                client.send_body(Method::GET, &blob, &[("range", &format!("bytes={first}-{last}"))], empty()).await;
+            assert!(part.unwrap().body == whole[first as usize..=last as usize], "{first}-{last}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_scan_keeps_the_hot_blobs_and_a_full_disk_gets_their_room() {
+    let test = "a_scan_keeps_the_hot_blobs_and_a_full_disk_gets_their_room";
+    let Some(store) = garage(test).await.filter(|_| can(test, &["mkfs.ext4", "mount"])) else { return };
+    let mut cluster: Cluster =
+        on_garage(&store).await.nodes(1).sections("blobcache: {disk: 8MiB}\n").prepare().unwrap();
+    let _disks = Disks::mount(&cluster, 400).await;
+    cluster.restart(0).await.unwrap();
+    let (client, node) = (cluster.client(), &cluster.nodes[0]);
+    let (hot, mut others) = (push(&client, 0, MIB).await, Vec::new());
+    for seed in 1..30 {
+        others.push(push(&client, seed, MIB).await);
+    }
+    for blob in [&hot, &hot].into_iter().chain(&others) {
+        pull(&client, blob).await;
+    }
+    let before = read_bytes(node).await;
+    pull(&client, &hot).await;
+    assert!(read_bytes(node).await - before < MIB);
+    wait_for("at most 8 MiB", LIMIT, || async { (files(node).len() <= 8).then_some(()) }).await;
+
+    fill(&node.data.join("ballast"));
+    wait_for("an empty cache", LIMIT, || async { files(node).is_empty().then_some(()) }).await;
+    pull(&client, &hot).await;
+    assert!(files(node).is_empty());
+}

@@ -61,7 +61,8 @@ pub(super) fn by_code(code: &str, status: Option<u16>, context: String) -> Error
         ("AccessDenied", _) if context.contains("quota is reached") => Error::Full { context },
         ("NotImplemented", _) | (_, Some(501)) => Error::refused(context),
         // Temporary errors. They include clock skew, expired tokens that are renewed, conflicts with other requests, bytes that
-        // were damaged on the way, and uploads that the store has dropped: a new upload may succeed.
+        // were damaged on the way, and uploads that the store has dropped, and parts that a late copy of their request is just
+        // replacing: a new upload may succeed.
         (
             "SlowDown"
             | "RequestTimeout"
@@ -76,6 +77,7 @@ pub(super) fn by_code(code: &str, status: Option<u16>, context: String) -> Error
             | "IncompleteBody"
             | "BadDigest"
             | "XAmzContentSHA256Mismatch"
+            | "InvalidPart"
             | "NoSuchUpload",
             _,
         )
@@ -94,6 +96,7 @@ mod tests {
         assert!(matches!(error("NoSuchKey", Some(404)), Error::NotFound { .. }));
         assert!(matches!(error("NoSuchBucket", Some(404)), Error::Refused { .. }));
         assert!(matches!(error("NoSuchUpload", Some(404)), Error::Unavailable { .. }));
+        assert!(matches!(error("InvalidPart", Some(400)), Error::Unavailable { .. }));
         assert!(matches!(error("AccessDenied", Some(403)), Error::Refused { .. }));
         assert!(matches!(error("SlowDown", Some(503)), Error::Unavailable { .. }));
         assert!(matches!(error("", Some(501)), Error::Refused { .. }));

@@ -5,7 +5,8 @@ use crate::{
     garage, on_garage,
 };
 use flotilla_tests::{
-    cluster::{Cluster, Node},
+    cluster::{Cluster, Node, Storage},
+    faulty_s3::{Fault, FaultyS3, Rates},
     http::{Client, Noise, digest_of, empty},
     wait_for,
 };
@@ -125,4 +126,25 @@ async fn a_scan_keeps_the_hot_blobs_and_a_full_disk_gets_their_room() {
     wait_for("an empty cache", LIMIT, || async { files(node).is_empty().then_some(()) }).await;
     pull(&client, &hot).await;
     assert!(files(node).is_empty());
+}
+
+#[tokio::test]
+async fn wrong_bytes_of_the_store_do_not_become_a_copy() {
+    let Some(store) = garage("wrong_bytes_of_the_store_do_not_become_a_copy").await else { return };
+    let (mut storage, proxy) = (Storage::garage(&store).await.unwrap(), FaultyS3::start(&store.s3, 1).await.unwrap());
+    if let Storage::S3 { endpoint, .. } = &mut storage {
+        endpoint.clone_from(&proxy.listen);
+    }
+    let cluster = Cluster::builder().nodes(1).storage(storage).start().await.unwrap();
+    let client = cluster.client();
+    for length in [1_000, 2 * MIB] {
+        let blob = push(&client, length, length).await;
+        proxy.set(Rates::only(Fault::WrongByte, 1_000));
+        assert!(client.get(&blob).await.is_err());
+        proxy.set(Rates::none());
+        // The blob may have become suspect, which a push heals.
+        let answer =
+            wait_for("the blob", LIMIT, || async { client.get(&push(&client, length, length).await).await.ok() }).await;
+        assert!(blob.ends_with(&digest_of(&answer.body)));
+    }
 }

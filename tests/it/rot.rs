@@ -68,7 +68,9 @@ async fn of_a_store_that_gives_wrong_bytes_no_wrong_answer_is_complete() {
         panic!("a bucket")
     };
     let storage = Storage::S3 { endpoint: proxy.listen.clone(), bucket, access_key, secret_key };
-    let cluster = Cluster::builder().nodes(1).storage(storage).start().await.unwrap();
+    // With copies on the node, the store would be read only once.
+    let builder = Cluster::builder().nodes(1).storage(storage).sections("blobcache: {memory: off, disk: off}\n");
+    let cluster = builder.start().await.unwrap();
     let client = cluster.client();
     let mut blobs = Vec::new();
     for (seed, length) in [(1, 100), (2, 70_000), (3, (1 << 20) + 5), (4, 2 << 20)] {

@@ -12,6 +12,7 @@ mod key;
 pub mod memory;
 mod metrics;
 mod open;
+pub(crate) mod pieces;
 mod resumable;
 pub mod s3;
 

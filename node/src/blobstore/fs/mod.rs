@@ -7,7 +7,6 @@ mod delete;
 mod direct;
 mod durable;
 mod list;
-mod pieces;
 mod reader;
 pub mod spool;
 mod writer;
@@ -41,7 +40,7 @@ struct Shared {
     lifecycle: Lifecycle,
     metrics: Metrics,
     direct: direct::Pool,
-    pieces: pieces::Pieces,
+    pieces: super::pieces::Pieces,
     /// Received bytes of all writers that are not written to a file yet.
     held: AtomicUsize,
     /// True if this process has seen the marker. If it is missing later, the directory is not mounted.
@@ -56,7 +55,7 @@ impl Filesystem {
             let folders = durable::Folders::new(root.clone());
             folders.create(&root).and_then(|()| folders.sync(&root)).map_err(|source| failed(&root, source))?;
             let (held, marked) = (AtomicUsize::new(0), AtomicBool::new(root.join(MARKER).exists()));
-            let (direct, pieces) = (direct::Pool::new(), pieces::Pieces::default());
+            let (direct, pieces) = (direct::Pool::new(), super::pieces::Pieces::default());
             Ok(Shared { root, folders, lifecycle, metrics, direct, pieces, held, marked })
         });
         Ok(Self(Arc::new(shared.await?)))

@@ -1,8 +1,8 @@
-use super::{
-    Shared, blocking, failed,
+use super::{Shared, blocking, failed};
+use crate::blobstore::{
+    ByteStream, Error, Key,
     pieces::{PIECE, Piece, fill},
 };
-use crate::blobstore::{ByteStream, Error, Key};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rustix::{fs::Advice, io::Errno};

@@ -1,11 +1,12 @@
 //! Files for blobs that are still arriving. Many readers can follow the writer of a file, each at its own pace. If a blob is larger
 //! than its file, new bytes replace the oldest ones, and slow readers have to continue elsewhere.
 
-use super::{
-    blocking, failed,
+use super::{blocking, failed};
+use crate::blobstore::{
+    Error,
+    budget::unlinked,
     pieces::{Piece, Pieces},
 };
-use crate::blobstore::{Error, budget::unlinked};
 use bytes::Bytes;
 use std::{
     fs::File,

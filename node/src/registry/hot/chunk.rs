@@ -4,13 +4,15 @@
 
 use super::folder::CacheFile;
 use crate::{
-    blobstore::{self, BlobStore, ByteStream},
+    blobstore::{
+        self, BlobStore, ByteStream,
+        pieces::{self, Pieces},
+    },
     registry::blocks::{BLOCK, Check},
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use rustix::buffer::spare_capacity;
 use std::{
     fs::File,
     io::{self, Write as _},
@@ -20,7 +22,7 @@ use std::{
 use tokio::{sync::watch, task::spawn_blocking};
 
 /// Size of the pieces in which files are read. Objects of up to this size stay in memory.
-pub(super) const PIECE: u64 = 256 << 10;
+pub(super) const PIECE: u64 = pieces::PIECE as u64;
 
 /// Reason why a chunk was not filled.
 #[derive(Clone, Debug)]
@@ -128,36 +130,61 @@ impl Chunk {
     }
 
     /// The bytes `range`. If the copy fails, this calls `failed`, and ends early.
-    pub(super) fn read(self: Arc<Self>, range: Range<u64>, failed: impl FnOnce() + Send + 'static) -> ByteStream {
-        let next = move |(chunk, at, failed): (Arc<Self>, u64, _)| async move {
-            if at >= range.end {
-                return None;
-            }
-            let start = at / PIECE * PIECE;
-            let Ok(piece) = chunk.piece(start).await else {
-                let failed: Box<dyn FnOnce() + Send> = failed;
-                failed();
-                return None;
-            };
-            let end = range.end.min(start + piece.len() as u64);
-            Some((Ok(piece.slice((at - start) as usize..(end - start) as usize)), (chunk, end, failed)))
+    pub(super) fn read(
+        self: Arc<Self>,
+        range: Range<u64>,
+        pieces: Pieces,
+        failed: impl FnOnce() + Send + 'static,
+    ) -> ByteStream {
+        let reader = Reader { chunk: self, rest: range, pieces, file: None, failed: Box::new(failed) };
+        stream::unfold(reader, Reader::next).boxed()
+    }
+}
+
+struct Reader {
+    chunk: Arc<Chunk>,
+    rest: Range<u64>,
+    pieces: Pieces,
+    /// The file of the chunk, once it is open.
+    file: Option<Arc<File>>,
+    failed: Box<dyn FnOnce() + Send>,
+}
+
+impl Reader {
+    async fn next(mut self) -> Option<(Result<Bytes, blobstore::Error>, Self)> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let start = self.rest.start / PIECE * PIECE;
+        let Ok(piece) = self.piece(start).await else {
+            (self.failed)();
+            return None;
         };
-        stream::unfold((self, range.start, Box::new(failed) as Box<dyn FnOnce() + Send>), next).boxed()
+        let end = self.rest.end.min(start + piece.len() as u64);
+        let bytes = piece.slice((self.rest.start - start) as usize..(end - start) as usize);
+        self.rest.start = end;
+        Some((Ok(bytes), self))
     }
 
     /// The piece that begins at `start`.
-    async fn piece(&self, start: u64) -> Result<Bytes, Failure> {
-        let length = PIECE.min(self.length - start);
-        self.wait_for(start + length).await?;
-        let Some(file) = &self.file else { return Ok(self.progress.borrow().bytes.clone()) };
-        let (path, sum) = (file.path.clone(), self.progress.borrow().sums.get((start / PIECE) as usize).copied());
-        blocking(move || {
-            let mut piece = Vec::with_capacity(length as usize);
-            rustix::io::pread(File::open(path)?, spare_capacity(&mut piece), start)?;
-            let is_intact = piece.len() as u64 == length && Some(crc32c::crc32c(&piece)) == sum;
-            is_intact.then(|| piece.into()).ok_or_else(|| io::ErrorKind::InvalidData.into())
-        })
-        .await
+    async fn piece(&mut self, start: u64) -> Result<Bytes, Failure> {
+        let (chunk, length) = (&self.chunk, PIECE.min(self.chunk.length - start));
+        chunk.wait_for(start + length).await?;
+        let file = match (&self.file, &chunk.file) {
+            (_, None) => return Ok(chunk.progress.borrow().bytes.clone()),
+            (Some(file), _) => file.clone(),
+            (None, Some(named)) => {
+                let path = named.path.clone();
+                self.file.insert(Arc::new(blocking(|| File::open(path)).await?)).clone()
+            }
+        };
+        let mut piece = self.pieces.piece(length);
+        if piece.read_cached(&file, start).is_err() || piece.as_ref().len() as u64 != length {
+            piece = blocking(move || piece.read(&file, start)).await?;
+        }
+        let (bytes, sum) = (piece.into_bytes(), chunk.progress.borrow().sums.get((start / PIECE) as usize).copied());
+        let is_intact = bytes.len() as u64 == length && Some(crc32c::crc32c(&bytes)) == sum;
+        is_intact.then_some(bytes).ok_or(Failure::Other)
     }
 }
 

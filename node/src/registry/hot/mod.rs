@@ -9,7 +9,7 @@ mod folder;
 
 use super::Inner;
 use crate::{
-    blobstore::{self, ByteStream},
+    blobstore::{self, ByteStream, pieces::Pieces},
     config::BlobCache,
     lifecycle::Lifecycle,
 };
@@ -85,6 +85,7 @@ pub struct Hot {
     memory: Tier,
     disk: Tier,
     folder: Arc<Folder>,
+    pieces: Pieces,
     fills: Arc<Semaphore>,
     metrics: Metrics,
 }
@@ -110,6 +111,7 @@ impl Hot {
             memory: tier(config.memory.0, 8 << 10)?,
             disk: tier(config.disk.0, 2 << 20)?,
             folder: Folder::open(data_dir, config.disk.0),
+            pieces: Pieces::default(),
             fills: Arc::new(Semaphore::new(FILLS_MAX)),
             metrics,
         });
@@ -159,7 +161,7 @@ impl Hot {
             hot.tier(is_small).remove_if(&place, |chunk| Arc::ptr_eq(chunk, &failed));
         };
         match chunk.wait_for(range.start + 1).await {
-            Ok(()) => Ok(Some((chunk.read(range.clone(), forget), start + range.end))),
+            Ok(()) => Ok(Some((chunk.read(range.clone(), self.pieces.clone(), forget), start + range.end))),
             Err(failure) => {
                 forget();
                 match failure {

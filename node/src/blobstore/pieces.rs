@@ -1,4 +1,4 @@
-//! Reused buffers for reading large objects. New memory causes page faults, while a reused buffer stays in the CPU cache
+//! Reused buffers for reading large files. New memory causes page faults, while a reused buffer stays in the CPU cache
 //! between the copy from the page cache and the copy into the socket.
 
 use bytes::Bytes;
@@ -12,16 +12,16 @@ use std::{
 };
 
 /// Size of a piece in bytes.
-pub(super) const PIECE: usize = 256 * 1024;
+pub(crate) const PIECE: usize = 256 * 1024;
 /// Maximum number of pieces kept for reuse.
 const KEPT_MAX: usize = 32;
 
-/// Free pieces of one store.
+/// Free pieces of one store or cache.
 #[derive(Clone, Default)]
-pub(super) struct Pieces(Arc<Mutex<Vec<Box<[u8]>>>>);
+pub(crate) struct Pieces(Arc<Mutex<Vec<Box<[u8]>>>>);
 
 /// A buffer, filled up to `filled`. Its memory is reused after the last reference to its bytes is dropped.
-pub(super) struct Piece {
+pub(crate) struct Piece {
     memory: Box<[u8]>,
     wanted: usize,
     filled: usize,
@@ -30,7 +30,7 @@ pub(super) struct Piece {
 
 impl Pieces {
     /// An empty piece for up to `wanted` bytes.
-    pub(super) fn piece(&self, wanted: u64) -> Piece {
+    pub(crate) fn piece(&self, wanted: u64) -> Piece {
         let reused = self.0.lock().pop();
         let memory = reused.unwrap_or_else(|| vec![0; PIECE].into_boxed_slice());
         let wanted = usize::try_from(wanted).unwrap_or(PIECE).min(PIECE);
@@ -41,7 +41,7 @@ impl Pieces {
 impl Piece {
     /// Reads bytes at `start` from the page cache without blocking, possibly fewer than wanted. Fails with `AGAIN` if none are
     /// cached.
-    pub(super) fn read_cached(&mut self, file: &File, start: u64) -> rustix::io::Result<()> {
+    pub(crate) fn read_cached(&mut self, file: &File, start: u64) -> rustix::io::Result<()> {
         let mut into = [IoSliceMut::new(&mut self.memory[..self.wanted])];
         match rustix::io::preadv2(file, &mut into, start, ReadWriteFlags::NOWAIT) {
             // End of the file, or nothing cached (Linux 5.9, some network file systems). A blocking read tells them apart.
@@ -57,19 +57,19 @@ impl Piece {
     }
 
     /// Reads all wanted bytes at `start`; fewer only at the end of the file. May block.
-    pub(super) fn read(mut self, file: &File, start: u64) -> io::Result<Self> {
+    pub(crate) fn read(mut self, file: &File, start: u64) -> io::Result<Self> {
         self.filled = fill(&mut self.memory[..self.wanted], file, start)?;
         Ok(self)
     }
 
     /// Converts the piece without copying.
-    pub(super) fn into_bytes(self) -> Bytes {
+    pub(crate) fn into_bytes(self) -> Bytes {
         Bytes::from_owner(self)
     }
 }
 
 /// Fills `out` with the bytes at `start`, and returns their number; it is less than wanted only at the end of the file.
-pub(super) fn fill(out: &mut [u8], file: &File, start: u64) -> io::Result<usize> {
+pub(crate) fn fill(out: &mut [u8], file: &File, start: u64) -> io::Result<usize> {
     let mut filled = 0;
     while filled < out.len() {
         match file.read_at(&mut out[filled..], start + filled as u64) {

@@ -70,7 +70,8 @@ impl Facts {
         !self.silent.contains_key(&id) && !self.unfit.contains(&id)
     }
 
-    /// The other voter that is leaving, or else has been silent for the longest time. If all answer, one whose disk fails, or that with the highest id.
+    /// The other voter that is leaving, or else has been silent for the longest time. If all answer, one whose disk fails,
+    /// or that with the highest id.
     fn weakest(&self) -> Option<u64> {
         let others = self.voters.iter().copied().filter(|id| *id != self.me);
         others.max_by_key(|id| (self.leaving.contains(id), self.silent.get(id).copied(), self.unfit.contains(id), *id))

@@ -32,8 +32,8 @@ impl RaftStore {
         changed.unwrap_or_else(|_| Err(ChangeError::Unavailable(late.to_owned())))
     }
 
-    /// Gives this node's seat to a learner, if there is one, or lets an elastic cluster shrink. Otherwise the cluster would be a voter short until `cluster.deadafter`
-    /// has passed, and the next stop could end its majority.
+    /// Gives this node's seat to a learner, if there is one, or lets an elastic cluster shrink. Otherwise the cluster would be a
+    /// voter short until `cluster.deadafter` has passed, and the next stop could end its majority.
     pub async fn resign(&self) {
         let Some(Parts { replica, .. }) = self.host.parts() else { return };
         let (me, nodes) = (replica.me.node_id, self.status().nodes);

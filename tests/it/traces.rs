@@ -9,13 +9,13 @@ use flotilla_tests::{
 use http::Method;
 use opentelemetry_proto::tonic::{collector::trace::v1::ExportTraceServiceRequest, common::v1::any_value::Value};
 use prost::Message as _;
-use std::{collections::BTreeSet, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, time::Duration};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 const CLIENT: &str = "b7ad6b7169203331";
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Span {
     service: String,
     node: String,
@@ -25,6 +25,7 @@ struct Span {
     parent: String,
 }
 
+/// The spans that have arrived since the last call.
 fn received(collector: &Mock) -> Vec<Span> {
     let mut found = Vec::new();
     for asked in collector.seen() {
@@ -82,8 +83,10 @@ async fn a_push_through_a_follower_is_one_tree_with_spans_of_both_nodes() {
                 client.send_body(method, &path, &[("traceparent", &sampled)], full(body.into())).await.unwrap();
             assert!(answer.status.is_success(), "{path}: {}", answer.status);
         }
+        let all = RefCell::new(Vec::new());
         let spans = wait_for("a whole tree", LIMIT, || async {
-            let spans = received(&collector);
+            all.borrow_mut().extend(received(&collector));
+            let spans = all.borrow().clone();
             let has = |id: &str| spans.iter().any(|span| span.id == id);
             let is_whole = spans.iter().all(|span| span.parent == CLIENT || has(&span.parent));
             let ends = spans.iter().filter(|span| span.parent == CLIENT).count() == 2;

@@ -1,4 +1,4 @@
-//! What the container image needs besides a node: its entry point (`entry`), which chooses the user of the registry, and its
+//! Parts of the container image besides the node: its entry point (`entry`), which chooses the user of the registry, and its
 //! health check (`ready`).
 
 mod entry;

@@ -1,4 +1,4 @@
-//! What the Helm chart renders.
+//! The objects that the Helm chart renders.
 
 use super::{DEPLOY, VERSION, kube};
 use anyhow::Result;

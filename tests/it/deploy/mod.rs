@@ -1,4 +1,4 @@
-//! What `deploy` offers: packages, the compose file and the Helm chart.
+//! The contents of `deploy`: packages, the compose file and the Helm chart.
 
 mod chart;
 mod compose;

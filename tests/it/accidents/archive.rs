@@ -90,7 +90,10 @@ async fn a_clock_that_is_a_year_ahead_spoils_no_restore() {
             problem(asked, &format!("({}) is 365d ahead", node.cluster)).await;
         }
         clocks[wrong].set("+0");
-        healthy(other).await;
+        // Each node measures for itself. One that still knows the old time would see two wrong clocks in the next step.
+        for node in &cluster.nodes {
+            healthy(node).await;
+        }
     }
     images.push(&cluster.client(), 3).await;
     let node = &cluster.nodes[leader];

@@ -314,6 +314,14 @@ pub struct CompareResponse {
     #[prost(bool, tag = "24")]
     pub is_leaving: bool,
 }
+/// A leader asks this to confirm a read.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CurrentVoteRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CurrentVoteResponse {
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<Vote>,
+}
 /// `operations` are encoded `metadata.Operation`s. The outcomes are encoded `metadata.Outcome`s, in the same order.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProposeRequest {
@@ -353,8 +361,12 @@ pub struct NotLeader {
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
 }
+/// `vote` is that of the sender, after the read began. So the leader need not ask for it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ReadIndexRequest {}
+pub struct ReadIndexRequest {
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<Vote>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexResponse {
     #[prost(oneof = "read_index_response::Result", tags = "1, 2")]
@@ -772,6 +784,30 @@ pub mod raft_client {
                 .insert(GrpcMethod::new("flotilla.cluster.v1.Raft", "Compare"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn current_vote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CurrentVoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CurrentVoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/flotilla.cluster.v1.Raft/CurrentVote",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("flotilla.cluster.v1.Raft", "CurrentVote"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -823,6 +859,13 @@ pub mod raft_server {
             &self,
             request: tonic::Request<super::CompareRequest>,
         ) -> std::result::Result<tonic::Response<super::CompareResponse>, tonic::Status>;
+        async fn current_vote(
+            &self,
+            request: tonic::Request<super::CurrentVoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CurrentVoteResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct RaftServer<T> {
@@ -1152,6 +1195,49 @@ pub mod raft_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CompareSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/flotilla.cluster.v1.Raft/CurrentVote" => {
+                    #[allow(non_camel_case_types)]
+                    struct CurrentVoteSvc<T: Raft>(pub Arc<T>);
+                    impl<T: Raft> tonic::server::UnaryService<super::CurrentVoteRequest>
+                    for CurrentVoteSvc<T> {
+                        type Response = super::CurrentVoteResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CurrentVoteRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Raft>::current_vote(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CurrentVoteSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -54,6 +54,11 @@ impl Confirmations {
         });
     }
 
+    /// The newest round in which `node` has accepted this node as the leader.
+    pub fn last(&self, node: u64) -> Option<Round> {
+        self.answered.borrow().rounds.get(&node).copied()
+    }
+
     /// Waits until a majority of `members` has accepted `me` as the leader of `term` since `round`. That may never happen.
     pub async fn wait(&self, me: u64, term: u64, round: Round, members: &Membership) {
         let is_confirmed = |answered: &Answered| {

@@ -10,7 +10,10 @@ use super::{
     peers::{Lane, LocalNode, Peers, Sealed},
 };
 use crate::raft::{
-    storage::snapshot::{Snapshot, SnapshotData},
+    storage::{
+        snapshot::{Snapshot, SnapshotData},
+        standing::Standing,
+    },
     threads::Threads,
     types::{
         Malformed, NodeInfo, TypeConfig, Vote, entry_to_wire, log_id_from_wire, log_id_to_wire, vote_from_wire,
@@ -57,6 +60,8 @@ pub struct Network {
     pub peers: Arc<Peers>,
     /// Takes note of the answers to appends.
     pub confirmations: Arc<Confirmations>,
+    /// Takes note of the commit index that appends carry.
+    pub standing: Arc<Standing>,
     /// Takes note of the votes for this node.
     pub ballots: Arc<Ballots>,
     /// Longest time a peer may take to answer appends.
@@ -74,6 +79,7 @@ impl Network {
             node: node.clone(),
             peers: self.peers.clone(),
             confirmations: self.confirmations.clone(),
+            standing: self.standing.clone(),
             ballots: self.ballots.clone(),
             late: Arc::default(),
             lane,
@@ -106,6 +112,7 @@ pub struct Client {
     node: NodeInfo,
     peers: Arc<Peers>,
     confirmations: Arc<Confirmations>,
+    standing: Arc<Standing>,
     ballots: Arc<Ballots>,
     /// Answer to an earlier heartbeat that openraft has not seen.
     late: Arc<late::Answer>,
@@ -182,11 +189,11 @@ impl NetStreamAppend<TypeConfig> for Client {
             let limit = self.append_timeout.max(option.soft_ttl());
             // Term and round of each request that has no answer yet. Answers come in the same order.
             let open = Arc::new(Mutex::new(VecDeque::new()));
-            let (sent, confirmations) = (open.clone(), self.confirmations.clone());
+            let (sent, confirmations, standing) = (open.clone(), self.confirmations.clone(), self.standing.clone());
             let requests = input.map(move |request| {
                 let stamp = (request.vote.leader_id.term, confirmations.round());
                 sent.lock().push_back(stamp);
-                append_to_wire(&request)
+                append_to_wire(&request, &standing)
             });
             let mut client = self.raft(self.lane)?;
             let answers = self.call(ACTION, limit, client.append(requests)).await?;
@@ -289,7 +296,9 @@ impl NetSnapshot<TypeConfig> for Client {
     }
 }
 
-fn append_to_wire(request: &AppendEntriesRequest<TypeConfig>) -> wire::AppendRequest {
+fn append_to_wire(request: &AppendEntriesRequest<TypeConfig>, standing: &Standing) -> wire::AppendRequest {
+    // The receiver may apply these entries before openraft has told this node's log.
+    standing.note_commit(request.leader_commit);
     wire::AppendRequest {
         vote: Some(vote_to_wire(&request.vote)),
         prev_log_id: request.prev_log_id.as_ref().map(log_id_to_wire),

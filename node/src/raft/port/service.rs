@@ -8,7 +8,7 @@ use crate::raft::{
     host::Host,
     net::peers::{Envelope, LocalNode, MESSAGE_BYTES_MAX},
     quorum,
-    replica::{Replica, barrier, propose, validate},
+    replica::{Replica, propose, read_index, validate},
     start::{bootstrap, discovery},
     status,
     types::{
@@ -104,11 +104,16 @@ enum Strangers {
 impl Peer {
     /// Accepts a call of a member that is not known to have another history.
     fn admit(&self, metadata: &MetadataMap, strangers: Strangers) -> Result<Arc<Replica>, Status> {
+        self.admit_from(metadata, strangers).map(|(replica, _)| replica)
+    }
+
+    /// Like [`Peer::admit`], and returns the node id of the sender.
+    fn admit_from(&self, metadata: &MetadataMap, strangers: Strangers) -> Result<(Arc<Replica>, u64), Status> {
         let (replica, from) = self.identify(metadata, strangers)?;
         if replica.agreement.differs(from) {
             return Err(Status::failed_precondition(format!("node {from} has a different history")));
         }
-        Ok(replica)
+        Ok((replica, from))
     }
 
     /// Accepts a call of a member, and returns its node id.
@@ -241,6 +246,14 @@ impl Raft for Peer {
         snapshot::receive(&self.0, &replica, request.into_inner()).await.map(Response::new)
     }
 
+    async fn current_vote(
+        &self,
+        request: Request<wire::CurrentVoteRequest>,
+    ) -> Result<Response<wire::CurrentVoteResponse>, Status> {
+        let vote = self.admit(request.metadata(), Strangers::IfNew)?.log.standing().vote();
+        Ok(Response::new(wire::CurrentVoteResponse { vote: vote.as_ref().map(vote_to_wire) }))
+    }
+
     /// Answered as soon as the log and the state are open, because other nodes may be waiting for the answer before they vote.
     async fn compare(&self, request: Request<wire::CompareRequest>) -> Result<Response<wire::CompareResponse>, Status> {
         let opened = self.0.opened.get().ok_or_else(|| Status::unavailable("not part of a cluster yet"))?;
@@ -268,9 +281,9 @@ impl Forward for Peer {
         &self,
         request: Request<wire::ReadIndexRequest>,
     ) -> Result<Response<wire::ReadIndexResponse>, Status> {
-        let replica = self.admit(request.metadata(), Strangers::IfNew)?;
+        let (replica, from) = self.admit_from(request.metadata(), Strangers::IfNew)?;
         self.check_fence()?;
-        barrier::answer(&replica).await.map(Response::new)
+        read_index::answer(&replica, from, request.into_inner()).await.map(Response::new)
     }
 
     async fn change_nodes(

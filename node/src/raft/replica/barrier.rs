@@ -1,15 +1,10 @@
 //! Linearizable reads. A round asks the leader for its commit index, which it returns after a quorum has confirmed that it is
-//! still the leader. Then the round waits until this node has applied that index. One round runs at a time. Readers that arrive
+//! still the leader (`read_index`). Then the round waits until this node has applied that index. One round runs at a time. Readers that arrive
 //! in the meantime share the next one, because the running round may have got its index before a change they know of.
 
-use super::{Replica, propose::AttemptError};
-use crate::{metadata::Error, raft::error::storage_error};
+use super::{Replica, propose::AttemptError, read_index};
+use crate::{metadata::Error, raft::types::vote_to_wire};
 use flotilla_proto::wire::cluster as wire;
-use openraft::{
-    ReadPolicy,
-    async_runtime::watch::WatchReceiver as _,
-    errors::{LinearizableReadError, RaftError},
-};
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -155,14 +150,17 @@ impl Barrier {
         let replica = &self.replica;
         let (leader, node) = replica.leader().ok_or_else(|| AttemptError::Again("no leader is known".to_owned()))?;
         if leader == replica.me.node_id {
-            let index = leader_read_index(replica).await?;
+            let index = read_index::confirmed(replica, None).await?;
             return index.ok_or_else(|| AttemptError::Again("this node is no longer the leader".to_owned()));
         }
         let again = |status: tonic::Status| AttemptError::Again(format!("leader {leader}: {}", status.message()));
         let seal = replica.me.seal(leader, &node).map_err(again)?;
         let mut client = replica.peers.forward(&node, &seal).map_err(again)?;
+        // This node does not stand behind a leader with another history.
+        let vote = replica.log.standing().vote().filter(|_| !replica.agreement.differs(leader));
+        let request = wire::ReadIndexRequest { vote: vote.as_ref().map(vote_to_wire) };
         let answer = tokio::select! {
-            answer = client.read_index(wire::ReadIndexRequest {}) => answer.map_err(|status| match status.code() {
+            answer = client.read_index(request) => answer.map_err(|status| match status.code() {
                 // The leader's fence is closed.
                 tonic::Code::Aborted => AttemptError::Fatal(Error::NoQuorum(status.message().to_owned())),
                 _ => again(status),
@@ -178,41 +176,4 @@ impl Barrier {
             }
         }
     }
-}
-
-/// Commit index, after a quorum has confirmed that this node is the leader. `None` if it is not.
-async fn leader_read_index(replica: &Replica) -> Result<Option<u64>, AttemptError> {
-    let round = replica.confirmations.begin();
-    let read = match replica.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-        Ok(linearizer) => *linearizer.read_log_id().log_id(),
-        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => return Ok(None),
-        Err(RaftError::APIError(error @ LinearizableReadError::QuorumNotEnough(_))) => {
-            return Err(AttemptError::Again(error.to_string()));
-        }
-        Err(RaftError::Fatal(_)) if replica.stopping.is_cancelled() => {
-            return Err(AttemptError::Fatal(Error::Stopping));
-        }
-        Err(RaftError::Fatal(fatal)) => return Err(AttemptError::Fatal(storage_error(fatal))),
-    };
-    // openraft has sent the heartbeats, but may have taken older answers for theirs. `read` is an entry of its term.
-    let (me, members) = (replica.me.node_id, replica.raft.server_metrics().borrow_watched().membership_config.clone());
-    tokio::select! {
-        biased;
-        () = replica.confirmations.wait(me, read.leader_id.term, round, members.membership()) => Ok(Some(read.index)),
-        () = replica.leader_is_not(me) => Ok(None),
-        () = tokio::time::sleep(replica.options.election_max) => {
-            Err(AttemptError::Again("no majority has answered the leader".to_owned()))
-        }
-    }
-}
-
-/// Answers a read-index request of another node.
-pub(crate) async fn answer(replica: &Replica) -> Result<wire::ReadIndexResponse, tonic::Status> {
-    use wire::read_index_response::Result as Answer;
-    let result = match leader_read_index(replica).await {
-        Ok(Some(index)) => Answer::Index(index),
-        Ok(None) => Answer::NotLeader(super::propose::not_leader(replica)),
-        Err(failure) => return Err(tonic::Status::unavailable(format!("{failure:?}"))),
-    };
-    Ok(wire::ReadIndexResponse { result: Some(result) })
 }

@@ -8,6 +8,7 @@ pub(super) mod handover;
 pub(super) mod old_disk;
 pub(super) mod opened;
 pub(super) mod propose;
+pub(super) mod read_index;
 pub(crate) mod step;
 pub(super) mod succession;
 pub(super) mod upkeep;
@@ -111,6 +112,7 @@ impl Replica {
             me: me.clone(),
             peers: peers.clone(),
             confirmations: confirmations.clone(),
+            standing: log.standing().clone(),
             ballots: ballots.clone(),
             append_timeout: options.election_max * 2,
             threads: options.threads,

@@ -8,7 +8,7 @@ pub(crate) mod tail;
 #[cfg(test)]
 mod tests;
 
-use super::disk::Progress;
+use super::{disk::Progress, standing::Standing};
 use crate::raft::types::{self, Entry, LogId, TypeConfig, Vote};
 use bytes::Bytes;
 use flotilla_proto::wire::cluster as wire;
@@ -83,6 +83,7 @@ pub struct LogStore {
     log: Arc<RwLock<RaftLog<Types>>>,
     config: Arc<Config>,
     syncs: Arc<Progress>,
+    standing: Arc<Standing>,
 }
 
 impl LogStore {
@@ -97,8 +98,14 @@ impl LogStore {
         settings.wal.truncate_incomplete_record = Some(true);
         settings.wal.read_buffer_size = Some(1 << 20);
         settings.log_cache_capacity = Some(config.cache_bytes_max);
-        let log = RaftLog::open(Arc::new(settings))?;
-        Ok(Self { log: Arc::new(RwLock::new(log)), config: Arc::new(config), syncs: Arc::default() })
+        let (log, standing) = (RaftLog::<Types>::open(Arc::new(settings))?, Arc::<Standing>::default());
+        standing.note_vote(log.log_state().vote().map(|vote| vote.0));
+        Ok(Self { log: Arc::new(RwLock::new(log)), config: Arc::new(config), syncs: Arc::default(), standing })
+    }
+
+    /// Vote and commit index. Reading them never waits for the disk.
+    pub fn standing(&self) -> &Arc<Standing> {
+        &self.standing
     }
 
     /// Creates the log in `dir` for a state that contains all entries up to `applied`.
@@ -268,11 +275,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.standing.note_vote(Some(*vote));
         self.write_durably(|log| log.save_vote(StoredVote(*vote)).map(drop)).await
     }
 
     /// Not synced itself, but with the next append. Losing it only means more work after a restart.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
+        self.standing.note_commit(committed);
         let Some(committed) = committed.map(StoredLogId) else { return Ok(()) };
         let mut log = self.write()?;
         let state = log.log_state();

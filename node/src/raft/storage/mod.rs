@@ -6,6 +6,7 @@ pub(super) mod history;
 pub(super) mod identity;
 pub mod log;
 pub mod snapshot;
+pub mod standing;
 mod state_file;
 pub mod state_machine;
 pub mod tables;

@@ -3,8 +3,12 @@
 use super::cluster::{Cluster, holds, open_session, soon, until};
 use crate::{
     metadata::MetadataStore as _,
-    raft::net::link::{Connection, Dial, Link},
+    raft::{
+        net::link::{Connection, Dial, Link},
+        replica::read_index,
+    },
 };
+use flotilla_proto::wire::cluster::{self as wire, read_index_response::Result as Answer};
 use futures_util::poll;
 use openraft::ReadPolicy;
 use std::{collections::BTreeSet, io, pin::pin, sync::Arc, time::Duration};
@@ -12,6 +16,9 @@ use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
     sync::watch,
 };
+
+/// Time for which a read must not pass.
+const HELD: Duration = Duration::from_millis(500);
 
 /// Addresses of the nodes whose messages are held back.
 type Held = watch::Sender<BTreeSet<String>>;
@@ -48,21 +55,71 @@ fn dial(requests: &Held, answers: &Held) -> Dial {
     })
 }
 
-/// Like a leader that was paused while its followers answered. They may have elected another one since.
-#[tokio::test(flavor = "multi_thread")]
-async fn answers_from_before_a_read_do_not_confirm_it() {
-    let (requests, answers) = (Held::default(), Held::default());
-    let mut cluster = Cluster::new(3);
-    cluster.options.link.dial = dial(&requests, &answers);
+/// A cluster that elects no other leader for some seconds, and writes nothing by itself. Returns its leader.
+async fn quiet(nodes: usize, requests: &Held, answers: &Held) -> (Cluster, usize) {
+    let mut cluster = Cluster::new(nodes);
+    cluster.options.link.dial = dial(requests, answers);
     cluster.options.tick = Duration::from_secs(3_600);
     cluster.options.election_max = Duration::from_secs(5);
     cluster.start_all().await;
     let leader = cluster.leader().await;
-    let (store, followers) = (cluster.store(leader), [(leader + 1) % 3, (leader + 2) % 3]);
-    let addresses = followers.map(|node| cluster.addresses[node].clone());
+    let store = cluster.store(leader);
     // The last of the entries that a new cluster writes by itself.
     until("the number of voters", || (store.view().unwrap().cluster().unwrap().voters > 0).then_some(())).await;
     cluster.assert_same_state().await;
+    (cluster, leader)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_confirms_its_own_read_only_with_a_vote_for_the_leader() {
+    let requests = Held::default();
+    let (cluster, leader) = quiet(3, &requests, &Held::default()).await;
+    let replica = |node: usize| &cluster.store(node % 3).host.parts().unwrap().replica;
+    requests.send_replace([1, 2].map(|next| cluster.addresses[(leader + next) % 3].clone()).into());
+    cluster.store((leader + 1) % 3).barrier(soon()).await.unwrap();
+
+    let ours = replica(leader).log.standing().vote().unwrap().leader_id;
+    let vote = |term| Some(wire::Vote { term, node_id: ours.node_id, committed: true });
+    let follower = replica(leader + 1).me.node_id;
+    for (from, vote, passes) in [
+        (follower, vote(ours.term), true),
+        (follower, vote(ours.term + 1), false),
+        (follower, None, false),
+        (u64::MAX, vote(ours.term), false),
+    ] {
+        let answer = read_index::answer(replica(leader), from, wire::ReadIndexRequest { vote });
+        let answer = tokio::time::timeout(HELD, answer).await.ok().and_then(|answer| answer.ok()?.result);
+        assert_eq!(matches!(answer, Some(Answer::Index(_))), passes, "node {from} with {vote:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_need_three_nodes_of_five_whichever_hang() {
+    let requests = Held::default();
+    let (cluster, leader) = quiet(5, &requests, &Held::default()).await;
+    let hang = |nodes: &[usize]| {
+        requests.send_replace(nodes.iter().map(|next| cluster.addresses[(leader + next) % 5].clone()).collect())
+    };
+    let readers = [cluster.store(leader), cluster.store((leader + 1) % 5)];
+    for nodes in [[2, 3], [2, 4], [3, 4]] {
+        hang(&nodes);
+        for reader in readers {
+            reader.barrier(soon()).await.unwrap();
+        }
+    }
+    hang(&[2, 3, 4]);
+    for reader in readers {
+        reader.barrier(tokio::time::Instant::now() + HELD).await.unwrap_err();
+    }
+}
+
+/// Like a leader that was paused while its followers answered. They may have elected another one since.
+#[tokio::test(flavor = "multi_thread")]
+async fn answers_from_before_a_read_do_not_confirm_it() {
+    let (requests, answers) = (Held::default(), Held::default());
+    let (cluster, leader) = quiet(3, &requests, &answers).await;
+    let (store, followers) = (cluster.store(leader), [(leader + 1) % 3, (leader + 2) % 3]);
+    let addresses = followers.map(|node| cluster.addresses[node].clone());
 
     answers.send_replace(addresses.clone().into());
     let last = store.status().last_log_index;
@@ -76,7 +133,8 @@ async fn answers_from_before_a_read_do_not_confirm_it() {
     let raft = &store.host.parts().unwrap().replica.raft;
     let (mut barrier, mut by_openraft) =
         (pin!(store.barrier(soon())), pin!(raft.get_read_linearizer(ReadPolicy::ReadIndex)));
-    assert!(poll!(&mut barrier).is_pending() && poll!(&mut by_openraft).is_pending());
+    // By then, the barrier relies on heartbeats.
+    assert!(tokio::time::timeout(HELD, &mut barrier).await.is_err() && poll!(&mut by_openraft).is_pending());
     raft.with_raft_state(|_| ()).await.unwrap();
 
     // The first answer commits the change. The leader tells this to the second follower, in a request without entries.
@@ -87,7 +145,7 @@ async fn answers_from_before_a_read_do_not_confirm_it() {
     let _ = by_openraft
         .await
         .expect("openraft takes the second answer for a new one; if it no longer does, remove `confirmations`");
-    let early = tokio::time::timeout(Duration::from_millis(500), &mut barrier).await;
+    let early = tokio::time::timeout(HELD, &mut barrier).await;
     assert!(early.is_err(), "the read has passed with old answers: {early:?}");
     requests.send_replace(BTreeSet::new());
     barrier.await.unwrap();

@@ -40,7 +40,8 @@ impl Client {
         limit: Duration,
     ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
         const ACTION: RPCTypes = RPCTypes::AppendEntries;
-        let (mut client, vote, request) = (self.raft(Lane::Control)?, request.vote, append_to_wire(request));
+        let (mut client, vote) = (self.raft(Lane::Control)?, request.vote);
+        let request = append_to_wire(request, &self.standing);
         let (target, confirmations, round) = (self.target, self.confirmations.clone(), self.confirmations.round());
         let mut call = async move {
             let mut answers = client.append(stream::iter([request])).await?.into_inner();

@@ -170,8 +170,12 @@ async fn s3_by_variables_over_the_default_file() {
     let s3 = ["storage.s3.chunksize", "storage.s3.v4auth"];
     let guide = guide.start(&[NOTICES.as_slice(), &s3].concat()).await;
     let layout = guide.skopeo_in_plain("team/app").await;
-    // Clients read blobs directly from the bucket: the redirect names the object.
-    let (digest, _) = &layout.blobs[0];
+    // The node sends small blobs. Clients read larger ones from the bucket: the redirect names the object.
+    let (small, _) = layout.blobs.iter().min_by_key(|(_, size)| size).unwrap();
+    guide.client().get(&format!("/v2/team/app/blobs/{small}")).await.unwrap();
+    let large = flotilla_tests::http::Noise::new(1, (256 << 10) + 1);
+    let digest = &large.digest();
+    guide.client().push_blob("team/app", digest, large.body()).await.unwrap();
     let answer = guide.client().send(Method::GET, &format!("/v2/team/app/blobs/{digest}")).await.unwrap();
     let location = answer.expect(307).unwrap().header("location").to_owned();
     let object = location.strip_prefix(&format!("http://{}", store.s3)).unwrap_or_default();

@@ -13,6 +13,10 @@ use flotilla_tests::{
 use futures_util::{StreamExt as _, stream};
 use http::Method;
 use std::{fs, os::unix::fs::FileExt as _, path::PathBuf, time::Duration};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpSocket,
+};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
@@ -31,9 +35,17 @@ async fn pull(client: &Client, path: &str) {
 
 /// Bytes that a node has read from the store, including those of the archive.
 async fn read_bytes(node: &Node) -> u64 {
+    metric(node, "flotilla_blobstore_read_bytes_total ").await
+}
+
+async fn reads(node: &Node, result: &str) -> u64 {
+    metric(node, &format!("flotilla_blobcache_reads_total{{result=\"{result}\"}} ")).await
+}
+
+async fn metric(node: &Node, name: &str) -> u64 {
     let page = Client::new([node.ops.clone()]).get("/metrics").await.unwrap().body;
     let page = String::from_utf8_lossy(&page);
-    page.lines().find_map(|line| line.strip_prefix("flotilla_blobstore_read_bytes_total ")).unwrap().parse().unwrap()
+    page.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse().unwrap()
 }
 
 fn files(node: &Node) -> Vec<PathBuf> {
@@ -57,6 +69,7 @@ async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
     };
     stream::iter(0..1_000).for_each_concurrent(100, image).await;
     for node in nodes {
+        assert_eq!([reads(node, "miss").await, reads(node, "bypass").await, reads(node, "failed").await], [3, 0, 0]);
         assert!((0..2 * sizes.iter().sum::<u64>()).contains(&read_bytes(node).await));
     }
     store.process().kill();
@@ -146,5 +159,101 @@ async fn wrong_bytes_of_the_store_do_not_become_a_copy() {
         let answer =
             wait_for("the blob", LIMIT, || async { client.get(&push(&client, length, length).await).await.ok() }).await;
         assert!(blob.ends_with(&digest_of(&answer.body)));
+    }
+}
+
+#[tokio::test]
+async fn a_copy_is_sent_only_to_those_who_may_read_the_repository() {
+    let Some(store) = garage("a_copy_is_sent_only_to_those_who_may_read_the_repository").await else { return };
+    let mut cluster = on_garage(&store).await.nodes(1).start().await.unwrap();
+    let client = cluster.client();
+    let blobs = [push(&client, 1, 1_000).await, push(&client, 2, MIB).await];
+    client.push_image("public/app", "v1", "open").await.unwrap();
+    let users = cluster.dir().join("users");
+    // The password is `secret`.
+    fs::write(&users, "ann:$2y$04$KCS4BpyY8w6OuOPuy6q5x.DJfaWj3Op/cYYkDFtr1Up4xpK2QjFqG").unwrap();
+    let sections = format!(
+        "auth: {{htpasswd: {{realm: r, path: {}}}}}\naccess:\n  rules:\n    \
+         - {{repositories: [public/**], users: [$all], rights: [pull]}}\n    \
+         - {{repositories: [team/**], users: [ann], rights: [pull]}}\n",
+        users.display()
+    );
+    let config = &cluster.nodes[0].config;
+    fs::write(config, fs::read_to_string(config).unwrap() + &sections).unwrap();
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.restart(0).await.unwrap();
+    for blob in blobs {
+        let of_ann =
+            client.send_body(Method::GET, &blob, &[("authorization", "Basic YW5uOnNlY3JldA==")], empty()).await;
+        of_ann.unwrap().expect(200).unwrap();
+        client.send(Method::GET, &blob).await.unwrap().expect(401).unwrap();
+        client.send(Method::GET, &blob.replace("team/", "public/")).await.unwrap().expect(404).unwrap();
+    }
+    assert_eq!([reads(&cluster.nodes[0], "miss").await, reads(&cluster.nodes[0], "hit").await], [2, 0]);
+}
+
+#[tokio::test]
+async fn slow_clients_hold_no_more_than_the_buffers_of_their_connections() {
+    let Some(store) = garage("slow_clients_hold_no_more_than_the_buffers_of_their_connections").await else { return };
+    let mut cluster =
+        on_garage(&store).await.nodes(1).sections("blobcache: {memory: 4MiB, disk: 40MiB}\n").start().await.unwrap();
+    let (client, mut small, mut large) = (cluster.client(), Vec::new(), Vec::new());
+    for seed in 0..100 {
+        small.push(push(&client, seed, MIB / 4).await);
+    }
+    for seed in 100..105 {
+        large.push(push(&client, seed, 16 * MIB).await);
+    }
+    // The peak must not be that of the pushes.
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.restart(0).await.unwrap();
+    let (before, mut held) = (cluster.nodes[0].process().peak_rss(), Vec::new());
+    for blob in small.iter().chain(large.iter().cycle().take(200)) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(4_096).unwrap();
+        let mut stream = socket.connect(cluster.nodes[0].http.parse().unwrap()).await.unwrap();
+        stream.write_all(format!("GET {blob} HTTP/1.1\r\nhost: tests\r\n\r\n").as_bytes()).await.unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).await.unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+        held.push(stream);
+    }
+    for blob in small.iter().chain(&large) {
+        pull(&client, blob).await;
+    }
+    let grown = cluster.nodes[0].process().peak_rss() - before;
+    println!("{} slow clients: {} MiB more", held.len(), grown / MIB);
+    assert!(grown < (4 + held.len() as u64) * MIB, "{} MiB", grown / MIB);
+    let on_disk: u64 = files(&cluster.nodes[0]).iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+    assert!(on_disk <= 60 * MIB, "{on_disk}");
+}
+
+#[tokio::test]
+async fn only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_near_the_bucket() {
+    let test = "only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_near_the_bucket";
+    let Some(store) = garage(test).await else { return };
+    let builder = on_garage(&store).await.nodes(1).redirects().http_section("  trustedproxies: [127.0.0.1]\n");
+    let mut cluster = builder.prepare().unwrap();
+    let rules =
+        [("REGISTRY_STORAGE_REDIRECT_ABOVE", "1KiB"), ("REGISTRY_STORAGE_REDIRECT_NETWORKS", "10.0.0.0/8, fd00::/8")];
+    cluster.nodes[0].environment.extend(rules.map(|(name, value)| (name.to_owned(), value.to_owned())));
+    cluster.restart(0).await.unwrap();
+    let client = cluster.client();
+    let blobs = [push(&client, 1, 1_024).await, push(&client, 2, 1_025).await, push(&client, 3, 17 * MIB).await];
+    for (blob, from, range, status) in [
+        (0, "10.1.2.3", "", 200),
+        (1, "10.1.2.3", "", 307),
+        (1, "fd00::1", "", 307),
+        (1, "192.0.2.1", "", 200),
+        (1, "10.1.2.3", "", 200),
+        (2, "192.0.2.1", "bytes=0-9", 206),
+        (2, "10.1.2.3", "", 307),
+        (2, "192.0.2.1", "", 200),
+        (2, "10.1.2.3", "", 200),
+    ] {
+        let headers = [("x-forwarded-for", from), ("range", range)];
+        let headers = &headers[..if range.is_empty() { 1 } else { 2 }];
+        let answer = client.send_body(Method::GET, &blobs[blob], headers, empty()).await.unwrap();
+        assert_eq!(answer.status, status, "blob {blob} for {from}");
     }
 }

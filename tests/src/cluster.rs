@@ -80,7 +80,8 @@ impl Storage {
                  rootdirectory: /registry\n"
             ),
         };
-        format!("storage:\n{driver}  delete:\n    enabled: true\n  redirect:\n    disable: {}\n", !redirects)
+        let redirect = if redirects { "above: 0" } else { "disable: true" };
+        format!("storage:\n{driver}  delete:\n    enabled: true\n  redirect:\n    {redirect}\n")
     }
 }
 

@@ -44,7 +44,7 @@ pub use sections::{
     notifications::{Endpoint, Events, Notifications},
     pages::Pages,
     proxy::{DOCKER_HUB, Login, Proxy, Upstream},
-    storage::{Driver, Filesystem, S3, Storage},
+    storage::{ByteCount, Driver, Filesystem, S3, Storage},
     tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
     validation::Validation,
     web::Web,

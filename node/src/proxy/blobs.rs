@@ -8,20 +8,16 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::oci::Digest;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use std::{
     future::ready,
     ops::Range,
     sync::{Arc, Weak},
-    time::Duration,
 };
 use tokio::sync::watch;
 
 /// Number of attempts to find a blob that was just stored.
 const LOOKS: u32 = 3;
-/// Clients share one read of a blob up to this size, for this time. Most configs and many layers are that small.
-const SMALL_BYTES_MAX: u64 = 64 << 10;
-const SMALL_LIFE: Duration = Duration::from_secs(1);
 
 /// A blob of an upstream.
 pub enum Blob {
@@ -66,27 +62,6 @@ impl Proxy {
     /// A blob. If the registry does not have it, starts to fetch it, and returns as soon as its size is known.
     pub async fn blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<Blob, Error> {
         self.patiently(image, || self.open_blob(grant, image, digest)).await
-    }
-
-    /// Like [`registry::Registry::read_blob`], but many clients that pull a small blob at once cause only one request to the store.
-    pub async fn read_blob(&self, blob: registry::Blob, range: Range<u64>) -> Result<ByteStream, registry::Error> {
-        let registry = &self.0.parts.registry;
-        if blob.size > SMALL_BYTES_MAX || range != (0..blob.size) {
-            return registry.read_blob(blob, range).await;
-        }
-        let (registry, digest) = (registry.clone(), blob.digest);
-        let read = move || async move {
-            let content = async {
-                let pieces: Vec<_> = registry.read_blob(blob, range).await?.try_collect().await?;
-                // A copy, because a piece can keep a much larger buffer alive.
-                Ok::<_, Error>(Bytes::from(pieces.concat()))
-            };
-            let result = content.await;
-            let life = if result.is_ok() { SMALL_LIFE } else { Duration::ZERO };
-            (result, life)
-        };
-        let content = self.0.small_blobs.get(digest, read).await.map_err(|error| of_the_store(digest, error))?;
-        Ok(stream::once(ready(Ok(content))).boxed())
     }
 
     /// Like [`Proxy::blob`], but does not wait for an upstream that is away.

@@ -43,7 +43,6 @@ use crate::{
     registry::{Referrer, Registry},
 };
 use anyhow::Context as _;
-use bytes::Bytes;
 use downloads::Downloads;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
 use last::Last;
@@ -73,8 +72,6 @@ const REMEMBERED_MAX: usize = 100_000;
 const MANIFESTS_MAX: usize = 1_000;
 /// Maximum number of remembered lists of each kind.
 const LISTS_MAX: usize = 100;
-/// Maximum number of small blobs in memory.
-const SMALL_BLOBS_MAX: usize = 128;
 
 /// The cache. Cheap to clone.
 #[derive(Clone)]
@@ -97,8 +94,6 @@ struct Inner {
     tagged: Memo<(RepositoryName, Tag, Digest), ()>,
     /// Sizes of blobs.
     sizes: Memo<(RepositoryName, Digest), u64>,
-    /// Content of small blobs.
-    small_blobs: Memo<Digest, Bytes>,
     tags: Memo<RepositoryName, Arc<List<String>>>,
     referrers: Memo<(RepositoryName, Digest), Arc<List<Referrer>>>,
     list_room: Room,
@@ -145,7 +140,6 @@ impl Proxy {
             manifests: Memo::new(lifecycle.clone(), MANIFESTS_MAX),
             tagged: Memo::new(lifecycle.clone(), REMEMBERED_MAX),
             sizes: Memo::new(lifecycle.clone(), REMEMBERED_MAX),
-            small_blobs: Memo::new(lifecycle.clone(), SMALL_BLOBS_MAX),
             tags: Memo::new(lifecycle.clone(), LISTS_MAX),
             referrers: Memo::new(lifecycle.clone(), LISTS_MAX),
             list_room: Room::default(),

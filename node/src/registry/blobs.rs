@@ -4,6 +4,7 @@ use super::{Error, Inner, Registry, Served, blocks::Check};
 use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
+    config::Network,
     marker,
     metadata::{self, View},
 };
@@ -14,7 +15,7 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use futures_util::{StreamExt, stream};
-use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
+use std::{collections::VecDeque, net::IpAddr, ops::Range, sync::Arc, time::Duration};
 use tracing::{error, warn};
 
 /// Time after which a missing object is looked for a second time.
@@ -88,15 +89,17 @@ impl Registry {
         Ok(Served { value: Blob { digest, size: blob.size, segments }, degraded: found.degraded })
     }
 
-    /// A URL from which the client can read the whole blob. `None` if redirects are disabled, the store does not support them, or
-    /// the blob does not consist of exactly one object.
-    pub async fn blob_url(&self, blob: &Blob) -> Result<Option<String>, Error> {
-        match blob.segments.as_slice() {
-            [segment] if self.0.settings.redirect => {
-                Ok(self.0.blobs.presign(&key(segment)?, self.0.settings.url_life).await?)
-            }
-            _ => Ok(None),
-        }
+    /// A URL from which the client at this address can read the whole blob. `None` if this node sends it: because of the rules
+    /// for redirects, because the store has no URLs, or because the blob does not consist of exactly one object.
+    pub async fn blob_url(&self, blob: &Blob, client: Option<IpAddr>) -> Result<Option<String>, Error> {
+        let settings = &self.0.settings;
+        let [segment] = blob.segments.as_slice() else { return Ok(None) };
+        let is_inside = |networks: &[Network]| client.is_some_and(|ip| networks.iter().any(|one| one.contains(ip)));
+        let has_copy = || settings.hot.as_ref().is_some_and(|hot| hot.has(segment));
+        let redirects = settings.redirect
+            && blob.size > settings.redirect_above
+            && settings.redirect_networks.as_deref().is_none_or(|networks| is_inside(networks) && !has_copy());
+        Ok(if redirects { self.0.blobs.presign(&key(segment)?, settings.url_life).await? } else { None })
     }
 
     /// Reads the bytes `range` of a blob; the range must lie within its size. The first object is opened before this returns.

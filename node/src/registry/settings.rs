@@ -1,7 +1,7 @@
 //! Settings of the registry's operations.
 
 use super::{LayerUrls, Upstreams, hot::Hot};
-use crate::config::Config;
+use crate::config::{Config, Network};
 use std::{sync::Arc, time::Duration};
 
 /// Options set by the operator, and time limits.
@@ -19,6 +19,10 @@ pub struct Settings {
     pub actors: bool,
     /// True if blob reads may be redirected to a URL of the store.
     pub redirect: bool,
+    /// Size in bytes up to which a node sends a blob itself. That costs less than a signed URL and a second request.
+    pub redirect_above: u64,
+    /// Networks of the clients that can reach the store; `None` for all.
+    pub redirect_networks: Option<Vec<Network>>,
     /// True if an index may list manifests that the repository does not hold.
     pub sparse_indexes: bool,
     /// Allowed URLs of layers that are not stored in the registry.
@@ -56,6 +60,8 @@ impl Default for Settings {
             hot: None,
             delete: false,
             redirect: true,
+            redirect_above: 0,
+            redirect_networks: None,
             sparse_indexes: false,
             layer_urls: LayerUrls::default(),
             actors: false,
@@ -85,6 +91,8 @@ impl Settings {
             delete: storage.delete,
             actors: config.web.ui || config.web.api,
             redirect: storage.redirect,
+            redirect_above: storage.redirect_above.0,
+            redirect_networks: storage.redirect_networks.clone(),
             sparse_indexes: validation.sparse_indexes,
             layer_urls: LayerUrls { allow: validation.allowed_urls.clone(), deny: validation.denied_urls.clone() },
             upload_age: storage.upload_age,

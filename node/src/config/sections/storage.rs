@@ -1,7 +1,9 @@
 //! Section `storage`.
 
 use crate::config::{
+    Network,
     key::{Key, always, ignored, refused, section},
+    kind::{Kind, Wrong, size, wrong},
     load::Loader,
     mistake::without_user_info,
     value::effective,
@@ -20,6 +22,10 @@ section! {
         delete: bool = "storage.delete.enabled", "false";
         /// send blobs through the node; do not redirect clients to the store
         "storage.redirect.disable", "false";
+        /// [redirect](storage.md#redirects) only for blobs that are larger than this; `0B` for all
+        redirect_above: ByteCount = "storage.redirect.above", "256KiB";
+        /// redirect only clients in these networks, and only for blobs of which the node has no copy. By default all clients
+        redirect_networks: Option<Vec<Network>> = "storage.redirect.networks";
         /// maximum lifetime of an upload session
         upload_age: Duration = "storage.maintenance.uploadpurging.age", "168h";
         /// the node rejects writes with status 405, and still serves reads; set it on every node
@@ -30,6 +36,17 @@ section! {
             /// `storage.redirect.disable`, negated
             redirect: bool = !loader.read::<bool>("storage.redirect.disable");
         }
+    }
+}
+
+/// A size in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ByteCount(pub u64);
+
+impl Kind for ByteCount {
+    fn parse(value: &Value) -> Result<Self, Wrong> {
+        let bytes = if value == 0 || value == "0" { Some(0) } else { value.as_str().and_then(size) };
+        bytes.map(Self).ok_or_else(|| wrong("expected a size", "write a size, like `256KiB` or `64MiB`"))
     }
 }
 

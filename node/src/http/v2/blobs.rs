@@ -3,6 +3,7 @@ use crate::auth::{Grant, Pull};
 use crate::blobstore::{self, ByteStream};
 use crate::events::Pulled;
 use crate::http::{
+    Client,
     body::Body,
     conditions,
     error::Error,
@@ -14,8 +15,8 @@ use crate::proxy::{self, Arriving, Image, Kind, Proxy};
 use crate::registry::{self, Blob, Registry, Served};
 use flotilla_proto::oci::{Digest, ErrorCode, RepositoryName};
 use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
-use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
-use std::{future::ready, ops::Range};
+use http::{HeaderValue, Response, StatusCode, header};
+use std::{future::ready, net::IpAddr, ops::Range};
 
 /// `Warning` header for a deleted blob that manifests still reference.
 const REFERENCED: &str = "299 - \"manifests of the repository still reference the blob: it is removed after them\"";
@@ -29,7 +30,6 @@ pub async fn get(
 ) -> Result<Response<Body>, Error> {
     let registry = request.front.registry();
     let grant = request.grant(name)?;
-    let fields = &request.head.headers;
     if let Some(cached) = request.cached() {
         return get_cached(request, cached, &grant, digest, is_head).await;
     }
@@ -44,7 +44,7 @@ pub async fn get(
         }
     };
     add_event(request, name, digest, size);
-    let mut response = respond(fields, &digest, size, source).await?;
+    let mut response = respond(request, &digest, size, source).await?;
     mark_degraded(&mut response, degraded);
     Ok(response)
 }
@@ -57,22 +57,22 @@ async fn get_cached(
     digest: Digest,
     is_head: bool,
 ) -> Result<Response<Body>, Error> {
-    let (registry, asked) = (request.front.registry(), &request.head.headers);
+    let registry = request.front.registry();
     let unknown = |error| Error::Upstream(error, ErrorCode::BlobUnknown);
     if is_head {
         let size = proxy.blob_size(grant, image, digest).await.map_err(unknown)?;
         add_event(request, grant.repository(), digest, size);
-        return respond(asked, &digest, size, None).await;
+        return respond(request, &digest, size, None).await;
     }
     let (size, source, degraded) = match proxy.blob(grant, image, digest).await.map_err(unknown)? {
         proxy::Blob::Stored(Served { value, degraded }) => {
-            (value.size, Source::Cache(registry.clone(), proxy.clone(), value), degraded)
+            (value.size, Source::Store(registry.clone(), value), degraded)
         }
         proxy::Blob::Arriving(arriving) => (arriving.size(), Source::Upstream(arriving), None),
     };
     add_event(request, grant.repository(), digest, size);
-    let is_hit = matches!(source, Source::Cache(..));
-    let mut response = respond(asked, &digest, size, Some(source)).await?;
+    let is_hit = matches!(source, Source::Store(..));
+    let mut response = respond(request, &digest, size, Some(source)).await?;
     let bytes = match response.body() {
         Body::Stream { left, .. } => *left,
         // The client reads it from the store.
@@ -94,16 +94,14 @@ fn add_event(request: &Context<'_>, name: &RepositoryName, digest: Digest, size:
 enum Source {
     /// The blob store.
     Store(Registry, Blob),
-    /// The blob store, for an image of an upstream.
-    Cache(Registry, Proxy, Blob),
     /// An upstream, while the blob is arriving.
     Upstream(Arriving),
 }
 
 impl Source {
-    async fn url(&self) -> Result<Option<String>, registry::Error> {
+    async fn url(&self, client: Option<IpAddr>) -> Result<Option<String>, registry::Error> {
         match self {
-            Self::Store(registry, blob) | Self::Cache(registry, _, blob) => registry.blob_url(blob).await,
+            Self::Store(registry, blob) => registry.blob_url(blob, client).await,
             Self::Upstream(_) => Ok(None),
         }
     }
@@ -111,7 +109,6 @@ impl Source {
     async fn read(self, range: Range<u64>) -> Result<ByteStream, registry::Error> {
         match self {
             Self::Store(registry, blob) => registry.read_blob(blob, range).await,
-            Self::Cache(_, proxy, blob) => proxy.read_blob(blob, range).await,
             Self::Upstream(arriving) => Ok(arriving.read_soon(range)),
         }
     }
@@ -119,11 +116,12 @@ impl Source {
 
 /// Response for a blob of `size` bytes. A `HEAD` request needs no source.
 async fn respond(
-    fields: &HeaderMap,
+    request: &Context<'_>,
     digest: &Digest,
     size: u64,
     source: Option<Source>,
 ) -> Result<Response<Body>, Error> {
+    let fields = &request.head.headers;
     let (plain, etag) = headers::digest_and_etag(digest);
     // `Range` has no meaning for a HEAD (RFC 9110 §14.2).
     let mut ranges = fields.get_all(header::RANGE).iter();
@@ -137,7 +135,8 @@ async fn respond(
         response.headers_mut().insert(header::CACHE_CONTROL, headers::CACHE_FOR_EVER);
         response
     } else if let Some(source) = source {
-        send(source, size, range::wanted(range, size)).await?
+        let client = request.head.extensions.get::<Client>().map(|client| client.0);
+        send(source, size, range::wanted(range, size), client).await?
     } else {
         content(StatusCode::OK, size, headers::OCTET_STREAM)
     };
@@ -147,12 +146,12 @@ async fn respond(
 }
 
 /// Response with the wanted part of a blob.
-async fn send(source: Source, size: u64, wanted: Wanted) -> Result<Response<Body>, Error> {
+async fn send(source: Source, size: u64, wanted: Wanted, client: Option<IpAddr>) -> Result<Response<Body>, Error> {
     if let Wanted::Parts(parts) = wanted {
         // No redirect: object stores return only one range per request.
         return several(source, size, parts).await;
     }
-    if let Some(url) = source.url().await? {
+    if let Some(url) = source.url(client).await? {
         // Only for a GET: the store signs its URL for one method, and a HEAD needs no data from the store.
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
         response.headers_mut().insert(header::LOCATION, headers::value(url));

@@ -131,6 +131,12 @@ impl Hot {
         if is_small { &self.memory } else { &self.disk }
     }
 
+    /// True if this node has a copy of the whole object, or is making it.
+    pub(super) fn has(&self, segment: &wire::Segment) -> bool {
+        let tier = self.tier(segment.length <= PIECE);
+        (0..segment.length.div_ceil(CHUNK)).all(|chunk| tier.contains_key(&(segment.key.clone(), chunk * CHUNK)))
+    }
+
     /// Verified bytes of an object from the beginning of `wanted`, up to the end of their chunk, and the offset at which they
     /// should end. They end early if the copy fails, and this returns `None` if there is none: the caller then reads from the store.
     ///

@@ -68,7 +68,7 @@ once() {
       ;;
   esac
   [ -z "$authorization" ] || environment=("LOADGEN_AUTHORIZATION=$authorization")
-  answer=$(env "${environment[@]}" "$target/loadgen" run --url "$url" --wait 20 --pid "$pid" \
+  answer=$(env "${environment[@]}" "$target/flotilla-load" run --url "$url" --wait 20 --pid "$pid" \
     --scenario manifest-tag --concurrency 8 --rate "$rate" --seconds "$seconds" --warmup 1)
   stop
   jq -r --arg side "$side" --arg round "$2" '"\($side) \($round) \(.cpu_us_per_op) \(.ops_per_second)"' <<<"$answer"

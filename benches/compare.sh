@@ -111,12 +111,12 @@ store_figures() {
   awk '{ print ($14 + $15) * 10 }' "/proc/$store/stat"
 }
 
-# once ROW ROUND SIDE COMMAND LOADGEN-ARGUMENTS...: measures one side.
+# once ROW ROUND SIDE COMMAND LOAD-ARGUMENTS...: measures one side.
 once() {
   local row=$1 round=$2 side=$3 command=$4
   shift 4
   start "$side" "$command"
-  if ! "$target/loadgen" run "${targets[@]}" --wait 20 --warmup "$warmup" --seconds "$seconds" \
+  if ! "$target/flotilla-load" run "${targets[@]}" --wait 20 --warmup "$warmup" --seconds "$seconds" \
     --label "row=$row" --label "round=$round" --label "side=$side" "$@" >>"$out"; then
     echo "compare.sh: '$row' failed on $side; end of its log:" >&2
     tail -n 20 "$work/$side.log" >&2
@@ -129,7 +129,7 @@ once() {
   sync -f "$work"
 }
 
-# row NAME LOADGEN-ARGUMENTS...: runs all rounds; the order of the sides alternates.
+# row NAME LOAD-ARGUMENTS...: runs all rounds; the order of the sides alternates.
 row() {
   local name=$1 round
   shift
@@ -152,9 +152,10 @@ if [ -n "$cluster" ]; then
   row 'blob GET 4 KiB' --scenario blob-get --size $((4 * KiB)) --concurrency 16
   row 'blob GET 1 MiB' --scenario blob-get --size $MiB --concurrency 8
   warmup=2 row 'blob GET 64 MiB' --scenario blob-get --size $((64 * MiB)) --objects 2 --concurrency 2
+  row 'image pull' --scenario image-pull --layers 6 --size $((256 * KiB)) --objects 8 --concurrency 8
   row 'push 1 KiB' --scenario push --size $KiB --concurrency 8
-  row 'image push and pull' --scenario image --layers 6 --size $((256 * KiB)) --concurrency 4
-  "$target/loadgen" report "$out"
+  row 'image push' --scenario image-push --layers 6 --size $((256 * KiB)) --concurrency 4
+  "$target/flotilla-load" report "$out"
   printf '\nThe store, including its start, the setup and the warm-up:\n\n'
   printf '| row | round | side | measured operations | requests | CPU (ms) |\n|---|---:|---|---:|---:|---:|\n'
   cat "$work/store.md"
@@ -169,4 +170,4 @@ row 'push 1 MiB' --scenario push --size $MiB --concurrency 4 --count $((pushes *
 seconds=60 row 'push 64 MiB' --scenario push --size $((64 * MiB)) --concurrency 2 --count "$pushes"
 row 'image push and pull' --scenario image --layers 10 --size $MiB --concurrency 2 --count $((pushes * 4))
 
-"$target/loadgen" report $check "$out"
+"$target/flotilla-load" report $check "$out"

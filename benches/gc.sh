@@ -13,7 +13,7 @@
 #          load: median p50 at most 1.5x, median p99 at most 2x of the values without collection.
 # --quick  cost: 2,000 and 20,000 live blobs, fewer rounds; load: three short pairs; looser time limits, for a busy machine.
 # --s3     on a Garage started by this script (GARAGE names its binary), else on a directory. Not for load.
-# Environment: BIN (target/release), folder of flotilla and flotillactl; TOOLS (BIN), folder of seed and loadgen; TMPDIR.
+# Environment: BIN (target/release), folder of flotilla and flotillactl; TOOLS (BIN), folder of seed and flotilla-load; TMPDIR.
 #
 # `seed` writes the live blobs through the state machine. Only their first 10,000 objects, in key order, exist in the store:
 # only the scrub reads objects of live blobs, and here its interval is longer than a run. A run in which the scrub finds a
@@ -157,7 +157,7 @@ backlog() {
   local before began
   flotillactl gc pause 'a bench'
   # Each of the 8 loops pushes one more blob to warm up.
-  "$tools/loadgen" run --scenario push --url "$url" --size 4096 --concurrency 8 --count $((dead - 8)) --seconds 300 --warmup 0 \
+  "$tools/flotilla-load" run --scenario push --url "$url" --size 4096 --concurrency 8 --count $((dead - 8)) --seconds 300 --warmup 0 \
     >"$work/push.json"
   before=$(figures) began=$(now)
   while [ $(($(now) - began)) -lt 15000000000 ]; do deleted >/dev/null; sleep "$1"; done

@@ -7,7 +7,7 @@ found load 'unsafedelays: true, deletedelay: 1s, breaker: off' --live "${lives:-
 
 # window SIDE: prints the latencies p50 and p99 in µs, and operations per second.
 window() {
-  "$tools/loadgen" run --scenario mixed --url "$url" --size 65536 --concurrency 8 --rate $rate --seconds $seconds --warmup 2 \
+  "$tools/flotilla-load" run --scenario mixed --url "$url" --size 65536 --concurrency 8 --rate $rate --seconds $seconds --warmup 2 \
     --repository "bench/load" >"$work/load.json" || fail "operations failed while collection was $1"
   jq -r '"\(.latency_us.p50) \(.latency_us.p99) \(.ops_per_second)"' "$work/load.json"
 }

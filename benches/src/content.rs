@@ -3,7 +3,7 @@
 //! block. Downloads are compared with the pushed bytes, which is stricter and cheaper than checking the digest.
 
 use bytes::Bytes;
-use flotilla_client::http::Body;
+use flotilla_client::{http::Body, registry::digest_of};
 use flotilla_proto::oci::{Algorithm, Digest};
 use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
 use sha2::{Digest as _, Sha256};
@@ -38,6 +38,13 @@ pub struct Blob {
     /// Its size in bytes.
     pub size: usize,
     tail: Bytes,
+}
+
+impl Blob {
+    /// A blob with exactly these bytes.
+    pub fn of(bytes: Bytes) -> Self {
+        Self { digest: digest_of(&bytes), size: bytes.len(), tail: bytes }
+    }
 }
 
 impl Pattern {
@@ -118,7 +125,6 @@ impl Recipe {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use flotilla_client::registry::digest_of;
     use http_body_util::BodyExt;
 
     #[tokio::test]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Result of one run of `loadgen`.
+/// Result of one run of a scenario.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Outcome {
     /// The caller's labels; `compare.sh` sets `row`, `side` and `round`.
@@ -14,6 +14,9 @@ pub struct Outcome {
     pub seed: u64,
     /// Operations in flight at once.
     pub concurrency: usize,
+    /// Operations per second that were offered; `None` if each began when another one ended.
+    #[serde(default)]
+    pub offered_per_second: Option<f64>,
     /// Operations that succeeded.
     pub ops: u64,
     /// Length of the measurement.
@@ -22,7 +25,7 @@ pub struct Outcome {
     pub ops_per_second: f64,
     /// Content bytes per second, sum of both directions.
     pub bytes_per_second: f64,
-    /// Time per operation.
+    /// Time per operation, from when it was due.
     pub latency_us: Latency,
     /// CPU time of the watched processes per operation, in microseconds; `None` if none was watched.
     pub cpu_us_per_op: Option<f64>,
@@ -32,6 +35,13 @@ pub struct Outcome {
     pub peak_rss_bytes: BTreeMap<u32, u64>,
     /// Failed operations by kind, including the warm-up.
     pub errors: BTreeMap<String, u64>,
+}
+
+impl Outcome {
+    /// Value of a label; `?` if it is missing.
+    pub fn label(&self, name: &str) -> &str {
+        self.labels.get(name).map_or("?", String::as_str)
+    }
 }
 
 /// Time per operation, in microseconds.
@@ -55,6 +65,7 @@ mod tests {
             scenario: "push".to_owned(),
             seed: 1,
             concurrency: 2,
+            offered_per_second: None,
             ops: 3,
             seconds: 0.5,
             ops_per_second: 6.0,

@@ -97,7 +97,7 @@ pub struct Report {
 /// Compares the runs labelled `side=ours` and `side=theirs`, by their `row`, rows in order of appearance.
 pub fn compare(outcomes: &[Outcome]) -> Report {
     let mut rows: Vec<&str> = Vec::new();
-    for row in outcomes.iter().map(|outcome| label(outcome, "row")) {
+    for row in outcomes.iter().map(|outcome| outcome.label("row")) {
         if !rows.contains(&row) {
             rows.push(row);
         }
@@ -112,16 +112,16 @@ pub fn compare(outcomes: &[Outcome]) -> Report {
          |---|---:|---|---:|---:|---:|---:|---:|---:|\n",
     );
     for row in rows {
-        let runs: Vec<&Outcome> = outcomes.iter().filter(|outcome| label(outcome, "row") == row).collect();
+        let runs: Vec<&Outcome> = outcomes.iter().filter(|outcome| outcome.label("row") == row).collect();
         for run in &runs {
-            let (round, side) = (label(run, "round"), label(run, "side"));
+            let (round, side) = (run.label("round"), run.label("side"));
             line(&mut rounds, format_args!("| {row} | {round} | {side} | {} |", Figures::of(run).cells()));
             if !run.errors.is_empty() {
                 broken.push(format!("{row}, round {round}, {side}: errors {:?}", run.errors));
             }
         }
         let side = |side| -> Vec<Figures> {
-            runs.iter().filter(|run| label(run, "side") == side).map(|run| Figures::of(run)).collect()
+            runs.iter().filter(|run| run.label("side") == side).map(|run| Figures::of(run)).collect()
         };
         let (ours, theirs) = (Figures::medians(&side("ours")), Figures::medians(&side("theirs")));
         let (cpu, speed, p99) = (ours.cpu / theirs.cpu, ours.throughput / theirs.throughput, ours.p99 / theirs.p99);
@@ -157,10 +157,6 @@ fn line(text: &mut String, row: std::fmt::Arguments<'_>) {
     writeln!(text, "{row}").expect("a String takes everything");
 }
 
-fn label<'a>(outcome: &'a Outcome, name: &str) -> &'a str {
-    outcome.labels.get(name).map_or("?", String::as_str)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -174,6 +170,7 @@ mod tests {
             scenario: "push".to_owned(),
             seed: 1,
             concurrency: 1,
+            offered_per_second: None,
             ops: 10,
             seconds: 1.0,
             ops_per_second: speed,

@@ -1,6 +1,11 @@
 //! Load scenarios and their operations.
 
-use crate::content::{Blob, Pattern, Recipe};
+use crate::{
+    content::{Blob, Pattern, Recipe},
+    run::Plan,
+    suite,
+};
+use anyhow::Context as _;
 use bytes::Bytes;
 use flotilla_client::{Error, Registry};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
@@ -29,6 +34,10 @@ pub enum Kind {
     Push,
     /// Push a fresh image of `--layers` layers of `--size`, then pull it.
     Image,
+    /// Push a fresh image of `--layers` layers of `--size`.
+    ImagePush,
+    /// Pull an image of `--layers` layers of `--size`. With `--objects 1` and a high `--concurrency`, this is a storm.
+    ImagePull,
     /// 60 % manifest GETs by tag, 25 % blob GETs, 10 % pushes, 5 % HEADs.
     Mixed,
 }
@@ -40,7 +49,7 @@ pub struct Shape {
     pub size: usize,
     /// Layers of an image.
     pub layers: usize,
-    /// Blobs or manifests that reads choose from.
+    /// Blobs, manifests or images that reads choose from.
     pub objects: usize,
 }
 
@@ -83,6 +92,14 @@ struct Stored {
     tag: Reference,
     digest: Reference,
     body: Bytes,
+    /// Its layers and its config.
+    blobs: Vec<Blob>,
+}
+
+impl Stored {
+    fn size(&self) -> u64 {
+        self.blobs.iter().map(|blob| blob.size as u64).sum()
+    }
 }
 
 /// A scenario ready to run: the content that it reads has been pushed.
@@ -92,7 +109,6 @@ pub struct Scenario {
     repository: RepositoryName,
     pattern: Pattern,
     recipe: Recipe,
-    config: Recipe,
     layers: usize,
     blobs: Vec<Blob>,
     manifests: Vec<Stored>,
@@ -105,34 +121,40 @@ impl Scenario {
         shape: Shape,
         registry: Registry,
         repository: RepositoryName,
-        seed: u64,
-    ) -> Result<Self, Failure> {
-        let pattern = Pattern::new(seed);
-        let (recipe, config) = (pattern.recipe(shape.size), pattern.recipe(1024));
-        let (blobs, manifests) = (Vec::new(), Vec::new());
-        let layers = shape.layers;
-        let mut this = Self { kind, registry, repository, pattern, recipe, config, layers, blobs, manifests };
-        let mut rng = StdRng::seed_from_u64(seed ^ 1);
-        if matches!(kind, Kind::BlobGet | Kind::Mixed) {
-            for _ in 0..shape.objects {
-                let blob = this.recipe.fresh(&mut rng);
-                this.push(&blob).await?;
-                this.blobs.push(blob);
-            }
-        }
-        if matches!(kind, Kind::ManifestTag | Kind::ManifestDigest | Kind::Mixed) {
-            let layers: Vec<Blob> = (0..shape.layers).map(|_| this.config.fresh(&mut rng)).collect();
-            this.push_all(&layers).await?;
-            for number in 0..shape.objects {
-                let config = this.config.fresh(&mut rng);
-                this.push(&config).await?;
-                let body = manifest(&config, &layers);
-                let tag = tag(&format!("v{number}"));
-                let digest = this.registry.put_manifest(&this.repository, &tag, MANIFEST, body.clone()).await?;
-                this.manifests.push(Stored { tag, digest: Reference::Digest(digest), body });
-            }
+        plan: &Plan,
+    ) -> anyhow::Result<Self> {
+        let pattern = Pattern::new(plan.seed);
+        let (recipe, small) = (pattern.recipe(shape.size), pattern.recipe(1024));
+        let (blobs, manifests, layers) = (Vec::new(), Vec::new(), shape.layers);
+        let mut this = Self { kind, registry, repository, pattern, recipe, layers, blobs, manifests };
+        let rng = &mut StdRng::seed_from_u64(plan.seed ^ 1);
+        let shared: Vec<Blob> = (0..layers).map(|_| small.fresh(rng)).collect();
+        for _ in 0..shape.objects {
+            let object = async {
+                if matches!(kind, Kind::BlobGet | Kind::Mixed) {
+                    let blob = this.recipe.fresh(rng);
+                    this.push(&blob).await?;
+                    this.blobs.push(blob);
+                }
+                let layers = match kind {
+                    Kind::ManifestTag | Kind::ManifestDigest | Kind::Mixed => shared.clone(),
+                    Kind::ImagePull => this.fresh_layers(rng),
+                    Kind::BlobGet | Kind::Push | Kind::Image | Kind::ImagePush => return Ok(()),
+                };
+                let has_layers = kind != Kind::ImagePull && !this.manifests.is_empty();
+                let image = this.push_image(layers, has_layers, rng).await?;
+                this.manifests.push(image);
+                Ok(())
+            };
+            let pushed = tokio::time::timeout(plan.timeout, object).await.unwrap_or(Err(Failure::Timeout));
+            pushed.with_context(|| format!("cannot push to the repository {}", this.repository))?;
         }
         Ok(this)
+    }
+
+    /// Name of its kind.
+    pub fn name(&self) -> String {
+        suite::name(&self.kind)
     }
 
     /// Runs one operation; returns the number of content bytes transferred.
@@ -142,7 +164,12 @@ impl Scenario {
             Kind::ManifestDigest => self.get_manifest(rng, true).await,
             Kind::BlobGet => self.get_blob(rng).await,
             Kind::Push => self.push(&self.recipe.fresh(rng)).await,
-            Kind::Image => self.image(rng).await,
+            Kind::Image => {
+                let image = self.push_image(self.fresh_layers(rng), false, rng).await?;
+                Ok(image.size() + self.pull_image(&image).await?)
+            }
+            Kind::ImagePush => Ok(self.push_image(self.fresh_layers(rng), false, rng).await?.size()),
+            Kind::ImagePull => self.pull_image(choose(&self.manifests, rng)).await,
             Kind::Mixed => match rng.random_range(0..100) {
                 0..60 => self.get_manifest(rng, false).await,
                 60..85 => self.get_blob(rng).await,
@@ -211,17 +238,23 @@ impl Scenario {
         pulls.buffer_unordered(LAYERS_AT_ONCE).try_fold(0, |sum, bytes| async move { Ok(sum + bytes) }).await
     }
 
-    async fn image(&self, rng: &mut StdRng) -> Result<u64, Failure> {
-        let mut blobs: Vec<Blob> = (0..self.layers).map(|_| self.recipe.fresh(rng)).collect();
-        let config = self.config.fresh(rng);
-        let body = manifest(&config, &blobs);
+    fn fresh_layers(&self, rng: &mut StdRng) -> Vec<Blob> {
+        (0..self.layers).map(|_| self.recipe.fresh(rng)).collect()
+    }
+
+    /// Pushes an image with a new tag. `has_layers` is true if the registry has the layers already.
+    async fn push_image(&self, mut blobs: Vec<Blob>, has_layers: bool, rng: &mut StdRng) -> Result<Stored, Failure> {
+        let id = format!("load-{:016x}", rng.random::<u64>());
+        let (config, first) = (config(&blobs, &id), if has_layers { blobs.len() } else { 0 });
+        let (body, tag) = (manifest(&config, &blobs), Reference::Tag(id.parse().expect("letters, digits and a dash")));
         blobs.push(config);
-        let mut bytes = self.push_all(&blobs).await?;
-        let tag = tag(&format!("image-{:016x}", rng.random::<u64>()));
-        self.registry.put_manifest(&self.repository, &tag, MANIFEST, body.clone()).await?;
-        bytes += self.pull_manifest(&tag, &body).await?;
-        bytes += self.pull_all(&blobs).await?;
-        Ok(bytes)
+        self.push_all(&blobs[first..]).await?;
+        let digest = self.registry.put_manifest(&self.repository, &tag, MANIFEST, body.clone()).await?;
+        Ok(Stored { tag, digest: Reference::Digest(digest), body, blobs })
+    }
+
+    async fn pull_image(&self, image: &Stored) -> Result<u64, Failure> {
+        Ok(self.pull_manifest(&image.tag, &image.body).await? + self.pull_all(&image.blobs).await?)
     }
 }
 
@@ -229,8 +262,14 @@ fn choose<'a, T>(of: &'a [T], rng: &mut StdRng) -> &'a T {
     of.choose(rng).expect("prepare stored at least one object")
 }
 
-fn tag(text: &str) -> Reference {
-    Reference::Tag(text.parse().expect("letters, digits and dashes"))
+/// A valid config, because some registries read it.
+fn config(layers: &[Blob], id: &str) -> Blob {
+    let layers: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect();
+    let value = json!({
+        "architecture": "amd64", "os": "linux", "config": {"Labels": {"id": id}},
+        "rootfs": {"type": "layers", "diff_ids": layers},
+    });
+    Blob::of(value.to_string().into())
 }
 
 fn manifest(config: &Blob, layers: &[Blob]) -> Bytes {

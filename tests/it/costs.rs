@@ -60,9 +60,9 @@ async fn single(sections: &str) -> Cluster {
     Cluster::builder().nodes(1).sections(sections).start().await.unwrap()
 }
 
-/// Runs `loadgen` against a node, and returns the figure at a path of its result.
+/// Runs `flotilla-load` against a node, and returns the figure at a path of its result.
 async fn load(address: &str, arguments: &str, figure: &str) -> f64 {
-    let mut command = Command::new(server().with_file_name("loadgen"));
+    let mut command = Command::new(server().with_file_name("flotilla-load"));
     command.args(["run", "--url", &format!("http://{address}")]).args(arguments.split(' '));
     let outcome: Value = serde_json::from_str(&run(&mut command, LIMIT).await.unwrap()).unwrap();
     outcome.pointer(figure).and_then(Value::as_f64).unwrap()

@@ -3,10 +3,11 @@
 use flotilla_tests::{
     cluster::{Cluster, server},
     missing,
-    process::run,
-    skip,
+    process::{output, run},
+    skip, wait_for,
 };
-use std::{path::Path, process::Command, time::Duration};
+use rustix::process::Signal;
+use std::{fs, path::Path, process::Command, time::Duration};
 
 const LIMIT: Duration = Duration::from_secs(120);
 
@@ -15,13 +16,74 @@ async fn every_scenario_of_the_load_generator_runs() {
     let cluster = Cluster::builder().start().await.unwrap();
     let urls = cluster.addresses().into_iter().flat_map(|address| ["--url".to_owned(), format!("http://{address}")]);
     let urls: Vec<_> = urls.collect();
-    for scenario in ["manifest-tag", "manifest-digest", "blob-get", "push", "image", "mixed"] {
+    for scenario in
+        ["manifest-tag", "manifest-digest", "blob-get", "push", "image", "image-push", "image-pull", "mixed"]
+    {
         let mut command = Command::new(server().with_file_name("loadgen"));
-        command.args(["run", "--scenario", scenario, "--warmup", "0", "--seconds", "0.2"]).args(&urls);
+        command
+            .args(["run", "--scenario", scenario, "--warmup", "0", "--seconds", "0.2", "--objects", "2"])
+            .args(&urls);
         let line = run(&mut command, LIMIT).await.unwrap();
         let outcome: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert!(outcome["ops"].as_u64() > Some(0), "{line}");
     }
+}
+
+fn generator() -> Command {
+    Command::new(server().with_file_name("flotilla-load"))
+}
+
+#[tokio::test]
+async fn the_suite_logs_in_over_tls_and_ends_with_a_table_and_a_plot() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = |name: &str| dir.path().join(name).display().to_string();
+    let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
+    let (certificate, key, users, plot) = (file("tls.crt"), file("tls.key"), file("users"), file("plot.svg"));
+    fs::write(&certificate, made.cert.pem()).unwrap();
+    fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    fs::write(&users, "ann:$2y$04$KCS4BpyY8w6OuOPuy6q5x.DJfaWj3Op/cYYkDFtr1Up4xpK2QjFqG").unwrap();
+    let cluster = Cluster::builder()
+        .http_section(&format!("  tls: {{certificate: {certificate}, key: {key}}}\n"))
+        .sections(&format!("auth: {{htpasswd: {{realm: r, path: {users}}}}}\naccess: {{tokens: {{enabled: true}}}}\n"));
+    let cluster = cluster.start().await.unwrap();
+    let suite = |password: &str| {
+        let mut command = generator();
+        command.args(["suite", "--seconds", "0.1", "--user", "ann", "--ca", &certificate, "--plot", &plot]);
+        command.args(cluster.addresses().iter().map(|address| format!("--url=https://{address}")));
+        command.env("FLOTILLA_LOAD_PASSWORD", password);
+        command
+    };
+    let refused = output(&mut suite("not-the-password"), LIMIT).await.unwrap();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && said.contains("login") && !said.contains("not-the-password"), "{said}");
+    assert!(!Path::new(&plot).exists());
+
+    let table = run(&mut suite("secret"), LIMIT).await.unwrap();
+    let picture = fs::read_to_string(&plot).unwrap();
+    for scenario in ["manifest", "small-blob", "large-blob", "storm", "blob-push", "image-push"] {
+        let rows = table.lines().filter(|line| line.starts_with(scenario) && line.ends_with(" 0"));
+        assert!(rows.count() == 4 && picture.contains(scenario), "{scenario}: {table}");
+    }
+}
+
+#[tokio::test]
+async fn a_stall_of_the_registry_counts_for_all_operations_that_were_due() {
+    let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let (node, mut command) = (&mut cluster.nodes[0], generator());
+    command.args("run --scenario manifest-tag --concurrency 1 --rate 100 --seconds 4 --warmup 0 --url".split(' '));
+    command.arg(format!("http://{}", node.http));
+    let stall = async {
+        let is_measured =
+            || node.log_text().lines().filter(|line| line.contains("GET") && line.contains("/manifests/")).count() > 1;
+        wait_for("the first reads", LIMIT, || async { is_measured().then_some(()) }).await;
+        node.process().signal(Signal::STOP);
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        node.process().signal(Signal::CONT);
+    };
+    let (line, ()) = tokio::join!(run(&mut command, LIMIT), stall);
+    let outcome: serde_json::Value = serde_json::from_str(&line.unwrap()).unwrap();
+    // One request waited, but a quarter of all were due more than a second before the stall ended.
+    assert!(outcome["latency_us"]["p90"].as_f64() > Some(1e6), "{outcome}");
 }
 
 #[tokio::test]

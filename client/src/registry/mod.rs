@@ -89,6 +89,11 @@ impl Registry {
         Self::build(&[base], credentials, settings, None)
     }
 
+    /// Like [`Registry::with`], for a registry with several addresses.
+    pub fn spread_with(bases: &[impl AsRef<str>], credentials: Credentials, settings: Settings) -> Result<Self, Error> {
+        Self::build(bases, credentials, settings, None)
+    }
+
     /// Like [`Registry::with`], for a registry that is not trusted with the choice of further servers.
     pub fn guarded(
         base: &str,

@@ -1,0 +1,5 @@
+//! Load generator for container registries.
+
+fn main() -> std::process::ExitCode {
+    flotilla_benches::cli::main("flotilla-load")
+}

@@ -1,0 +1,245 @@
+//! The command line of the load generator.
+
+use crate::{
+    outcome::Outcome,
+    plot, report,
+    run::{self, Plan},
+    scenario::{Kind, Scenario, Shape},
+    suite::{self, Case},
+    target::Target,
+};
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::RangedU64ValueParser};
+use std::{
+    fs,
+    io::{self, Write as _},
+    path::PathBuf,
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
+
+/// Longest time that a flag may name.
+const SECONDS_MAX: f64 = 1e7;
+
+/// Load generator for container registries. It pushes what it reads, and checks every byte.
+#[derive(Parser)]
+#[command(version)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Run the usual scenarios at several rates; print a table, and plot latency against rate.
+    #[command(
+        after_help = "Example:\n  flotilla-load suite --url https://registry.example.com --user ann --password-stdin"
+    )]
+    Suite(Box<Suite>),
+    /// Run one scenario and print one JSON line; fails if any operation failed.
+    #[command(after_help = "Example:\n  flotilla-load run --url http://127.0.0.1:5000 --scenario mixed --rate 200")]
+    Run(Box<Run>),
+    /// Compare JSON lines labelled row, side (ours, theirs) and round; prints markdown.
+    Report(Report),
+}
+
+/// Flags of all commands that make load.
+#[derive(Args)]
+struct Load {
+    /// Timeout of one operation.
+    #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
+    timeout: Duration,
+    /// Seed of content and choices; random if absent.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Threads of the load generator.
+    #[arg(long, default_value_t = 1, value_parser = up_to(1_024))]
+    threads: usize,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+struct Suite {
+    /// Run only these scenarios, separated by commas.
+    #[arg(long, value_enum, value_name = "SCENARIO", value_delimiter = ',')]
+    only: Vec<Case>,
+    /// Length of each of the four steps of a scenario.
+    #[arg(long, default_value = "3", value_parser = seconds)]
+    seconds: Duration,
+    /// File for the plot.
+    #[arg(long, value_name = "FILE", default_value = "flotilla-load.svg")]
+    plot: PathBuf,
+    /// Print a JSON line for each step, in place of the table.
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    load: Load,
+}
+
+#[derive(Args)]
+struct Run {
+    /// Kind of operation to run.
+    #[arg(long, value_enum)]
+    scenario: Kind,
+    /// Size of a blob or layer, such as 4096 or 64MiB.
+    #[arg(long, default_value = "4096", value_parser = size)]
+    size: usize,
+    /// Layers of an image.
+    #[arg(long, default_value_t = 10, value_parser = RangedU64ValueParser::<usize>::new().range(..=10_000))]
+    layers: usize,
+    /// Blobs, manifests or images that reads choose from.
+    #[arg(long, default_value_t = 16, value_parser = up_to(1_000_000))]
+    objects: usize,
+    /// Operations in flight at once.
+    #[arg(long, default_value_t = 8, value_parser = up_to(50_000))]
+    concurrency: usize,
+    /// Seconds to measure; operations in flight are completed.
+    #[arg(long, default_value = "5", value_parser = seconds)]
+    seconds: Duration,
+    /// Stop after this many operations, if that happens first.
+    #[arg(long)]
+    count: Option<u64>,
+    /// Operations per second to offer. Latency then counts from when an operation was due.
+    #[arg(long)]
+    rate: Option<f64>,
+    /// Time before measuring begins.
+    #[arg(long, value_name = "SECONDS", default_value = "0.5", value_parser = seconds)]
+    warmup: Duration,
+    /// Process whose CPU time and peak memory to report; may be given several times.
+    #[arg(long = "pid", value_name = "PID")]
+    pids: Vec<u32>,
+    /// Pair to put into the JSON line; may be given several times.
+    #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
+    labels: Vec<(String, String)>,
+    #[command(flatten)]
+    load: Load,
+}
+
+#[derive(Args)]
+struct Report {
+    /// File of JSON lines.
+    file: PathBuf,
+    /// Fail if a limit is violated.
+    #[arg(long)]
+    check: bool,
+}
+
+fn up_to(max: u64) -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..=max)
+}
+
+pub(crate) fn seconds(text: &str) -> Result<Duration> {
+    let seconds = text.parse().ok().filter(|seconds| (0.0..=SECONDS_MAX).contains(seconds));
+    seconds.map(Duration::from_secs_f64).context("expected a number of seconds, such as 0.5 or 30")
+}
+
+fn size(text: &str) -> Result<usize> {
+    let units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("", 1)];
+    let bytes =
+        units.iter().find_map(|(unit, bytes)| text.strip_suffix(unit)?.parse::<usize>().ok()?.checked_mul(*bytes));
+    bytes.context("expected a size, such as 4096, 256KiB, 64MiB or 1GiB")
+}
+
+fn label(text: &str) -> Result<(String, String)> {
+    let (key, value) = text.split_once('=').context("expected KEY=VALUE")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+/// Runs the program under this name.
+pub fn main(name: &'static str) -> ExitCode {
+    let cli = Cli::from_arg_matches(&Cli::command().name(name).get_matches()).unwrap_or_else(|error| error.exit());
+    let result = match cli.command {
+        Command::Suite(args) => args.load.block_on(run_suite(&args)),
+        Command::Run(args) => args.load.block_on(run_one(&args)),
+        Command::Report(args) => judge(&args),
+    };
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{name}: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+impl Load {
+    fn block_on(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
+        // Each operation in flight needs up to three connections.
+        let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+        let raised = rustix::process::Rlimit { current: files.maximum, ..files };
+        let _refused = rustix::process::setrlimit(rustix::process::Resource::Nofile, raised);
+        let mut builder = match self.threads {
+            1 => tokio::runtime::Builder::new_current_thread(),
+            _ => tokio::runtime::Builder::new_multi_thread(),
+        };
+        builder.worker_threads(self.threads).enable_all().build().context("cannot start the runtime")?.block_on(work)
+    }
+
+    fn plan(&self, duration: Duration) -> Plan {
+        let (timeout, seed) = (self.timeout, self.seed.unwrap_or_else(rand::random));
+        Plan { concurrency: 1, warmup: None, duration, count: None, rate: None, timeout, seed, pids: Vec::new() }
+    }
+}
+
+/// Prints a result. A reader that has gone, such as `head`, is no error.
+fn print(text: &str) -> Result<()> {
+    match writeln!(io::stdout(), "{text}") {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error).context("cannot print the result"),
+        _ => Ok(()),
+    }
+}
+
+async fn run_suite(args: &Suite) -> Result<()> {
+    let (target, file) = (&args.load.target, args.plot.display());
+    let registry = target.connect().await?;
+    // Before the work, and without emptying an earlier plot.
+    let opened = fs::File::options().create(true).append(true).open(&args.plot);
+    opened.with_context(|| format!("cannot write {file}"))?;
+    let (rows, ended) = suite::run(&args.only, &registry, &target.repository, &args.load.plan(args.seconds)).await;
+    if !rows.is_empty() {
+        let lines: Result<Vec<String>, _> = rows.iter().map(serde_json::to_string).collect();
+        print(&if args.json { lines?.join("\n") } else { suite::table(&rows) })?;
+        fs::write(&args.plot, plot::svg(&rows)?).with_context(|| format!("cannot write {file}"))?;
+        eprintln!("The plot is in {file}. What was pushed stays in the repository {}.", target.repository);
+    } else if fs::metadata(&args.plot).is_ok_and(|plot| plot.is_file() && plot.len() == 0) {
+        let _stays = fs::remove_file(&args.plot);
+    }
+    ended?;
+    let failed: u64 = rows.iter().flat_map(|row| row.errors.values()).sum();
+    ensure!(failed == 0, "{failed} operations failed");
+    Ok(())
+}
+
+async fn run_one(args: &Run) -> Result<()> {
+    ensure!(args.rate.is_none_or(|rate| rate >= 0.1 && rate.is_finite()), "--rate must be at least 0.1");
+    let &Run { concurrency, warmup, count, rate, size, layers, objects, .. } = args;
+    let (target, pids) = (&args.load.target, args.pids.clone());
+    let plan = Plan { concurrency, warmup: Some(warmup), count, rate, pids, ..args.load.plan(args.seconds) };
+    let (registry, shape) = (target.connect().await?, Shape { size, layers, objects });
+    let scenario = Scenario::prepare(args.scenario, shape, registry, target.repository.clone(), &plan).await?;
+    let outcome = run::run(&Arc::new(scenario), &plan, args.labels.iter().cloned().collect()).await?;
+    print(&serde_json::to_string(&outcome)?)?;
+    ensure!(outcome.errors.is_empty(), "operations failed: {:?}", outcome.errors);
+    ensure!(outcome.ops > 0, "no operation was completed");
+    Ok(())
+}
+
+fn judge(args: &Report) -> Result<()> {
+    let text = fs::read_to_string(&args.file).with_context(|| format!("cannot read {}", args.file.display()))?;
+    let outcomes: Vec<Outcome> = text
+        .lines()
+        .map(serde_json::from_str)
+        .collect::<Result<_, _>>()
+        .context("expected lines of the command run")?;
+    let report = report::compare(&outcomes);
+    print(&report.markdown)?;
+    for sentence in &report.broken {
+        print(&format!("* {sentence}"))?;
+    }
+    if args.check && !report.broken.is_empty() {
+        bail!("{} limits are violated", report.broken.len());
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! The registry under test: its addresses, its certificates and the login.
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use clap::Args;
+use flotilla_client::{Registry, http::Settings, registry::Credentials, text};
+use flotilla_proto::oci::RepositoryName;
+use std::{
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Largest size of a certificate, a key or a password, in bytes.
+const FILE_MAX: u64 = 4 << 20;
+/// Longest wait for the first answer of an address.
+const PING_MAX: Duration = Duration::from_secs(30);
+
+/// Flags that say where the load goes.
+#[derive(Args)]
+#[command(next_help_heading = "Registry")]
+pub struct Target {
+    /// Base address, such as https://registry.example.com; if given several times, requests take turns.
+    #[arg(long = "url", value_name = "URL", required = true)]
+    #[expect(rustdoc::bare_urls, reason = "a text for the terminal")]
+    urls: Vec<String>,
+    /// Repository to push to. Its other tags are not changed.
+    #[arg(long, default_value = "bench/load")]
+    pub repository: RepositoryName,
+    /// User to log in as, also at the token server that the registry names.
+    #[arg(long, env = "FLOTILLA_LOAD_USER")]
+    user: Option<String>,
+    /// Password of the user. Other users of this machine can see flags, but not the variable.
+    #[arg(long, env = "FLOTILLA_LOAD_PASSWORD", hide_env_values = true)]
+    password: Option<String>,
+    /// Read the password from the standard input.
+    #[arg(long, requires = "user")]
+    password_stdin: bool,
+    /// Bearer token to send with each request.
+    #[arg(long, env = "FLOTILLA_LOAD_TOKEN", hide_env_values = true, conflicts_with_all = ["user", "authorization"])]
+    token: Option<String>,
+    /// Header `Authorization` of each request, such as `Basic …`.
+    #[arg(long, env = "LOADGEN_AUTHORIZATION", hide_env_values = true)]
+    authorization: Option<String>,
+    /// PEM file with the CAs to trust, in place of those of the system.
+    #[arg(long, value_name = "FILE")]
+    ca: Option<PathBuf>,
+    /// PEM file with a client certificate.
+    #[arg(long, value_name = "FILE", requires = "key")]
+    cert: Option<PathBuf>,
+    /// PEM file with its key.
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// Seconds to wait until every address answers GET /v2/.
+    #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = crate::cli::seconds)]
+    wait: Duration,
+}
+
+impl Target {
+    /// A client for all addresses, after each of them has answered.
+    pub async fn connect(&self) -> Result<Registry> {
+        let identity = self.cert.as_deref().zip(self.key.as_deref());
+        let settings = Settings {
+            authorities: self.ca.as_deref().map(read).transpose()?,
+            identity: identity.map(|(cert, key)| anyhow::Ok((read(cert)?, read(key)?))).transpose()?,
+            ..Settings::default()
+        };
+        let credentials = self.credentials()?;
+        let header = self.token.as_ref().map(|token| format!("Bearer {}", token.trim())).or(self.authorization.clone());
+        let client = |urls: &[String]| {
+            let registry = Registry::spread_with(urls, credentials.clone(), settings.clone())?;
+            header.as_ref().map_or(Ok(registry.clone()), |header| registry.authorized(header))
+        };
+        for url in &self.urls {
+            let registry = client(std::slice::from_ref(url))?;
+            wait_for(&registry, self.wait).await.with_context(|| format!("cannot use {url}"))?;
+        }
+        Ok(client(&self.urls)?)
+    }
+
+    fn credentials(&self) -> Result<Credentials> {
+        let Some(username) = self.user.clone() else {
+            ensure!(self.password.is_none(), "a password needs --user");
+            return Ok(Credentials::Anonymous);
+        };
+        let password = if self.password_stdin {
+            let mut input = String::new();
+            io::stdin().take(FILE_MAX).read_to_string(&mut input).context("cannot read the password")?;
+            input.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).to_owned()
+        } else {
+            self.password.clone().context("--user needs FLOTILLA_LOAD_PASSWORD or --password-stdin")?
+        };
+        Ok(Credentials::Password { username, password })
+    }
+}
+
+fn read(path: &Path) -> Result<Vec<u8>> {
+    Ok(text::read(path, FILE_MAX).with_context(|| format!("cannot read {}", path.display()))?.into_bytes())
+}
+
+/// Waits until `registry` answers; gives up after `limit`.
+async fn wait_for(registry: &Registry, limit: Duration) -> Result<()> {
+    let end = Instant::now() + limit;
+    loop {
+        match timeout(PING_MAX, registry.ping()).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) if error.refusal().is_some_and(|refusal| refusal.status == 401) => {
+                return Err(error).context("it wants a valid login (--user or --token)");
+            }
+            _ if Instant::now() < end => sleep(Duration::from_millis(20)).await,
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => return Err(anyhow!("no answer within {} s", PING_MAX.as_secs())),
+        }
+    }
+}

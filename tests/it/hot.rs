@@ -104,6 +104,9 @@ async fn damaged_and_deleted_copies_cause_no_wrong_byte() {
         .await;
         files(node).iter().for_each(|path| harm(&fs::File::options().write(true).open(path).unwrap(), path));
         pull(&client, &blob).await;
+        let failed = reads(node, "failed").await;
+        pull(&client, &blob).await;
+        assert_eq!(reads(node, "failed").await, failed, "one pull drops all damaged copies of its blob");
         for (first, last) in
             [(0, 0), (3 * MIB - 1, 3 * MIB + 9), (16 * MIB - 3, 19 * MIB + 3), (20 * MIB, 20 * MIB + 4)]
         {
@@ -234,8 +237,10 @@ async fn only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_nea
     let Some(store) = garage(test).await else { return };
     let builder = on_garage(&store).await.nodes(1).redirects().http_section("  trustedproxies: [127.0.0.1]\n");
     let mut cluster = builder.prepare().unwrap();
-    let rules =
-        [("REGISTRY_STORAGE_REDIRECT_ABOVE", "1KiB"), ("REGISTRY_STORAGE_REDIRECT_NETWORKS", "10.0.0.0/8, fd00::/8")];
+    let rules = [
+        ("REGISTRY_STORAGE_REDIRECT_ABOVE", "1KiB"),
+        ("REGISTRY_STORAGE_REDIRECT_NETWORKS", "10.0.0.0/8, fd00::/8, 127.0.0.0/8"),
+    ];
     cluster.nodes[0].environment.extend(rules.map(|(name, value)| (name.to_owned(), value.to_owned())));
     cluster.restart(0).await.unwrap();
     let client = cluster.client();
@@ -244,6 +249,7 @@ async fn only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_nea
         (0, "10.1.2.3", "", 200),
         (1, "10.1.2.3", "", 307),
         (1, "fd00::1", "", 307),
+        (2, "unknown", "bytes=0-0", 206),
         (1, "192.0.2.1", "", 200),
         (1, "10.1.2.3", "", 200),
         (2, "192.0.2.1", "bytes=0-9", 206),

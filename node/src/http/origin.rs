@@ -69,6 +69,11 @@ impl Origins {
         self.knows_clients
     }
 
+    /// True if this is the address of a trusted proxy.
+    pub(super) fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted.iter().any(|network| network.contains(address))
+    }
+
     /// Returns the client's address and the registry's public address for one request.
     pub(super) fn of<'a>(
         &'a self,
@@ -77,7 +82,7 @@ impl Origins {
         connection: Connection,
     ) -> (Option<IpAddr>, Origin<'a>) {
         let peer = connection.peer.map(|address| address.ip().to_canonical());
-        let trusts = |address: IpAddr| self.trusted.iter().any(|network| network.contains(address));
+        let trusts = |address: IpAddr| self.trusts(address);
         let is_proxy = connection.local || peer.is_some_and(trusts);
         let said = if is_proxy { forwarded::read(headers, trusts) } else { Said::default() };
         (said.client.or(peer), self.decide(uri, headers, connection, &said))

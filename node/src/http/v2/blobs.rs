@@ -136,6 +136,8 @@ async fn respond(
         response
     } else if let Some(source) = source {
         let client = request.head.extensions.get::<Client>().map(|client| client.0);
+        // The address of a proxy says nothing about the network of its client.
+        let client = client.filter(|client| !request.front.setup().origins.trusts(*client));
         send(source, size, range::wanted(range, size), client).await?
     } else {
         content(StatusCode::OK, size, headers::OCTET_STREAM)

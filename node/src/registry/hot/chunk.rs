@@ -116,6 +116,11 @@ impl Chunk {
         Ok(())
     }
 
+    /// True if all its bytes have arrived from the store.
+    pub(super) fn is_filled(&self) -> bool {
+        self.progress.borrow().verified == self.length
+    }
+
     /// Ends the wait of all readers.
     pub(super) fn fail(&self, failure: Failure) {
         self.progress.send_modify(|progress| progress.failure = Some(failure));

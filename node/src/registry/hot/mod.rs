@@ -161,10 +161,14 @@ impl Hot {
             return Ok(None);
         };
         self.metrics.count(result);
-        let (hot, failed) = (self.clone(), chunk.clone());
+        let (hot, failed, chunks) = (self.clone(), chunk.clone(), segment.length.div_ceil(CHUNK));
         let forget = move || {
             hot.metrics.count("failed");
-            hot.tier(is_small).remove_if(&place, |chunk| Arc::ptr_eq(chunk, &failed));
+            let tier = hot.tier(is_small);
+            // What harmed this file may have harmed the others, and a reader finds only the first.
+            if tier.remove_if(&place, |chunk| Arc::ptr_eq(chunk, &failed)).is_some() && failed.is_filled() {
+                (0..chunks).for_each(|chunk| drop(tier.remove(&(place.0.clone(), chunk * CHUNK))));
+            }
         };
         match chunk.wait_for(range.start + 1).await {
             Ok(()) => Ok(Some((chunk.read(range.clone(), self.pieces.clone(), forget), start + range.end))),

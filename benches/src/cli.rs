@@ -192,8 +192,9 @@ fn print(text: &str) -> Result<()> {
 }
 
 async fn run_suite(args: &Suite) -> Result<()> {
+    ensure!(args.seconds >= Duration::from_millis(100), "--seconds must be at least 0.1");
     let (target, file) = (&args.load.target, args.plot.display());
-    let registry = target.connect().await?;
+    let registry = target.connect(args.load.timeout).await?;
     // Before the work, and without emptying an earlier plot.
     let opened = fs::File::options().create(true).append(true).open(&args.plot);
     opened.with_context(|| format!("cannot write {file}"))?;
@@ -217,7 +218,7 @@ async fn run_one(args: &Run) -> Result<()> {
     let &Run { concurrency, warmup, count, rate, size, layers, objects, .. } = args;
     let (target, pids) = (&args.load.target, args.pids.clone());
     let plan = Plan { concurrency, warmup: Some(warmup), count, rate, pids, ..args.load.plan(args.seconds) };
-    let (registry, shape) = (target.connect().await?, Shape { size, layers, objects });
+    let (registry, shape) = (target.connect(args.load.timeout).await?, Shape { size, layers, objects });
     let scenario = Scenario::prepare(args.scenario, shape, registry, target.repository.clone(), &plan).await?;
     let outcome = run::run(&Arc::new(scenario), &plan, args.labels.iter().cloned().collect()).await?;
     print(&serde_json::to_string(&outcome)?)?;

@@ -25,7 +25,7 @@ pub struct Outcome {
     pub ops_per_second: f64,
     /// Content bytes per second, sum of both directions.
     pub bytes_per_second: f64,
-    /// Time per operation, from when it was due.
+    /// Time per operation, from when it was due. Of the failed ones, only those that timed out count.
     pub latency_us: Latency,
     /// CPU time of the watched processes per operation, in microseconds; `None` if none was watched.
     pub cpu_us_per_op: Option<f64>,

@@ -15,10 +15,10 @@ const COLOURS: [RGBColor; 6] = [
     RGBColor(0, 0, 0),
 ];
 
-/// An SVG document with the rows that had an offered rate.
-pub fn svg(rows: &[Outcome]) -> Result<String> {
+/// An SVG document with the rows that had an offered rate. The legend counts the failures of all.
+pub fn svg(all: &[Outcome]) -> Result<String> {
     let rows: Vec<(f64, &Outcome)> =
-        rows.iter().filter(|row| row.ops > 0).filter_map(|row| Some((row.offered_per_second?, row))).collect();
+        all.iter().filter(|row| row.ops > 0).filter_map(|row| Some((row.offered_per_second?, row))).collect();
     let rates = decades(rows.iter().map(|(rate, _)| *rate));
     let times = decades(rows.iter().flat_map(|(_, row)| [row.latency_us.p50 / 1e3, row.latency_us.p99 / 1e3]));
     let mut text = String::new();
@@ -41,14 +41,21 @@ pub fn svg(rows: &[Outcome]) -> Result<String> {
             .label_style(("sans-serif", 16))
             .light_line_style(BLACK.mix(0.04))
             .draw()?;
-        let cases = rows.chunk_by(|(_, one), (_, next)| one.label("row") == next.label("row"));
+        let cases = all.chunk_by(|one, next| one.label("row") == next.label("row"));
         for (steps, colour) in cases.zip(COLOURS.into_iter().cycle()) {
-            let points = |time: fn(&Outcome) -> f64| steps.iter().map(move |(rate, row)| (*rate, time(row) / 1e3));
+            let name = steps[0].label("row");
+            let legend = match steps.iter().flat_map(|step| step.errors.values()).sum::<u64>() {
+                0 => name.to_owned(),
+                failed => format!("{name}: {failed} FAILED"),
+            };
+            let drawn = || rows.iter().filter(|(_, row)| row.label("row") == name);
+            let points =
+                |time: fn(&Outcome) -> f64| drawn().map(|(rate, row)| (*rate, time(row) / 1e3)).collect::<Vec<_>>();
             let style = colour.filled().stroke_width(2);
             chart.draw_series(DashedLineSeries::new(points(|row| row.latency_us.p50), 5, 4, style))?;
             chart
                 .draw_series(LineSeries::new(points(|row| row.latency_us.p99), style).point_size(3))?
-                .label(steps[0].1.label("row"))
+                .label(legend)
                 .legend(move |(x, y)| PathElement::new([(x, y), (x + 20, y)], style));
         }
         chart

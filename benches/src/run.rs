@@ -21,7 +21,7 @@ use std::{
 use tokio::{task::JoinSet, time::Instant};
 
 /// Failures of each kind that are printed to standard error.
-const SHOWN_MAX: u64 = 5;
+const SHOWN_MAX: u64 = 2;
 /// Time by which tokio's timers may be late. It is not the fault of the registry.
 const TIMER_STEP: Duration = Duration::from_millis(2);
 
@@ -51,7 +51,9 @@ type Shown = Mutex<BTreeMap<String, u64>>;
 
 #[derive(Default)]
 struct Tally {
+    /// Of the operations that succeeded, or timed out.
     latencies: Histogram,
+    succeeded: u64,
     bytes: u64,
     errors: BTreeMap<String, u64>,
 }
@@ -61,9 +63,13 @@ impl Tally {
         match result {
             Ok(bytes) => {
                 self.latencies.record(took);
+                self.succeeded += 1;
                 self.bytes += bytes;
             }
             Err(failure) => {
+                if matches!(failure, Failure::Timeout) {
+                    self.latencies.record(took);
+                }
                 *self.errors.entry(failure.kind()).or_default() += 1;
                 let count = *shown.lock().entry(failure.kind()).and_modify(|count| *count += 1).or_insert(1);
                 if count <= SHOWN_MAX {
@@ -75,6 +81,7 @@ impl Tally {
 
     fn merge(&mut self, other: Self) {
         self.latencies.merge(&other.latencies);
+        self.succeeded += other.succeeded;
         self.bytes += other.bytes;
         for (kind, count) in other.errors {
             *self.errors.entry(kind).or_default() += count;
@@ -94,7 +101,7 @@ pub async fn run(scenario: &Arc<Scenario>, plan: &Plan, labels: BTreeMap<String,
     let start = Instant::now();
     let mut tally = phase(scenario, plan, plan.duration, plan.count, 3).await?;
     // With a rate, the last operation has its whole interval.
-    let due = plan.rate.map_or(0.0, |rate| tally.latencies.count() as f64 / rate);
+    let due = plan.rate.map_or(0.0, |rate| tally.succeeded as f64 / rate);
     let seconds = start.elapsed().as_secs_f64().max(due);
     let watched = cpu(&plan.pids)?.saturating_sub(watched);
     let own = own_cpu().saturating_sub(own);
@@ -105,7 +112,7 @@ pub async fn run(scenario: &Arc<Scenario>, plan: &Plan, labels: BTreeMap<String,
     for (kind, count) in warmup.errors {
         *tally.errors.entry(kind).or_default() += count;
     }
-    let ops = tally.latencies.count();
+    let ops = tally.succeeded;
     let per_op = |cpu: Duration| cpu.as_secs_f64() * 1e6 / ops.max(1) as f64;
     let micros = |share| tally.latencies.quantile(share).as_secs_f64() * 1e6;
     Ok(Outcome {

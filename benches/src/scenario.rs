@@ -147,7 +147,7 @@ impl Scenario {
                 Ok(())
             };
             let pushed = tokio::time::timeout(plan.timeout, object).await.unwrap_or(Err(Failure::Timeout));
-            pushed.with_context(|| format!("cannot push to the repository {}", this.repository))?;
+            pushed.with_context(|| format!("cannot push what is to be read to the repository {}", this.repository))?;
         }
         Ok(this)
     }

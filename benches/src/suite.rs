@@ -85,7 +85,9 @@ pub async fn run(
             let (labels, first) = (BTreeMap::from([("row".to_owned(), name.clone())]), step(rows.len(), None));
             let scenario = Scenario::prepare(kind, shape, registry.clone(), repository.clone(), &first).await;
             let scenario = Arc::new(scenario.with_context(|| name.clone())?);
-            let fastest = run::run(&scenario, &first, labels.clone()).await?;
+            // A storm begins with empty caches.
+            let warmup = matches!(kind, Kind::ManifestTag | Kind::BlobGet).then_some(plan.duration / 4);
+            let fastest = run::run(&scenario, &Plan { warmup, ..first }, labels.clone()).await?;
             let (highest, errors) = (fastest.ops_per_second, fastest.errors.clone());
             rows.push(fastest);
             ensure!(highest > 0.0, "{name}: no operation succeeded: {errors:?}");
@@ -116,7 +118,7 @@ pub fn table(rows: &[Outcome]) -> String {
     let head = ["offered/s", "done/s", "MiB/s", "median ms", "p99 ms", "max ms", "failed"];
     let mut lines = vec![line("scenario", head.map(str::to_owned))];
     for row in rows {
-        let ms = |us: f64| if row.ops == 0 { "-".to_owned() } else { figure(us / 1e3) };
+        let ms = |us: f64| if us == 0.0 { "-".to_owned() } else { figure(us / 1e3) };
         let cells = [
             row.offered_per_second.map_or("no limit".to_owned(), figure),
             figure(row.ops_per_second),

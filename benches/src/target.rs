@@ -57,8 +57,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// A client for all addresses, after each of them has answered.
-    pub async fn connect(&self) -> Result<Registry> {
+    /// A client for all addresses, after each of them has answered within `limit`.
+    pub async fn connect(&self, limit: Duration) -> Result<Registry> {
         let identity = self.cert.as_deref().zip(self.key.as_deref());
         let settings = Settings {
             authorities: self.ca.as_deref().map(read).transpose()?,
@@ -73,9 +73,28 @@ impl Target {
         };
         for url in &self.urls {
             let registry = client(std::slice::from_ref(url))?;
-            wait_for(&registry, self.wait).await.with_context(|| format!("cannot use {url}"))?;
+            self.reach(&registry, limit.min(PING_MAX)).await.with_context(|| format!("cannot use {url}"))?;
         }
         Ok(client(&self.urls)?)
+    }
+
+    /// Waits until `registry` answers a request within `limit`.
+    async fn reach(&self, registry: &Registry, limit: Duration) -> Result<()> {
+        let end = Instant::now() + self.wait;
+        loop {
+            match timeout(limit, registry.ping()).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) if error.refusal().is_some_and(|refusal| refusal.status == 401) => {
+                    return Err(error).context(match self.user.is_some() || self.token.is_some() {
+                        true => "it has refused the login",
+                        false => "it wants a login (--user or --token)",
+                    });
+                }
+                _ if Instant::now() < end => sleep(Duration::from_millis(20)).await,
+                Ok(Err(error)) => return Err(error.into()),
+                Err(_) => return Err(anyhow!("no answer within {limit:?}")),
+            }
+        }
     }
 
     fn credentials(&self) -> Result<Credentials> {
@@ -96,20 +115,4 @@ impl Target {
 
 fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(text::read(path, FILE_MAX).with_context(|| format!("cannot read {}", path.display()))?.into_bytes())
-}
-
-/// Waits until `registry` answers; gives up after `limit`.
-async fn wait_for(registry: &Registry, limit: Duration) -> Result<()> {
-    let end = Instant::now() + limit;
-    loop {
-        match timeout(PING_MAX, registry.ping()).await {
-            Ok(Ok(())) => return Ok(()),
-            Ok(Err(error)) if error.refusal().is_some_and(|refusal| refusal.status == 401) => {
-                return Err(error).context("it wants a valid login (--user or --token)");
-            }
-            _ if Instant::now() < end => sleep(Duration::from_millis(20)).await,
-            Ok(Err(error)) => return Err(error.into()),
-            Err(_) => return Err(anyhow!("no answer within {} s", PING_MAX.as_secs())),
-        }
-    }
 }

@@ -111,7 +111,7 @@ pub(crate) fn figure(value: f64) -> String {
     format!("{value:.decimals$}")
 }
 
-/// The rows of [`run`] as a table for people.
+/// The rows of [`run()`] as a table for people.
 pub fn table(rows: &[Outcome]) -> String {
     let line =
         |name: &str, cells: [String; 7]| format!("{name:<11}{}", cells.map(|cell| format!("{cell:>11}")).concat());

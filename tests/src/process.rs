@@ -37,6 +37,18 @@ impl Process {
     pub fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a child has a positive id");
         let _ = kill_process(pid, signal);
+        // The threads of a process go on until one of them has got a core and has seen the signal.
+        let end = std::time::Instant::now() + Duration::from_secs(2);
+        while signal == Signal::STOP && self.has_awake_threads() && std::time::Instant::now() < end {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    /// True if a thread runs, or could be woken to run.
+    fn has_awake_threads(&self) -> bool {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten().flatten();
+        let mut stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
+        stats.any(|stat| stat.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with(['R', 'S'])))
     }
 
     /// Kills the process with SIGKILL and waits for its end.

@@ -38,8 +38,8 @@ impl Process {
         let pid = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw).expect("a child has a positive id");
         let _ = kill_process(pid, signal);
         // The threads of a process go on until one of them has got a core and has seen the signal.
-        let end = std::time::Instant::now() + Duration::from_secs(2);
-        while signal == Signal::STOP && self.has_awake_threads() && std::time::Instant::now() < end {
+        let end = Instant::now() + Duration::from_secs(2);
+        while signal == Signal::STOP && self.has_awake_threads() && Instant::now() < end {
             std::thread::sleep(Duration::from_millis(1));
         }
     }

@@ -20,23 +20,31 @@ umask 022
 
 pack() { tar --sort=name --numeric-owner --owner=0 --group=0 "$@"; }
 
-# prefix FOLDER: the files below /usr or /usr/local.
+# prefix FOLDER ZSH: the files below /usr or /usr/local. ZSH is the folder in which zsh looks for completions there.
 prefix() {
     mkdir -p "$1/bin"
-    for program in flotilla flotillactl; do strip -o "$1/bin/$program" "$bin/$program"; done
+    mkdir -p "$1"/share/{bash-completion/completions,zsh/"$2",fish/vendor_completions.d}
+    for program in flotilla flotillactl; do
+        strip -o "$1/bin/$program" "$bin/$program"
+        "$bin/$program" man "$1/share/man/man1"
+        "$bin/$program" completions bash >"$1/share/bash-completion/completions/$program"
+        "$bin/$program" completions zsh >"$1/share/zsh/$2/_$program"
+        "$bin/$program" completions fish >"$1/share/fish/vendor_completions.d/$program.fish"
+    done
+    gzip -9n "$1"/share/man/man1/*.1
     install -D -m 644 -t "$1/lib/systemd/system" systemd/*.service systemd/*.timer
     install -D -m 644 -t "$1/share/flotilla" systemd/{config.yml,keys.conf} haproxy.cfg nginx.conf prometheus/alerts.yml \
         grafana/flotilla.json ../LICENSE
 }
 
 make_tar() {
-    prefix "$work/flotilla-$version"
+    prefix "$work/flotilla-$version" site-functions
     pack -C "$work" -czf "$out/flotilla-$version-linux-$arch.tar.gz" "flotilla-$version"
 }
 
 make_deb() {
     local root=$work/deb
-    prefix "$root/usr"
+    prefix "$root/usr" vendor-completions
     install -D -m 644 systemd/config.yml "$root/etc/flotilla/config.yml"
     install -D -t "$root/DEBIAN" debian/{postinst,prerm}
     echo /etc/flotilla/config.yml >"$root/DEBIAN/conffiles"

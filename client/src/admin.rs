@@ -97,7 +97,7 @@ pub enum Error {
     #[error("lost the connection to the node")]
     Broken(#[source] crate::Error),
     /// The node rejected the request or failed.
-    #[error("the node answered {status}: {text}")]
+    #[error("{}{text}", if matches!(status, 400..=499 | 501) { "" } else { "the node cannot do this now: " })]
     Refused {
         /// Status code.
         status: u16,

@@ -22,7 +22,10 @@ pub fn version(prefix: &str, built: &str) -> &'static str {
     format!("{prefix}{}+{commit}", env!("CARGO_PKG_VERSION")).leak()
 }
 
-fn try_parse(command: Command, arguments: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
+pub(crate) fn try_parse(
+    command: Command,
+    arguments: impl Iterator<Item = OsString>,
+) -> Result<ArgMatches, clap::Error> {
     let mut names = vec!["help".to_owned()];
     add_names(&command, &mut names);
     let mut is_over = false;
@@ -37,7 +40,11 @@ fn try_parse(command: Command, arguments: impl Iterator<Item = OsString>) -> Res
             }
         })
         .collect();
-    with_values(command).args_override_self(true).try_get_matches_from(arguments)
+    let command = command.args_override_self(true);
+    with_values(command.clone()).try_get_matches_from(&arguments).map_err(|error| {
+        // Help and usage read better without `[=<BOOL>]` after each flag.
+        command.try_get_matches_from(&arguments).err().filter(|plain| plain.kind() == error.kind()).unwrap_or(error)
+    })
 }
 
 /// Adds the long names of all flags and options, also those of subcommands.

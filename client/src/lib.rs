@@ -6,16 +6,22 @@
 //! * [`admin`]: the operator API of a Flotilla node.
 //! * [`error`]: the error type.
 //! * [`text`]: text files, and text for terminals.
-//! * `flags`: command lines of the programs.
+//! * [`words`]: numbers, sizes and times for people.
+//! * `flags`, `manners`, `progress`: command lines of the programs, the commands that all of them have, and progress bars.
 
 pub mod admin;
 pub mod error;
 #[cfg(feature = "cli")]
 pub mod flags;
 pub mod http;
+#[cfg(feature = "cli")]
+pub mod manners;
+#[cfg(feature = "cli")]
+pub mod progress;
 pub mod registry;
 pub mod retry;
 pub mod text;
+pub mod words;
 
 pub use error::{Error, OciError};
 pub use registry::Registry;

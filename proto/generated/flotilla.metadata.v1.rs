@@ -1149,6 +1149,9 @@ pub struct TrashedTag {
     /// deleted it
     #[prost(message, optional, tag = "6")]
     pub by: ::core::option::Option<Actor>,
+    /// a tag of cosign, deleted together with the image that its name refers to
+    #[prost(bool, tag = "7")]
+    pub with_subject: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Tag {

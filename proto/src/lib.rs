@@ -4,12 +4,16 @@
 //! * [`wire`]: generated protobuf messages of the log, the snapshots and the cluster port.
 //! * [`metadata`]: limits and outcomes of log commands.
 //! * [`admin`]: JSON requests and responses of the operator API.
+//! * [`browse`]: lists and descriptions of images, for the API of the web page and for operators.
 //! * [`audit`]: chain of the audit log.
+//! * [`time`]: times as text.
 
 pub mod admin;
 pub mod audit;
+pub mod browse;
 pub mod metadata;
 pub mod oci;
+pub mod time;
 
 /// Generated from `proto/*.proto`, which documents each message, by the test `generated`.
 pub mod wire {

@@ -491,7 +491,15 @@ fn records_keep_their_bytes() {
     let known = wire::Trashed { by: actor(), ..trashed.clone() };
     check("record_trashed.txt", &[("trashed", trashed), ("with_actor", known)]);
     let (until_mono, at_wall, by) = (3, 4, None);
-    let trashed = wire::TrashedTag { digest: digest(5), version: 2, until_mono, at_wall, with_manifest: true, by };
+    let trashed = wire::TrashedTag {
+        digest: digest(5),
+        version: 2,
+        until_mono,
+        at_wall,
+        with_manifest: true,
+        by,
+        with_subject: false,
+    };
     let known = wire::TrashedTag { by: actor(), ..trashed.clone() };
     check("record_trashed_tag.txt", &[("trashed_tag", trashed), ("with_actor", known)]);
     let tag = wire::Tag { digest: digest(5), version: 2, at_wall: 3, by: None };

@@ -125,7 +125,7 @@ async fn flotillactl_looks_after_collection() {
 
     let (code, out, err) = ask(&["gc", "status"]).await;
     assert!(
-        code == Some(0) && out.starts_with("garbage collection is on\n") && out.contains("grace 24h0m"),
+        code == Some(0) && out.starts_with("garbage collection is on\n") && out.contains("grace 24 hours"),
         "{out}{err}"
     );
     let (_, out, _) = ask(&["gc", "pause", "moving the bucket: 50% & more"]).await;
@@ -135,7 +135,7 @@ async fn flotillactl_looks_after_collection() {
     let (code, out, _) = ask(&["gc", "resume", "--json"]).await;
     assert!(code == Some(0) && out.contains("\"mode\": \"on\""), "{out}");
     let (code, out, _) = ask(&["gc", "dry-run", "--untagged=false", "-json=0"]).await;
-    assert!(code == Some(0) && out.contains("0 blobs (0 bytes) would be collected"), "{out}");
+    assert!(code == Some(0) && out.contains("0 blobs (0 B) would be collected"), "{out}");
 
     let digest = format!("sha256:{}", "0".repeat(64));
     let (code, out, _) = ask(&["why", &digest]).await;

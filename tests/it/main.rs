@@ -22,6 +22,7 @@ mod dev;
 mod differential;
 mod elastic;
 mod events;
+mod everyday;
 mod external_tokens;
 mod failover;
 mod fairness;

@@ -117,7 +117,7 @@ async fn a_deleted_image_stays_while_collection_is_paused_and_goes_when_it_is_re
     assert_eq!(objects(&store).await.len(), 2);
     let blob = config_of("gone");
     let (_, out, _) = ask(node, &["why", &blob]).await;
-    for said in ["a blob of 16 bytes", "no manifest references it; its lease is over", "garbage collection is not on"] {
+    for said in ["a blob of 16 B", "no manifest references it; it may be collected", "garbage collection is not on"] {
         assert!(out.contains(said), "{said}: {out}");
     }
     let (code, _, err) = ask(node, &["gc", "run"]).await;
@@ -140,9 +140,9 @@ async fn a_deleted_image_stays_while_collection_is_paused_and_goes_when_it_is_re
     let object = why["condemned"][0]["objects"][0].as_str().unwrap().to_owned();
     assert!(objects(&store).await.iter().any(|key| key.ends_with(&object)), "readers may hold it");
     let (_, out, _) = ask(node, &["why", &blob]).await;
-    assert!(out.contains("was a blob of 16 bytes; condemned for"), "{out}");
+    assert!(out.contains("was a blob of 16 B, collected "), "{out}");
     let (_, out, _) = ask(node, &["why", &object]).await;
-    assert!(out.contains(": condemned, for "), "{out}");
+    assert!(out.contains(": part of a collected blob, for "), "{out}");
     wait_for("its object to go", LIMIT, || async { (objects(&store).await.len() == 1).then_some(()) }).await;
     assert_eq!(ask(node, &["why", &blob]).await.1, format!("{blob}: not found\n"));
     assert_eq!(status(&client, &format!("/v2/team/app/manifests/{kept}")).await, 200);
@@ -236,7 +236,7 @@ async fn verify_says_by_its_exit_code_how_it_ended() {
     let store = Store::of(&cluster.storage, None);
     let node = &cluster.nodes[0];
     let (code, out, err) = ask(node, &["verify", "--hash"]).await;
-    assert!(code == 0 && out.starts_with("0 differences; 1 blobs (0 suspect), 20 bytes read"), "{out}{err}");
+    assert!(code == 0 && out.starts_with("0 differences; 1 blobs (0 suspect), 20 B read"), "{out}{err}");
     assert_eq!(ask(node, &["verify", "--rate", "1MiB"]).await.0, 2, "a rate of nothing that is read");
 
     // Reads 20 bytes at one byte per second; no other verification may start in that time.

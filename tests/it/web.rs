@@ -5,6 +5,8 @@ mod browser;
 mod foreign;
 mod hostile;
 mod logins;
+mod search;
+mod signatures;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{
@@ -144,6 +146,17 @@ impl Site {
         self.manifest(name, "", json!({"artifactType": kind, "config": empty, "layers": [empty], "subject": subject}))
             .await;
         assert_eq!(self.change("delete/payments/api", &["2.12.0"]).await, [Value::Null]);
+    }
+
+    /// Pushes 300 tags, `latest` first, to a repository with a name of 200 characters, and returns this name.
+    async fn crowd(&self) -> String {
+        let name = format!("crowd/{}", "n".repeat(194));
+        let config = self.blob(&name, CONFIG, r#"{"os":"linux","architecture":"amd64"}"#).await;
+        for number in 0..300 {
+            let tag = if number == 0 { "latest".to_owned() } else { format!("PR-{number:03}") };
+            self.manifest(&name, &tag, json!({"config": config, "layers": [], "annotations": {"tag": tag}})).await;
+        }
+        name
     }
 
     /// Signs in and returns the cookie.

@@ -124,6 +124,11 @@ pub struct Listing {
 }
 
 impl Listing {
+    /// Only for the requests of operators, who may see everything.
+    pub(crate) fn of_operator() -> Self {
+        Self { policy: Policy::open(), caller: Caller::Anonymous }
+    }
+
     /// A permission to read every repository, including future ones, if the caller has it.
     pub fn everything(&self) -> Option<Everything> {
         self.policy.permits_all(&self.caller).then_some(Everything(()))

@@ -37,7 +37,7 @@ pub async fn drill(source: &Source, blobs: Arc<dyn BlobStore>, hash: bool) -> an
     let took = begun.elapsed();
     let (state, reached, notes) = (loaded.state, loaded.reached, loaded.notes);
     let (view, sha256) = (state.view()?, spawn_blocking(move || state.hash()).await??);
-    let found = verify_copy(Arc::new(Still(view)), blobs, hash).await;
+    let found = verify_copy(Arc::new(Still(view)), blobs, hash, &source.progress).await;
     Ok(Drill { reached, sha256, notes, took, found })
 }
 

@@ -6,6 +6,7 @@ use crate::{
     clock,
 };
 use bytes::{Bytes, BytesMut};
+use flotilla_client::progress::{Done, Progress};
 use flotilla_proto::wire::{cluster as wire, metadata as meta};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
 use prost::Message as _;
@@ -277,8 +278,14 @@ impl Snapshot {
     /// Header, frames and footer, as nodes send them to each other. Only the objects are checked here; `raft::storage::snapshot::Staging`
     /// checks the content. Ends after the first error.
     pub fn chunks(&self) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
+        self.chunks_shown(Progress::default())
+    }
+
+    /// Like [`Snapshot::chunks`], and reports each part that it begins.
+    pub fn chunks_shown(&self, progress: Progress) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
         let Self { store, name, parts, last } = self.clone();
-        let read = move |number| {
+        let read = move |number: u32| {
+            progress.set("loading the snapshot", Done::Items(number.into(), u64::from(last) + 1, "part"));
             let (store, part, index) = (store.clone(), parts.get(&number).cloned(), name.index);
             async move {
                 let object = part.ok_or(Error::PartMissing { index, number })?;

@@ -24,6 +24,7 @@ use crate::{
     },
 };
 use anyhow::{Context, ensure};
+use flotilla_client::progress::{Done, Progress};
 use flotilla_proto::wire::{cluster as wire, metadata as meta};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message as _;
@@ -37,6 +38,8 @@ pub const HOLD: &str = "restored: check the images, then run `flotillactl gc res
 const BATCH_BYTES: usize = 8 << 20;
 /// Number of parts of a snapshot that are read before the disk has written the last one.
 const CHUNKS_AHEAD: usize = 2;
+/// Number of log entries after which the progress is reported again.
+const SHOWN_EVERY: u64 = 64;
 /// Number of places of earlier clusters that are looked at in parallel.
 const LOOKS: usize = 16;
 
@@ -65,6 +68,10 @@ pub struct Source {
     /// The archive.
     pub archive: Archive,
     end: End,
+    /// Shows how far the restore is.
+    pub progress: Progress,
+    /// Index of the last entry that is expected, for `progress`; 0 if it is unknown.
+    expected: u64,
 }
 
 /// Restored metadata.
@@ -85,7 +92,7 @@ impl Source {
         loop {
             let archive = Archive::open(store, place).await?;
             if archive.snapshots.iter().any(|snapshot| end.includes(snapshot.point())) {
-                return Ok(Some(Self { archive, end }));
+                return Ok(Some(Self { archive, end, progress: Progress::default(), expected: 0 }));
             }
             let Some(parent) = Parent::of(&**store, &archive.place).await? else { return Ok(None) };
             // An interrupted restore leaves no snapshot either, but then the cluster has never run.
@@ -98,6 +105,15 @@ impl Source {
         }
     }
 
+    /// Shows the progress on standard error.
+    pub async fn shown(self) -> Self {
+        // If the listing fails, so does the restore, which then says why.
+        let last = self.archive.spans().await.ok().and_then(|spans| Some(spans.last()?.to.index));
+        let wanted = if let Moment::Index(index) = self.end.moment { Some(index) } else { None };
+        let expected = [last, wanted, self.end.last].into_iter().flatten().min().unwrap_or(0);
+        Self { progress: Progress::shown(), expected, ..self }
+    }
+
     /// True if an operator has chosen an earlier moment than the last one, in a restore that did not finish.
     pub(crate) fn was_chosen(&self) -> bool {
         self.end.last.is_some()
@@ -107,7 +123,7 @@ impl Source {
     pub async fn load(&self, dir: &Path) -> anyhow::Result<Loaded> {
         let mut notes = Vec::new();
         for snapshot in self.archive.snapshots.iter().rev().filter(|snapshot| self.end.includes(snapshot.point())) {
-            match load(dir, snapshot).await {
+            match load(dir, snapshot, &self.progress).await {
                 Ok(state) => return self.advance(Loaded { state, reached: snapshot.point(), notes }).await,
                 Err(error) if is_damage(&error) => notes.push(format!("{error:#}; using the snapshot before it")),
                 Err(error) => return Err(error),
@@ -121,7 +137,11 @@ impl Source {
     pub async fn advance(&self, mut loaded: Loaded) -> anyhow::Result<Loaded> {
         let mut entries = self.archive.entries(loaded.reached.index);
         let (mut batch, mut bytes, mut last) = (Vec::new(), 0, loaded.reached);
+        let (first, all) = (last.index, self.expected.saturating_sub(last.index));
         loop {
+            if (last.index - first).is_multiple_of(SHOWN_EVERY) {
+                self.progress.set("applying the log", Done::Items(last.index - first, all, "entry"));
+            }
             let next = if self.end.is_at(last) { Ok(None) } else { entries.try_next().await };
             let next = next.map(|entry| entry.filter(|entry| self.end.includes(entry.point)));
             let is_end = !matches!(next, Ok(Some(_)));
@@ -161,7 +181,7 @@ pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
 }
 
 /// Writes a snapshot to the data directory `dir`.
-async fn load(dir: &Path, snapshot: &Snapshot) -> anyhow::Result<Restored> {
+async fn load(dir: &Path, snapshot: &Snapshot, progress: &Progress) -> anyhow::Result<Restored> {
     let (parts, queue) = mpsc::channel(CHUNKS_AHEAD);
     let dir = dir.to_owned();
     let loading = spawn_blocking(move || {
@@ -170,7 +190,7 @@ async fn load(dir: &Path, snapshot: &Snapshot) -> anyhow::Result<Restored> {
         state.position()?;
         anyhow::Ok(state)
     });
-    let (mut chunks, mut failure) = (snapshot.chunks(), None);
+    let (mut chunks, mut failure) = (snapshot.chunks_shown(progress.clone()), None);
     while let Some(chunk) = chunks.next().await {
         match chunk {
             Ok(chunk) => {

@@ -17,7 +17,8 @@ use crate::{
     raft::offline::Vacant,
 };
 use anyhow::{Context, ensure};
-use flotilla_proto::admin::Verification;
+use flotilla_client::{progress::Done, words};
+use flotilla_proto::{admin::Verification, time};
 use std::{fmt::Write as _, sync::Arc};
 
 /// Age of the last entry in seconds from which a drill reports the archive as outdated. An idle cluster writes one a minute.
@@ -28,7 +29,7 @@ const OUTDATED_SECONDS: u64 = 600;
 pub struct Wanted {
     /// Id of the cluster; by default, the one that owns the blob store.
     pub cluster: Option<String>,
-    /// Log index or UTC time; by default, the last moment.
+    /// Log index, time or age; by default, the last moment.
     pub at: Option<String>,
 }
 
@@ -61,6 +62,7 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
     let ours = successor.marker();
     let finish = async {
         // Until then, the old cluster may change its metadata, and delete objects.
+        source.progress.set("waiting until the old cluster has noticed the new owner", Done::Unknown);
         tokio::time::sleep(NOTICE - SETTLE).await;
         settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
         let loaded = source.advance(loaded).await?;
@@ -71,6 +73,7 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
                 folder.display()
             )
         });
+        source.progress.set("writing the first snapshot", Done::Unknown);
         let state = successor.take(&*blobs, loaded, vacant.me.clone(), Some(HOLD)).await;
         let state = state.with_context(|| {
             format!("the restore is not complete: run it again. {}", aside.clone().unwrap_or_default())
@@ -163,12 +166,13 @@ pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool) -> anyhow::R
     }
     let page = format!(
         "{}{}restored cluster {} up to {reached} in {} ms; the last entry is {age} s old\nstate: sha256:{}\n{differences_all} \
-         differences; {blobs} blobs ({suspects} suspect), {bytes} bytes read\n",
+         differences; {blobs} blobs ({suspects} suspect), {} read\n",
         lines("warning: ", &notes),
         lines("", &differences),
         source.archive.place.cluster_id,
         took.as_millis(),
         hex::encode(sha256),
+        words::size(bytes),
     );
     Ok(Drilled { page, is_complete: differences_all == 0 && suspects == 0 && notes.is_empty() })
 }
@@ -202,14 +206,15 @@ async fn open(config: &Config, wanted: &Wanted) -> anyhow::Result<(Arc<dyn BlobS
     let of = place.cluster_id.clone();
     let source = Source::find(&blobs, place, moment).await?;
     let source = source.with_context(|| format!("the archive of cluster {of} does not have this moment: {advice}"))?;
-    Ok((blobs, owner, source))
+    Ok((blobs, owner, source.shown().await))
 }
 
 fn moment(text: &str) -> anyhow::Result<Moment> {
     if let Ok(index) = text.parse() {
         return Ok(Moment::Index(index));
     }
-    let wall_ms = clock::parse(text).context("--at needs a log index, or a UTC time like 2026-01-31T12:00:00Z")?;
+    let wall_ms = time::moment(text, clock::wall_ms());
+    let wall_ms = wall_ms.with_context(|| format!("--at needs a log index, {}", time::MOMENTS))?;
     ensure!(wall_ms <= clock::wall_ms(), "the time of --at is in the future: write it in UTC");
     Ok(Moment::Time(wall_ms))
 }

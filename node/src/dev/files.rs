@@ -171,6 +171,7 @@ fn configuration(node: &Node, nodes: &[Node], folder: &Path, storage: &Value) ->
         // Scripts need URLs in `Location`. By default, a node sends only a path if the client asked for another port.
         "http": {"addr": node.http, "relativeurls": false, "debug": {"addr": node.ops}, "draintimeout": "10s"},
         "storage": storage,
+        "events": {"enabled": true},
         "cluster": {
             "name": "dev",
             "datadir": folder.join("data"),

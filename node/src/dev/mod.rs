@@ -14,7 +14,7 @@ mod tests;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{io::Write as _, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
     net::TcpSocket,
     signal::unix::{SignalKind, signal},
@@ -109,7 +109,7 @@ async fn serve(
         () = signals.soft.cancelled() => return Ok(()),
     }
     for (node, pid) in cluster.nodes.iter().zip(&nodes.pids) {
-        println!("node {}  pid {pid}  http://{}", node.id, node.http);
+        say(&format!("node {}  pid {pid}  http://{}", node.id, node.http));
     }
     let listener = socket.listen(4096)?;
     print_hints(listen, cluster.nodes.len());
@@ -120,10 +120,10 @@ async fn serve(
     loop {
         tokio::select! {
             () = signals.soft.cancelled() => {
-                println!("stopping");
+                say("stopping");
                 return Ok(());
             }
-            ended = nodes.ended() => println!("{ended}"),
+            ended = nodes.ended() => say(&ended),
             () = &mut watch => {}
             error = &mut front => return Err(error).context("cannot accept connections any more"),
         }
@@ -133,9 +133,19 @@ async fn serve(
 fn print_hints(listen: SocketAddr, count: usize) {
     let local = SocketAddr::from(([127, 0, 0, 1], listen.port()));
     let registry = if listen.ip().is_unspecified() { local } else { listen };
-    println!("ready: {registry} distributes connections over {count} node{}; try", if count == 1 { "" } else { "s" });
-    println!("  docker pull alpine && docker tag alpine {registry}/alpine");
-    println!("  docker push {registry}/alpine");
-    println!("  docker pull {registry}/alpine");
-    println!("web page: http://{registry}/ui/");
+    say(&format!(
+        "ready: {registry} distributes connections over {count} node{}; try",
+        if count == 1 { "" } else { "s" }
+    ));
+    say(&format!("  docker pull alpine && docker tag alpine {registry}/alpine"));
+    say(&format!("  docker push {registry}/alpine"));
+    say(&format!("  docker pull {registry}/alpine"));
+    say("  flotillactl status");
+    say("  flotillactl tags alpine");
+    say(&format!("web page: http://{registry}/ui/"));
+}
+
+/// Prints a line. The cluster keeps running if nobody reads it.
+fn say(line: &str) {
+    _ = writeln!(std::io::stdout(), "{line}");
 }

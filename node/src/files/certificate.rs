@@ -66,7 +66,7 @@ fn time((tag, text): (u8, &[u8])) -> Option<u64> {
         return None;
     }
     let [month, day, hour, minute, second] = [0, 2, 4, 6, 8].map(|at| rest.get(at..at + 2).and_then(number));
-    let days = crate::clock::days_to(year, month?, day?)?;
+    let days = flotilla_proto::time::days_to(year, month?, day?)?;
     Some(days * DAY + hour? * 3600 + minute? * 60 + second?)
 }
 

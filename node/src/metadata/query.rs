@@ -17,8 +17,9 @@ use flotilla_proto::wire::metadata as wire;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use wire::manifest::Waits;
 
-pub use browse::{Listed, Order};
+pub use browse::Listed;
 pub use events::{Endpoint, Gap};
+pub use flotilla_proto::browse::Order;
 
 /// Maximum number of manifests that [`View::needs_suspect`] reads.
 const LOOKS_MAX: usize = 10_000;
@@ -332,6 +333,7 @@ impl View {
     }
 
     /// At most `limit` deleted tags after `after`, in byte order.
+    /// Signatures that went with their image are left out.
     pub fn deleted_tags(
         &self,
         repository: RepositoryId,
@@ -339,19 +341,19 @@ impl View {
         limit: usize,
     ) -> Result<Vec<Deleted<Tag>>, Error> {
         let parse = |tag: &[u8]| text(tag)?.parse::<Tag>().ok();
-        let tags = self.page(Table::TrashTag, &[&repository.0], after.map(str::as_bytes), limit, parse)?;
-        let mut deleted = Vec::new();
-        for tag in tags {
-            let record = key(Table::TrashTag, &[&repository.0, tag.as_str().as_bytes()]);
-            let trashed: wire::TrashedTag = get(self.tables(), &record)?.unwrap_or_default();
-            let digest = Digest::from_bytes(&trashed.digest).ok_or_else(|| damaged("deleted tag", &record))?;
-            deleted.push(Deleted {
-                item: tag,
-                digest,
-                until: trashed.until_mono,
-                at_wall: trashed.at_wall,
-                by: trashed.by,
-            });
+        let (mut deleted, mut after) = (Vec::new(), after.map(str::to_owned));
+        while deleted.len() < limit {
+            let (last, wanted) = (after.as_deref().map(str::as_bytes), limit - deleted.len());
+            let tags = self.page(Table::TrashTag, &[&repository.0], last, wanted, parse)?;
+            let Some(last) = tags.last() else { break };
+            after = Some(last.to_string());
+            for item in tags {
+                let record = key(Table::TrashTag, &[&repository.0, item.as_str().as_bytes()]);
+                let trashed: wire::TrashedTag = get(self.tables(), &record)?.unwrap_or_default();
+                let digest = Digest::from_bytes(&trashed.digest).ok_or_else(|| damaged("deleted tag", &record))?;
+                let wire::TrashedTag { until_mono: until, at_wall, by, with_subject, .. } = trashed;
+                deleted.extend((!with_subject).then_some(Deleted { item, digest, until, at_wall, by }));
+            }
         }
         Ok(deleted)
     }

@@ -4,7 +4,7 @@ use super::Asker;
 use crate::{audit::cut, clock};
 use flotilla_proto::{
     admin::ask::{
-        Ask, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection, SetVoters,
+        Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection, SetVoters,
         TransferLeader, Undelete,
     },
     oci::{Reference, RepositoryName},
@@ -27,7 +27,7 @@ struct Line {
     certificate: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<IpAddr>,
-    /// `DELETE` for a deleted repository, otherwise `POST`.
+    /// `DELETE` for a deleted repository, manifest or tag, otherwise `POST`.
     method: &'static str,
     #[serde(flatten)]
     change: Change,
@@ -68,7 +68,7 @@ pub(super) fn line(from: &Asker, ask: &Ask, status: u16) -> Option<Vec<u8>> {
         _ => "failed",
     };
     let time = clock::rfc3339(clock::wall_ms());
-    let method = if matches!(ask, Ask::DeleteRepository(_)) { "DELETE" } else { "POST" };
+    let method = if matches!(ask, Ask::DeleteRepository(_) | Ask::DeleteImage(_)) { "DELETE" } else { "POST" };
     let mut line = Line { time, event, outcome, status, user: "operator", method, change, ..Line::default() };
     match from {
         Asker::Socket { uid } => (line.auth, line.uid) = ("socket", *uid),
@@ -90,7 +90,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
             let reason = Some(cut(reason).to_owned()).filter(|reason| !reason.is_empty());
             ("collection", Change { mode, reason, ..Change::default() })
         }
-        Ask::Undelete(Undelete { repository: name, reference }) => {
+        Ask::Undelete(Undelete { repository: name, reference })
+        | Ask::DeleteImage(DeleteImage { repository: name, reference }) => {
             let mut change = Change { object: Some("tag"), repository: repository(name), ..Change::default() };
             match reference.parse() {
                 Ok(Reference::Tag(tag)) => change.reference = Some(tag.to_string()),
@@ -99,7 +100,11 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
                 }
                 Err(_) => {}
             }
-            ("undelete", change)
+            match ask {
+                Ask::Undelete(_) => ("undelete", change),
+                _ if change.digest.is_some() => ("delete", change),
+                _ => ("untag", change),
+            }
         }
         Ask::DeleteRepository(DeleteRepository { name }) => {
             ("delete", Change { object: Some("repository"), repository: repository(name), ..Change::default() })
@@ -125,6 +130,9 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetBackup(_)
         | Ask::GetProxy(_)
         | Ask::GetEvents(_)
+        | Ask::ListRepositories(_)
+        | Ask::ListImages(_)
+        | Ask::Inspect(_)
         | Ask::GetAuditMarks(_) => ("read", Change::default()),
     }
 }

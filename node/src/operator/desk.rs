@@ -1,3 +1,4 @@
+use super::names::{self, repository_name};
 use crate::{
     auth::{Delete, Grant},
     blobstore::Key,
@@ -11,7 +12,7 @@ use flotilla_proto::{
         START_DELETE_MAX, WORK_MAX,
         changes::{Change, ModeOutcome},
     },
-    oci::{Digest, Reference, RepositoryName},
+    oci::{Digest, DigestPrefix, ImageName, Reference},
     wire::metadata as wire,
 };
 use std::{sync::Arc, time::Duration};
@@ -48,12 +49,20 @@ impl Desk {
         Self { request: Some(request), ..self }
     }
 
+    pub(super) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, metadata::Error> {
         self.metadata.change_with(change, Terms { request: self.request.as_ref(), ..Terms::default() }).await
     }
 
-    fn grant(&self, repository: &str) -> anyhow::Result<Grant<Delete>> {
-        Ok(Grant::of_operator(repository_name(repository)?, self.request.clone()))
+    /// Permission for a repository that must exist.
+    async fn grant(&self, repository: &str) -> anyhow::Result<Grant<Delete>> {
+        let name = repository_name(repository)?;
+        self.metadata.catch_up().await?;
+        names::repository(&self.metadata.view()?, &name)?;
+        Ok(Grant::of_operator(name, self.request.clone()))
     }
 
     /// Status of collection in this node's copy of the state.
@@ -194,7 +203,8 @@ impl Desk {
         self.collection()
     }
 
-    /// Everything that references a digest or, without a repository, an object key.
+    /// Everything that references a digest. Without a repository, `what` may also be an object key, an image, or the beginning of
+    /// a digest.
     pub async fn why(&self, repository: Option<&str>, what: &str) -> anyhow::Result<Why> {
         let name = repository.map(repository_name).transpose()?;
         self.metadata.catch_up().await?;
@@ -205,11 +215,26 @@ impl Desk {
             if let Ok(digest) = what.parse::<Digest>() {
                 return Ok(view.why(name.as_ref(), &digest)?);
             }
-            if name.is_some() || what.parse::<Key>().is_err() {
-                bail!(Refused(format!("{what:?} is neither a digest nor an object key (without the root directory)")));
+            if name.is_some() {
+                bail!(Refused(format!("{what:?} is not a valid digest")));
             }
-            let object = Some(view.why_object(&what)?);
-            Ok(Why { asked: what, object, ..Why::default() })
+            if what.parse::<Key>().is_ok() {
+                let object = Some(view.why_object(&what)?);
+                return Ok(Why { asked: what, object, ..Why::default() });
+            }
+            if let Ok(prefix) = what.parse::<DigestPrefix>() {
+                let found =
+                    prefix.whole().map_or_else(|| names::anywhere(&view, &prefix), |digest| Ok(Some(digest)))?;
+                let digest =
+                    found.ok_or_else(|| Refused(format!("no image or layer has a digest that begins with {what}")))?;
+                return Ok(view.why(None, &digest)?);
+            }
+            let Ok(image) = what.parse::<ImageName>() else {
+                bail!(Refused(format!(
+                    "{what:?} is neither a digest nor an object key (without the root directory), nor an image like team/app:v1"
+                )));
+            };
+            Ok(view.why(Some(&image.repository), &names::content(&view, &image)?)?)
         });
         look.await.context("the query failed")?
     }
@@ -219,22 +244,30 @@ impl Desk {
         let name = repository_name(repository)?;
         self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
+        names::repository(&view, &name)?;
         let trash = tokio::task::spawn_blocking(move || view.trash(&name)).await.context("the query failed")??;
         Ok(trash.ok_or_else(|| Refused(format!("there is no repository {repository}")))?)
     }
 
-    /// Restores a deleted tag, or a deleted manifest by its digest.
+    /// Deletes a tag, or a manifest with its tags.
+    pub async fn delete(&self, repository: &str, reference: &str) -> anyhow::Result<()> {
+        let selected = names::parse(reference, "tag or digest")?;
+        self.registry.delete(&self.grant(repository).await?, &selected).await.map_err(refusal)?;
+        info!("an operator deleted {reference} of {repository}");
+        Ok(())
+    }
+
+    /// Restores a deleted tag with its manifest, or a deleted manifest with its tags.
     pub async fn undelete(&self, repository: &str, reference: &str) -> anyhow::Result<Undeleted> {
-        let grant = self.grant(repository)?;
-        let reference: Reference = reference.parse().map_err(|error| Refused(format!("{reference:?}: {error}")))?;
-        let tags = self.registry.restore(&grant, &reference).await.map_err(refusal)?;
+        let reference: Reference = names::parse(reference, "tag or digest")?;
+        let tags = self.registry.restore_whole(&self.grant(repository).await?, &reference).await.map_err(refusal)?;
         info!(tags, "an operator undeleted {reference} of {repository}");
         Ok(Undeleted { tags })
     }
 
     /// Deletes a repository. Its name is free at once; its contents are removed in the background. It cannot be undeleted.
     pub async fn delete_repository(&self, repository: &str) -> anyhow::Result<()> {
-        self.registry.delete_repository(&self.grant(repository)?).await.map_err(refusal)?;
+        self.registry.delete_repository(&self.grant(repository).await?).await.map_err(refusal)?;
         info!("an operator deleted the repository {repository}");
         Ok(())
     }
@@ -248,14 +281,13 @@ fn mode_name(mode: GcMode) -> &'static str {
     }
 }
 
-fn repository_name(name: &str) -> anyhow::Result<RepositoryName> {
-    Ok(name.parse().map_err(|_| Refused(format!("{name:?} is not a valid repository name")))?)
-}
-
-fn refusal(error: registry::Error) -> anyhow::Error {
+pub(super) fn refusal(error: registry::Error) -> anyhow::Error {
     match error {
         registry::Error::Conflict(reason) => Refused(reason).into(),
         registry::Error::NameUnknown(name) => Refused(format!("there is no repository {name}")).into(),
+        error @ (registry::Error::ManifestUnknown(_) | registry::Error::PreconditionFailed) => {
+            Refused(error.to_string()).into()
+        }
         registry::Error::Metadata(error) => error.into(),
         error => error.into(),
     }

@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use flotilla_proto::{
     admin::{Actor, Event, Events, Gap, Refused, ask::GetEvents},
     oci::{Digest, RepositoryName},
+    time,
     wire::metadata::{self as wire, EventKind},
 };
 use tokio::task::spawn_blocking;
@@ -58,8 +59,8 @@ fn cursor(view: &View, since: &str) -> anyhow::Result<u64> {
     if let Ok(cursor) = since.parse() {
         return Ok(cursor);
     }
-    let Some(time) = clock::parse(since) else {
-        bail!(Refused(format!("{since:?} is neither a cursor nor a time in UTC, like 2026-01-31T08:00")));
+    let Some(time) = time::moment(since, clock::wall_ms()) else {
+        bail!(Refused(format!("{since:?} is not a time: write a cursor, {}", time::MOMENTS)));
     };
     let (cursor, state) = (view.cursor_at(time)?, view.event_state()?.unwrap_or_default());
     let limits = state.settings.unwrap_or_default();

@@ -5,7 +5,9 @@ mod advice;
 mod audit;
 mod desk;
 mod events;
+mod images;
 mod metrics;
+mod names;
 mod nodes;
 mod rehearsal;
 pub mod socket;
@@ -34,9 +36,10 @@ use flotilla_proto::{
     admin::{
         Collect, Decided, Refused, Verify,
         ask::{
-            Ask, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents, GetProxy, GetStatus,
-            GetTrash, GetVerification, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection,
-            SetVoters, TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
+            Ask, DeleteImage, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents, GetProxy,
+            GetStatus, GetTrash, GetVerification, Inspect, ListImages, ListRepositories, PromoteNode, PurgeProxy,
+            RemoveNode, ReplaceNode, Request, SetCollection, SetVoters, TakeStore, TransferLeader, Undelete,
+            UpgradeCluster, YieldStore,
         },
     },
     wire::metadata::{Actor, ActorKind},
@@ -89,6 +92,7 @@ pub struct Operators {
     ownership: Ownership,
     readiness: watch::Receiver<Readiness>,
     desk: Desk,
+    images: images::Catalog,
     verifier: Verifier,
     proxy: Option<Proxy>,
     audit: Option<Audit>,
@@ -114,6 +118,7 @@ impl Operators {
             raft,
             ownership,
             readiness,
+            images: images::Catalog::new(desk.registry().clone()),
             desk,
             verifier,
             proxy,
@@ -181,6 +186,13 @@ impl Operators {
                 desk.delete_repository(&name).await?;
                 reply::<DeleteRepository>(())
             }
+            Ask::DeleteImage(DeleteImage { repository, reference }) => {
+                desk.delete(&repository, &reference).await?;
+                reply::<DeleteImage>(())
+            }
+            Ask::ListRepositories(asked) => reply::<ListRepositories>(self.images.repositories(asked).await?),
+            Ask::ListImages(asked) => reply::<ListImages>(self.images.images(asked).await?),
+            Ask::Inspect(asked) => reply::<Inspect>(self.images.inspect(asked).await?),
             Ask::Verify(verify) => reply::<Verify>(self.verifier.start(verify)?),
             Ask::GetVerification(_) => reply::<GetVerification>(self.verifier.look()),
             Ask::RemoveNode(RemoveNode { node }) => reply::<RemoveNode>(nodes::remove(&self.raft, &node).await?),

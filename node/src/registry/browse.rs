@@ -1,27 +1,34 @@
 //! Content of the web page and its API: lists, searches and descriptions of images.
 //!
 //! All reads use the local state, so call [`Browser::refresh`] first. They run on a few threads that may block. Each text of an
-//! image is cut, and each list has a limit. `answers` has the results, `lists`, `image` and `deletion` compute them.
+//! image is cut, and each list has a limit. The results are those of `flotilla_proto::browse`.
 
-pub mod answers;
+mod attached;
 mod configs;
 mod deletion;
 mod documents;
 mod image;
 mod lists;
+mod names;
+mod raw;
+mod search;
+mod selection;
 mod threads;
 
-pub use crate::metadata::query::Order;
-pub use lists::Selection;
+pub use raw::{Document, Download};
+pub use search::Found;
+pub use selection::Selection;
 
 use super::{Error, Registry};
 use crate::metadata::{
     self, View,
     query::{Repository, RepositoryId},
 };
-use answers::Named;
 use configs::Configs;
-use flotilla_proto::oci::{Digest, Reference, RepositoryName};
+use flotilla_proto::{
+    browse::Named,
+    oci::{Digest, Reference, RepositoryName},
+};
 use std::{sync::Arc, time::Duration};
 use threads::Threads;
 use tokio::{

@@ -62,9 +62,22 @@ impl Registry {
         Ok(())
     }
 
+    /// Like [`Registry::undelete`], but fails if there is nothing to restore. Returns the number of restored tags.
+    pub async fn restore_whole(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
+        let (name, selected) = (grant.repository(), Selected { reference: reference.clone(), expected: None });
+        let first = next_to_undelete(&self.view().await?, name, &selected)?.unwrap_or_else(|| reference.clone());
+        let mut tags = self.restore(grant, &first).await?;
+        if first != *reference
+            && let Some(tag) = next_to_undelete(&self.view().await?, name, &selected)?
+        {
+            tags += self.restore(grant, &tag).await?;
+        }
+        Ok(tags)
+    }
+
     /// Restores a deleted tag, or a deleted manifest with its tags, except for tags that exist again. Returns the number of restored
     /// tags.
-    pub async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
+    async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
         let name = grant.repository();
         let too_late = || format!("{reference} of {name} was not deleted, or was deleted too long ago to be restored");
         let text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default();

@@ -1,15 +1,17 @@
 //! State of the cluster, as one node knows it.
 
-use super::Frame;
 use super::frame::command;
 use super::words::{count, duration, number, size};
-use crate::registry::browse::answers::{Answer, Stamp};
+use super::{Answer, Frame};
 use flotilla_proto::admin::{Collection, Delays, Status};
+use flotilla_proto::browse::Stamp;
 use maud::{Markup, html};
 use serde::Serialize;
 
 /// A node is silent after this time without an answer. Nodes ask each other twice a second.
 const SILENT_MS: u64 = 1_000;
+/// A node that lacks so few entries is up to date: its last answer may be older than the last tick.
+const LAG_MAX: u64 = 2;
 
 /// Content of the page. `docs/openapi.yaml` describes the fields.
 #[derive(Serialize)]
@@ -75,7 +77,7 @@ impl Cluster {
             }
         });
         let queues = collection.queues.into_iter().filter_map(|queue| {
-            let (description, goes) = explain(&queue.name, &collection.delays)?;
+            let (description, goes) = (queue.description()?, goes(&queue.name, &collection.delays)?);
             Some(Queue {
                 name: queue.name,
                 description,
@@ -113,20 +115,16 @@ impl Cluster {
     }
 }
 
-/// Content of a queue, and the time at which it leaves. `None` for queues that only engineers need.
-fn explain(queue: &str, delays: &Delays) -> Option<(&'static str, String)> {
+/// Time at which the content of a queue leaves it. `None` for queues that only engineers need.
+fn goes(queue: &str, delays: &Delays) -> Option<String> {
     let after = |ms| format!("after {}", duration(ms));
     Some(match queue {
-        "sessions" => ("Unfinished uploads", "when they expire".to_owned()),
-        "links" => ("Layers that nothing needs", after(delays.grace_ms)),
-        "manifests" => ("Parts of deleted images", after(delays.grace_ms)),
-        "untagged" if delays.untagged_ms == 0 => ("Images without a tag", "never".to_owned()),
-        "untagged" => ("Images without a tag", after(delays.untagged_ms.max(delays.grace_ms))),
-        "trash_manifests" => ("Deleted images", after(delays.grace_ms)),
-        "trash_tags" => ("Deleted tags", after(delays.grace_ms)),
-        "repositories" => ("Deleted repositories", "now".to_owned()),
-        "condemned" => ("Collected layers in the store", after(delays.delete_ms)),
-        "deleting" => ("Objects to delete from the store", "now".to_owned()),
+        "sessions" => "when they expire".to_owned(),
+        "links" | "manifests" | "trash_manifests" | "trash_tags" => after(delays.grace_ms),
+        "untagged" if delays.untagged_ms == 0 => "never".to_owned(),
+        "untagged" => after(delays.untagged_ms.max(delays.grace_ms)),
+        "repositories" | "deleting" => "now".to_owned(),
+        "condemned" => after(delays.delete_ms),
         _ => return None,
     })
 }
@@ -182,7 +180,7 @@ fn node(node: &Node) -> Markup {
             dl {
                 dt { "Name" } dd { (node.name) @if node.address != node.name { small { (node.address) } } }
                 @if let Some(lag) = node.lag {
-                    dt { "Log" } dd { @if lag == 0 { "up to date" } @else { (count(lag, "entry")) " behind" } }
+                    dt { "Log" } dd { @if lag <= LAG_MAX { "up to date" } @else { (count(lag, "entry")) " behind" } }
                 }
                 @if let Some(free) = node.disk_free { dt { "Disk" } dd { (size(free)) " free" } }
                 @if let Some(version) = &node.version { dt { "Version" } dd { (version) } }

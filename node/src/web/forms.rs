@@ -3,7 +3,7 @@
 use super::Frame;
 use super::frame::label;
 use super::words::{count, size, until};
-use crate::registry::browse::answers::{Deletion, Doomed};
+use flotilla_proto::browse::{Deletion, Doomed};
 use maud::{Markup, html};
 
 /// Asks for user and password. `failure` is the reason why the last attempt failed.
@@ -62,7 +62,9 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
                     small {
                         "Frees up to " (size(deletion.freed))
                         @if let Some(at) = deletion.freed_at { " in " (until(at)) } @else { " after garbage collection resumes" }
-                        ". Attached signatures and SBOMs go with it. Layers of other images stay."
+                        ". Attached signatures and SBOMs go with it"
+                        @if !deletion.takes_signatures { ", except those that have a tag" }
+                        ". Layers of other images stay."
                     }
                 }
                 @for image in &free { input type="hidden" name="image" value=(image.digest); }

@@ -4,7 +4,7 @@ use super::{
     assets,
     words::{duration, short},
 };
-use crate::registry::browse::answers::Named;
+use flotilla_proto::browse::Named;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{sync::Arc, time::Duration};
@@ -108,7 +108,7 @@ impl Frame {
                     form.find role="search" action=(self.path("")) data-results="main" {
                         svg.i aria-hidden="true" { use href="#search" {} }
                         input type="search" name="q" value=(self.search) aria-label="Search repositories"
-                            placeholder="Search for a name or a digest" aria-keyshortcuts="/" autocomplete="off";
+                            placeholder="Search for a name, name:tag or digest" aria-keyshortcuts="/" autocomplete="off";
                     }
                     @if let Some(user) = &self.user {
                         form.me method="post" action=(self.path("-/sign-out")) { b { (user) } button.btn { "Sign out" } }

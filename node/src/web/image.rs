@@ -1,9 +1,11 @@
-//! Page of an image or artifact.
+//! Page of an image or artifact, and of its manifest and configuration.
 
 use super::Frame;
 use super::frame::{command, label, suffix, tab};
-use super::words::{by, count, number, short, size};
-use crate::registry::browse::answers::{Config, Content, Image};
+use super::words::{ago, by, command_line, count, number, short, size};
+use crate::registry::browse::Document;
+use flotilla_client::text::visible;
+use flotilla_proto::browse::{Config, Content, Image};
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
@@ -11,15 +13,15 @@ use std::collections::BTreeMap;
 pub fn page(frame: &Frame, image: &Image) -> Markup {
     let (name, shown) = (&image.repository, image.content.as_ref());
     let (label, suffix) = (label(image.tag.as_deref(), &image.digest), suffix(image.tag.as_deref(), &image.digest));
-    let (page, kind) = (format!("{name}{suffix}"), shown.map_or("image", |shown| shown.kind));
+    let (page, kind) = (format!("{name}{suffix}"), shown.map_or("image", |shown| &shown.kind));
     let content = html! {
         div.head {
             div {
                 (frame.crumbs(name, true))
                 h1 { span.soft { (name.rsplit('/').next().unwrap_or(name)) (suffix[..1]) } (label) }
                 p.facts {
-                    (kind) " · pushed " b { (image.pushed.at) } " by " b { (by(&image.pushed)) }
-                    @if let Some(shown) = shown { " · " b { (size(shown.size)) } }
+                    (kind) " · pushed " b { (ago(image.pushed.at)) } " by " b { (by(&image.pushed)) }
+                    @if let Some(shown) = shown { " · " b.num { (size(shown.size)) } }
                 }
             }
             (command(&frame.pull(kind, name, &suffix)))
@@ -33,7 +35,7 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
         div.two {
             div.stack {
                 @if let Some(shown) = shown {
-                    (layers(shown))
+                    (layers(frame, name, shown))
                     @if let Some(config) = &shown.config {
                         @if kind == "image" { (runs(config)) }
                         (pairs("Labels", &config.labels))
@@ -54,6 +56,10 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
                         dt { "Platform" } dd { code { (shown.digest) } }
                     }
                     dt { "Type" } dd { (shown.filter(|_| kind != "image").map_or(&image.media_type, |it| &it.artifact_type)) }
+                    dt { "Raw" }
+                    dd { ul.links { @for (text, digest) in documents(image) {
+                        li { a href=(frame.path(&format!("-/raw/{name}@{digest}"))) { (text) } }
+                    } } }
                 } }
                 @if frame.deletes {
                     form.buttons method="post" action=(frame.path(&format!("-/deletion/{name}"))) data-asks {
@@ -67,7 +73,40 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
     frame.page(&page, &content)
 }
 
-fn layers(content: &Content) -> Markup {
+/// Names and digests of the documents that make up an image.
+fn documents(image: &Image) -> Vec<(&'static str, &str)> {
+    let shown = image.content.as_ref();
+    let index = shown.is_none_or(|shown| shown.digest != image.digest).then_some(&image.digest);
+    let config = shown.and_then(|shown| shown.config_digest.as_ref());
+    let all = [("Index", index), ("Manifest", shown.map(|shown| &shown.digest)), ("Configuration", config)];
+    all.into_iter().filter_map(|(text, digest)| Some((text, digest?.as_str()))).collect()
+}
+
+/// A manifest or a configuration as it is stored.
+pub fn document(frame: &Frame, repository: &str, digest: &str, document: &Document) -> Markup {
+    let title = if document.is_manifest { "Manifest" } else { "Configuration" };
+    let content = html! {
+        div.head {
+            div {
+                (frame.crumbs(repository, true))
+                h1 { (title) " " span.soft { (short(digest)) } }
+                p.facts { code { (digest) } " · " b { (size(document.size)) } }
+            }
+            a.btn href=(download(frame, repository, digest)) download={ (title.to_lowercase()) ".json" } { "Download" }
+        }
+        @if !document.is_whole { p.note.warn { "It is too large for this page. The download has all of it." } }
+        @if !document.text.is_empty() {
+            pre.card { code { @for line in document.text.lines() { (visible(line)) "\n" } } }
+        }
+    };
+    frame.page(&format!("{title} {}", short(digest)), &content)
+}
+
+fn download(frame: &Frame, repository: &str, digest: &str) -> String {
+    frame.path(&format!("-/download/{repository}@{digest}"))
+}
+
+fn layers(frame: &Frame, repository: &str, content: &Content) -> Markup {
     let hidden = content.layer_count - content.layers.len();
     html! {
         section.card {
@@ -78,6 +117,9 @@ fn layers(content: &Content) -> Markup {
                     small {
                         code { (short(&layer.digest)) }
                         @if let Some(others @ 1..) = layer.other_repositories { " · also in " (count(others, "other repository")) }
+                        @if !matches!(content.kind.as_str(), "image" | "build cache") {
+                            " · " a href=(download(frame, repository, &layer.digest)) download=(short(&layer.digest)) { "Download" }
+                        }
                     }
                 }
                 svg.meter.wide aria-hidden="true" {
@@ -91,7 +133,7 @@ fn layers(content: &Content) -> Markup {
 }
 
 fn runs(config: &Config) -> Markup {
-    let (command, ports) = (config.command.join(" "), config.ports.join(", "));
+    let (command, ports) = (command_line(&config.command), config.ports.join(", "));
     let user = if config.user.is_empty() { "root" } else { &config.user };
     let rows = [("Command", command.as_str()), ("User", user), ("Directory", &config.directory), ("Ports", &ports)];
     html! {
@@ -143,10 +185,16 @@ fn holders(frame: &Frame, image: &Image) -> Markup {
 fn attached(frame: &Frame, image: &Image) -> Markup {
     html! {
         section.card { h2 { "Attached" } ul.plain {
-            @for item in &image.attached { li { div {
-                a href={ (frame.path(&image.repository)) "@" (item.digest) } { (item.kind) }
-                small { (item.artifact_type) }
-            } } }
+            @for item in &image.attached { li {
+                div {
+                    a href={ (frame.path(&image.repository)) "@" (item.digest) } { (item.kind) }
+                    small { (item.artifact_type) }
+                }
+                @if let Some(sbom) = &item.sbom {
+                    @let file = format!("sbom-{}.json", short(&image.digest));
+                    a.btn href=(download(frame, &image.repository, sbom)) download=(file) { "Download SBOM" }
+                }
+            } }
             li.soft { @if image.attached.is_empty() { "Nothing." } @else { "The registry does not verify these." } }
         } }
     }

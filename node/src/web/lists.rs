@@ -1,10 +1,10 @@
-//! Pages with lists: repositories, the content of one, and the results of a search for a digest.
+//! Pages with lists: repositories, the content of one, and the results of a search for images.
 
 use super::Frame;
 use super::frame::{command, copy_button, label, suffix, tab};
-use super::words::{by, count, number, short, size, until};
-use crate::registry::browse::answers::{Holders, Images, Repositories, Repository, Summary, Trash};
-use crate::registry::browse::{Order, Selection};
+use super::words::{ago, by, count, number, short, size, until};
+use crate::registry::browse::Selection;
+use flotilla_proto::browse::{Holders, Images, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
 
 /// Number of platforms that a row names.
@@ -16,6 +16,10 @@ struct Pages<'a> {
     page: &'a str,
     selection: &'a Selection,
     order: Order,
+    /// Number of items in this page.
+    shown: usize,
+    place: Option<&'a Place>,
+    next: Option<&'a str>,
 }
 
 impl Pages<'_> {
@@ -34,14 +38,29 @@ impl Pages<'_> {
         }
     }
 
-    fn links(&self, next: Option<&str>) -> Markup {
-        let is_first = self.selection.cursor.is_empty();
+    /// Puts the place of a list below it, and above it if it has several pages.
+    fn around(&self, list: &Markup) -> Markup {
+        let has_others = self.next.is_some() || !self.selection.cursor.is_empty();
         html! {
-            @if next.is_some() || !is_first {
-                nav.bar aria-label="Pages" {
-                    span { @if !is_first { a.btn href=(self.path(self.order, "")) { "First" } } }
-                    @if let Some(next) = next { a.btn rel="next" href=(self.path(self.order, next)) { "Next" } }
+            @if has_others { (self.links("Pages")) }
+            (list)
+            @if self.shown > 0 { (self.links("Pages, below the list")) }
+        }
+    }
+
+    fn links(&self, name: &str) -> Markup {
+        let previous = self.place.and_then(|place| place.previous.as_deref());
+        html! {
+            nav.bar.pages aria-label=(name) {
+                span.soft { @if let Some(place) = self.place.filter(|_| self.shown > 0) {
+                    @if self.shown > 1 { (number(place.before as u64 + 1)) "–" }
+                    (number((place.before + self.shown) as u64)) " of " (number(place.total as u64)) @if place.more { "+" }
+                } }
+                @if !self.selection.cursor.is_empty() && previous != Some("") {
+                    a.btn href=(self.path(self.order, "")) { "First" }
                 }
+                @if let Some(previous) = previous { a.btn rel="prev" href=(self.path(self.order, previous)) { "Previous" } }
+                @if let Some(next) = self.next { a.btn rel="next" href=(self.path(self.order, next)) { "Next" } }
             }
         }
     }
@@ -49,7 +68,8 @@ impl Pages<'_> {
 
 /// Repositories of a folder, or all.
 pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &Repositories) -> Markup {
-    let pages = Pages { frame, page: folder, selection, order: list.order };
+    let (shown, place, next) = (list.repositories.len(), list.place.as_ref(), list.next.as_deref());
+    let pages = Pages { frame, page: folder, selection, order: list.order, shown, place, next };
     let title = if folder.is_empty() { "Repositories" } else { folder };
     let content = html! {
         div.head { div {
@@ -69,7 +89,7 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
                 @if list.more_folders { li.soft { "The search finds further folders." } }
             }
         }
-        div.card {
+        div.card { (pages.around(&html! {
             @if !list.repositories.is_empty() {
                 table {
                     thead { tr {
@@ -77,9 +97,9 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
                         (pages.column("Last push", Order::Pushed)) th.wide scope="col" { "By" }
                     } }
                     tbody { @for row in &list.repositories { tr {
-                        td { a href=(frame.path(&row.name)) { (name(&row.name, &selection.text)) } }
+                        td.name { a href=(frame.path(&row.name)) { (name(&row.name, &selection.text)) } }
                         td.num { (number(row.tags)) } td.num.wide { (size(row.size)) }
-                        td { (row.pushed.at) } td.wide.soft { (by(&row.pushed)) }
+                        td { (ago(row.pushed.at)) } td.wide.soft.user { (by(&row.pushed)) }
                     } } }
                 }
             } @else if selection.text.is_empty() {
@@ -90,8 +110,7 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
             } @else {
                 p.text { "No name contains “" (selection.text) "”." }
             }
-            (pages.links(list.next.as_deref()))
-        }
+        })) }
     };
     frame.page(title, &content)
 }
@@ -105,14 +124,8 @@ fn name(name: &str, text: &str) -> Markup {
     }
 }
 
-/// A page of a repository. `current` is its path.
-fn repository(
-    frame: &Frame,
-    repository: &Repository,
-    current: &str,
-    first: Option<&Summary>,
-    content: &Markup,
-) -> Markup {
+/// A page of a repository. `current` is its path, and `pull` the command that it offers.
+fn repository(frame: &Frame, repository: &Repository, current: &str, pull: Option<String>, content: &Markup) -> Markup {
     let name = &repository.name;
     let tabs =
         [("Tags", name.clone()), ("Untagged", format!("-/untagged/{name}")), ("Deleted", format!("-/deleted/{name}"))];
@@ -122,12 +135,10 @@ fn repository(
                 (frame.crumbs(name, false))
                 h1 { (name) }
                 p.facts {
-                    b { (count(repository.tags, "tag")) } " · " b { (size(repository.size)) } " · created " (repository.created)
+                    b { (count(repository.tags, "tag")) } " · " b { (size(repository.size)) } " · created " (ago(repository.created))
                 }
             }
-            @if let Some(first) = first {
-                (command(&frame.pull(first.kind, name, &suffix(first.tag.as_deref(), &first.digest))))
-            }
+            @if let Some(pull) = pull { (command(&pull)) }
         }
         nav.tabs aria-label="In this repository" {
             @for (text, page) in &tabs { (tab(text, &frame.path(page), page == current)) }
@@ -139,16 +150,35 @@ fn repository(
 
 /// Tags of a repository.
 pub fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
-    let pages = Pages { frame, page: &list.repository.name, selection, order: list.order };
+    let pages = pages_of(frame, &list.repository.name, selection, list);
     let filter = html! {
         form action=(frame.path(pages.page)) data-results="#rows" {
-            input type="search" name="q" value=(selection.text) aria-label="Filter tags" placeholder="Filter tags"
+            input type="search" name="q" value=(selection.text) aria-label="Filter tags" placeholder="Tag or digest"
                 autocomplete="off";
             @if list.order == Order::Name { input type="hidden" name="order" value="name"; }
         }
     };
     let columns = [pages.column("Tag", Order::Name), pages.column("Pushed", Order::Pushed)];
-    repository(frame, &list.repository, pages.page, list.images.first(), &images(&pages, &filter, &columns, list))
+    let latest = list.latest.as_ref().map(|kind| (kind, ":latest".to_owned()));
+    let first = list.images.first().map(|first| (&first.kind, suffix(first.tag.as_deref(), &first.digest)));
+    let pull = latest.or(first).map(|(kind, suffix)| frame.pull(kind, pages.page, &suffix));
+    let all = list.place.as_ref().filter(|place| !place.more && selection.text.is_empty());
+    let folded = all.map_or(0, |place| list.repository.tags.saturating_sub(place.total as u64));
+    let content = html! {
+        (images(&pages, &filter, &columns, list))
+        @if folded > 0 {
+            p.bar.soft { span {
+                "Signatures and attestations are marked at their images. They have "
+                a href=(frame.query(pages.page, &[("q", "sha256-")])) { (count(folded, "more tag")) } "."
+            } }
+        }
+    };
+    repository(frame, &list.repository, pages.page, pull, &content)
+}
+
+fn pages_of<'a>(frame: &'a Frame, page: &'a str, selection: &'a Selection, list: &'a Images) -> Pages<'a> {
+    let (shown, place, next) = (list.images.len(), list.place.as_ref(), list.next.as_deref());
+    Pages { frame, page, selection, order: list.order, shown, place, next }
 }
 
 /// Untagged manifests of a repository.
@@ -156,7 +186,7 @@ pub fn untagged(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
     let page = &format!("-/untagged/{}", list.repository.name);
     let note = html! { p.soft { "These images have no tag and are not part of another image." } };
     let columns = ["Digest", "Pushed"].map(|text| html! { th scope="col" { (text) } });
-    let content = images(&Pages { frame, page, selection, order: list.order }, &note, &columns, list);
+    let content = images(&pages_of(frame, page, selection, list), &note, &columns, list);
     repository(frame, &list.repository, page, None, &content)
 }
 
@@ -164,21 +194,24 @@ fn images(pages: &Pages<'_>, tools: &Markup, [first, pushed]: &[Markup; 2], list
     let (frame, name) = (pages.frame, &list.repository.name);
     html! {
         div.bar { (tools) @if frame.deletes { button.btn form="rows" { "Delete selected" } } }
-        form id="rows" method="post" action=(frame.path(&format!("-/deletion/{name}"))) data-asks {
+        form id="rows" method="post" action=(frame.path(&format!("-/deletion/{name}"))) data-asks { (pages.around(&html! {
             @if list.images.is_empty() {
                 p.text { @if list.next.is_some() { "Nothing found so far." } @else { "Nothing found." } }
             } @else {
                 table data-start=(frame.pull("image", name, "")) {
                     thead { tr {
-                        @if frame.deletes { th.tight scope="col" { span.away { "Select" } } }
+                        @if frame.deletes {
+                            th.tight scope="col" {
+                                span.away { "Select" } input type="checkbox" data-all aria-label="Select all on this page";
+                            }
+                        }
                         (first) th.wide scope="col" { "Platforms" } th.num.wide scope="col" { "Size" } (pushed)
                         th.tight.wide scope="col" { span.away { "Pull command" } }
                     } }
                     tbody { @for image in &list.images { (row(frame, name, image)) } }
                 }
             }
-            (pages.links(list.next.as_deref()))
-        }
+        })) }
     }
 }
 
@@ -191,8 +224,9 @@ fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
             @if frame.deletes {
                 td { input type="checkbox" name="reference" value=(suffix[1..]) aria-label={ "Select " (label) }; }
             }
-            td {
+            td.name {
                 a href={ (frame.path(repository)) (suffix) } { (label) }
+                @for kind in &image.attached { " " span.tag { (kind) } }
                 @if let Some(other) = &image.same_as {
                     small { "same image as " (other) }
                 } @else if image.tag.is_some() {
@@ -204,7 +238,7 @@ fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
                 @if image.platforms.len() > PLATFORMS_MAX { " and more" }
             }
             td.num.wide { @if let Some(bytes) = image.size { (size(bytes)) } }
-            td { (image.pushed.at) small { (by(&image.pushed)) } }
+            td { (ago(image.pushed.at)) small.user { (by(&image.pushed)) } }
             td.wide { @if image.kind == "image" { (copy_button(&suffix)) } }
         }
     }
@@ -213,7 +247,8 @@ fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
 /// Deleted tags and manifests of a repository.
 pub fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Markup {
     let name = &list.repository.name;
-    let pages = Pages { frame, page: &format!("-/deleted/{name}"), selection, order: Order::Name };
+    let (shown, place, next) = (list.items.len(), list.place.as_ref(), list.next.as_deref());
+    let pages = Pages { frame, page: &format!("-/deleted/{name}"), selection, order: Order::Name, shown, place, next };
     let content = html! {
         @if list.items.is_empty() {
             p.text { "There is nothing to put back." }
@@ -225,7 +260,7 @@ pub fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Markup {
                     div {
                         @if let Some(tag) = &item.tag { "Tag " b { (tag) } " of " } @else { "Image " }
                         code { (short(&item.digest)) }
-                        small { "deleted by " (by(&item.deleted)) ", " (item.deleted.at) }
+                        small { "deleted by " (by(&item.deleted)) ", " (ago(item.deleted.at)) }
                         small { "kept for at least " (until(item.until)) }
                     }
                     @if frame.deletes {
@@ -235,26 +270,36 @@ pub fn trash(frame: &Frame, selection: &Selection, list: &Trash) -> Markup {
                 } } }
             }
         }
-        (pages.links(list.next.as_deref()))
     };
-    repository(frame, &list.repository, pages.page, None, &content)
+    repository(frame, &list.repository, pages.page, None, &pages.around(&content))
 }
 
 /// Images that hold a digest.
 pub fn holders(frame: &Frame, digest: &str, list: &Holders) -> Markup {
-    let content = html! {
-        div.head { div { h1 { "Images with this digest" } p.facts { code { (digest) } } } }
+    let nothing = "No image that you may see has this digest, or a layer with it.";
+    frame.page(short(digest), &found(frame, "Images with this digest", digest, nothing, list))
+}
+
+/// Images that match the searched name and tag.
+pub fn tagged(frame: &Frame, list: &Holders) -> Markup {
+    let nothing = "No image that you may see has this name and a tag that begins like this.";
+    frame.page(&frame.search, &found(frame, "Images", &frame.search, nothing, list))
+}
+
+fn found(frame: &Frame, title: &str, searched: &str, nothing: &str, list: &Holders) -> Markup {
+    html! {
+        div.head { div { h1 { (title) } p.facts { code { (searched) } } } }
         ul.card.plain {
             @for holder in &list.images { li { span {
                 (holder.repository) " " (frame.link(&holder.repository, &holder.image))
                 @if let Some(index) = &holder.index { ", part of " (frame.link(&holder.repository, index)) }
+                @if holder.image.tag.is_some() { small { code { (short(&holder.image.digest)) } } }
             } } }
             @if list.more {
                 li.soft { "The search has reached its limit. There may be more." }
             } @else if list.images.is_empty() {
-                li { "No image that you may see has this digest, or a layer with it." }
+                li { (nothing) }
             }
         }
-    };
-    frame.page(short(digest), &content)
+    }
 }

@@ -3,6 +3,7 @@
 //! Templates escape every text. Each link and form works without the script. This module knows neither HTTP nor the metadata:
 //! `http::web` handles the requests. Read `frame` next.
 
+mod answer;
 pub mod assets;
 pub mod cluster;
 pub mod forms;
@@ -11,5 +12,6 @@ pub mod image;
 pub mod lists;
 mod words;
 
+pub use answer::Answer;
 pub use frame::Frame;
 pub use maud::Markup;

@@ -140,7 +140,7 @@ components:
   parameters:
     name: {name: name, in: path, required: true, schema: {type: string}, description: Slashes need not be escaped.}
     image: {name: image, in: path, required: true, schema: {type: string}, description: 'name:tag or name@digest'}
-    digest: {name: digest, in: path, required: true, schema: {type: string}}
+    digest: {name: digest, in: path, required: true, schema: {type: string}, description: A digest or at least its first 7 digits.}
     q: {name: q, in: query, schema: {type: string}, description: Only names that contain this text.}
     order: {name: order, in: query, schema: {$ref: '#/components/schemas/Order'}}
     cursor: {name: cursor, in: query, schema: {type: string}, description: The value next of the page before.}
@@ -227,7 +227,7 @@ components:
     Summary:
       description: A tag or an untagged manifest.
       type: object
-      required: [tag, digest, same_as, kind, platforms, size, pushed]
+      required: [tag, digest, same_as, kind, platforms, size, attached, pushed]
       properties:
         tag: {type: [string, 'null']}
         digest: {type: string}
@@ -235,6 +235,7 @@ components:
         kind: {$ref: '#/components/schemas/Kind'}
         platforms: {type: array, items: {type: string}, description: 'Up to 20. Empty if the config was not read within 200 ms.'}
         size: {type: [integer, 'null'], description: 'Layers and config of the first platform.'}
+        attached: {type: array, items: {$ref: '#/components/schemas/Kind'}, description: 'Kinds of what is attached to it, each once.'}
         pushed: {$ref: '#/components/schemas/Stamp'}
     Trash:
       description: Deleted tags, and then deleted manifests.
@@ -296,7 +297,7 @@ components:
     Content:
       description: The manifest of one platform.
       type: object
-      required: [digest, kind, artifact_type, size, layers, layer_count, config]
+      required: [digest, kind, artifact_type, size, layers, layer_count, config_digest, config]
       properties:
         digest: {type: string}
         kind: {$ref: '#/components/schemas/Kind'}
@@ -304,6 +305,7 @@ components:
         size: {type: integer}
         layers: {type: array, items: {$ref: '#/components/schemas/Layer'}, description: 'The first 64.'}
         layer_count: {type: integer}
+        config_digest: {type: [string, 'null']}
         config: {oneOf: [{$ref: '#/components/schemas/Config'}, {type: 'null'}], description: 'Null if it cannot be read or is larger than 1 MiB.'}
     Layer:
       description: A layer.
@@ -328,11 +330,12 @@ components:
     Attached:
       description: A referrer. Signatures are not verified.
       type: object
-      required: [kind, artifact_type, digest]
+      required: [kind, artifact_type, digest, sbom]
       properties:
         kind: {$ref: '#/components/schemas/Kind'}
         artifact_type: {type: string}
         digest: {type: string}
+        sbom: {type: [string, 'null'], description: 'Digest of its blob with an SBOM.'}
     Deletion:
       description: Consequences of deleting whole images.
       type: object

@@ -5,6 +5,7 @@ use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
     Undeleted, Upgrade, Verification, Verify, Why,
 };
+use crate::browse::{Image, Images, Order, Repositories};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// A request, and the type of its response.
@@ -66,6 +67,10 @@ asks! {
     GetAuditMarks => Vec<AuditMark>,
     TakeStore => Decided,
     YieldStore => Decided,
+    ListRepositories => Repositories,
+    ListImages => Images,
+    Inspect => Image,
+    DeleteImage => (),
 }
 
 impl Ask {
@@ -77,6 +82,7 @@ impl Ask {
             Self::SetCollection(_)
             | Self::Undelete(_)
             | Self::DeleteRepository(_)
+            | Self::DeleteImage(_)
             | Self::Verify(_)
             | Self::RemoveNode(_)
             | Self::ReplaceNode(_)
@@ -94,6 +100,9 @@ impl Ask {
             | Self::GetBackup(_)
             | Self::GetProxy(_)
             | Self::GetEvents(_)
+            | Self::ListRepositories(_)
+            | Self::ListImages(_)
+            | Self::Inspect(_)
             | Self::GetAuditMarks(_) => false,
         }
     }
@@ -145,7 +154,7 @@ pub struct Explain {
     /// Only search this repository.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<String>,
-    /// A digest, or a key of the store.
+    /// A digest or its beginning, an image like `team/app:v1`, or a key of the store.
     pub what: String,
 }
 
@@ -157,10 +166,65 @@ pub struct GetTrash {
     pub repository: String,
 }
 
-/// Restores a deleted tag, or a deleted manifest with its tags.
+/// Restores a deleted tag with its manifest, or a deleted manifest with its tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Undelete {
+    /// Name of the repository.
+    pub repository: String,
+    /// A tag, or the digest of a manifest.
+    pub reference: String,
+}
+
+/// The wanted page of a list. It has at most 100 items.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Wanted {
+    /// Only names that contain this text.
+    pub text: String,
+    /// Order of the list.
+    pub order: Order,
+    /// The value `next` of the page before; empty for the first page.
+    pub cursor: String,
+}
+
+/// Asks for repositories.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ListRepositories {
+    /// The page.
+    pub page: Wanted,
+}
+
+/// Asks for the tags of a repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ListImages {
+    /// Name of the repository.
+    pub repository: String,
+    /// Also list the tags under which cosign has attached something to an image.
+    pub signatures: bool,
+    /// In place of the tags, list the manifests that have none and belong to no other manifest.
+    pub untagged: bool,
+    /// The page.
+    pub page: Wanted,
+}
+
+/// Asks for the description of an image.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Inspect {
+    /// The image, like `team/app:v1` ([`ImageName`](crate::oci::ImageName)).
+    pub image: String,
+    /// Digest of the manifest of an index to describe; `None` for its first platform.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub platform: Option<String>,
+}
+
+/// Deletes a tag, or a manifest with its tags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteImage {
     /// Name of the repository.
     pub repository: String,
     /// A tag, or the digest of a manifest.
@@ -258,8 +322,8 @@ pub struct PurgeProxy {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GetEvents {
-    /// Cursor of the last event that the reader has, or a time in UTC, like `2026-01-31T08:00`. `None`: the oldest stored event
-    /// is the first.
+    /// Cursor of the last event that the reader has, a time in UTC like `2026-01-31T08:00`, or an age like `1h`. `None`: the
+    /// oldest stored event is the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     /// Pattern of repository names, like `team/**`; `None` for all.

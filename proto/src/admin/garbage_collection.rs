@@ -94,3 +94,24 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub oldest_due_ms: Option<u64>,
 }
+
+impl Queue {
+    /// Its content, for people; `None` for a queue of a later version.
+    pub fn description(&self) -> Option<&'static str> {
+        Some(match self.name.as_str() {
+            "sessions" => "Unfinished uploads",
+            "links" => "Layers that nothing needs",
+            "manifests" => "Parts of deleted images",
+            "untagged" => "Images without a tag",
+            "trash_manifests" => "Deleted images",
+            "trash_tags" => "Deleted tags",
+            "garbage" => "Data of failed uploads",
+            "condemned" => "Collected or duplicate layers in the store",
+            "deleting" => "Objects to delete from the store",
+            "bereaved" => "Deleted images with attachments",
+            "repositories" => "Deleted repositories",
+            "hours" => "Checks for leftovers of crashes",
+            _ => return None,
+        })
+    }
+}

@@ -28,6 +28,9 @@ pub struct Verification {
     pub blobs_all: u64,
     /// Number of bytes read.
     pub bytes: u64,
+    /// Size of all blobs at the start.
+    #[serde(default)]
+    pub bytes_all: u64,
     /// Number of objects in the store checked so far.
     pub keys: u64,
     /// Number of blobs already known to be missing or damaged. They do not count as differences.

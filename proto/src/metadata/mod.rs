@@ -45,7 +45,7 @@ pub const IMPROVEMENTS: &[&str] = &[
     "the web page lists repositories and tags by their last push and shows who pushed them, and signing out ends a login on \
      all nodes",
     "blobs get stronger checksums, and `flotillactl verify --hash` gives them to the blobs that are stored already; \
-     certificates can be ordered from Let's Encrypt",
+     certificates can be ordered from Let's Encrypt; cosign's signatures are deleted and restored with their image",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -65,6 +65,9 @@ pub const CRC_LEVEL: u32 = 4;
 
 /// Feature level from which `SetAcme` may be proposed.
 pub const ACME_LEVEL: u32 = 4;
+
+/// Feature level from which the tags of cosign follow their image into the trash and back.
+pub const SIGNATURES_LEVEL: u32 = 4;
 
 /// Maximum number of endpoints of webhooks.
 pub const ENDPOINTS_MAX: usize = 100;

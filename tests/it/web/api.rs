@@ -184,13 +184,22 @@ async fn attachments_are_named_by_their_type_and_pages_have_strict_headers() {
         site.manifest("app", "", json!({"artifactType": kind, "config": empty, "layers": [], "subject": subject}))
             .await;
     }
+    let (bundle, predicate) = ("application/vnd.dev.sigstore.bundle.v0.3+json", "https://example.test/tested/v1");
+    let about = json!({"dev.sigstore.bundle.predicateType": predicate});
+    site.manifest(
+        "app",
+        "",
+        json!({"artifactType": bundle, "config": empty, "layers": [], "subject": subject, "annotations": about}),
+    )
+    .await;
     let config = site.blob("app", "application/vnd.buildkit.cacheconfig.v0", "{}").await;
     site.manifest("app", "cache", json!({"config": config, "layers": [empty]})).await;
     assert_eq!(site.api("tags/app?q=cache").await["images"][0]["kind"], "build cache");
     let attached = column(&site.api("images/app:v1").await["attached"], "kind");
     let mut kinds: Vec<_> = attached.as_array().unwrap().iter().map(|kind| kind.as_str().unwrap()).collect();
     kinds.sort_unstable();
-    assert_eq!(kinds, ["SBOM", "artifact", "provenance", "signature"]);
+    assert_eq!(kinds, ["SBOM", "artifact", "attestation", "provenance", "signature"]);
+    assert_eq!(site.api("tags/app?q=v1").await["images"][0]["attached"], json!(kinds));
 
     let (fields, form) = ([OURS, ("origin", "https://registry.test")], full("user=ann&password=secret".into()));
     let answer = site.cluster.client().send_body(Method::POST, "/ui/-/sign-in", &fields, form).await.unwrap();

@@ -45,10 +45,12 @@ async fn tour(browser: &Browser, site: &Site, base: &str) {
         browser.see("#said", "Copied").await;
         browser.keys("/").await;
         browser.paste().await;
-        browser.see("main", &format!("No name contains “{command}”")).await;
+        browser.see("h1", "Images").await;
+        browser.see("main", &command).await;
+        browser.see(".plain", "team/hello v1").await;
     }
     browser.open(&format!("{base}/ui/team/hello")).await;
-    browser.press("[type=checkbox]", "").await;
+    browser.press("td [type=checkbox]", "").await;
     browser.press("button", "Delete selected").await;
     browser.see(if has_script { "dialog" } else { "main" }, "put it back for 24 hours").await;
     browser.press(".danger", "Delete").await;
@@ -115,7 +117,9 @@ async fn all_pages_are_accessible_light_and_dark_narrow_and_wide() {
     let site =
         Site::prepare(Cluster::builder().http_section("  host: https://registry.example.com\n"), "").start().await;
     let digest = format!("?q={}", hostile::push_markup(&site).await["digest"].as_str().unwrap());
+    let crowd = site.crowd().await;
     site.fill().await;
+    let raw = format!("-/raw/payments/api@{}", site.api("images/payments/api").await["digest"].as_str().unwrap());
     let (base, mut flaws) = (format!("http://{}", site.cluster.nodes[0].http), Vec::new());
     sign_in(&browser, &base).await;
     let check = "const sideways = document.documentElement.scrollWidth > document.documentElement.clientWidth;
@@ -126,6 +130,8 @@ async fn all_pages_are_accessible_light_and_dark_narrow_and_wide() {
         ("search", "payments/?q=api"),
         ("digest", &digest),
         ("repository", "payments/api"),
+        ("crowd", &crowd),
+        ("raw", &raw),
         ("untagged", "-/untagged/payments/api"),
         ("deleted", "-/deleted/payments/api"),
         ("image", "payments/api:2.14.1"),

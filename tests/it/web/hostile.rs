@@ -62,6 +62,13 @@ async fn hostile_images_are_shown_as_text_or_cut() {
         }
         site.api(&path).await;
     }
+    for tag in tags {
+        let image = site.api(&format!("images/hostile:{tag}")).await;
+        for digest in [&image["digest"], &image["content"]["config_digest"]].into_iter().filter_map(Value::as_str) {
+            let (status, html) = page(&client, &cookie, &format!("-/raw/hostile@{digest}")).await;
+            assert!(status == 200 && html.len() < 500_000 && !html.contains("<img"), "{tag}: {status}, {}", html.len());
+        }
+    }
     let grown = site.cluster.nodes[0].process().peak_rss().saturating_sub(before) >> 20;
     assert!(grown < 50, "{grown} MiB");
     until_page_has(&client, &cookie, "hostile:markup", "&lt;script&gt;alert(1)").await;

@@ -35,9 +35,10 @@ pub async fn ask(data: &Path, arguments: &[&str], limit: Duration) -> Asked {
         return Asked::Done(output);
     }
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    match said.contains("cannot reach a node") || said.contains("the node answered 4") {
-        true => Asked::Not(said),
-        false => Asked::Unknown,
+    let is_open = ["the node cannot do this now", "lost the connection", "cannot read the node's response"];
+    match is_open.iter().any(|words| said.contains(words)) {
+        true => Asked::Unknown,
+        false => Asked::Not(said),
     }
 }
 

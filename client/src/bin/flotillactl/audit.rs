@@ -22,6 +22,7 @@ pub(crate) enum Audit {
     /// Find lines of the audit log that were changed, removed, added or moved
     ///
     /// Exits with 0 if there are none, 1 if there are some, and 2 if the verification could not be completed.
+    #[command(after_help = "flotillactl audit verify /var/log/flotilla/audit.log*")]
     Verify {
         /// All files of the log, in any order, also rotated ones (.gz needs gzip)
         #[arg(required = true, value_name = "FILE")]
@@ -32,13 +33,11 @@ pub(crate) enum Audit {
         /// Only compare the files with themselves, and not with the last lines that the cluster knows
         #[arg(long)]
         offline: bool,
-        #[command(flatten)]
-        node: Node,
     },
 }
 
-pub(crate) async fn run(Audit::Verify { files, from, offline, node }: Audit) -> ExitCode {
-    let report = verify(&files, from, offline, &node).await;
+pub(crate) async fn run(node: &Node, Audit::Verify { files, from, offline }: Audit) -> ExitCode {
+    let report = verify(&files, from, offline, node).await;
     let shown = report.and_then(|report| node.show(&report, print).map(|()| report));
     match shown {
         Ok(report) if report.problems().next().is_some() => ExitCode::from(DIFFERS),
@@ -89,7 +88,7 @@ fn print(report: &Report) -> anyhow::Result<()> {
     match report.problems().count() {
         0 if report.is_confirmed() => output::line("the files are unchanged"),
         0 => output::line("the lines fit together, but the cluster has not confirmed each log"),
-        count => output::line(&output::counted(count as u64, "problem", "problems")),
+        count => output::line(&output::count(count as u64, "problem")),
     }
 }
 
@@ -101,11 +100,11 @@ fn print_log(Log { id, first, last, mark, crashes, lost, problems }: &Log) -> an
         None => output::line("  not compared with the cluster: lines may be missing at the end")?,
     }
     if *crashes > 0 {
-        let times = output::counted(*crashes, "time", "times");
+        let times = output::count(*crashes, "time");
         output::line(&format!("  the node was killed {times}: its last lines before that may be missing"))?;
     }
     if *lost > 0 {
-        output::line(&format!("  the node could not write {}", output::counted(*lost, "line", "lines")))?;
+        output::line(&format!("  the node could not write {}", output::count(*lost, "line")))?;
     }
     problems.iter().try_for_each(|problem| output::line(&format!("  problem: {problem}")))
 }

@@ -7,12 +7,13 @@ use flotilla_proto::admin::{Backup as Archive, Moment, ask::GetBackup};
 #[derive(Subcommand)]
 pub(crate) enum Backup {
     /// Show the moments that can be restored, and the holes between them
-    Status(Node),
+    #[command(after_help = "flotillactl backup status")]
+    Status,
 }
 
-pub(crate) async fn run(command: Backup) -> anyhow::Result<()> {
+pub(crate) async fn run(node: &Node, command: Backup) -> anyhow::Result<()> {
     match command {
-        Backup::Status(node) => node.show(&node.open()?.ask(GetBackup {}).await?, status),
+        Backup::Status => node.show(&node.open()?.ask(GetBackup {}).await?, status),
     }
 }
 
@@ -27,7 +28,7 @@ fn status(archive: &Archive) -> anyhow::Result<()> {
     };
     output::line(&format!("archive in {prefix}"))?;
     output::line(&format!("last change: {}", at(last.to)))?;
-    output::line(&format!("last snapshot: {}, {snapshot_bytes} bytes", at(*snapshot)))?;
+    output::line(&format!("last snapshot: {}, {}", at(*snapshot), output::size(*snapshot_bytes)))?;
     for span in spans {
         output::line(&format!("can be restored: from {} to {}", at(span.from), at(span.to)))?;
     }

@@ -10,26 +10,24 @@ use flotilla_proto::admin::{
 #[derive(Subcommand)]
 pub(crate) enum Cluster {
     /// Set the number of voters that the cluster should have
+    #[command(after_help = "flotillactl cluster voters 5")]
     Voters {
         /// 1, 3, 5 or 7
         count: u32,
-        #[command(flatten)]
-        at: Node,
     },
     /// Use the features of a new version that all nodes run; after that, older versions cannot start
+    #[command(after_help = "flotillactl cluster upgrade --dry-run")]
     Upgrade {
         /// Only show what would change, and which nodes prevent it
         #[arg(long)]
         dry_run: bool,
-        #[command(flatten)]
-        at: Node,
     },
 }
 
-pub(crate) async fn run(command: Cluster) -> anyhow::Result<()> {
+pub(crate) async fn run(at: &Node, command: Cluster) -> anyhow::Result<()> {
     match command {
-        Cluster::Voters { count, at } => at.show(&at.open()?.ask(SetVoters { count }).await?, voters),
-        Cluster::Upgrade { dry_run, at } => at.show(&at.open()?.ask(UpgradeCluster { dry_run }).await?, upgrade),
+        Cluster::Voters { count } => at.show(&at.open()?.ask(SetVoters { count }).await?, voters),
+        Cluster::Upgrade { dry_run } => at.show(&at.open()?.ask(UpgradeCluster { dry_run }).await?, upgrade),
     }
 }
 

@@ -10,9 +10,14 @@ use std::time::Duration;
 /// Interval at which new events are queried.
 const POLL: Duration = Duration::from_secs(1);
 
+/// Show pushes, deletions and other changes, oldest first
+///
+/// Each event has a cursor, which means the same on every node. With `--since CURSOR`, a reader continues after an event that it
+/// has, and misses none. Needs `events.enabled` in the configuration.
 #[derive(Args)]
+#[command(after_help = "flotillactl events --since 1h\nflotillactl events --follow --repository 'team/**'")]
 pub(crate) struct Events {
-    /// Only show events after this cursor, or since this time in UTC, like 2026-01-31T08:00
+    /// Only show events after this cursor, since an age like 1h, or since a time in UTC like 2026-01-31 or 2026-01-31T08:00
     #[arg(long, value_name = "CURSOR|TIME")]
     since: Option<String>,
     /// Wait for further events
@@ -21,12 +26,10 @@ pub(crate) struct Events {
     /// Only show events of these repositories, like team/**
     #[arg(long, value_name = "PATTERN")]
     repository: Option<String>,
-    #[command(flatten)]
-    node: Node,
 }
 
 /// Prints one event per line. Each has a cursor, from which a later command can continue.
-pub(crate) async fn run(Events { mut since, follow, repository, node }: Events) -> anyhow::Result<()> {
+pub(crate) async fn run(node: &Node, Events { mut since, follow, repository }: Events) -> anyhow::Result<()> {
     let asked = node.open()?;
     // `None` until the node has answered once.
     let mut is_up = None;
@@ -36,8 +39,7 @@ pub(crate) async fn run(Events { mut since, follow, repository, node }: Events) 
             Ok(page) => page,
             Err(error) if follow && is_up.is_some() && is_temporary(&error) => {
                 if is_up.replace(false) == Some(true) {
-                    // If standard error fails, there is no other way to report it.
-                    output::complain(&format!("{:#}; trying again", anyhow::Error::new(error)));
+                    output::complain(&format!("{}; trying again", output::describe(&error.into())));
                 }
                 tokio::time::sleep(POLL).await;
                 continue;
@@ -46,9 +48,9 @@ pub(crate) async fn run(Events { mut since, follow, repository, node }: Events) 
         };
         is_up = Some(true);
         if let Some(gap) = &page.gap {
-            print_gap(&node, gap)?;
+            print_gap(node, gap)?;
         }
-        page.events.iter().try_for_each(|event| print(&node, event))?;
+        page.events.iter().try_for_each(|event| print(node, event))?;
         since = Some(page.cursor.to_string());
         match (page.more, follow) {
             (true, _) => {}

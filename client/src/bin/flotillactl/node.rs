@@ -1,6 +1,6 @@
 //! The command `node`, which shows and changes the members of the cluster.
 
-use crate::{Node, output};
+use crate::{Node, output, status};
 use clap::Subcommand;
 use flotilla_proto::admin::{
     Seats,
@@ -10,58 +10,56 @@ use flotilla_proto::admin::{
 #[derive(Subcommand)]
 pub(crate) enum Members {
     /// List the members of the cluster
-    List(Node),
+    #[command(after_help = "flotillactl node list", alias = "ls")]
+    List,
     /// Remove a node; if it is a voter, another node that has caught up takes its seat
+    #[command(after_help = "flotillactl node remove node-3.example:5100")]
     Remove {
         /// ID, name or address of the node
         node: String,
-        #[command(flatten)]
-        at: Node,
     },
     /// Remove a voter, but only if another node can take its seat
+    #[command(after_help = "flotillactl node replace 3 65540")]
     Replace {
         /// ID, name or address of the node to remove
         node: String,
         /// Node that takes its seat; by default any other node that has caught up
         by: Option<String>,
-        #[command(flatten)]
-        at: Node,
     },
     /// Make a node a voter; it takes a free seat, or that of a voter that does not answer
+    #[command(after_help = "flotillactl node promote 65540")]
     Promote {
         /// ID, name or address of the node
         node: String,
-        #[command(flatten)]
-        at: Node,
     },
     /// Hand leadership over to another voter
+    #[command(after_help = "flotillactl node transfer\n\
+        flotillactl node transfer 2")]
     Transfer {
         /// ID, name or address of the next leader; by default the voter with the most complete log
         node: Option<String>,
-        #[command(flatten)]
-        at: Node,
     },
 }
 
-pub(crate) async fn members(command: Members) -> anyhow::Result<()> {
+pub(crate) async fn members(at: &Node, command: Members) -> anyhow::Result<()> {
     match command {
-        Members::List(at) => {
+        Members::List => {
             let status = at.open()?.ask(GetStatus { hash: false }).await?;
-            at.show(&status.members, |members| output::members(members))
+            at.show(&status.members, |members| status::members(members))
         }
-        Members::Remove { node, at } => {
+        Members::Remove { node } => {
             let seats = at.open()?.ask(RemoveNode { node: node.clone() }).await?;
             at.show(&seats, |seats| output::line(&format!("node {node} is removed; {}", voters(seats))))
         }
-        Members::Replace { node, by, at } => {
+        Members::Replace { node, by } => {
             let seats = at.open()?.ask(ReplaceNode { node: node.clone(), by }).await?;
             at.show(&seats, |seats| output::line(&format!("node {node} is replaced; {}", voters(seats))))
         }
-        Members::Promote { node, at } => {
+        Members::Promote { node } => {
             let seats = at.open()?.ask(PromoteNode { node: node.clone() }).await?;
             at.show(&seats, |seats| output::line(&format!("node {node} is a voter; {}", voters(seats))))
         }
-        Members::Transfer { node, at } => {
+        Members::Transfer { node } => {
             let seats = at.open()?.ask(TransferLeader { to: node }).await?;
             at.show(&seats, |seats| match seats.leader {
                 Some(leader) => output::line(&format!("node {leader} leads")),

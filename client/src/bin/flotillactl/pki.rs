@@ -1,7 +1,7 @@
 //! The command `pki`, which creates the certificates of the cluster port: a CA, and certificates for nodes and operators. It works
 //! on files and needs no node.
 
-use crate::output;
+use crate::output::{self, Usage};
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use flotilla_client::text;
@@ -27,6 +27,7 @@ const END: &str = "-----END CERTIFICATE-----\n";
 #[derive(Subcommand)]
 pub(crate) enum Pki {
     /// Create the CA of a cluster: ca.key and ca.pem
+    #[command(after_help = "flotillactl pki init pki")]
     Init {
         /// Folder for the files
         dir: PathBuf,
@@ -40,11 +41,14 @@ pub(crate) enum Pki {
     /// Create or renew the certificate of a node or an operator: NAME.pem and NAME.key
     ///
     /// An existing key is used again. Delete NAME.key to get a new one.
+    #[command(after_help = "flotillactl pki issue pki node-1 --host node-1.example --host 10.0.0.1\n\
+        flotillactl pki issue pki ann --operator")]
+    #[command(override_usage = "flotillactl pki issue [OPTIONS] <DIR> <NAME>")]
     Issue {
         /// Folder with ca.key and ca.pem
-        dir: PathBuf,
+        dir: Option<PathBuf>,
         /// Name of the files
-        name: String,
+        name: Option<String>,
         /// Host names and IP addresses of the node, as in cluster.advertise and cluster.peers
         #[arg(long, value_name = "HOST", num_args = 1..)]
         host: Vec<String>,
@@ -59,7 +63,13 @@ pub(crate) fn run(command: Pki) -> anyhow::Result<()> {
         Pki::Init { dir, renew: true, .. } => renew(&dir),
         Pki::Init { dir, retire: true, .. } => retire(&dir),
         Pki::Init { dir, .. } => init(&dir),
-        Pki::Issue { dir, name, host, operator } => {
+        Pki::Issue { dir, name, mut host, operator } => {
+            let (dir, name) = match (dir, name, host.len()) {
+                (Some(dir), Some(name), _) => (dir, name),
+                // `--host` takes all words after it.
+                (None, None, length @ 3..) => (host.remove(length - 2).into(), host.remove(length - 2)),
+                _ => bail!(Usage("DIR and NAME are needed: flotillactl pki issue DIR NAME --host HOST".to_owned())),
+            };
             ensure!(operator || !host.is_empty(), "add --host with the names of the node, or --operator");
             issue(&dir, &name, host)
         }
@@ -160,8 +170,12 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
 fn check_name(name: &str) -> anyhow::Result<()> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_taken = name == "ca" || name.starts_with("ca-");
-    let is_valid = !name.is_empty() && !name.starts_with('.') && name.chars().all(is_plain) && !is_taken;
-    ensure!(is_valid, "{name:?} is not a valid name: use letters, digits, `-`, `_` and `.`; do not begin with `ca-`");
+    let is_valid = !name.is_empty() && !name.starts_with('.') && name.chars().all(is_plain);
+    ensure!(is_valid, "{name:?} is not a valid name: use letters, digits, `-`, `_` and `.`");
+    ensure!(
+        !is_taken,
+        "{name:?} is not a valid name: `ca` and `ca-…` are the files of the CA, which `pki init` creates"
+    );
     Ok(())
 }
 

@@ -1,6 +1,9 @@
 //! The command `proxy`, for the pull-through cache.
 
-use crate::{Node, output};
+use crate::{
+    Node,
+    output::{self, count, size},
+};
 use clap::Subcommand;
 use flotilla_proto::admin::{
     CacheStatus, Purged,
@@ -10,20 +13,20 @@ use flotilla_proto::admin::{
 #[derive(Subcommand)]
 pub(crate) enum Proxy {
     /// Show the state of the upstreams, and size and hits of the cache
-    Status(Node),
+    #[command(after_help = "flotillactl proxy status")]
+    Status,
     /// Remove cached images; the next pull fetches them again
+    #[command(after_help = "flotillactl proxy purge ghcr.io/org/app")]
     Purge {
         /// Name of an upstream, like ghcr.io, or of an image, like ghcr.io/org/app. Without a name, all images are removed
         name: Option<String>,
-        #[command(flatten)]
-        node: Node,
     },
 }
 
-pub(crate) async fn run(command: Proxy) -> anyhow::Result<()> {
+pub(crate) async fn run(node: &Node, command: Proxy) -> anyhow::Result<()> {
     match command {
-        Proxy::Status(node) => node.show(&node.open()?.ask(GetProxy {}).await?, status),
-        Proxy::Purge { name, node } => node.show(&node.open()?.ask(PurgeProxy { name }).await?, purged),
+        Proxy::Status => node.show(&node.open()?.ask(GetProxy {}).await?, status),
+        Proxy::Purge { name } => node.show(&node.open()?.ask(PurgeProxy { name }).await?, purged),
     }
 }
 
@@ -40,16 +43,16 @@ fn status(status: &CacheStatus) -> anyhow::Result<()> {
         if let Some(remaining) = upstream.remaining {
             output::line(&format!("  requests left: {remaining}"))?;
         }
-        output::line(&format!("  cached: {} repositories, {} bytes", upstream.repositories, upstream.bytes))?;
+        output::line(&format!("  cached: {}, {}", count(upstream.repositories, "repository"), size(upstream.bytes)))?;
     }
     let bytes: u64 = status.upstreams.iter().map(|upstream| upstream.bytes).sum();
-    let size = status.size.map_or_else(|| "no limit".to_owned(), |size| format!("limit {size} bytes"));
+    let limit = status.size.map_or_else(|| "no limit".to_owned(), |limit| format!("limit {}", size(limit)));
     let all = status.hits + status.misses;
     let share = (status.hits * 100).checked_div(all).map(|share| format!(" ({share}%)")).unwrap_or_default();
-    output::line(&format!("cache: {bytes} bytes, {size}"))?;
+    output::line(&format!("cache: {}, {limit}", size(bytes)))?;
     output::line(&format!("hits of this node since its start: {} of {all} requests{share}", status.hits))
 }
 
 fn purged(Purged { repositories, bytes }: &Purged) -> anyhow::Result<()> {
-    output::line(&format!("{repositories} repositories with {bytes} bytes are removed from the cache"))
+    output::line(&format!("removed from the cache: {} with {}", count(*repositories, "repository"), size(*bytes)))
 }

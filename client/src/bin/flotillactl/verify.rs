@@ -1,23 +1,40 @@
 //! `flotillactl verify`: starts a verification on the node and waits for its result.
 
-use crate::{Node, output};
+use crate::{
+    Node,
+    output::{self, count, line, lines},
+};
 use anyhow::Context;
+use clap::Args;
+use flotilla_client::progress::Progress;
 use flotilla_proto::admin::{Verification, Verify, ask::GetVerification};
-use std::{io::Write, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 /// Interval at which the progress is queried.
 const POLL: Duration = Duration::from_millis(200);
-/// Number of queries per printed progress line.
-const LOOKS: u32 = 50;
 /// Exit code if there are differences, or blobs that are known to be missing or damaged.
 pub(crate) const DIFFERS: u8 = 1;
 /// Exit code if the verification could not be completed.
 pub(crate) const UNDONE: u8 = 2;
 
+/// Check the metadata for consistency, and compare it with the store
+///
+/// Exits with 0 if there are no differences, 1 if there are some, and 2 if the verification could not be completed.
+#[derive(Args)]
+#[command(after_help = "flotillactl verify\nflotillactl verify --hash --rate 50MiB")]
+pub(crate) struct Arguments {
+    /// Also read all blobs and compare them with their digests
+    #[arg(long)]
+    hash: bool,
+    /// Maximum number of bytes to read per second, like 50MiB
+    #[arg(long, value_name = "SIZE", value_parser = size, requires = "hash")]
+    rate: Option<u64>,
+}
+
 /// Runs a verification and prints its result.
-pub(crate) async fn run(node: &Node, verify: Verify) -> ExitCode {
-    let ended = match wait(node, verify).await {
-        Ok(seen) => node.show(&seen, output::verification).map(|()| code(&seen)),
+pub(crate) async fn run(node: &Node, Arguments { hash, rate }: Arguments) -> ExitCode {
+    let ended = match wait(node, Verify { hash, rate }).await {
+        Ok(seen) => node.show(&seen, verification).map(|()| code(&seen)),
         Err(error) => Err(error),
     };
     ended.unwrap_or_else(|error| output::failed(&error, ExitCode::from(UNDONE)))
@@ -34,8 +51,9 @@ fn code(seen: &Verification) -> ExitCode {
 async fn wait(node: &Node, verify: Verify) -> anyhow::Result<Verification> {
     let asked = node.open()?;
     let mut seen = asked.ask(verify).await?;
-    let mut looks = 0;
+    let progress = Progress::shown();
     while seen.running {
+        progress.verification(&seen);
         tokio::time::sleep(POLL).await;
         let now = asked.ask(GetVerification {}).await?;
         anyhow::ensure!(
@@ -43,25 +61,34 @@ async fn wait(node: &Node, verify: Verify) -> anyhow::Result<Verification> {
             "the node was restarted or replaced during the verification: run it again"
         );
         seen = now;
-        looks += 1;
-        if looks % LOOKS == 0 {
-            // Progress is only informative, so errors are ignored.
-            let _ = writeln!(
-                std::io::stderr(),
-                "{}: {} of {} blobs, {} bytes read, {} objects in the store",
-                seen.phase,
-                seen.blobs,
-                seen.blobs_all,
-                seen.bytes,
-                seen.keys
-            );
-        }
     }
     Ok(seen)
 }
 
+/// Prints the result of a verification.
+fn verification(seen: &Verification) -> anyhow::Result<()> {
+    lines("", &seen.differences)?;
+    if let Some(error) = &seen.error {
+        line(&format!("the verification ended early: {error}"))?;
+    }
+    if seen.new_checksums > 0 {
+        line(&format!("{} got new checksums", count(seen.new_checksums, "blob")))?;
+    }
+    if seen.suspects > 0 {
+        line("the content of suspect blobs is missing or damaged: push the images again")?;
+    }
+    line(&format!(
+        "{} differences; {} blobs ({} suspect), {} read, {} objects in the store",
+        seen.differences_all,
+        seen.blobs,
+        seen.suspects,
+        output::size(seen.bytes),
+        seen.keys
+    ))
+}
+
 /// Parses a size in bytes, like `1024`, `50MiB` or `2GiB`.
-pub(crate) fn size(text: &str) -> anyhow::Result<u64> {
+fn size(text: &str) -> anyhow::Result<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(digits);
     let shift = match unit {

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::auth::{Caller, Resource};
 use crate::http::error::{self, Error};
-use crate::http::{body::Body, challenge, query::Query, route::is_read};
+use crate::http::{body::Body, challenge, query::Query, route::is_read, v2::endpoint::PathError};
 use crate::web::assets::OPENAPI;
 use http::{Method, Response};
 use serde::Deserialize;
@@ -42,6 +42,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
 
 async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Response<Body>, Error> {
     match target {
+        Target::Stored(..) => Err(PathError::NotFound.into()),
         Target::Read(_) if !is_read(&call.head.method) => Err(Error::Method { allow: "GET, HEAD" }),
         Target::Read(read) => {
             // The state of the cluster matters most when it has no leader. Strangers are refused without a wait.

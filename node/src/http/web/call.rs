@@ -2,7 +2,7 @@
 
 use super::{
     Web, field,
-    target::{Change, Read},
+    target::{Change, Form, Read},
 };
 use crate::{
     auth::{Caller, Delete, Grant, Kind},
@@ -19,17 +19,20 @@ use crate::{
     },
     registry::{
         self, Selected,
-        browse::{Order, Selection, answers::Answer},
+        browse::{Download, Found, Selection},
     },
     web::{
-        Frame, Markup,
+        Answer, Frame, Markup,
         cluster::{self, Cluster},
         forms, image, lists,
     },
 };
 use bytes::Bytes;
-use flotilla_proto::oci::{Reference, RepositoryName};
-use http::{HeaderValue, Response, StatusCode, header, request::Parts};
+use flotilla_proto::{
+    browse::Order,
+    oci::{Digest, Reference, RepositoryName},
+};
+use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
 use serde::Serialize;
 
 /// Number of items in a page, and of references in a request.
@@ -91,7 +94,7 @@ impl<'a> Call<'a> {
         query: Query<'_>,
         frame: Option<&Frame>,
     ) -> Result<Response<Body>, Error> {
-        let (browser, mut selection) = (&self.web.browser, selection(query)?);
+        let (browser, mut selection) = (&self.web.browser, selection(query, frame.is_some())?);
         let listing = match self.front.access().policy().listing(caller) {
             // An empty answer would look as if the registry had nothing.
             Some(listing) if matches!(caller, Caller::Guest(_)) && listing.scope().starts("").is_empty() => {
@@ -102,12 +105,27 @@ impl<'a> Call<'a> {
         let everything = listing.as_ref().ok().and_then(|listing| listing.everything());
         let write = match read.clone() {
             Read::Repositories(folder) => {
-                selection.text.make_ascii_lowercase();
-                let list = browser.repositories(&listing?, folder.clone(), selection.clone()).await?;
-                show(caller, frame, list, move |frame, list| lists::repositories(frame, &folder, &selection, list))
+                let listing = listing?;
+                let found = match selection.is_page && !selection.text.is_empty() {
+                    true => browser.search(&listing, &selection.text).await?,
+                    false => Found::Names(selection.text.to_ascii_lowercase()),
+                };
+                match found {
+                    Found::Names(text) => {
+                        selection.text = text;
+                        let list = browser.repositories(&listing, folder.clone(), selection.clone()).await?;
+                        show(caller, frame, list, move |frame, list| {
+                            lists::repositories(frame, &folder, &selection, list)
+                        })
+                    }
+                    Found::Digest(digest, list) => {
+                        show(caller, frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
+                    }
+                    Found::Tags(list) => show(caller, frame, list, lists::tagged),
+                }
             }
             Read::Digest(digest) => {
-                let list = browser.holders(&listing?, digest).await?;
+                let list = browser.holders(&listing?, digest.clone()).await?;
                 show(caller, frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
             }
             Read::Tags(name) => {
@@ -144,6 +162,33 @@ impl<'a> Call<'a> {
         };
         // Writing a page is slow, so it does not run on the threads that serve pulls.
         Ok(browser.finish(write).await?)
+    }
+
+    /// Answers with a manifest or a blob.
+    pub(super) async fn stored(
+        &self,
+        caller: &Caller,
+        form: Form,
+        name: &RepositoryName,
+        digest: Digest,
+        frame: &Frame,
+    ) -> Result<Response<Body>, Error> {
+        let (browser, grant) = (&self.web.browser, self.grant(caller, name)?);
+        if let Form::Page = form {
+            let (document, frame, name) = (browser.document(&grant, digest).await?, frame.clone(), name.to_string());
+            let write = move || html(StatusCode::OK, image::document(&frame, &name, &digest.to_string(), &document));
+            return Ok(browser.finish(write).await?);
+        }
+        let Download { size, stream } = browser.download(&grant, digest).await?;
+        let has_body = size > 0 && self.head.method != Method::HEAD;
+        let mut response = Response::new(if has_body { Body::Stream { stream, left: size } } else { Body::Empty });
+        // Anybody who may push decides the content, so browsers must only save it.
+        response.headers_mut().extend([
+            (header::CONTENT_LENGTH, HeaderValue::from(size)),
+            (header::CONTENT_TYPE, headers::OCTET_STREAM),
+            (header::CONTENT_DISPOSITION, HeaderValue::from_static("attachment")),
+        ]);
+        Ok(response)
     }
 
     /// Deletes or undeletes one reference after the other. `auth` is for the audit log.
@@ -240,7 +285,7 @@ impl<'a> Call<'a> {
     }
 }
 
-fn selection(query: Query<'_>) -> Result<Selection, Error> {
+fn selection(query: Query<'_>, is_page: bool) -> Result<Selection, Error> {
     let order = match query.get("order").as_deref() {
         None | Some("pushed") => Order::Pushed,
         Some("name") => Order::Name,
@@ -249,7 +294,7 @@ fn selection(query: Query<'_>) -> Result<Selection, Error> {
     let cursor = hex::decode(query.get("cursor").unwrap_or_default());
     let cursor = cursor.map_err(|_| Error::Parameter("`cursor` must be the value `next` of the page before"))?;
     let limit = query.get("n").map_or(Ok(ITEMS_MAX), |n| n.parse()).map_err(|_| Error::PageSize)?.clamp(1, ITEMS_MAX);
-    Ok(Selection { text: searched(query), order, cursor, limit })
+    Ok(Selection { text: searched(query), order, cursor, limit, folds: is_page, is_page })
 }
 
 /// Text to search for.

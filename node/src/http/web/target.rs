@@ -1,13 +1,15 @@
 //! Paths of the web page and of its API.
 
 use crate::http::v2::endpoint::PathError;
-use flotilla_proto::oci::{Digest, Reference, ReferenceError, RepositoryName};
+use flotilla_proto::oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName};
 use percent_encoding::percent_decode_str;
 
 /// Subject of a request.
 pub(super) enum Target {
     Read(Read),
     Change(Change, RepositoryName),
+    /// A manifest or a blob as it is stored. Only the page has this: the API's callers have `/v2/`.
+    Stored(Form, RepositoryName, Digest),
 }
 
 /// Content to show.
@@ -15,7 +17,7 @@ pub(super) enum Target {
 pub(super) enum Read {
     /// With the folder, which is empty or ends with a slash.
     Repositories(String),
-    Digest(Digest),
+    Digest(DigestPrefix),
     Tags(RepositoryName),
     Untagged(RepositoryName),
     Deleted(RepositoryName),
@@ -23,6 +25,13 @@ pub(super) enum Read {
     /// Consequences of a delete.
     Deletion(RepositoryName),
     Cluster,
+}
+
+/// Way in which a reader gets stored content.
+#[derive(Clone, Copy)]
+pub(super) enum Form {
+    Page,
+    Download,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,6 +43,13 @@ pub(super) enum Change {
 impl Target {
     /// Reads the path after `/ui/`. Below `-/`, it is a path of the API.
     pub(super) fn of_page(path: &str) -> Result<Self, PathError> {
+        for (start, form) in [("-/raw/", Form::Page), ("-/download/", Form::Download)] {
+            if let Some(rest) = path.strip_prefix(start) {
+                let rest = percent_decode_str(rest).decode_utf8_lossy();
+                let (name, digest) = rest.split_once('@').ok_or(PathError::NotFound)?;
+                return Ok(Self::Stored(form, name.parse()?, digest.parse()?));
+            }
+        }
         if let Some(path) = path.strip_prefix("-/") {
             return Self::of_api(path);
         }
@@ -69,6 +85,7 @@ impl Target {
             Self::Read(Read::Repositories(_) | Read::Digest(_) | Read::Cluster) => None,
             Self::Read(Read::Tags(name) | Read::Untagged(name) | Read::Deleted(name))
             | Self::Read(Read::Image(name, _) | Read::Deletion(name))
+            | Self::Stored(_, name, _)
             | Self::Change(_, name) => Some(name),
         }
     }

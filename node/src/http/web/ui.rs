@@ -21,7 +21,7 @@ use crate::{
     registry,
     web::{Frame, assets, forms},
 };
-use flotilla_proto::oci::{Digest, RepositoryName};
+use flotilla_proto::oci::RepositoryName;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 
 const COOKIE: &str = "flotilla_login";
@@ -103,13 +103,13 @@ impl Visit<'_> {
             self.check_deletes(&caller, name);
         }
         match target {
-            Target::Read(mut read) => {
+            Target::Read(read) => {
                 if let Read::Repositories(_) = read {
                     self.frame.search = searched(form);
-                    read = digest_in(&self.frame.search).map_or(read, Read::Digest);
                 }
                 call.read(&caller, &read, form, Some(&self.frame)).await
             }
+            Target::Stored(form, name, digest) => call.stored(&caller, form, &name, digest, &self.frame).await,
             Target::Change(change, name) if self.is_post => self.change(&caller, change, &name, form).await,
             Target::Change(_, name) => Ok(see_other(&self.frame.path(name.as_str()))),
         }
@@ -250,10 +250,4 @@ impl Visit<'_> {
         let title = status.canonical_reason().unwrap_or("Error");
         html(status, forms::failure(&self.frame, title, &[message], back.map_or("", RepositoryName::as_str)))
     }
-}
-
-/// Digest in a searched text: alone, after a name, or as 64 digits.
-fn digest_in(text: &str) -> Option<Digest> {
-    let last = text.rsplit('@').next()?;
-    last.parse().or_else(|_| format!("sha256:{last}").parse()).ok()
 }

@@ -205,7 +205,7 @@ impl View {
         deleted.more |= found.len() > TRASH_MAX;
         for (entry, value) in found.into_iter().take(TRASH_MAX) {
             let trashed: wire::TrashedTag = decode(&entry, value)?;
-            if trashed.with_manifest {
+            if trashed.with_manifest || trashed.with_subject {
                 continue;
             }
             deleted.tags.push(DeletedTag {

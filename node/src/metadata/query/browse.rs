@@ -4,22 +4,15 @@ use super::{RepositoryId, View, text};
 use crate::metadata::Error;
 use crate::metadata::state::keys::{self, Table, key, prefix_end, timed};
 use crate::metadata::state::records::get;
+use flotilla_proto::browse::Order;
 use flotilla_proto::metadata::WEB_LEVEL;
-use flotilla_proto::oci::{Digest, RepositoryName, Tag};
+use flotilla_proto::oci::{Digest, DigestPrefix, RepositoryName, Tag};
 use flotilla_proto::wire::metadata as wire;
 
 /// Number of records that are read at a time.
 const PAGE: usize = 1_000;
-
-/// Order of a list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Order {
-    /// By the last push, newest first.
-    Pushed,
-    /// By name, in byte order.
-    Name,
-}
+/// Number of digests with the same beginning after which no further ones are looked for.
+const LIKE_MAX: usize = 8;
 
 /// A name in a list.
 #[derive(Clone, Debug)]
@@ -75,6 +68,18 @@ impl View {
         self.list(&prefix, (prefix.len(), time), after, limit, wanted)
     }
 
+    /// At most `limit` tags that begin with `start` and are `wanted`, by name.
+    pub fn tags_with(
+        &self,
+        repository: RepositoryId,
+        start: &str,
+        limit: usize,
+        wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<Listed>, Error> {
+        let prefix = key(Table::Tag, &[&repository.0, start.as_bytes()]);
+        self.list(&prefix, (prefix.len() - start.len(), 0), &[], limit, wanted)
+    }
+
     /// Lists the keys with a prefix. Each has `fixed` bytes before its cursor, which has `time` bytes before the name.
     fn list(
         &self,
@@ -112,10 +117,41 @@ impl View {
         Ok(found)
     }
 
-    /// At most `limit` repositories that are `wanted` and have a manifest or a referenced blob with this digest, sorted by name.
+    /// Some of the manifests whose digests begin like this.
+    pub fn manifests_like(&self, repository: RepositoryId, prefix: &DigestPrefix) -> Result<Vec<Digest>, Error> {
+        self.like(&[Table::Manifest], repository, prefix)
+    }
+
+    /// Some of the deleted manifests whose digests begin like this.
+    pub fn deleted_like(&self, repository: RepositoryId, prefix: &DigestPrefix) -> Result<Vec<Digest>, Error> {
+        self.like(&[Table::Trash], repository, prefix)
+    }
+
+    /// Some of the manifests and blobs whose digests begin like this.
+    pub fn digests_like(&self, repository: RepositoryId, prefix: &DigestPrefix) -> Result<Vec<Digest>, Error> {
+        self.like(&[Table::Manifest, Table::Link], repository, prefix)
+    }
+
+    fn like(&self, tables: &[Table], repository: RepositoryId, prefix: &DigestPrefix) -> Result<Vec<Digest>, Error> {
+        let mut found = Vec::new();
+        for (first, last) in prefix.ranges() {
+            for table in tables {
+                let [first, last] = [first, last].map(|digest| key(*table, &[&repository.0, &digest.to_bytes()]));
+                self.tables.keys(&first, &keys::after(last), &mut |entry| {
+                    found.extend(entry.get(1 + repository.0.len()..).and_then(Digest::from_bytes));
+                    found.len() < LIKE_MAX
+                })?;
+            }
+        }
+        found.sort();
+        found.dedup();
+        Ok(found)
+    }
+
+    /// At most `limit` repositories that are `wanted` and have a manifest or a blob with such a digest, sorted by name.
     pub fn repositories_with(
         &self,
-        digest: &Digest,
+        prefix: &DigestPrefix,
         limit: usize,
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<RepositoryName>, Error> {
@@ -129,9 +165,7 @@ impl View {
             for (entry, name) in &page {
                 let id = entry[1..].try_into().ok().map(RepositoryId);
                 let Some((id, name)) = id.zip(text(name).filter(|name| wanted(name))) else { continue };
-                if found.len() < limit
-                    && (self.references(id, digest)? > Some(0) || self.manifest(id, digest)?.is_some())
-                {
+                if found.len() < limit && !self.digests_like(id, prefix)?.is_empty() {
                     found.extend(name.parse::<RepositoryName>().ok());
                 }
             }

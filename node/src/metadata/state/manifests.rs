@@ -83,6 +83,9 @@ impl Machine<'_> {
         self.note_push(&mut repository, self.cluster.wall, self.actor())?;
         self.put_repository(&repository)?;
         self.add_push_events(&repository, digest, &manifest, &command.tags)?;
+        if created && !cached {
+            self.restore_signatures(&mut repository, digest)?;
+        }
         Ok(Outcome::ManifestPut(wire::ManifestPut { digest: digest.clone(), created }))
     }
 
@@ -192,8 +195,11 @@ impl Machine<'_> {
         for tag in tags {
             self.add_event(EventKind::DeleteTag, &repository, wire::Event { tag, ..deleted.clone() })?;
         }
-        let whole = Outcome::Done(wire::Done { count: 1 });
-        Ok(if shrunk { Outcome::ManifestShrunk(wire::ManifestShrunk {}) } else { whole })
+        if shrunk {
+            return Ok(Outcome::ManifestShrunk(wire::ManifestShrunk {}));
+        }
+        self.remove_signatures(&mut repository, digest)?;
+        Ok(Outcome::Done(wire::Done { count: 1 }))
     }
 
     /// Reverts [`Machine::create`] and removes the record. The caller writes the repository.

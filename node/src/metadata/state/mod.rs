@@ -29,6 +29,7 @@ mod recovery;
 mod repositories;
 mod roots;
 mod sessions;
+mod signatures;
 pub mod tables;
 mod tags;
 mod token_keys;

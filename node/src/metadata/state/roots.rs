@@ -3,7 +3,8 @@
 //! the manifest, for a limited number of steps, until it finds a holder.
 //!
 //! A manifest without tags stays, with two exceptions:
-//! - A manifest that loses an index or its subject by a delete or a sweep is `lost`. It is reviewed after the grace period.
+//! - A manifest that loses an index or its subject by a delete or a sweep is `lost`, and so is a signature that goes with its
+//!   image (`signatures`). It is reviewed after the grace period.
 //! - Any manifest without a tag is reviewed if `untagged_ms` is set.
 //!
 //! Cached manifests have a queue of their own (`cached`): only their last use counts.
@@ -129,7 +130,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    fn lose(&mut self, repository: &[u8], digest: &[u8]) -> Result<(), TablesError> {
+    pub(super) fn lose(&mut self, repository: &[u8], digest: &[u8]) -> Result<(), TablesError> {
         let Some(mut manifest) = self.manifest(repository, digest)? else { return Ok(()) };
         let waits = matches!(manifest.waits, Some(Waits::LostMono(_)));
         if manifest.tags == 0 && !is_cached(&manifest) && !(waits && self.broken(Mutant::LoseOnce)) {
@@ -286,6 +287,7 @@ impl Machine<'_> {
         self.bereave(repository, digest, &manifest)?;
         let deleted = wire::Event { digest: Bytes::copy_from_slice(digest), ..wire::Event::default() };
         self.add_event(wire::EventKind::DeleteManifest, &home, deleted)?;
+        self.remove_signatures(&mut home, digest)?;
         *items = items.saturating_sub(1 + manifest.blobs.len() + manifest.children.len());
         Ok(true)
     }

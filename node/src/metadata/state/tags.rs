@@ -5,6 +5,7 @@ use super::cached::is_cached;
 use super::keys::{Table, key};
 use super::records::{damaged, scan};
 use super::tables::TablesError;
+use super::trash::GoesWith;
 use crate::metadata::Outcome;
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
@@ -89,7 +90,7 @@ impl Machine<'_> {
         for (entry, _) in scan(&*self.tables, Table::TagOf, &fields, limit as usize)? {
             let record = key(Table::Tag, &[&repository.id, &entry[prefix..]]);
             let tag: wire::Tag = self.get(&record)?.ok_or_else(|| damaged("tag of a manifest", &record))?;
-            self.trash_tag(&repository.id, &entry[prefix..], &tag, true)?;
+            self.trash_tag(&repository.id, &entry[prefix..], &tag, GoesWith::Manifest)?;
             self.drop_tag(&repository.id, &entry[prefix..])?;
             self.delete(&entry)?;
             repository.tags = repository.tags.saturating_sub(1);
@@ -112,13 +113,24 @@ impl Machine<'_> {
         if command.expect.as_ref().is_some_and(|expect| !holds(expect, Some(&tag.digest))) {
             return Ok(Outcome::PreconditionFailed(wire::PreconditionFailed { actual: Some(tag.digest) }));
         }
-        self.trash_tag(&repository.id, command.tag.as_bytes(), &tag, false)?;
-        self.untag(&repository.id, &tag.digest, command.tag.as_bytes())?;
-        self.drop_tag(&repository.id, command.tag.as_bytes())?;
-        repository.tags = repository.tags.saturating_sub(1);
-        self.put_repository(&repository)?;
-        let deleted = wire::Event { digest: tag.digest, tag: command.tag.clone(), ..wire::Event::default() };
-        self.add_event(wire::EventKind::DeleteTag, &repository, deleted)?;
+        self.remove_tag(&mut repository, &command.tag, &tag, GoesWith::Nothing)?;
         Ok(Outcome::Done(wire::Done { count: 1 }))
+    }
+
+    /// Moves a tag to the trash, while its manifest stays.
+    pub(super) fn remove_tag(
+        &mut self,
+        repository: &mut wire::Repository,
+        name: &str,
+        tag: &wire::Tag,
+        cause: GoesWith,
+    ) -> Result<(), TablesError> {
+        self.trash_tag(&repository.id, name.as_bytes(), tag, cause)?;
+        self.untag(&repository.id, &tag.digest, name.as_bytes())?;
+        self.drop_tag(&repository.id, name.as_bytes())?;
+        repository.tags = repository.tags.saturating_sub(1);
+        self.put_repository(repository)?;
+        let deleted = wire::Event { digest: tag.digest.clone(), tag: name.to_owned(), ..wire::Event::default() };
+        self.add_event(wire::EventKind::DeleteTag, repository, deleted)
     }
 }

@@ -15,6 +15,16 @@ use flotilla_proto::metadata::{TAGS_DELETED_MAX, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use wire::EventKind;
 
+/// The manifest whose removal deletes a tag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GoesWith {
+    Nothing,
+    /// The one that the tag points to.
+    Manifest,
+    /// The one that the tag is named after (`signatures`).
+    Subject,
+}
+
 impl Machine<'_> {
     /// Copies a manifest to the trash before it is deleted.
     pub(super) fn trash_manifest(
@@ -44,7 +54,7 @@ impl Machine<'_> {
         id: &[u8],
         name: &[u8],
         tag: &wire::Tag,
-        with_manifest: bool,
+        cause: GoesWith,
     ) -> Result<(), TablesError> {
         let record = key(Table::TrashTag, &[id, name]);
         if let Some(older) = self.get::<wire::TrashedTag>(&record)? {
@@ -52,7 +62,8 @@ impl Machine<'_> {
         }
         let (until_mono, at_wall, by) = (self.lease_end(), self.cluster.wall, self.actor());
         let wire::Tag { digest, version, .. } = tag.clone();
-        self.put(&record, &wire::TrashedTag { digest, version, until_mono, at_wall, with_manifest, by })?;
+        let (with_manifest, with_subject) = (cause == GoesWith::Manifest, cause == GoesWith::Subject);
+        self.put(&record, &wire::TrashedTag { digest, version, until_mono, at_wall, with_manifest, by, with_subject })?;
         self.mark(&queued(Table::TrashTagDue, until_mono, id, name))?;
         if with_manifest {
             self.mark(&key(Table::TrashTagOf, &[id, &tag.digest, name]))?;
@@ -62,7 +73,7 @@ impl Machine<'_> {
 
     /// True if an item whose grace period ends at `until_mono` can be undeleted. While collection is paused, this is possible
     /// after the grace period too, because nothing has been removed.
-    fn can_return(&self, until_mono: u64) -> bool {
+    pub(super) fn can_return(&self, until_mono: u64) -> bool {
         until_mono > self.cluster.mono || !self.collects() && !self.broken(Mutant::ReturnNotInPause)
     }
 
@@ -75,7 +86,9 @@ impl Machine<'_> {
         let Some(trashed) = trashed.filter(|trashed| self.can_return(trashed.until_mono)) else {
             return Ok(MANIFEST_UNKNOWN);
         };
-        let mut manifest = match self.manifest(&id, digest)? {
+        let live = self.manifest(&id, digest)?;
+        let created = live.is_none();
+        let mut manifest = match live {
             Some(live) => live,
             None => {
                 let kept = trashed.manifest.unwrap_or_default();
@@ -102,6 +115,9 @@ impl Machine<'_> {
         }
         self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;
         self.put_repository(&repository)?;
+        if created {
+            self.restore_signatures(&mut repository, digest)?;
+        }
         Ok(Outcome::Undeleted(wire::Undeleted { tags, more }))
     }
 
@@ -169,15 +185,29 @@ impl Machine<'_> {
         if let Some(tag) = self.tag(&id, &command.tag)? {
             return Ok(Outcome::TagTaken(wire::TagTaken { digest: tag.digest }));
         }
-        let Some(mut manifest) = self.manifest(&id, &trashed.digest)? else { return Ok(MANIFEST_UNKNOWN) };
-        self.forget_tag(&id, name, &trashed)?;
-        self.restore_tag(&mut repository, name, &trashed, &mut manifest)?;
+        if !self.return_tag(&mut repository, name, &trashed)? {
+            return Ok(MANIFEST_UNKNOWN);
+        }
+        Ok(Outcome::Undeleted(wire::Undeleted { tags: 1, more: false }))
+    }
+
+    /// Takes a tag out of the trash; false if its manifest is gone.
+    pub(super) fn return_tag(
+        &mut self,
+        repository: &mut wire::Repository,
+        name: &[u8],
+        trashed: &wire::TrashedTag,
+    ) -> Result<bool, TablesError> {
+        let id = repository.id.clone();
+        let Some(mut manifest) = self.manifest(&id, &trashed.digest)? else { return Ok(false) };
+        self.forget_tag(&id, name, trashed)?;
+        self.restore_tag(repository, name, trashed, &mut manifest)?;
         if !is_cached(&manifest) {
             self.unqueue(&id, &trashed.digest, &mut manifest)?;
         }
         self.put(&key(Table::Manifest, &[&id, &trashed.digest]), &manifest)?;
-        self.put_repository(&repository)?;
-        Ok(Outcome::Undeleted(wire::Undeleted { tags: 1, more: false }))
+        self.put_repository(repository)?;
+        Ok(true)
     }
 
     pub(super) fn purge_trash(&mut self, command: &wire::PurgeTrash) -> Applied {

@@ -12,7 +12,7 @@ use tokio::{
 };
 
 /// Larger configs are not read.
-const BYTES_MAX: u64 = 1 << 20;
+pub(super) const BYTES_MAX: u64 = 1 << 20;
 /// Number of configs that are read at the same time.
 const READING_MAX: usize = 8;
 /// Number of configs that wait to be read for lists.

@@ -1,10 +1,11 @@
 //! Consequences of a delete, for the question before it.
 
-use super::answers::{Deletion, Doomed, Time};
 use super::{Browser, Error, NAMED_MAX, indexes_of, repository, resolve, tags_of};
 use crate::auth::{Everything, Grant, Pull};
 use crate::clock;
 use crate::metadata::{View, query::RepositoryId};
+use flotilla_proto::browse::{Deletion, Doomed, Time};
+use flotilla_proto::metadata::SIGNATURES_LEVEL;
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata::GcMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +51,8 @@ impl Browser {
             // The manifests of an index have a grace period of their own, before that of their blobs begins.
             let later = delays.delete_ms.saturating_add(if going.len() > selected { delays.grace_ms } else { 0 });
             let freed_at = (gc.mode() == GcMode::On).then_some(Time(until.saturating_add(later)));
-            Ok(Deletion { images, freed, freed_at, until: Time(until) })
+            let takes_signatures = view.cluster()?.feature_level >= SIGNATURES_LEVEL;
+            Ok(Deletion { images, freed, freed_at, takes_signatures, until: Time(until) })
         })
         .await
     }

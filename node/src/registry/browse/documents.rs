@@ -122,7 +122,7 @@ pub(super) struct Descriptor {
 pub(super) struct Annotations {
     #[serde(rename = "org.opencontainers.image.title")]
     pub(super) title: Option<Text>,
-    #[serde(rename = "in-toto.io/predicate-type")]
+    #[serde(rename = "in-toto.io/predicate-type", alias = "predicateType")]
     pub(super) predicate: Option<Text>,
     /// BuildKit lists provenance and SBOM beside the platforms, with this annotation.
     #[serde(rename = "vnd.docker.reference.digest")]
@@ -197,10 +197,29 @@ impl Manifest {
     }
 
     pub(super) fn kind(&self) -> &'static str {
+        // Bundles of Sigstore have one artifact type, whatever they state.
+        let mut annotations = self.annotations.keys.iter().zip(&self.annotations.items);
+        if let Some((_, predicate)) = annotations.find(|(key, _)| *key == "dev.sigstore.bundle.predicateType") {
+            return match kind(&predicate.0) {
+                _ if predicate.0.contains("/cosign/sign/") => "signature",
+                kind @ ("SBOM" | "provenance") => kind,
+                _ => "attestation",
+            };
+        }
         // Signatures and attestations often have the config of an image.
         match (kind(self.artifact_type()), self.layers.items.first().map(|layer| kind(&layer.media_type.0))) {
             ("image", Some(kind @ ("signature" | "attestation" | "SBOM"))) | (kind, _) => kind,
         }
+    }
+
+    /// The layer with an SBOM, which may be inside an attestation.
+    pub(super) fn sbom(&self) -> Option<Digest> {
+        let is_sbom = |layer: &&Descriptor| {
+            let predicate = layer.annotations.as_ref().and_then(|about| about.predicate.as_ref());
+            kind(&predicate.unwrap_or(&layer.media_type).0) == "SBOM"
+        };
+        let layers = &self.layers.items;
+        layers.iter().find(is_sbom).or(layers.first().filter(|_| self.kind() == "SBOM"))?.digest()
     }
 
     /// Manifests of an index that clients run.
@@ -244,6 +263,11 @@ pub(super) struct Manifests<'a> {
 impl<'a> Manifests<'a> {
     pub(super) fn new(view: &'a View, id: RepositoryId) -> Self {
         Self { view, id, bytes: 0 }
+    }
+
+    /// The state and the repository that it reads.
+    pub(super) fn source(&self) -> (&'a View, RepositoryId) {
+        (self.view, self.id)
     }
 
     /// `None` if the manifest is absent or has unexpected fields, or if too much has been read already.

@@ -1,10 +1,11 @@
 //! Description of one image or artifact.
 
-use super::answers::{self, Attached, Content, Image, Layer, Platform, Stamp};
-use super::documents::{self, Manifest, Manifests, cut, kind};
+use super::attached::{self, attached_to};
+use super::documents::{self, Manifest, Manifests};
 use super::{Browser, Error, NAMED_MAX, configs, indexes_of, named, repository, resolve, tags_of};
 use crate::auth::{Everything, Grant, Pull};
-use crate::metadata::{View, query::RepositoryId};
+use crate::metadata::View;
+use flotilla_proto::browse::{self, Content, Image, Layer, Platform, Stamp};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 
 /// Number of layers that are shown.
@@ -71,10 +72,12 @@ fn describe(
         attached.extend(attached_to(view, id, child)?);
         let listed = top.manifests.items.iter().filter(|listed| listed.attests() == Some(&child.to_string()));
         attached
-            .extend(listed.filter_map(|listed| Some(attachment("application/vnd.in-toto+json", &listed.digest()?))));
+            .extend(listed.filter_map(|listed| Some(("application/vnd.in-toto+json".to_owned(), listed.digest()?))));
     }
-    attached.truncate(NAMED_MAX);
-    attached.sort_by_key(|attached| attached.kind);
+    let attached =
+        attached.iter().take(NAMED_MAX).map(|(kind, digest)| attached::describe(&mut manifests, kind, *digest));
+    let mut attached = attached.collect::<Result<Vec<_>, _>>()?;
+    attached.sort_by(|one, other| one.kind.cmp(&other.kind));
     let subject = record.subject.as_deref().and_then(Digest::from_bytes);
     let image = Image {
         repository: name.to_string(),
@@ -109,36 +112,18 @@ fn content(view: &View, digest: &Digest, manifest: &Manifest, sees_all: bool) ->
     }
     Ok(Content {
         digest: digest.to_string(),
-        kind: manifest.kind(),
+        kind: manifest.kind().to_owned(),
         artifact_type: manifest.artifact_type().to_owned(),
         size: manifest.size(),
         layers,
         layer_count: manifest.parts().len(),
+        config_digest: manifest.config.as_ref().and_then(|config| config.digest()).map(|digest| digest.to_string()),
         config: None,
     })
 }
 
-/// Referrers of a manifest, and what cosign has attached to it by tags.
-fn attached_to(view: &View, id: RepositoryId, subject: &Digest) -> Result<Vec<Attached>, Error> {
-    let mut attached = Vec::new();
-    for (suffix, artifact_type) in [("sig", "cosign signature"), ("att", "cosign in-toto"), ("sbom", "cosign sbom")] {
-        if let Ok(tag) = format!("{}-{}.{suffix}", subject.algorithm(), subject.hex()).parse() {
-            attached.extend(view.tag(id, &tag)?.map(|tagged| attachment(artifact_type, &tagged.digest)));
-        }
-    }
-    for digest in view.referrers(id, subject, None, NAMED_MAX)? {
-        let artifact_type = view.manifest(id, &digest)?.and_then(|manifest| manifest.artifact_type);
-        attached.push(attachment(&artifact_type.unwrap_or_default(), &digest));
-    }
-    Ok(attached)
-}
-
-fn attachment(artifact_type: &str, digest: &Digest) -> Attached {
-    Attached { kind: kind(artifact_type), artifact_type: cut(artifact_type, 100), digest: digest.to_string() }
-}
-
 /// Gives the layers the commands that made them, and returns the rest of the config.
-fn apply(config: documents::Config, layers: &mut [Layer]) -> answers::Config {
+fn apply(config: documents::Config, layers: &mut [Layer]) -> browse::Config {
     let steps = config.history.items.into_iter().filter(|step| !step.empty_layer);
     for (layer, step) in layers.iter_mut().zip(steps).filter(|(_, step)| !step.created_by.0.is_empty()) {
         step.created_by.0.trim_start_matches("/bin/sh -c #(nop)").trim().clone_into(&mut layer.description);
@@ -152,7 +137,7 @@ fn apply(config: documents::Config, layers: &mut [Layer]) -> answers::Config {
         ("description", config.description),
     ];
     labels.extend(chart.into_iter().filter(|(_, text)| !text.0.is_empty()).map(|(key, text)| (key.to_owned(), text.0)));
-    answers::Config {
+    browse::Config {
         command: process.entrypoint.items.into_iter().chain(process.cmd.items).map(|word| word.0).collect(),
         user: process.user.0,
         directory: process.working_dir.0,

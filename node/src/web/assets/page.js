@@ -1,4 +1,4 @@
-// Adds comfort: copying, "/" for the search, results while typing, and questions in a dialog. Everything works without it.
+// Adds comfort: copying, "/" for the search, selecting all, results while typing, and questions in a dialog. Everything works without it.
 'use strict';
 document.documentElement.classList.add('script');
 
@@ -40,6 +40,15 @@ addEventListener('click', event => {
     event.preventDefault();
     event.target.closest('dialog').close();
   }
+});
+
+addEventListener('change', ({ target }) => {
+  const all = target.form?.querySelector('[data-all]');
+  if (!all) return;
+  const boxes = [...target.form.querySelectorAll('[name=reference]')];
+  if (target === all) boxes.forEach(box => box.checked = all.checked);
+  all.checked = boxes.every(box => box.checked);
+  all.indeterminate = !all.checked && boxes.some(box => box.checked);
 });
 
 addEventListener('keydown', event => {

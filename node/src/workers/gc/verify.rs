@@ -17,6 +17,7 @@ use crate::{
     },
 };
 use anyhow::Context;
+use flotilla_client::progress::Progress;
 use flotilla_proto::{
     admin::{Refused, Verification, Verify},
     oci::Digest,
@@ -39,6 +40,8 @@ const DIFFERENCES_MAX: usize = 1_000;
 const UNREADABLE_MAX: usize = 20;
 /// Time between the first and the second check. Requests that were running have ended or are recorded by then.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Interval at which the check of a copy reports its progress.
+const SHOWN_EVERY: Duration = Duration::from_millis(200);
 
 /// Runs one verification at a time.
 pub struct Verifier {
@@ -100,11 +103,27 @@ impl Verifier {
 }
 
 /// Checks metadata that no cluster uses, and that `store` has its blobs. With `hash`, compares these with their digests.
-pub async fn verify_copy(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, hash: bool) -> Verification {
+pub async fn verify_copy(
+    metadata: Arc<dyn MetadataStore>,
+    store: Arc<dyn BlobStore>,
+    hash: bool,
+    progress: &Progress,
+) -> Verification {
     let seen = Mutex::new(Verification { hash, ..Verification::default() });
     let run = Run { metadata, store, seen, is_copy: true };
-    let rate = hash.then(|| Rate { per_second: None, next: Mutex::new(Instant::now()) });
-    let result = run.all(rate.as_ref(), &CancellationToken::new()).await;
+    let (rate, stop) =
+        (hash.then(|| Rate { per_second: None, next: Mutex::new(Instant::now()) }), CancellationToken::new());
+    let show = async {
+        loop {
+            let seen = run.seen().clone();
+            progress.verification(&seen);
+            sleep(SHOWN_EVERY).await;
+        }
+    };
+    let result = tokio::select! {
+        result = run.all(rate.as_ref(), &stop) => result,
+        never = show => never,
+    };
     run.end(result.err().map(|error| format!("{error:#}")));
     run.seen.into_inner()
 }
@@ -187,7 +206,9 @@ impl Run {
     async fn all(&self, rate: Option<&Rate>, stop: &CancellationToken) -> anyhow::Result<()> {
         self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
-        self.seen().blobs_all = view.cluster()?.blobs;
+        let cluster = view.cluster()?;
+        self.seen().blobs_all = cluster.blobs;
+        self.seen().bytes_all = cluster.blob_bytes;
         // A view is consistent, so a violation in it needs no second check.
         let until = stop.clone();
         let look = move || violations(&Until { tables: view.tables(), stop: until });

@@ -2,6 +2,7 @@
 
 mod cached;
 mod damage;
+mod signatures;
 
 use super::super::apply::UnknownFeatureLevel;
 use super::*;

@@ -1,12 +1,36 @@
-//! One type for each page. It is sent as JSON or shown as HTML. Sizes are in bytes.
+//! Lists and descriptions of images: one type for each page. It is sent as JSON, or shown as HTML or by `flotillactl`. Sizes are in
+//! bytes. Fields that the JSON lacks are only for the page.
 
 #![expect(missing_docs, reason = "docs/openapi.yaml describes the types and their fields")]
 
-use super::Order;
-use crate::clock;
-use flotilla_proto::wire::metadata::{Actor, ActorKind};
-use serde::{Serialize, Serializer};
+use crate::time;
+use crate::wire::metadata::{Actor, ActorKind};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::BTreeMap;
+
+/// Order of a list.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Order {
+    /// By the last push, newest first.
+    #[default]
+    Pushed,
+    /// By name, in byte order.
+    Name,
+}
+
+/// Position of a page in its list.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Place {
+    /// Number of items before the page.
+    pub before: usize,
+    /// Number of all items, as far as they were counted.
+    pub total: usize,
+    /// True if there may be more.
+    pub more: bool,
+    /// Cursor of the page before; empty if that is the first.
+    pub previous: Option<String>,
+}
 
 /// Unix milliseconds.
 #[derive(Clone, Copy, Debug)]
@@ -14,70 +38,27 @@ pub struct Time(pub u64);
 
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&clock::rfc3339(self.0))
+        serializer.serialize_str(&time::rfc3339(self.0))
     }
 }
 
-#[derive(Serialize)]
+impl<'de> Deserialize<'de> for Time {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        time::parse(&String::deserialize(deserializer)?).map(Self).ok_or_else(|| D::Error::custom("not a time"))
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Stamp {
     pub at: Time,
     pub by: Option<String>,
     /// True if `by` is a login name.
     #[serde(skip)]
-    is_user: bool,
-}
-
-/// An answer. Each must say where it has login names, because anonymous visitors do not see them.
-pub trait Answer: Serialize {
-    /// All its stamps.
-    fn stamps(&mut self) -> Vec<&mut Stamp>;
-
-    /// Replaces the login names by `a user`.
-    fn hide_users(&mut self) {
-        for stamp in self.stamps().into_iter().filter(|stamp| stamp.is_user) {
-            stamp.by = Some("a user".to_owned());
-        }
-    }
-}
-
-impl Answer for Repositories {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        self.repositories.iter_mut().map(|repository| &mut repository.pushed).collect()
-    }
-}
-
-impl Answer for Images {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        self.images.iter_mut().map(|image| &mut image.pushed).chain([&mut self.repository.pushed]).collect()
-    }
-}
-
-impl Answer for Trash {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        self.items.iter_mut().map(|item| &mut item.deleted).chain([&mut self.repository.pushed]).collect()
-    }
-}
-
-impl Answer for Image {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        vec![&mut self.pushed]
-    }
-}
-
-impl Answer for Holders {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        Vec::new()
-    }
-}
-
-impl Answer for Deletion {
-    fn stamps(&mut self) -> Vec<&mut Stamp> {
-        Vec::new()
-    }
+    pub is_user: bool,
 }
 
 impl Stamp {
-    pub(super) fn new(at_wall: u64, by: Option<Actor>) -> Self {
+    pub fn new(at_wall: u64, by: Option<Actor>) -> Self {
         let is_user = by.as_ref().is_some_and(|actor| actor.kind() == ActorKind::User && !actor.name.is_empty());
         let by = by.and_then(|actor| match actor.kind() {
             ActorKind::Unknown => None,
@@ -91,13 +72,13 @@ impl Stamp {
     }
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Named {
     pub digest: String,
     pub tag: Option<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Repositories {
     pub totals: Option<Totals>,
     pub folders: Vec<Folder>,
@@ -105,22 +86,24 @@ pub struct Repositories {
     pub repositories: Vec<Repository>,
     pub order: Order,
     pub next: Option<String>,
+    #[serde(skip)]
+    pub place: Option<Place>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Totals {
     pub repositories: u64,
     pub size: u64,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Folder {
     pub name: String,
     pub repositories: usize,
     pub more: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Repository {
     pub name: String,
     pub tags: u64,
@@ -129,33 +112,41 @@ pub struct Repository {
     pub pushed: Stamp,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Images {
     pub repository: Repository,
     pub images: Vec<Summary>,
+    /// Kind of the image with the tag `latest`.
+    #[serde(skip)]
+    pub latest: Option<String>,
     pub order: Order,
     pub next: Option<String>,
+    #[serde(skip)]
+    pub place: Option<Place>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Summary {
     pub tag: Option<String>,
     pub digest: String,
     pub same_as: Option<String>,
-    pub kind: &'static str,
+    pub kind: String,
     pub platforms: Vec<String>,
     pub size: Option<u64>,
+    pub attached: Vec<String>,
     pub pushed: Stamp,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trash {
     pub repository: Repository,
     pub items: Vec<Trashed>,
     pub next: Option<String>,
+    #[serde(skip)]
+    pub place: Option<Place>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Trashed {
     pub tag: Option<String>,
     pub digest: String,
@@ -163,20 +154,20 @@ pub struct Trashed {
     pub until: Time,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Holders {
     pub images: Vec<Holder>,
     pub more: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Holder {
     pub repository: String,
     pub image: Named,
     pub index: Option<Named>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Image {
     pub repository: String,
     pub tag: Option<String>,
@@ -193,24 +184,25 @@ pub struct Image {
     pub subject: Option<Named>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Platform {
     pub name: String,
     pub digest: String,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Content {
     pub digest: String,
-    pub kind: &'static str,
+    pub kind: String,
     pub artifact_type: String,
     pub size: u64,
     pub layers: Vec<Layer>,
     pub layer_count: usize,
+    pub config_digest: Option<String>,
     pub config: Option<Config>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Layer {
     pub digest: String,
     pub size: u64,
@@ -218,7 +210,7 @@ pub struct Layer {
     pub other_repositories: Option<u64>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Config {
     pub command: Vec<String>,
     pub user: String,
@@ -228,22 +220,26 @@ pub struct Config {
     pub labels: BTreeMap<String, String>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Attached {
-    pub kind: &'static str,
+    pub kind: String,
     pub artifact_type: String,
     pub digest: String,
+    pub sbom: Option<String>,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Deletion {
     pub images: Vec<Doomed>,
     pub freed: u64,
     pub freed_at: Option<Time>,
+    /// True if the tags of cosign go, too.
+    #[serde(skip)]
+    pub takes_signatures: bool,
     pub until: Time,
 }
 
-#[derive(Serialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Doomed {
     pub digest: String,
     pub selected_tags: Vec<String>,

@@ -1,16 +1,11 @@
 //! The server program: reads arguments and configuration, and runs a node. It can also be called by the name `registry`.
 
-use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
-use flotilla_client::flags;
+mod arguments;
+
+use arguments::{Command, Config};
 use flotilla_node::{command, config, container, dev, lifecycle::Lifecycle, node, raft, raft::Failure, telemetry};
 use flotilla_proto::admin::Collect;
-use std::{
-    io::Write as _,
-    os::unix::process::CommandExt as _,
-    path::{Path, PathBuf},
-    process::ExitCode,
-    time::Duration,
-};
+use std::{io::Write as _, os::unix::process::CommandExt as _, path::Path, process::ExitCode, time::Duration};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing::{info, warn};
 
@@ -28,131 +23,14 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(15);
 /// Time that the node has to end by itself after a hard stop.
 const HARD_STOP_MAX: Duration = Duration::from_secs(10);
 
-/// A highly available OCI registry.
-#[derive(Parser)]
-#[command(name = "flotilla", version, disable_version_flag = true, arg_required_else_help = true)]
-struct Arguments {
-    /// Print the version
-    #[arg(short = 'v', long, action = ArgAction::Version)]
-    version: Option<bool>,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Subcommand)]
-enum Command {
-    /// Run a node
-    Serve {
-        /// Configuration file [default: /etc/docker/registry/config.yml, /etc/distribution/config.yml]
-        config: Option<PathBuf>,
-    },
-    /// Delete data that no image needs, while the node keeps running
-    GarbageCollect {
-        /// Only print what would be deleted
-        #[arg(short, long)]
-        dry_run: bool,
-        /// Also delete untagged manifests
-        #[arg(short = 'm', long)]
-        delete_untagged: bool,
-        /// Print only errors
-        #[arg(short, long)]
-        quiet: bool,
-        /// Configuration file of the node [default: as for serve]
-        config: Option<PathBuf>,
-    },
-    /// Find damage in the data directory of a stopped node, and repair its log
-    Repair {
-        /// Remove the damaged part of the log; acknowledged changes in it are lost
-        #[arg(long)]
-        accept_loss: bool,
-        /// Configuration file of the node [default: as for serve]
-        config: Option<PathBuf>,
-    },
-    /// Make a new cluster of a stopped node, after most nodes were lost for good
-    Recover {
-        /// Recover the cluster; changes that neither this node nor the archive has are lost. Without it, only describe the node
-        #[arg(long)]
-        accept_loss: bool,
-        /// Replace a cluster that was recovered from another node; what was pushed to it is lost
-        #[arg(long, value_name = "CLUSTER")]
-        instead_of: Option<String>,
-        /// Continue with this disk although the archive has another history, or changes that cannot be read
-        #[arg(long)]
-        ignore_archive: bool,
-        /// Take the blob store although nodes of its owner still run
-        #[arg(long)]
-        force: bool,
-        /// Configuration file of the node [default: as for serve]
-        config: Option<PathBuf>,
-    },
-    /// Make a new cluster from the metadata in the blob store, in an empty data directory
-    ///
-    /// With --drill, exits with 0 if nothing is missing, 1 if something is, and 2 if the drill could not be completed.
-    Restore {
-        /// Moment to restore: a log index, or a UTC time like 2026-01-31T12:00:00Z [default: the last one]
-        #[arg(long, value_name = "TIME|INDEX")]
-        at: Option<String>,
-        /// Cluster to restore [default: the owner of the blob store]
-        #[arg(long, value_name = "ID")]
-        cluster: Option<String>,
-        /// Only print the moments that can be restored
-        #[arg(long, conflicts_with_all = ["at", "cluster", "drill"])]
-        list: bool,
-        /// Only restore in a temporary directory, and look for all blobs in the store; can be run beside the cluster
-        #[arg(long)]
-        drill: bool,
-        /// Also read all blobs and compare them with their digests
-        #[arg(long, requires = "drill")]
-        hash: bool,
-        /// Move the metadata in the data directory into a folder of it, and keep it there
-        #[arg(long, conflicts_with_all = ["list", "drill"])]
-        set_aside: bool,
-        /// Take the blob store although nodes of its owner still run; their last changes are lost
-        #[arg(long, conflicts_with_all = ["list", "drill"])]
-        force: bool,
-        /// Configuration file of the node [default: as for serve]
-        config: Option<PathBuf>,
-    },
-    /// Check a configuration and its files without running a node
-    #[command(subcommand)]
-    Config(Config),
-    /// Run a complete cluster on this machine, for trials and tests
-    Dev(dev::Options),
-    /// Exit with 0 if the node on this machine is ready, and else with 1
-    Ready {
-        /// Configuration file of the node [default: that of the running node]
-        config: Option<PathBuf>,
-    },
-}
-
-#[derive(Subcommand)]
-enum Config {
-    /// Print each setting that a node would use and where it comes from; if there are mistakes, print only these
-    Check {
-        /// Configuration file [default: as for serve]
-        config: Option<PathBuf>,
-    },
-}
-
-/// Parses the arguments. If the program is called as `registry`, help and version show that name.
-fn arguments() -> Arguments {
-    let called = std::env::args_os().next().map(PathBuf::from);
-    let commit = git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = "");
-    let mut command = Arguments::command().version(flags::version("", commit));
-    if called.as_deref().and_then(Path::file_name).is_some_and(|name| name == "registry") {
-        command = command.name("registry").bin_name("registry").version(flags::version("flotilla v", commit));
-    }
-    Arguments::from_arg_matches(&flags::parse(command)).unwrap_or_else(|error| error.exit())
-}
-
 fn main() -> ExitCode {
     // Before the arguments are parsed: they may be those of any other program.
     if std::env::args_os().nth(1).is_some_and(|word| word == "entrypoint") {
-        let program = Arguments::command();
+        let program = arguments::program();
         let commands: Vec<&str> = program.get_subcommands().map(clap::Command::get_name).collect();
         return failed(&container::enter(std::env::args_os().skip(2).collect(), &commands));
     }
-    let arguments = arguments();
+    let command = arguments::parse();
     raise_open_files();
     // With huge pages, sparsely used regions of the allocator and of thread stacks take physical memory completely. If this call
     // fails, the process only uses more memory.
@@ -164,7 +42,7 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error.into()),
     };
-    let code = match arguments.command {
+    let code = match command {
         Command::Serve { config } => serve(&runtime, config.as_deref()),
         Command::GarbageCollect { dry_run, delete_untagged, quiet, config } => {
             runtime.block_on(garbage_collect(config.as_deref(), Collect { dry_run, delete_untagged }, quiet))
@@ -227,7 +105,7 @@ fn print(page: &str) -> ExitCode {
     match std::io::stdout().write_all(page.as_bytes()) {
         Ok(()) => ExitCode::SUCCESS,
         // A reader like `head` has all that it wants.
-        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
+        Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => failed(&anyhow::Error::new(error).context("cannot write to standard output")),
     }
 }

@@ -1,0 +1,142 @@
+//! The commands `delete`, `trash` and `undelete`.
+
+use crate::{
+    Node,
+    output::{self, duration, line},
+    repository,
+};
+use anyhow::{Context, bail, ensure};
+use clap::Args;
+use flotilla_client::admin;
+use flotilla_proto::{
+    admin::{
+        Deleted,
+        ask::{self, DeleteImage, GetTrash, Inspect},
+    },
+    oci::{DigestPrefix, ImageName, Selector},
+};
+
+/// Delete a tag, or an image with all its tags; `undelete` restores it for gc.grace (a day)
+///
+/// With a tag, only this tag is deleted, and the image can still be pulled by its digest. With a digest or --image, the image is
+/// deleted with all its tags and signatures.
+#[derive(Args)]
+#[command(after_help = "flotillactl delete team/app:v1\n\
+    flotillactl delete --image team/app:v1\n\
+    flotillactl delete team/app@sha256:75de3463cef1")]
+pub(crate) struct Delete {
+    /// REPOSITORY:TAG or REPOSITORY@DIGEST
+    #[arg(value_name = "IMAGE")]
+    what: String,
+    /// Delete the image that the tag points to, with all its tags
+    #[arg(long)]
+    image: bool,
+}
+
+/// List the deleted images and tags of a repository that can be restored
+#[derive(Args)]
+#[command(after_help = "flotillactl trash team/app")]
+pub(crate) struct Trash {
+    /// Name of the repository
+    repository: String,
+}
+
+/// Restore an image or tag that was deleted less than gc.grace (a day) ago
+///
+/// A tag brings its image back, and an image all tags and signatures that were deleted with it.
+#[derive(Args)]
+#[command(after_help = "flotillactl undelete team/app:v1\nflotillactl undelete team/app@sha256:75de3463cef1")]
+pub(crate) struct Undelete {
+    /// REPOSITORY:TAG or REPOSITORY@DIGEST
+    #[arg(value_name = "IMAGE")]
+    what: String,
+}
+
+/// Parses the name of an image that is to be changed. It has no default tag.
+fn exact(text: &str) -> anyhow::Result<ImageName> {
+    let image = text.parse().with_context(|| format!("{text:?} is not a valid image"))?;
+    ensure!(
+        ImageName::without_host(text).contains([':', '@']),
+        "write REPOSITORY:TAG or REPOSITORY@DIGEST, like {image}"
+    );
+    Ok(image)
+}
+
+pub(crate) async fn delete(node: &Node, Delete { what, image }: Delete) -> anyhow::Result<()> {
+    let (name, asked) = (exact(&what)?, node.open()?);
+    let found = asked.ask(Inspect { image: name.to_string(), platform: None }).await?;
+    let (repository, tag) = (found.repository, found.tag.filter(|_| !image));
+    let reference = tag.clone().unwrap_or_else(|| found.digest.clone());
+    asked.ask(DeleteImage { repository: repository.clone(), reference }).await?;
+    let whole = format!("{repository}@{}", output::short(&found.digest));
+    let others: Vec<_> = found.tags.into_iter().filter(|other| Some(other) != tag.as_ref()).collect();
+    let more = if found.tag_count > others.len() as u64 + u64::from(tag.is_some()) { " and more" } else { "" };
+    let others = Some(others.join(", ") + more).filter(|others| !others.is_empty());
+    let text = match (&tag, others) {
+        (Some(_), Some(others)) => format!("the tag {name} is deleted; its image stays, with the tags {others}"),
+        (Some(_), None) => {
+            format!("the tag {name} is deleted; its image stays without a tag, until `flotillactl delete {whole}`")
+        }
+        (None, Some(tags)) => format!("the image {whole} is deleted, with the tags {tags}"),
+        (None, None) => format!("the image {whole} is deleted"),
+    };
+    let deleted = serde_json::json!({ "repository": repository, "tag": tag, "digest": found.digest });
+    node.show(&deleted, |_| output::page(&format!("{text}\nto restore it: flotillactl undelete {name}")))
+}
+
+pub(crate) async fn trash(node: &Node, Trash { repository }: Trash) -> anyhow::Result<()> {
+    let repository = repository::name(&repository)?.to_string();
+    let deleted = node.open()?.ask(GetTrash { repository: repository.clone() }).await?;
+    node.show(&deleted, |deleted| list(&repository, deleted))
+}
+
+/// Prints everything that can be undeleted, in the notation that `undelete` accepts.
+fn list(repository: &str, deleted: &Deleted) -> anyhow::Result<()> {
+    let left = |ms: u64| match ms {
+        0 => "while garbage collection is not on".to_owned(),
+        ms => format!("for {}", duration(ms)),
+    };
+    for manifest in &deleted.manifests {
+        let tags = match manifest.trash.tags.is_empty() {
+            true => String::new(),
+            false => format!(", with tags {}", manifest.trash.tags.join(", ")),
+        };
+        line(&format!("{repository}@{}  {}{tags}", manifest.digest, left(manifest.trash.left_ms)))?;
+    }
+    for tag in &deleted.tags {
+        line(&format!("{repository}:{}  {}, to {}", tag.tag, left(tag.left_ms), tag.digest))?;
+    }
+    match deleted.more {
+        true => line("the list is incomplete"),
+        false if deleted.manifests.is_empty() && deleted.tags.is_empty() => line("nothing can be undeleted"),
+        false => Ok(()),
+    }
+}
+
+pub(crate) async fn undelete(node: &Node, Undelete { what }: Undelete) -> anyhow::Result<()> {
+    let (name, asked) = (exact(&what)?, node.open()?);
+    let repository = name.repository.to_string();
+    let reference = match &name.selector {
+        Selector::Tag(tag) => tag.to_string(),
+        Selector::Digest(prefix) => whole(&asked, &repository, prefix).await?,
+    };
+    let undeleted = asked.ask(ask::Undelete { repository, reference }).await?;
+    node.show(&undeleted, |undeleted| {
+        let tags = undeleted.tags;
+        line(&format!("{name} is restored; {tags} {} to it", if tags == 1 { "tag points" } else { "tags point" }))
+    })
+}
+
+/// The digest of the deleted image that begins with `prefix`.
+async fn whole(node: &admin::Node, repository: &str, prefix: &DigestPrefix) -> anyhow::Result<String> {
+    if let Some(digest) = prefix.whole() {
+        return Ok(digest.to_string());
+    }
+    let Deleted { mut manifests, more, .. } = node.ask(GetTrash { repository: repository.to_owned() }).await?;
+    manifests.retain(|deleted| deleted.digest.parse().is_ok_and(|digest| prefix.matches(&digest)));
+    match manifests.as_slice() {
+        [only] => Ok(only.digest.clone()),
+        [] if !more => bail!("no deleted image begins with {prefix}; `flotillactl trash {repository}` shows them"),
+        _ => bail!("{prefix} may mean several deleted images: write the whole digest"),
+    }
+}

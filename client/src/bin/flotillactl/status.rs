@@ -1,0 +1,110 @@
+//! The command `status`.
+
+use crate::{
+    Node,
+    output::{self, count, duration, line, lines, size},
+};
+use clap::Args;
+use flotilla_proto::admin::{Member, Status, ask::GetStatus};
+use std::process::ExitCode;
+
+/// Show the state of a node and its cluster
+#[derive(Args)]
+#[command(after_help = "flotillactl status\n\
+    flotillactl status --check --data /srv/flotilla\n\
+    flotillactl status --address node-1.example:5100 --ca ca.pem --cert ann.pem --key ann.key")]
+pub(crate) struct Arguments {
+    /// Also show a hash of the node's whole state; it is equal on all nodes at the same log index
+    #[arg(long)]
+    hash: bool,
+    /// Exit with 1 if there is a problem
+    #[arg(long)]
+    check: bool,
+}
+
+pub(crate) async fn run(node: &Node, Arguments { hash, check }: Arguments) -> anyhow::Result<ExitCode> {
+    let answer = node.open()?.ask(GetStatus { hash }).await?;
+    node.show(&answer, status)?;
+    Ok(if check && answer.problem.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+}
+
+/// Prints a status: first the most important problem, then the node, and the members as a table.
+fn status(status: &Status) -> anyhow::Result<()> {
+    match &status.problem {
+        Some(problem) => line(&format!("problem: {problem}"))?,
+        None if status.feature_level > 0 => line("healthy")?,
+        // An older version, which does not look for problems.
+        None => {}
+    }
+    lines("note: ", &status.notes)?;
+    let leader = status.leader.map_or_else(|| "unknown".to_owned(), |id| format!("node {id}"));
+    let id = status.node_id.map_or_else(|| "without ID".to_owned(), |id| id.to_string());
+    let cluster = status.cluster_id.as_deref().unwrap_or("none yet");
+    line(&format!("node {id} ({}) · {} · {}", status.name, status.role, status.readiness))?;
+    line(&format!(
+        "cluster {cluster} · leader {leader} · term {} · feature level {}",
+        status.term, status.feature_level
+    ))?;
+    line(&format!(
+        "log: last {} · committed {} · applied {} · purged {}",
+        status.last_log, status.committed, status.applied_index, status.purged
+    ))?;
+    line(&format!(
+        "{} · {}, {} · {} · version {}",
+        count(status.repositories, "repository"),
+        count(status.blobs, "blob"),
+        size(status.blob_bytes),
+        count(status.sessions, "open upload"),
+        status.version
+    ))?;
+    let me = status.members.iter().find(|member| Some(member.id) == status.node_id);
+    if let Some(expiry) = me.and_then(|member| member.certificate_expiry) {
+        line(&format!("certificate: {}", expires(expiry)))?;
+    }
+    if let Some(hash) = &status.state_hash {
+        line(&format!("state at {}: sha256:{}", hash.index, hash.sha256))?;
+    }
+    line("")?;
+    members(&status.members)
+}
+
+/// Prints the members of the cluster as a table.
+pub(crate) fn members(members: &[Member]) -> anyhow::Result<()> {
+    let row = |[id, role, address, answered, lag, version, level, free, certificate]: [&str; 9]| {
+        let node = format!("{id:>8}  {role:<9}  {address:<24}  {answered:<14}  {lag:>6}");
+        line(format!("{node}  {version:<7}  {level:>5}  {free:>4}  {certificate}").trim_end())
+    };
+    let certificate = if members.iter().any(|member| member.certificate_expiry.is_some()) { "CERTIFICATE" } else { "" };
+    row(["ID", "ROLE", "ADDRESS", "ANSWERED", "LAG", "VERSION", "LEVEL", "FREE", certificate])?;
+    for member in members {
+        let seat = if member.voter { "voter" } else { "learner" };
+        let answered = match member.silent_ms {
+            None => "-".to_owned(),
+            Some(..2_000) => "now".to_owned(),
+            Some(silent) => format!("{} ago", duration(silent)),
+        };
+        let lag = member.lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string());
+        let free = member.disk_free.zip(member.disk_size);
+        let free = free.map_or_else(|| "-".to_owned(), |(free, size)| format!("{}%", free / (size / 100).max(1)));
+        row([
+            &member.id.to_string(),
+            member.role.as_deref().unwrap_or(seat),
+            &member.address,
+            &answered,
+            &lag,
+            member.version.as_deref().unwrap_or("-"),
+            &member.feature_level.map_or_else(|| "-".to_owned(), |level| level.to_string()),
+            &free,
+            &member.certificate_expiry.map(expires).unwrap_or_default(),
+        ])?;
+    }
+    Ok(())
+}
+
+/// Formats the expiry of a certificate, which is given in Unix seconds.
+fn expires(expiry: u64) -> String {
+    match expiry.checked_sub(output::now() / 1_000) {
+        Some(left) => format!("expires in {} days", left / 86_400),
+        None => "has expired".to_owned(),
+    }
+}

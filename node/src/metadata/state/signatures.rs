@@ -1,0 +1,53 @@
+//! Signatures and attestations that cosign attaches to an image by a tag (`oci::cosign`). From [`SIGNATURES_LEVEL`] on, they follow
+//! their image as referrers do. When it is removed, the tags go to the trash, and their manifests are `lost` (`roots`). When it
+//! is undeleted or pushed again within the grace period, they return. A tag that was deleted by itself stays deleted.
+
+use super::apply::Machine;
+use super::keys::{Table, key};
+use super::tables::TablesError;
+use super::trash::GoesWith;
+use flotilla_proto::metadata::SIGNATURES_LEVEL;
+use flotilla_proto::oci::{Digest, Tag, cosign};
+use flotilla_proto::wire::metadata as wire;
+
+impl Machine<'_> {
+    fn signature_tags(&self, repository: &wire::Repository, image: &[u8]) -> Vec<Tag> {
+        if self.cluster.feature_level < SIGNATURES_LEVEL || repository.draining {
+            return Vec::new();
+        }
+        Digest::from_bytes(image).iter().flat_map(cosign::tags).map(|(tag, _)| tag).collect()
+    }
+
+    /// Deletes the tags that belong to a removed image.
+    pub(super) fn remove_signatures(
+        &mut self,
+        repository: &mut wire::Repository,
+        image: &[u8],
+    ) -> Result<(), TablesError> {
+        for name in self.signature_tags(repository, image) {
+            if let Some(tag) = self.tag(&repository.id, name.as_str())? {
+                self.remove_tag(repository, name.as_str(), &tag, GoesWith::Subject)?;
+                self.lose(&repository.id, &tag.digest)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Restores the tags that were deleted with an image, except those that exist again.
+    pub(super) fn restore_signatures(
+        &mut self,
+        repository: &mut wire::Repository,
+        image: &[u8],
+    ) -> Result<(), TablesError> {
+        for name in self.signature_tags(repository, image) {
+            let record = key(Table::TrashTag, &[&repository.id, name.as_str().as_bytes()]);
+            let trashed = self.get::<wire::TrashedTag>(&record)?;
+            if let Some(trashed) = trashed.filter(|trashed| trashed.with_subject && self.can_return(trashed.until_mono))
+                && self.tag(&repository.id, name.as_str())?.is_none()
+            {
+                self.return_tag(repository, name.as_str().as_bytes(), &trashed)?;
+            }
+        }
+        Ok(())
+    }
+}

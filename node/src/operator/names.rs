@@ -1,0 +1,81 @@
+//! Repositories and images that operators name, and refusals that say what to try.
+
+use crate::metadata::{View, query::RepositoryId};
+use anyhow::{Result, bail};
+use flotilla_proto::{
+    admin::Refused,
+    oci::{Digest, DigestPrefix, ImageName, RepositoryName, Selector},
+};
+use std::{collections::BTreeSet, fmt::Display, str::FromStr};
+
+/// Number of repositories in which the beginning of a digest is completed.
+const SEARCHED_MAX: usize = 100;
+
+/// Parses a text that should be `what`.
+pub(super) fn parse<T: FromStr<Err: Display>>(text: &str, what: &str) -> Result<T> {
+    Ok(text.parse().map_err(|error| Refused(format!("{text:?} is not a valid {what}: {error}")))?)
+}
+
+pub(super) fn repository_name(name: &str) -> Result<RepositoryName> {
+    parse(name, "repository name")
+}
+
+/// The id of a repository that must exist.
+pub(super) fn repository(view: &View, name: &RepositoryName) -> Result<RepositoryId> {
+    if let Some(found) = view.repository(name)? {
+        return Ok(found.id);
+    }
+    // A host is not dropped by itself: `ghcr.io/org/app` must never delete `org/app`.
+    let shorter = name.as_str().split_once('/').and_then(|(_, rest)| rest.parse::<RepositoryName>().ok());
+    let advice = match shorter {
+        Some(shorter) if view.repository(&shorter)?.is_some() => format!("did you mean {shorter}?"),
+        _ => "`flotillactl repository list` shows all".to_owned(),
+    };
+    bail!(Refused(format!("there is no repository {name}; {advice}")))
+}
+
+/// The digest of an image that must exist.
+pub(super) fn image(view: &View, image: &ImageName) -> Result<Digest> {
+    let (name, id) = (&image.repository, repository(view, &image.repository)?);
+    let (found, is_deleted) = match &image.selector {
+        Selector::Tag(tag) => (view.tag(id, tag)?.map(|tagged| tagged.digest), view.deleted_tag(id, tag)?.is_some()),
+        Selector::Digest(prefix) => {
+            (only(prefix, view.manifests_like(id, prefix)?)?, !view.deleted_like(id, prefix)?.is_empty())
+        }
+    };
+    match found {
+        Some(digest) => Ok(digest),
+        None if is_deleted => bail!(Refused(format!("{image} is deleted; `flotillactl undelete {image}` restores it"))),
+        None => bail!(Refused(format!("there is no image {image}; `flotillactl tags {name}` shows the tags"))),
+    }
+}
+
+/// Like [`image`], but the digest may also be that of a blob or of a deleted image.
+pub(super) fn content(view: &View, name: &ImageName) -> Result<Digest> {
+    let id = repository(view, &name.repository)?;
+    let found = match &name.selector {
+        Selector::Tag(tag) if view.tag(id, tag)?.is_none() => view.deleted_tag(id, tag)?,
+        Selector::Tag(_) => None,
+        Selector::Digest(prefix) => {
+            only(prefix, [view.digests_like(id, prefix)?, view.deleted_like(id, prefix)?].concat())?
+        }
+    };
+    found.map_or_else(|| image(view, name), Ok)
+}
+
+/// The manifest or blob of any repository whose digest begins like this.
+pub(super) fn anywhere(view: &View, prefix: &DigestPrefix) -> Result<Option<Digest>> {
+    let mut found = Vec::new();
+    for name in view.repositories_with(prefix, SEARCHED_MAX, &|_| true)? {
+        found.extend(view.digests_like(repository(view, &name)?, prefix)?);
+    }
+    only(prefix, found)
+}
+
+fn only(prefix: &DigestPrefix, found: Vec<Digest>) -> Result<Option<Digest>> {
+    let mut found = BTreeSet::from_iter(found);
+    if found.len() > 1 {
+        bail!(Refused(format!("several digests begin with {prefix}: write more of its digits")));
+    }
+    Ok(found.pop_first())
+}

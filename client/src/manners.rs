@@ -45,10 +45,11 @@ pub fn parse(program: Command) -> ArgMatches {
 /// Adds the shared commands and flags to a program.
 pub fn complete(program: Command) -> Command {
     let name = program.get_name().to_owned();
-    let version = Arg::new("version").long("version").short('V').short_alias('v').action(ArgAction::Version);
+    let version = Arg::new("version").long("version").short('V').action(ArgAction::Version);
+    let as_registry = Arg::new("v").short('v').action(ArgAction::Version).help("The same as --version");
     let shell = Arg::new("shell").value_name("SHELL").required(true).value_parser(value_parser!(Shell));
     let dir = Arg::new("dir").value_name("DIR").required(true).value_parser(value_parser!(PathBuf));
-    program.disable_version_flag(true).arg(version.help("Print the version")).subcommands([
+    program.disable_version_flag(true).args([version.help("Print the version"), as_registry]).subcommands([
         Command::new("completions")
             .about("Print the script with which a shell completes the commands")
             .arg(shell.help("Your shell"))

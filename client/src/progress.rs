@@ -66,15 +66,16 @@ impl Progress {
         let template = if total > 0 { "{prefix} [{wide_bar}] {msg}" } else { "{spinner} {prefix} {msg}" };
         let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
         bar.set_style(style.progress_chars("=> ").tick_chars(r"-\|/ "));
+        if bar.prefix() != step {
+            bar.set_message("");
+            bar.set_prefix(step);
+            bar.enable_steady_tick(TICK);
+        }
         bar.update(|state| {
             state.set_len(total);
             state.set_pos(position);
         });
         bar.set_message(text);
-        if bar.prefix() != step {
-            bar.set_prefix(step);
-            bar.enable_steady_tick(TICK);
-        }
     }
 
     /// Reports the state of a verification.

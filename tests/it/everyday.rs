@@ -88,6 +88,7 @@ async fn beside_dev_an_image_is_listed_explained_deleted_and_put_back() {
     shell.expect(&format!("flotillactl why {short}"), 0, &["held by tag v1"]).await;
     shell.expect("flotillactl inspect team/app", 1, &["there is no image team/app:latest"]).await;
     shell.expect("flotillactl delete other.example/team/app:v1", 1, &["did you mean team/app?"]).await;
+    shell.expect(&format!("flotillactl delete team/app:other@{digest}"), 1, &["a tag and a digest"]).await;
     shell.expect("flotillactl delete team/app", 1, &["write REPOSITORY:TAG"]).await;
 
     shell.expect(&format!("flotillactl delete {image}"), 0, &["flotillactl undelete team/app:v1"]).await;
@@ -97,6 +98,7 @@ async fn beside_dev_an_image_is_listed_explained_deleted_and_put_back() {
     shell.expect("flotillactl inspect team/app:v1", 1, &["is deleted"]).await;
     shell.expect(&format!("flotillactl delete team/app@{short}"), 0, &["is deleted"]).await;
     assert_eq!(status(&digest).await, 404);
+    shell.expect(&format!("flotillactl why {short}"), 0, &["in the trash"]).await;
     shell.expect("flotillactl trash team/app", 0, &["team/app:v1", &digest, "for 24 hours"]).await;
     shell.expect("flotillactl undelete team/app:v1", 0, &["1 tag points to it"]).await;
     shell.expect("flotillactl delete --image team/app:v1", 0, &["with the tags v1"]).await;

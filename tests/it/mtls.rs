@@ -129,7 +129,10 @@ async fn operators_with_a_certificate_are_answered_at_the_cluster_port_and_other
     let near = node.operate(&["gc", "status"], Duration::from_secs(30)).await.unwrap();
     assert!(String::from_utf8_lossy(&near.stdout).starts_with("garbage collection is paused: from afar\n"), "{near:?}");
     let (code, _, err) = operate(address, dir.path(), &["gc", "run"]).await;
-    assert!(code == Some(1) && err.contains("409") && err.contains("from afar"), "{err}");
+    assert!(
+        code == Some(1) && err.starts_with("flotillactl: garbage collection is paused") && err.contains("from afar"),
+        "{err}"
+    );
     let (code, out, err) = operate(address, dir.path(), &["verify", "--hash"]).await;
     assert!(code == Some(0) && out.contains("0 differences"), "{out}{err}");
 

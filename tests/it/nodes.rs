@@ -49,7 +49,10 @@ async fn operators_change_the_members_through_any_node() {
 
     let spare_text = spare_id.to_string();
     let (code, _, err) = ask(asked, &["node", "promote", &spare_text]).await;
-    assert!(code == Some(1) && err.contains("409"), "no voter is silent and no seat is free: {err}");
+    assert!(
+        code == Some(1) && err.starts_with("flotillactl: all 3 voters answer"),
+        "no voter is silent and no seat is free: {err}"
+    );
     let (code, _, err) = ask(asked, &["node", "remove", "nobody"]).await;
     assert!(code == Some(1) && err.contains("no member is named \"nobody\""), "{err}");
     let (code, _, err) = ask(asked, &["node", "replace", &spare_text, &old.cluster]).await;

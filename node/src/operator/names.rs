@@ -56,9 +56,7 @@ pub(super) fn content(view: &View, name: &ImageName) -> Result<Digest> {
     let found = match &name.selector {
         Selector::Tag(tag) if view.tag(id, tag)?.is_none() => view.deleted_tag(id, tag)?,
         Selector::Tag(_) => None,
-        Selector::Digest(prefix) => {
-            only(prefix, [view.digests_like(id, prefix)?, view.deleted_like(id, prefix)?].concat())?
-        }
+        Selector::Digest(prefix) => only(prefix, view.digests_like(id, prefix)?)?,
     };
     found.map_or_else(|| image(view, name), Ok)
 }

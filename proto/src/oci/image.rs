@@ -92,8 +92,9 @@ pub enum ImageError {
 }
 
 impl ImageName {
-    /// Drops `host:port/` from the beginning of a name.
+    /// Drops `docker://` and `host:port/` from the beginning of a name.
     pub fn without_host(text: &str) -> &str {
+        let text = text.strip_prefix("docker://").unwrap_or(text);
         let is_host = |host: &str| host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
         text.split_once('/').filter(|(host, _)| is_host(host)).map_or(text, |(_, rest)| rest)
     }
@@ -131,7 +132,7 @@ mod tests {
             ("app", "app:latest"),
             ("team/app:V1", "team/app:V1"),
             ("127.0.0.1:5000/team/app:5000", "team/app:5000"),
-            ("[::1]:5000/app", "app:latest"),
+            ("docker://[::1]:5000/app", "app:latest"),
             ("ghcr.io/org/app", "ghcr.io/org/app:latest"),
             ("app:v1@sha256:0123456", "app@sha256:0123456"),
             ("app@0123456789ab", "app@0123456789ab"),

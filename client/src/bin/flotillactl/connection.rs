@@ -210,6 +210,7 @@ pub(crate) fn explain(error: &admin::Error) -> Option<String> {
                  of cluster.advertise, not the one for docker, and the node needs cluster.tls"
             ))
         }
+        admin::Error::Refused { status: 503, .. } => Some(format!("{error}; `flotillactl status` shows problems")),
         _ => None,
     }
 }

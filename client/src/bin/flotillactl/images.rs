@@ -59,6 +59,8 @@ fn exact(text: &str) -> anyhow::Result<ImageName> {
         ImageName::without_host(text).contains([':', '@']),
         "write REPOSITORY:TAG or REPOSITORY@DIGEST, like {image}"
     );
+    let tagged = ImageName::without_host(text).split_once('@').is_some_and(|(name, _)| name.contains(':'));
+    ensure!(!tagged, "{text} has a tag and a digest: write only the tag, or {image} for the image with all its tags");
     Ok(image)
 }
 

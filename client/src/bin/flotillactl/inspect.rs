@@ -71,7 +71,7 @@ fn print(image: &Image) -> anyhow::Result<()> {
     )?;
     let platforms = image.platforms.iter().map(|platform| {
         let is_shown = image.platforms.len() > 1 && shown.is_some_and(|shown| shown.digest == platform.digest);
-        format!("{}{}", platform.name, if is_shown { " (shown below)" } else { "" })
+        format!("{} {}{}", short(&platform.digest), platform.name, if is_shown { " (shown below)" } else { "" })
     });
     field("platforms", platforms)?;
     field("part of", image.indexes.iter().map(named))?;
@@ -85,7 +85,10 @@ fn print(image: &Image) -> anyhow::Result<()> {
 }
 
 fn content(content: &Content) -> anyhow::Result<()> {
-    field("size", [format!("{} in {}", size(content.size), count(content.layer_count as u64, "layer"))])?;
+    field(
+        "size",
+        [format!("{}, for the configuration and {}", size(content.size), count(content.layer_count as u64, "layer"))],
+    )?;
     if let Some(config) = &content.config {
         field("command", [command_line(&config.command)])?;
         field("user", [config.user.clone()])?;

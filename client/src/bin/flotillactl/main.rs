@@ -54,7 +54,6 @@ enum Command {
     /// List and delete repositories
     #[command(subcommand, aliases = ["repositories", "repo", "repos"])]
     Repository(repository::Repository),
-    #[command(alias = "images")]
     Tags(lists::Tags),
     Inspect(inspect::Arguments),
     Why(why::Arguments),

@@ -35,7 +35,8 @@ pub(crate) enum Repository {
     },
     /// Delete a repository with all its content; this cannot be undone
     ///
-    /// On a terminal, it asks first.
+    /// Its trash goes with it, also while garbage collection is paused. On a terminal, it asks first. In a script or after a pipe, it
+    /// deletes without asking.
     #[command(
         after_help = "flotillactl repository delete --dry-run team/old\nflotillactl repository delete --yes team/old"
     )]
@@ -45,7 +46,7 @@ pub(crate) enum Repository {
         /// Only show what would be deleted
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask
+        /// Do not ask on a terminal
         #[arg(long, short)]
         yes: bool,
     },
@@ -92,7 +93,7 @@ async fn delete(node: &Node, name: String, dry_run: bool, yes: bool) -> anyhow::
 
 fn describe(found: &browse::Repository) -> String {
     let (tags, pushed) = (count(found.tags, "tag"), output::ago(found.pushed.at.0));
-    format!("{} ({tags}, {}, last push {pushed})", found.name, size(found.size))
+    format!("{} ({tags}, {}, last push {pushed}) with its trash", found.name, size(found.size))
 }
 
 /// Asks a question on the terminal. Everything but yes means no.

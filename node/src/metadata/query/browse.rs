@@ -127,9 +127,9 @@ impl View {
         self.like(&[Table::Trash], repository, prefix)
     }
 
-    /// Some of the manifests and blobs whose digests begin like this.
+    /// Some of the manifests, deleted manifests and blobs whose digests begin like this.
     pub fn digests_like(&self, repository: RepositoryId, prefix: &DigestPrefix) -> Result<Vec<Digest>, Error> {
-        self.like(&[Table::Manifest, Table::Link], repository, prefix)
+        self.like(&[Table::Manifest, Table::Trash, Table::Link], repository, prefix)
     }
 
     fn like(&self, tables: &[Table], repository: RepositoryId, prefix: &DigestPrefix) -> Result<Vec<Digest>, Error> {
@@ -148,7 +148,7 @@ impl View {
         Ok(found)
     }
 
-    /// At most `limit` repositories that are `wanted` and have a manifest or a blob with such a digest, sorted by name.
+    /// At most `limit` repositories that are `wanted` and have one of [`View::digests_like`], sorted by name.
     pub fn repositories_with(
         &self,
         prefix: &DigestPrefix,

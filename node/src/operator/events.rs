@@ -60,7 +60,7 @@ fn cursor(view: &View, since: &str) -> anyhow::Result<u64> {
         return Ok(cursor);
     }
     let Some(time) = time::moment(since, clock::wall_ms()) else {
-        bail!(Refused(format!("{since:?} is not a time: write a cursor, {}", time::MOMENTS)));
+        bail!(Refused(format!("{since:?} is neither a cursor nor a time: write {}", time::MOMENTS)));
     };
     let (cursor, state) = (view.cursor_at(time)?, view.event_state()?.unwrap_or_default());
     let limits = state.settings.unwrap_or_default();

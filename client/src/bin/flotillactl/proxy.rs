@@ -54,5 +54,5 @@ fn status(status: &CacheStatus) -> anyhow::Result<()> {
 }
 
 fn purged(Purged { repositories, bytes }: &Purged) -> anyhow::Result<()> {
-    output::line(&format!("removed from the cache: {} with {}", count(*repositories, "repository"), size(*bytes)))
+    output::line(&format!("{} with {} removed from the cache", count(*repositories, "repository"), size(*bytes)))
 }

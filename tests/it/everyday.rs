@@ -46,6 +46,11 @@ impl Shell {
         (ended.status.code().unwrap(), String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned())
     }
 
+    /// Like [`Shell::run`], with a pipe as standard output whose reader has already ended.
+    async fn run_unread(&self, line: &str) -> (i32, String) {
+        self.run(&format!("exec 3> >(true); wait $!; {line} >&3")).await
+    }
+
     /// Runs a command line that must end with `code` and print all `parts`.
     async fn expect(&self, line: &str, code: i32, parts: &[&str]) -> String {
         let (ended, text) = self.run(line).await;
@@ -179,7 +184,7 @@ async fn both_programs_have_manners() {
         let line = format!("source <({program} completions bash); {complete}; echo ${{COMPREPLY[*]}}");
         assert_eq!(shell.run(&line).await, (0, format!("{meant}\n")));
         shell.expect(&format!("{program} man pages && cat pages/{program}-{meant}.1"), 0, &[".TH", "Examples"]).await;
-        assert_eq!(shell.run(&format!("{program} completions zsh | true")).await, (0, String::new()));
+        assert_eq!(shell.run_unread(&format!("{program} completions zsh")).await, (0, String::new()));
     }
 }
 
@@ -197,7 +202,7 @@ async fn long_lists_are_whole_and_a_repository_is_deleted_only_after_a_yes() {
     assert_eq!(shell.run("flotillactl tags big | wc -l").await, (0, "202\n".to_owned()));
     assert_eq!(shell.run("flotillactl tags big none --json").await, (0, "[]\n".to_owned()));
     for command in ["tags big", "status", "verify"] {
-        assert_eq!(shell.run(&format!("flotillactl {command} | true")).await, (0, String::new()));
+        assert_eq!(shell.run_unread(&format!("flotillactl {command}")).await, (0, String::new()));
     }
 
     shell.expect("flotillactl repository delete --dry-run big", 0, &["big (201 tags", "would be deleted"]).await;

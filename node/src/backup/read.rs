@@ -276,13 +276,8 @@ impl Snapshot {
     }
 
     /// Header, frames and footer, as nodes send them to each other. Only the objects are checked here; `raft::storage::snapshot::Staging`
-    /// checks the content. Ends after the first error.
-    pub fn chunks(&self) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
-        self.chunks_shown(Progress::default())
-    }
-
-    /// Like [`Snapshot::chunks`], and reports each part that it begins.
-    pub fn chunks_shown(&self, progress: Progress) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
+    /// checks the content. Ends after the first error. Reports each part that it begins to `progress`.
+    pub fn chunks(&self, progress: Progress) -> BoxStream<'static, Result<wire::SnapshotChunk, Error>> {
         let Self { store, name, parts, last } = self.clone();
         let read = move |number: u32| {
             progress.set("loading the snapshot", Done::Items(number.into(), u64::from(last) + 1, "part"));

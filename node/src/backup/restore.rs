@@ -190,7 +190,7 @@ async fn load(dir: &Path, snapshot: &Snapshot, progress: &Progress) -> anyhow::R
         state.position()?;
         anyhow::Ok(state)
     });
-    let (mut chunks, mut failure) = (snapshot.chunks_shown(progress.clone()), None);
+    let (mut chunks, mut failure) = (snapshot.chunks(progress.clone()), None);
     while let Some(chunk) = chunks.next().await {
         match chunk {
             Ok(chunk) => {

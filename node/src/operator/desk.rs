@@ -260,7 +260,12 @@ impl Desk {
     /// Restores a deleted tag with its manifest, or a deleted manifest with its tags.
     pub async fn undelete(&self, repository: &str, reference: &str) -> anyhow::Result<Undeleted> {
         let reference: Reference = names::parse(reference, "tag or digest")?;
-        let tags = self.registry.restore_whole(&self.grant(repository).await?, &reference).await.map_err(refusal)?;
+        let grant = self.grant(repository).await?;
+        let tags = match self.registry.undelete(&grant, &reference.clone().into()).await.map_err(refusal)? {
+            Some(tags) => tags,
+            // A manifest that was pushed again may still have tags in the trash. Otherwise this says why nothing is restored.
+            None => self.registry.restore(&grant, &reference).await.map_err(refusal)?,
+        };
         info!(tags, "an operator undeleted {reference} of {repository}");
         Ok(Undeleted { tags })
     }

@@ -23,6 +23,12 @@ pub struct Selected {
     expected: Option<Digest>,
 }
 
+impl From<Reference> for Selected {
+    fn from(reference: Reference) -> Self {
+        Self { reference, expected: None }
+    }
+}
+
 impl FromStr for Selected {
     type Err = ReferenceError;
 
@@ -51,33 +57,20 @@ impl Registry {
     }
 
     /// Puts a deleted tag or manifest back. A tag brings its manifest with it, and a manifest the tags that were deleted with it.
-    /// So it is no error if it is back already.
-    pub async fn undelete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<(), Error> {
-        let name = grant.repository();
+    /// So it is no error if it is back already: then the result is `None`, and else the number of restored tags.
+    pub async fn undelete(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<Option<u64>, Error> {
+        let (name, mut tags) = (grant.repository(), None);
         // At most the manifest, and then the tag.
         for _ in 0..2 {
             let Some(next) = next_to_undelete(&self.view().await?, name, selected)? else { break };
-            self.restore(grant, &next).await?;
-        }
-        Ok(())
-    }
-
-    /// Like [`Registry::undelete`], but fails if there is nothing to restore. Returns the number of restored tags.
-    pub async fn restore_whole(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
-        let (name, selected) = (grant.repository(), Selected { reference: reference.clone(), expected: None });
-        let first = next_to_undelete(&self.view().await?, name, &selected)?.unwrap_or_else(|| reference.clone());
-        let mut tags = self.restore(grant, &first).await?;
-        if first != *reference
-            && let Some(tag) = next_to_undelete(&self.view().await?, name, &selected)?
-        {
-            tags += self.restore(grant, &tag).await?;
+            tags = Some(tags.unwrap_or(0) + self.restore(grant, &next).await?);
         }
         Ok(tags)
     }
 
     /// Restores a deleted tag, or a deleted manifest with its tags, except for tags that exist again. Returns the number of restored
     /// tags.
-    async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
+    pub async fn restore(&self, grant: &Grant<Delete>, reference: &Reference) -> Result<u64, Error> {
         let name = grant.repository();
         let too_late = || format!("{reference} of {name} was not deleted, or was deleted too long ago to be restored");
         let text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string()).unwrap_or_default();

@@ -193,7 +193,7 @@ async fn the_archive_contains_no_secret() {
     world.archiver.close().await;
     let archive = world.archive().await;
     let mut bytes = Vec::new();
-    let chunks: Vec<SnapshotChunk> = archive.snapshots[0].chunks().try_collect().await.unwrap();
+    let chunks: Vec<SnapshotChunk> = archive.snapshots[0].chunks(Default::default()).try_collect().await.unwrap();
     for chunk in chunks {
         if let Some(Part::Frame(frame)) = chunk.part {
             bytes.extend(lz4_flex::block::decompress(&frame.payload, frame.raw_length as usize).unwrap());

@@ -147,7 +147,7 @@ async fn every_missing_cut_or_changed_object_is_found() {
     let check = async || -> Result<usize, Error> {
         let archive = archive(&store).await;
         let snapshot = archive.snapshot_before(Moment::Newest).expect("complete");
-        let chunks: Vec<SnapshotChunk> = snapshot.chunks().try_collect().await?;
+        let chunks: Vec<SnapshotChunk> = snapshot.chunks(Default::default()).try_collect().await?;
         Ok(chunks.len() + entries(&store, snapshot.name.index).await?.len())
     };
     assert_eq!(check().await.unwrap(), 3 + 6);

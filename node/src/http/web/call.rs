@@ -213,7 +213,7 @@ impl<'a> Call<'a> {
             let (event, result) = match (change, &selected.reference) {
                 (Change::Delete, Reference::Tag(_)) => ("untag", registry.delete(&grant, &selected).await),
                 (Change::Delete, Reference::Digest(_)) => ("delete", registry.delete(&grant, &selected).await),
-                (Change::Undelete, _) => ("undelete", registry.undelete(&grant, &selected).await),
+                (Change::Undelete, _) => ("undelete", registry.undelete(&grant, &selected).await.map(drop)),
             };
             let error = result.err().map(|error| Failure::of(&error.into()));
             let status = error.as_ref().map_or(StatusCode::OK, |failure| failure.status);

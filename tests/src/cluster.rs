@@ -18,6 +18,9 @@ use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// Variable for servers whose status must have no problem. The disk of a test machine may be fuller than that of a healthy node.
+pub const FULLER_DISK: (&str, &str) = ("REGISTRY_HEALTH_DISKFREE", "1");
+
 /// The server binary: `FLOTILLA_BIN`, else the release build of this workspace.
 pub fn server() -> PathBuf {
     std::env::var_os("FLOTILLA_BIN").map(PathBuf::from).unwrap_or_else(|| {
@@ -272,7 +275,7 @@ impl Node {
     pub fn start(&mut self) -> Result<()> {
         let mut words = self.runner.iter().map(OsStr::new).chain([self.program.as_os_str()]);
         let mut command = Command::new(words.next().expect("there is a program"));
-        command.args(words).arg("serve").arg(&self.config).envs(self.environment.iter().cloned());
+        command.envs([FULLER_DISK]).args(words).arg("serve").arg(&self.config).envs(self.environment.iter().cloned());
         self.process = Some(Process::start(&self.http, &mut command, &self.log)?);
         Ok(())
     }

@@ -26,6 +26,11 @@ use tokio::{
 use tracing::info;
 
 impl Node {
+    pub(super) fn reporter(&self) -> operator::Reporter {
+        let (raft, readiness) = (self.raft.clone(), self.readiness.subscribe());
+        operator::Reporter { raft, readiness, disk_free: self.config.health.disk_free }
+    }
+
     /// Starts the ops address and the operators' socket.
     pub(super) fn serve_operators(
         &self,
@@ -44,11 +49,10 @@ impl Node {
             services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
         }
         let verifier = Verifier::new(self.raft.clone(), self.blobs.clone(), self.lifecycle.clone());
-        let (readiness, proxy, audit) = (self.readiness.subscribe(), self.proxy.clone(), self.audit.clone());
+        let (proxy, audit) = (self.proxy.clone(), self.audit.clone());
         let operators = Operators::new(
-            self.raft.clone(),
+            self.reporter(),
             self.ownership.clone(),
-            readiness,
             (operator::Desk::new(self.registry.clone()), verifier),
             proxy,
             audit,

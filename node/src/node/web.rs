@@ -1,13 +1,7 @@
 //! Creates the web page and its API from the configuration.
 
 use super::Node;
-use crate::{
-    auth::Logins,
-    config::Config,
-    http,
-    operator::{self, Desk},
-    registry::browse::Browser,
-};
+use crate::{auth::Logins, config::Config, http, operator::Desk, registry::browse::Browser};
 
 impl Node {
     pub(super) fn web(&self, cluster_id: &str) -> http::Web {
@@ -19,17 +13,17 @@ impl Node {
             );
         }
         let is_open = htpasswd.is_none() && token.is_none() && access.rules.is_none();
-        let (raft, readiness) = (self.raft.clone(), self.readiness.subscribe());
+        let reporter = self.reporter();
         http::Web {
             ui: web.ui && !is_external,
             api: web.api,
             browser: Browser::new(self.registry.clone()),
-            logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(raft.clone(), cluster_id)),
+            logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(self.raft.clone(), cluster_id)),
             observers: (!is_open).then(|| web.observers.clone()),
             desk: Desk::new(self.registry.clone()),
             status: Box::new(move || {
-                let (raft, readiness) = (raft.clone(), readiness.borrow().clone());
-                Box::pin(async move { operator::status(&raft, &readiness, false).await })
+                let reporter = reporter.clone();
+                Box::pin(async move { reporter.status(false).await })
             }),
         }
     }

@@ -7,14 +7,17 @@ use crate::{
 use flotilla_proto::admin::{Member, Status};
 use std::{collections::BTreeSet, time::Duration};
 
-/// Free space of a disk, in percent, below which it is a problem.
-const FREE_PERCENT_MIN: u64 = 15;
 /// Seconds until the expiry of a certificate below which it is a problem.
 const CERTIFICATE_SECONDS_MIN: u64 = 30 * 24 * 3_600;
 
 /// All problems, the most important first. `obstacle` is the reason why the node cannot read or write, if there is one; `dead_after`
-/// is `cluster.deadafter`.
-pub(super) fn problems(status: &Status, obstacle: Option<String>, dead_after: Option<Duration>) -> Vec<String> {
+/// is `cluster.deadafter`, and `disk_free` is `health.diskfree`.
+pub(super) fn problems(
+    status: &Status,
+    obstacle: Option<String>,
+    dead_after: Option<Duration>,
+    disk_free: u64,
+) -> Vec<String> {
     // The other problems are its consequences, or their advice needs a majority.
     if let Some(obstacle) = obstacle {
         return vec![obstacle];
@@ -28,7 +31,7 @@ pub(super) fn problems(status: &Status, obstacle: Option<String>, dead_after: Op
             wrong_clock(status),
             silent_learner(status),
             missing_voter(status),
-            full_disk(status),
+            full_disk(status, disk_free),
             versions(status),
             expiring,
             upgrade(status),
@@ -118,10 +121,10 @@ fn missing_voter(status: &Status) -> Option<String> {
     (voters < wanted as usize).then(|| format!("{voters} of {wanted} voters: {}", next()))
 }
 
-fn full_disk(status: &Status) -> Option<String> {
+fn full_disk(status: &Status, percent_min: u64) -> Option<String> {
     let free = |member: &Member| Some((member.disk_free? / (member.disk_size? / 100).max(1), member.id));
     let (percent, id) = status.members.iter().filter_map(free).min()?;
-    (percent < FREE_PERCENT_MIN).then(|| format!("node {id} has {percent} % of its disk free"))
+    (percent < percent_min).then(|| format!("node {id} has {percent} % of its disk free"))
 }
 
 /// Certificate for the cluster port that expires first, if it expires before `end`, in Unix seconds.
@@ -183,7 +186,7 @@ mod tests {
     }
 
     fn problem(status: &Status, obstacle: Option<String>, dead_after: Option<Duration>) -> Option<String> {
-        problems(status, obstacle, dead_after).into_iter().next()
+        problems(status, obstacle, dead_after, 15).into_iter().next()
     }
 
     /// Problem of the healthy cluster after `change`.
@@ -236,6 +239,7 @@ mod tests {
         };
         assert_eq!(after(joining), "3 of 5 voters: node 4 becomes one when it has caught up");
         assert_eq!(after(|status| status.members[1].disk_free = Some(120)), "node 2 has 12 % of its disk free");
+        assert_eq!([51, 50].map(|percent| full_disk(&healthy(), percent).is_some()), [true, false]);
         assert_eq!(
             after(|status| status.members[1].version = Some("0.2.0".to_owned())),
             "nodes run versions 0.1.0 and 0.2.0: complete the upgrade"

@@ -19,12 +19,12 @@ mod upgrade;
 pub use desk::Desk;
 pub use metrics::StateMetrics;
 pub use rehearsal::Rehearsal;
-pub use status::status;
+pub use status::Reporter;
 
 use crate::{
     audit::Audit,
     backup,
-    lifecycle::{Lifecycle, Readiness},
+    lifecycle::Lifecycle,
     metadata::{MetadataStore, RequestInfo},
     ownership::Ownership,
     proxy::Proxy,
@@ -46,10 +46,7 @@ use flotilla_proto::{
 };
 use http::StatusCode;
 use std::{net::IpAddr, sync::Arc, time::Duration};
-use tokio::{
-    runtime::Handle,
-    sync::{Semaphore, watch},
-};
+use tokio::{runtime::Handle, sync::Semaphore};
 
 /// Maximum number of concurrent requests.
 const REQUESTS_MAX: usize = 64;
@@ -90,7 +87,7 @@ impl Asker {
 pub struct Operators {
     raft: Arc<RaftStore>,
     ownership: Ownership,
-    readiness: watch::Receiver<Readiness>,
+    reporter: Reporter,
     desk: Desk,
     images: images::Catalog,
     verifier: Verifier,
@@ -105,9 +102,8 @@ pub struct Operators {
 impl Operators {
     /// Requests will be answered on the runtime of the caller.
     pub fn new(
-        raft: Arc<RaftStore>,
+        reporter: Reporter,
         ownership: Ownership,
-        readiness: watch::Receiver<Readiness>,
         (desk, verifier): (Desk, Verifier),
         proxy: Option<Proxy>,
         audit: Option<Audit>,
@@ -115,9 +111,9 @@ impl Operators {
     ) -> Arc<Self> {
         let places = Arc::new(Semaphore::new(REQUESTS_MAX));
         Arc::new(Self {
-            raft,
+            raft: reporter.raft.clone(),
             ownership,
-            readiness,
+            reporter,
             images: images::Catalog::new(desk.registry().clone()),
             desk,
             verifier,
@@ -166,10 +162,7 @@ impl Operators {
     async fn run(&self, from: &Asker, ask: Ask) -> anyhow::Result<Bytes> {
         let desk = self.desk.clone().for_request(from.request());
         match ask {
-            Ask::GetStatus(GetStatus { hash }) => {
-                let readiness = self.readiness.borrow().clone();
-                reply::<GetStatus>(status::status(&self.raft, &readiness, hash).await?)
-            }
+            Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.reporter.status(hash).await?),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),
             Ask::GetCollection(_) => reply::<GetCollection>(desk.collection()?),
             Ask::SetCollection(SetCollection { mode, reason }) => {

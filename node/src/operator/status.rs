@@ -8,10 +8,29 @@ use flotilla_proto::{
     admin::{Member, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
+use tokio::sync::watch;
 
-/// Status of this node, and of the cluster as this node knows it. `hash` adds a hash of the node's whole state.
-pub async fn status(store: &RaftStore, readiness: &Readiness, hash: bool) -> anyhow::Result<Status> {
+/// Source of the status of a node.
+#[derive(Clone)]
+pub struct Reporter {
+    /// The node's part of the cluster.
+    pub raft: Arc<RaftStore>,
+    /// Its readiness.
+    pub readiness: watch::Receiver<Readiness>,
+    /// `health.diskfree`
+    pub disk_free: u64,
+}
+
+impl Reporter {
+    /// Status of this node, and of the cluster as this node knows it. `hash` adds a hash of the node's whole state.
+    pub async fn status(&self, hash: bool) -> anyhow::Result<Status> {
+        let readiness = self.readiness.borrow().clone();
+        status(&self.raft, &readiness, self.disk_free, hash).await
+    }
+}
+
+async fn status(store: &RaftStore, readiness: &Readiness, disk_free: u64, hash: bool) -> anyhow::Result<Status> {
     let state_hash = match hash {
         true => {
             let (index, sha256) = store.state_hash().await?;
@@ -63,7 +82,8 @@ pub async fn status(store: &RaftStore, readiness: &Readiness, hash: bool) -> any
         format!("{count} blobs are missing or damaged: the log names them, and `flotillactl why DIGEST` their images; push these again")
     });
     let own = store.obstacle().or_else(|| store.problem().filter(|_| status.members.is_empty()));
-    let mut problems = advice::problems(&status, own, store.dead_after()).into_iter().chain(suspects).chain(paused);
+    let mut problems =
+        advice::problems(&status, own, store.dead_after(), disk_free).into_iter().chain(suspects).chain(paused);
     status.problem = problems.next();
     status.notes = problems.chain(advice::notes(&status, cluster.wall)).collect();
     Ok(status)

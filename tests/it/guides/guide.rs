@@ -95,7 +95,10 @@ impl Guide {
         check.envs(self.variables.iter().map(|(name, value)| (name, value)));
         run(&mut check, LIMIT).await.unwrap();
         let mut command = Command::new(&self.program);
-        command.args(arguments).envs(self.variables.iter().map(|(name, value)| (name, value)));
+        command
+            .args(arguments)
+            .envs([flotilla_tests::cluster::FULLER_DISK])
+            .envs(self.variables.iter().map(|(name, value)| (name, value)));
         let mut process = Process::start("guide", &mut command, &self.dir.path().join("log")).unwrap();
         wait_for("readiness", LIMIT, || {
             assert!(process.is_running(), "ended: {}", process.log_text());

@@ -16,6 +16,8 @@ pub struct Health {
     pub storage: Option<Pace>,
     /// `file`, `http` and `tcp`
     pub checks: Vec<Check>,
+    /// `diskfree`, in percent
+    pub disk_free: u64,
 }
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
@@ -38,6 +40,9 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// list of `{addr, timeout, interval, threshold}`. Each address must accept connections; otherwise the node is out of
     /// service, as with `health.file`. Defaults: `timeout: 5s`, `interval: 10s`, `threshold: 1`
     key("health.tcp");
+    /// `flotillactl status` names a node as a problem if less than this percentage of the disk of its data directory is free.
+    /// Lower it for a large disk that is shared with other programs
+    key("health.diskfree", "15");
 };
 
 /// Timing of a check.
@@ -157,7 +162,12 @@ impl Loader {
             self.mistake("health", format!("there are more than {CHECKS_MAX} checks"), "remove some");
         }
         let enabled: bool = self.read("health.storagedriver.enabled");
-        Health { storage: enabled.then_some(storage), checks: checks.into_iter().map(|(_, check)| check).collect() }
+        let disk_free: usize = self.read("health.diskfree");
+        if disk_free > 99 {
+            self.mistake("health.diskfree", "expected a number from 1 to 99", "write a percentage, like `15`");
+        }
+        let checks = checks.into_iter().map(|(_, check)| check).collect();
+        Health { storage: enabled.then_some(storage), checks, disk_free: disk_free as u64 }
     }
 
     fn pace(&self, path: &str) -> Pace {

@@ -97,3 +97,10 @@ groups:
         annotations:
           summary: A certificate expires in less than 14 days.
           runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/certificates.md
+      - alert: FlotillaIssuerKeysMissing
+        expr: max by (namespace, job, source) (flotilla_workload_keys_failing) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The keys of an issuer of identity tokens cannot be read, so its jobs and pods may be refused.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/workloads.md#problems

@@ -123,3 +123,11 @@ tests:
       - expr: ALERTS{alertname="FlotillaCertificateMissing", alertstate="firing"}
         eval_time: 15m
         exp_samples: [{labels: 'ALERTS{alertname="FlotillaCertificateMissing", alertstate="firing", severity="critical", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_workload_keys_failing{job="fires", source="ci"}', values: 1+0x30}
+      - {series: 'flotilla_workload_keys_failing{job="nearly", source="ci"}', values: 1+0x29 0}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaIssuerKeysMissing", alertstate="firing"}
+        eval_time: 30m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaIssuerKeysMissing", alertstate="firing", severity="warning", job="fires", source="ci"}', value: 1}]

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 60, 61, 62, 63, 70, 71, 72"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 60, 61, 62, 63, 70, 71, 72"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -142,6 +142,16 @@ pub mod command {
         EndLogin(super::EndLogin),
         #[prost(message, tag = "53")]
         SetAcme(super::SetAcme),
+        #[prost(message, tag = "54")]
+        SetPolicy(super::SetPolicy),
+        #[prost(message, tag = "55")]
+        SetRobot(super::SetRobot),
+        #[prost(message, tag = "56")]
+        UseRobots(super::UseRobots),
+        #[prost(message, tag = "57")]
+        BeginLogin(super::BeginLogin),
+        #[prost(message, tag = "58")]
+        RevokeLogins(super::RevokeLogins),
         #[prost(message, tag = "60")]
         CacheManifest(super::CacheManifest),
         #[prost(message, tag = "61")]
@@ -540,6 +550,52 @@ pub struct SetAcme {
     #[prost(message, optional, tag = "2")]
     pub acme: ::core::option::Option<Acme>,
 }
+/// Replaces the record `Policy` by one whose `version` is higher by one. Otherwise nothing changes, and the count is 0.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetPolicy {
+    #[prost(message, optional, tag = "1")]
+    pub policy: ::core::option::Option<Policy>,
+}
+/// Creates or replaces a robot; without `robot`, deletes it. `expected` is the hash of its present secret, or empty if it must not
+/// exist. The count is 0 if that is wrong, or if there would be more than 10,000 robots. `used_day` stays as it is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRobot {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub expected: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub robot: ::core::option::Option<Robot>,
+}
+/// Raises `used_day` of these robots (max. 1,000). `Done` contains the number of changed ones.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UseRobots {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub day: u64,
+}
+/// Records a login, with the present `Access.era`. The count is 0 if it exists, or if there would be more than 50,000 logins.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginLogin {
+    #[prost(message, optional, tag = "1")]
+    pub id: ::core::option::Option<LoginId>,
+    #[prost(message, optional, tag = "2")]
+    pub login: ::core::option::Option<Login>,
+}
+/// Ends these logins (max. 1,000). Their records stay until they expire. `Done` contains the number of changed ones.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RevokeLogins {
+    #[prost(message, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<LoginId>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoginId {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub random: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub until_mono: u64,
+}
 /// Stores a manifest of an upstream, with tags. Its blobs and children need not exist. Fails with `Unsupported` if the repository
 /// has manifests that clients pushed. `expect` and `allow_missing_children` are ignored.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -868,6 +924,102 @@ pub struct Cluster {
     /// first key of a repository or tag that the indexes by time may lack; empty if they lack none
     #[prost(bytes = "bytes", tag = "18")]
     pub unindexed: ::prost::bytes::Bytes,
+    /// absent if there never was a policy, a robot or a login
+    #[prost(message, optional, tag = "19")]
+    pub access: ::core::option::Option<Access>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Access {
+    /// 0: there is no policy
+    #[prost(uint64, tag = "1")]
+    pub policy_version: u64,
+    #[prost(uint64, tag = "2")]
+    pub robots: u64,
+    #[prost(uint64, tag = "3")]
+    pub logins: u64,
+    /// logins of other eras have ended; a restore by an operator begins the next one
+    #[prost(uint64, tag = "4")]
+    pub era: u64,
+}
+/// The rules of the cluster. `text` is the document for people; nodes use the other fields.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Policy {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<PolicyGroup>,
+    #[prost(message, repeated, tag = "4")]
+    pub rules: ::prost::alloc::vec::Vec<PolicyRule>,
+    #[prost(uint64, tag = "5")]
+    pub applied_wall: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyGroup {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyRule {
+    #[prost(string, repeated, tag = "1")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub rights: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// An account for a machine.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Robot {
+    /// like `pay/**:pull,push`
+    #[prost(string, repeated, tag = "1")]
+    pub allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "2")]
+    pub secret: ::core::option::Option<RobotSecret>,
+    /// the secret before the last rotation
+    #[prost(message, optional, tag = "3")]
+    pub former: ::core::option::Option<RobotSecret>,
+    /// of each new secret; 0: unlimited
+    #[prost(uint64, tag = "4")]
+    pub life_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub created_wall: u64,
+    /// a user; empty for an operator
+    #[prost(string, tag = "6")]
+    pub created_by: ::prost::alloc::string::String,
+    /// days since 1970; 0 if it was never used
+    #[prost(uint64, tag = "7")]
+    pub used_day: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RobotSecret {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub hash: ::prost::bytes::Bytes,
+    #[prost(uint64, optional, tag = "2")]
+    pub until_mono: ::core::option::Option<u64>,
+}
+/// A login that a client got for the identity token of a workload.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Login {
+    /// SHA-256 of its refresh token
+    #[prost(bytes = "bytes", tag = "1")]
+    pub hash: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// hash over the settings that accepted the identity token
+    #[prost(string, tag = "4")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "5")]
+    pub began_wall: u64,
+    #[prost(uint64, tag = "6")]
+    pub era: u64,
+    #[prost(bool, tag = "7")]
+    pub revoked: bool,
 }
 /// Events have consecutive numbers from 1 on. After a recovery of the cluster, there is a gap of a multiple of 10^12.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

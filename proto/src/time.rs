@@ -42,12 +42,17 @@ pub const MOMENTS: &str = "an age like 1h or 2d, or a time in UTC like 2026-01-3
 
 /// Parses a time as [`parse`] does, or an age at the time `now`: `90s`, `1h30m`, `2d`, `1w`.
 pub fn moment(text: &str, now: u64) -> Option<u64> {
+    span(text).map(|age| now.saturating_sub(age)).or_else(|| parse(text))
+}
+
+/// Parses a length of time into milliseconds: `90s`, `1h30m`, `2d`, `1w`.
+pub fn span(text: &str) -> Option<u64> {
     const UNITS: [(char, u64); 5] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('w', 604_800)];
-    let age = text.split_inclusive(char::is_alphabetic).try_fold(0_u64, |sum, part| {
+    let sum = text.split_inclusive(char::is_alphabetic).try_fold(0_u64, |sum, part| {
         let (count, seconds) = UNITS.iter().find_map(|(unit, seconds)| Some((part.strip_suffix(*unit)?, seconds)))?;
         sum.checked_add(number(count)?.checked_mul(seconds * 1_000)?)
     });
-    age.filter(|_| !text.is_empty()).map(|age| now.saturating_sub(age)).or_else(|| parse(text))
+    sum.filter(|_| !text.is_empty())
 }
 
 fn number(text: &str) -> Option<u64> {

@@ -207,6 +207,11 @@ fn commands() -> Vec<(&'static str, Command)> {
             crcs: bytes(3, 8),
         }),
         Command::SetAcme(wire::SetAcme { version: 2, acme: acme() }),
+        Command::SetPolicy(wire::SetPolicy { policy: Some(policy()) }),
+        Command::SetRobot(wire::SetRobot { name: "ci".to_owned(), expected: bytes(1, 32), robot: Some(robot()) }),
+        Command::UseRobots(wire::UseRobots { names: vec!["ci".to_owned()], day: 20_000 }),
+        Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(login()) }),
+        Command::RevokeLogins(wire::RevokeLogins { ids: vec![login_id()] }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -255,10 +260,47 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::SetChecksums(_) => "set_checksums",
             Command::SetAcme(_) => "set_acme",
             Command::MarkAudit(_) => "mark_audit",
+            Command::SetPolicy(_) => "set_policy",
+            Command::SetRobot(_) => "set_robot",
+            Command::UseRobots(_) => "use_robots",
+            Command::BeginLogin(_) => "begin_login",
+            Command::RevokeLogins(_) => "revoke_logins",
         };
         (name, command)
     };
     all.into_iter().map(named).collect()
+}
+
+fn policy() -> wire::Policy {
+    let list = |text: &str| vec![text.to_owned()];
+    wire::Policy {
+        version: 3,
+        text: "rules: …".to_owned(),
+        groups: vec![wire::PolicyGroup { name: "release".to_owned(), members: list("ann") }],
+        rules: vec![wire::PolicyRule { repositories: list("**"), users: list("@release"), rights: list("push") }],
+        applied_wall: 300,
+    }
+}
+
+fn robot() -> wire::Robot {
+    wire::Robot {
+        allow: vec!["pay/**:pull".to_owned()],
+        secret: Some(wire::RobotSecret { hash: bytes(2, 32), until_mono: None }),
+        former: Some(wire::RobotSecret { hash: bytes(1, 32), until_mono: Some(300) }),
+        life_ms: 4,
+        created_wall: 5,
+        created_by: "ann".to_owned(),
+        used_day: 7,
+    }
+}
+
+fn login_id() -> wire::LoginId {
+    wire::LoginId { random: id(6), until_mono: 300 }
+}
+
+fn login() -> wire::Login {
+    let (name, groups, source) = ("ci:job".to_owned(), vec!["ci:acme/app".to_owned()], "5e".to_owned());
+    wire::Login { hash: bytes(1, 32), name, groups, source, began_wall: 5, era: 6, revoked: true }
 }
 
 fn committed() -> wire::BlobCommitted {
@@ -420,6 +462,11 @@ fn records_keep_their_bytes() {
     let events = wire::Events { settings: Some(event_settings()), last: 300, dropped: 200, bytes: 20_000 };
     let telling = wire::Cluster { events: Some(events), ..collecting.clone() };
     check_record("indexing_cluster", wire::Cluster { unindexed: bytes(2, 3), ..cluster.clone() });
+    let access = Some(wire::Access { policy_version: 1, robots: 2, logins: 3, era: 4 });
+    check_record("cluster_with_access", wire::Cluster { access, ..cluster.clone() });
+    check_record("policy", policy());
+    check_record("robot", robot());
+    check_record("login", login());
     let clusters =
         [("cluster", cluster), ("collecting", collecting), ("recovered", recovered), ("with_events", telling)];
     check("record_cluster.txt", &clusters);

@@ -36,7 +36,13 @@ pub struct Book {
 }
 
 impl Book {
+    /// The blocks whose names have no slash.
     pub fn open(documents: &[&str]) -> Self {
+        Self::chapter(documents, "")
+    }
+
+    /// The blocks whose names begin with `chapter` and a slash, by the rest of their names.
+    pub fn chapter(documents: &[&str], chapter: &str) -> Self {
         let read = |document| std::fs::read_to_string(format!("{DOCUMENTS}/{document}")).unwrap();
         let text: String = documents.iter().map(read).collect();
         let mut blocks = BTreeMap::new();
@@ -44,6 +50,10 @@ impl Book {
             let (name, rest) = part.split_once(" -->\n```").expect("a mark stands right before its block");
             let (_language, rest) = rest.split_once('\n').unwrap();
             let (block, _) = rest.split_once("\n```").expect("a block ends");
+            let (own, name) = name.split_once('/').unwrap_or(("", name));
+            if own != chapter {
+                continue;
+            }
             let twice = blocks.insert(name.to_owned(), block.to_owned());
             assert!(twice.is_none(), "two blocks are called {name}");
         }

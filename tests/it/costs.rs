@@ -1,7 +1,8 @@
-//! Costs of backup, events, the cache, the web page and a new member. These measurements need the machine for themselves, so only
+//! Costs of backup, events, the cache, the policy, the web page and a new member. These measurements need the machine for themselves, so only
 //! `tests/run.sh costs` runs them. Each prints all of its figures, and then fails if one has become worse by a half.
 
 use crate::{
+    access::apply,
     garage, on_garage,
     web::{Site, page},
 };
@@ -78,9 +79,14 @@ async fn metric(node: &Node, name: &str) -> f64 {
 /// CPU time for an operation with these sections, as a multiple of that without them. The speed of a shared machine changes within
 /// seconds, so this is the median of many short turns, on several pairs of new nodes.
 async fn cpu_ratio(sections: &str, scenario: &str) -> f64 {
+    cpu_ratio_of(async || [single("").await, single(sections).await], scenario).await
+}
+
+/// The same for the second node of a pair, as a multiple of the first. `scenario` can have further arguments.
+async fn cpu_ratio_of(pair: impl AsyncFn() -> [Cluster; 2], scenario: &str) -> f64 {
     let mut ratios = Vec::new();
     for _ in 0..4 {
-        let mut clusters = [single("").await, single(sections).await];
+        let mut clusters = pair().await;
         for turn in 0..14 {
             let mut cpu = [0.0; 2];
             for side in [turn % 2, 1 - turn % 2] {
@@ -117,6 +123,25 @@ async fn the_cache_does_not_slow_down_local_images() {
     let mut results = Results::default();
     let proxy = "proxy: {remoteurl: 'http://127.0.0.1:9', local: ['bench/**']}\n";
     results.ratio("CPU of a manifest GET beside the cache", cpu_ratio(proxy, "manifest-tag").await, 1.0);
+    results.check();
+}
+
+#[tokio::test]
+async fn a_large_policy_does_not_slow_down_pulls() {
+    let with_rules = async |rules: usize, groups: usize| {
+        let site = Site::prepare(Cluster::builder().nodes(1), "").start().await;
+        let others = (1..rules)
+            .map(|n| format!("- {{repositories: '{{t}}/service-{n}/**', users: '@team-{{t}}', rights: push}}\n"));
+        let groups: String = (1..groups).map(|n| format!("team-{n}: [ann], ")).collect();
+        let last = "- {repositories: '{t}/**', users: '@team-{t}', rights: [push, delete]}";
+        let policy = format!("groups: {{{groups}team-bench: [ann]}}\nrules:\n{}{last}", others.collect::<String>());
+        apply(&site.cluster.nodes[0], policy).await;
+        site.cluster
+    };
+    let pair = async || [with_rules(1, 1).await, with_rules(1_000, 200).await];
+    let ratio = cpu_ratio_of(pair, "manifest-tag --user ann --password secret").await;
+    let mut results = Results::default();
+    results.ratio("CPU of a manifest GET under 1,000 rules and 200 groups", ratio, 1.0);
     results.check();
 }
 

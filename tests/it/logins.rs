@@ -2,7 +2,7 @@
 //! that forwards TCP connections to the nodes in turn: with passwords only, with tokens of the cluster, and with tokens of
 //! another server.
 
-mod tool;
+pub mod tool;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use flotilla_tests::{

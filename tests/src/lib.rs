@@ -20,6 +20,7 @@ pub mod garage;
 pub mod haproxy;
 pub mod history;
 pub mod http;
+pub mod identity;
 pub mod images;
 pub mod linearizable;
 pub mod mock;

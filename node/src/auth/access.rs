@@ -1,23 +1,51 @@
+//! Finds the caller of a request and the policy in force.
+
 use super::{
-    Caller, Policy, Users,
-    token::{Claims, Resource, TOKEN_BYTES_MAX, TokenError, own::Issuer},
+    Caller, Policy, Realm, Steward, Users, Workload, WorkloadLogins, Workloads,
+    records::{Records, Stored},
+    robots::{self, Robots},
+    token::{Claims, Proof, TOKEN_BYTES_MAX, TokenError, own::Issuer},
 };
+use crate::metadata::MetadataStore;
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
-use std::{fmt::Write, net::IpAddr, sync::Arc};
+use std::{
+    net::IpAddr,
+    sync::{Arc, LazyLock, OnceLock},
+};
 
-/// Maximum length of encoded Basic credentials in bytes.
-const CREDENTIALS_MAX: usize = 4 << 10;
+/// Maximum length of encoded Basic credentials in bytes. An identity token must fit.
+const CREDENTIALS_MAX: usize = 16 << 10;
+/// Realm of the challenge if there is no password file.
+const REALM: &str = "registry";
 
 /// Path of the cluster's own token service.
 pub const TOKEN_PATH: &str = "/auth/token";
 
 /// Authentication methods and the policy. Several methods may be enabled at once.
 pub struct Access {
-    policy: Policy,
+    /// The rules of the configuration.
+    configured: Policy,
     passwords: Option<Passwords>,
     tokens: Option<Tokens>,
-    issuer: Option<Arc<Issuer>>,
+    workloads: Workloads,
+    own: OnceLock<Own>,
+    replicated: Option<Replicated>,
+}
+
+/// The cluster's own token service.
+struct Own {
+    issuer: Arc<Issuer>,
+    tokens: Tokens,
+    /// False if it only runs while the cluster's policy needs it.
+    is_always_on: bool,
+}
+
+/// The parts that use the cluster's state.
+struct Replicated {
+    records: Arc<Records>,
+    robots: Robots,
+    logins: WorkloadLogins,
 }
 
 /// Authentication by user name and password.
@@ -38,17 +66,6 @@ pub struct Tokens {
     pub service: String,
     /// Signer of the tokens.
     pub signer: Signer,
-}
-
-/// Address of a token service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Realm {
-    /// A complete URL.
-    Url(String),
-    /// A path below the registry's own URL.
-    Here(String),
-    /// A path on the host to which the client sent its request.
-    Host(String),
 }
 
 /// Signer of tokens.
@@ -76,6 +93,9 @@ pub enum NotVerified {
     /// The token is not valid.
     #[error("the token is not valid")]
     Token(#[source] TokenError),
+    /// The credentials were right once. The text says why they have ended.
+    #[error("{0}")]
+    Ended(&'static str),
     /// Too many other attempts are waiting.
     #[error("too many passwords are being verified; try again later")]
     Busy,
@@ -87,19 +107,68 @@ pub enum NotVerified {
 impl Access {
     /// Access by `policy`, with the given authentication methods.
     pub fn new(policy: Policy, passwords: Option<Passwords>, tokens: Option<Tokens>) -> Self {
-        Self { policy, passwords, tokens, issuer: None }
+        Self {
+            configured: policy,
+            passwords,
+            tokens,
+            workloads: Workloads::default(),
+            own: OnceLock::new(),
+            replicated: None,
+        }
     }
 
-    /// Adds the cluster's own token service, which answers at [`TOKEN_PATH`].
-    pub fn with_issuer(self, issuer: Arc<Issuer>) -> Self {
+    /// Adds the sources of workloads. Call it before [`Access::with_state`].
+    pub fn with_workloads(self, workloads: Workloads) -> Self {
+        Self { workloads, ..self }
+    }
+
+    /// Adds the policy, the robots and the logins of the cluster's state.
+    pub fn with_state(self, metadata: Arc<dyn MetadataStore>) -> Self {
+        let records = Arc::new(Records::new(metadata));
+        let (robots, logins) =
+            (Robots::new(records.clone()), WorkloadLogins::new(records.clone(), self.workloads.clone()));
+        Self { replicated: Some(Replicated { records, robots, logins }), ..self }
+    }
+
+    /// Adds the cluster's own token service, which answers at [`TOKEN_PATH`]. Unless it `is_always_on`, clients are only sent to
+    /// it while the cluster's policy allows anonymous access: docker would not send its password otherwise.
+    pub fn add_issuer(&self, issuer: Arc<Issuer>, is_always_on: bool) {
         let (verifier, realm) = (issuer.clone(), Realm::Here(TOKEN_PATH.to_owned()));
         let tokens = Tokens { verifier, realm, service: issuer.service().to_owned(), signer: Signer::Cluster };
-        Self { tokens: Some(tokens), issuer: Some(issuer), ..self }
+        self.own.get_or_init(|| Own { issuer, tokens, is_always_on });
     }
 
-    /// The cluster's own token service, if it is enabled.
+    /// The cluster's own token service, if it is enabled. It stays when the policy stops to need it, for pushes that have begun.
     pub fn issuer(&self) -> Option<&Issuer> {
-        self.issuer.as_deref()
+        self.own().map(|own| &*own.issuer)
+    }
+
+    fn own(&self) -> Option<&Own> {
+        self.own.get().filter(|own| own.is_always_on || self.has_records())
+    }
+
+    pub(super) fn has_external_tokens(&self) -> bool {
+        self.tokens.as_ref().is_some_and(|tokens| tokens.signer == Signer::External)
+    }
+
+    /// The robots, if there is a state.
+    pub fn robots(&self) -> Option<&Robots> {
+        self.replicated.as_ref().map(|replicated| &replicated.robots)
+    }
+
+    /// The logins of workloads, if there is a state.
+    pub fn logins(&self) -> Option<&WorkloadLogins> {
+        self.replicated.as_ref().map(|replicated| &replicated.logins)
+    }
+
+    /// Operations on the cluster's policy, if there is a state.
+    pub fn steward(&self) -> Option<Steward<'_>> {
+        self.replicated.as_ref().map(|replicated| Steward { access: self, records: &replicated.records })
+    }
+
+    /// The sources of workloads.
+    pub fn workloads(&self) -> &Workloads {
+        &self.workloads
     }
 
     /// Every client has full access; credentials are ignored.
@@ -117,41 +186,83 @@ impl Access {
         self.passwords.as_ref().map(|passwords| &*passwords.users)
     }
 
-    /// The policy.
-    pub fn policy(&self) -> &Policy {
-        &self.policy
+    /// The policy in force. Once the state has had a record about access, it is never the open one.
+    pub fn policy(&self) -> Policy {
+        static CLOSED: LazyLock<Policy> = LazyLock::new(Policy::authenticated);
+        match self.stored() {
+            Stored::Policy(policy) => policy,
+            Stored::Accounts if self.configured.is_open() => CLOSED.clone(),
+            Stored::Accounts | Stored::Nothing => self.configured.clone(),
+        }
     }
 
-    /// Authenticates a request by its header `Authorization`. `client` is the address of the client, not of a proxy. If no
-    /// authentication method is configured, credentials are ignored and every caller is anonymous.
+    fn stored(&self) -> Stored {
+        self.replicated.as_ref().map_or(Stored::Nothing, |replicated| replicated.records.stored())
+    }
+
+    fn has_records(&self) -> bool {
+        !matches!(self.stored(), Stored::Nothing)
+    }
+
+    /// False if there is no way to log in. Then credentials are ignored, and every caller is anonymous.
+    pub fn checks_credentials(&self) -> bool {
+        self.tokens.is_some() || self.password_realm().is_some()
+    }
+
+    /// Realm for passwords; `None` if nobody has one.
+    pub(super) fn password_realm(&self) -> Option<&str> {
+        let realm = self.passwords.as_ref().map(|passwords| passwords.realm.as_str());
+        realm.or_else(|| (!self.workloads.is_empty() || self.has_records()).then_some(REALM))
+    }
+
+    /// Makes sure that this node has missed no change of access, if it reaches a leader. [`Access::caller`] does this itself.
+    pub async fn confirm(&self) {
+        if let Some(replicated) = &self.replicated {
+            replicated.records.confirm().await;
+        }
+    }
+
+    /// Authenticates a request by its header `Authorization`. `client` is the address of the client, not of a proxy.
     pub async fn caller(&self, authorization: Option<&str>, client: Option<IpAddr>) -> Result<Caller, NotVerified> {
-        let Some(authorization) = authorization.filter(|_| self.passwords.is_some() || self.tokens.is_some()) else {
+        self.confirm().await;
+        let Some(authorization) = authorization.filter(|_| self.checks_credentials()) else {
             return Ok(Caller::Anonymous);
         };
         match authorization.trim().split_once(' ') {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => self.bearer(token.trim()).await,
-            _ => self.user(authorization, client).await,
+            _ => self.basic(authorization, client).await,
         }
     }
 
-    /// Authenticates a user by Basic credentials.
-    pub async fn user(&self, authorization: &str, client: Option<IpAddr>) -> Result<Caller, NotVerified> {
-        let (Some(passwords), Some((user, password))) = (&self.passwords, basic(authorization)) else {
-            return Err(NotVerified::Wrong);
-        };
-        passwords.users.verify(&user, &password, client).await?;
+    /// The form of the password decides whose it is, so a robot and a user may have the same name.
+    async fn basic(&self, authorization: &str, client: Option<IpAddr>) -> Result<Caller, NotVerified> {
+        let (user, password) = basic(authorization).ok_or(NotVerified::Wrong)?;
+        if let Some(robots) = self.robots().filter(|_| robots::is_secret(password.trim())) {
+            return robots.verify(&user, password.trim()).await;
+        }
+        if let Some(logins) = self.logins().filter(|_| WorkloadLogins::is_secret(password.trim())) {
+            return Ok(Caller::Workload(Arc::new(logins.verify(password.trim()).await?)));
+        }
+        if let Some(verified) = self.workloads.verify(&password).await {
+            return Ok(Caller::Workload(Arc::new(verified?)));
+        }
+        self.known_users().ok_or(NotVerified::Wrong)?.verify(&user, &password, client).await?;
         Ok(Caller::User(user.into()))
     }
 
     /// The user name in Basic credentials, if such a user exists; the password is not verified. An unknown name may be a password
     /// that was typed into the wrong field, and must not be shown.
     pub async fn known_name(&self, authorization: &str) -> Option<String> {
-        let (user, _) = basic(authorization)?;
-        self.passwords.as_ref()?.users.knows(&user).await.then_some(user)
+        let (user, password) = basic(authorization)?;
+        if let Some(replicated) = self.replicated.as_ref().filter(|_| robots::is_secret(password.trim())) {
+            let robot = replicated.records.metadata.view().and_then(|view| view.robot(&user)).ok()?;
+            return robot.map(|_| format!("{}{user}", robots::PREFIX));
+        }
+        self.known_users()?.knows(&user).await.then_some(user)
     }
 
     async fn bearer(&self, token: &str) -> Result<Caller, NotVerified> {
-        let Some(tokens) = &self.tokens else { return Err(NotVerified::Wrong) };
+        let tokens = self.own().map(|own| &own.tokens).or(self.tokens.as_ref()).ok_or(NotVerified::Wrong)?;
         if token.len() > TOKEN_BYTES_MAX {
             return Err(NotVerified::Token(TokenError::Malformed));
         }
@@ -159,62 +270,42 @@ impl Access {
             TokenError::Unavailable => NotVerified::Unavailable,
             error => NotVerified::Token(error),
         })?;
-        let claims = Arc::new(claims);
-        match (tokens.signer, &claims.subject, &self.passwords) {
-            (Signer::External, ..) => Ok(Caller::Guest(claims)),
-            (Signer::Cluster, None, _) => Ok(Caller::Bearer(claims)),
-            // The user may have been removed since the token was issued.
-            (Signer::Cluster, Some(user), Some(passwords)) if passwords.users.knows(user).await => {
-                Ok(Caller::Bearer(claims))
-            }
-            (Signer::Cluster, Some(_), _) => Err(NotVerified::Wrong),
+        if tokens.signer == Signer::External {
+            return Ok(Caller::Guest(Arc::new(claims)));
         }
+        let caller = self.subject(&claims).await?;
+        Ok(Caller::Bearer(Arc::new(claims), Box::new(caller)))
+    }
+
+    /// The caller that got a token of the cluster. It may have been removed since.
+    async fn subject(&self, claims: &Claims) -> Result<Caller, NotVerified> {
+        let Some(name) = &claims.subject else { return Ok(Caller::Anonymous) };
+        let replicated = || self.replicated.as_ref().ok_or(NotVerified::Wrong);
+        let workload = match &claims.proof {
+            None if self.known_users().ok_or(NotVerified::Wrong)?.knows(name).await => {
+                return Ok(Caller::User(name.clone()));
+            }
+            None => return Err(NotVerified::Wrong),
+            Some(Proof::Robot { stamp }) => return replicated()?.robots.resume(name, stamp).await,
+            Some(Proof::Login { id }) => replicated()?.logins.find(id, None).await?,
+            Some(Proof::Workload { source, groups }) => {
+                self.workloads.still_accepts(source)?;
+                Workload { name: name.to_string(), groups: groups.clone(), source: source.clone(), login: None }
+            }
+        };
+        Ok(Caller::Workload(Arc::new(workload)))
     }
 
     /// True if clients are sent to a token service.
     pub fn has_tokens(&self) -> bool {
-        self.tokens.is_some()
+        self.offered_tokens().is_some()
     }
 
-    /// Value of `WWW-Authenticate` for a client that lacks a permission; `None` if credentials would not help. `host` is the
-    /// registry's scheme and authority as the client sees them. `prefix` precedes the registry's paths and has no trailing slash.
-    /// `error` is the error code for the token of the request (RFC 6750, 3.1).
-    pub fn challenge(&self, host: &str, prefix: &str, wanted: &[Resource], error: Option<&str>) -> Option<String> {
-        match &self.tokens {
-            Some(tokens) => Some(tokens.challenge(host, prefix, wanted, error)),
-            None => self.password_challenge(),
-        }
+    pub(super) fn offered_tokens(&self) -> Option<&Tokens> {
+        let is_needed = || matches!(self.stored(), Stored::Policy(policy) if policy.admits(&Caller::Anonymous));
+        let own = self.own.get().filter(|own| own.is_always_on || is_needed());
+        own.map(|own| &own.tokens).or(self.tokens.as_ref())
     }
-
-    /// Value of `WWW-Authenticate` that requests a password.
-    pub fn password_challenge(&self) -> Option<String> {
-        self.passwords.as_ref().map(|passwords| format!("Basic realm=\"{}\"", quotable(&passwords.realm)))
-    }
-}
-
-impl Tokens {
-    fn challenge(&self, host: &str, prefix: &str, wanted: &[Resource], error: Option<&str>) -> String {
-        let realm = match &self.realm {
-            Realm::Url(url) => url.clone(),
-            Realm::Here(path) => format!("{host}{prefix}{path}"),
-            Realm::Host(path) => format!("{host}{path}"),
-        };
-        let mut text = format!("Bearer realm=\"{}\",service=\"{}\"", quotable(&realm), quotable(&self.service));
-        // Writing to a `String` cannot fail.
-        if !wanted.is_empty() {
-            let scopes: Vec<_> = wanted.iter().map(|wanted| quotable(&wanted.to_string())).collect();
-            let _ = write!(text, ",scope=\"{}\"", scopes.join(" "));
-        }
-        if let Some(error) = error {
-            let _ = write!(text, ",error=\"{error}\"");
-        }
-        text
-    }
-}
-
-/// Removes the characters that may not appear unescaped in a quoted string of a header.
-fn quotable(text: &str) -> String {
-    text.chars().filter(|c| matches!(c, ' '..='~') && !matches!(c, '"' | '\\')).collect()
 }
 
 /// User and password of a Basic header (RFC 7617). The password may contain colons and any UTF-8.
@@ -238,47 +329,6 @@ impl Verify for Issuer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_challenge_says_where_and_for_what_to_get_a_token() {
-        struct No;
-        #[async_trait]
-        impl Verify for No {
-            async fn verify(&self, _: &str) -> Result<Claims, TokenError> {
-                Err(TokenError::Malformed)
-            }
-        }
-        let access = |realm| {
-            let (verifier, service) = (Arc::new(No), "the \"registry\"".into());
-            Access::new(Policy::open(), None, Some(Tokens { verifier, realm, service, signer: Signer::Cluster }))
-        };
-        let wanted: Vec<_> = ["repository:a/b:pull,push", "repository:c:pull"]
-            .into_iter()
-            .map(|scope| Resource::parse(scope).unwrap())
-            .collect();
-        let here = access(Realm::Here("/auth/token".into()));
-        for (wanted, flaw, expected) in [
-            (&wanted[..0], None, ""),
-            (&wanted[..1], None, ",scope=\"repository:a/b:pull,push\""),
-            (
-                &wanted[..],
-                Some("insufficient_scope"),
-                ",scope=\"repository:a/b:pull,push repository:c:pull\",error=\"insufficient_scope\"",
-            ),
-            (&wanted[..0], Some("invalid_token"), ",error=\"invalid_token\""),
-        ] {
-            let start = "Bearer realm=\"https://r.example/x/auth/token\",service=\"the registry\"";
-            let challenge = here.challenge("https://r.example", "/x", wanted, flaw).unwrap();
-            assert_eq!(challenge, format!("{start}{expected}"));
-        }
-        let elsewhere = access(Realm::Url("https://auth.example/t?x".into()));
-        let challenge = elsewhere.challenge("https://r.example", "/x", &[], None).unwrap();
-        assert!(challenge.starts_with("Bearer realm=\"https://auth.example/t?x\","), "{challenge}");
-        assert_eq!(Access::open().challenge("https://r.example", "/x", &wanted, None), None);
-        let redirected =
-            access(Realm::Host("/auth/token/".into())).challenge("https://r.example", "/x", &[], None).unwrap();
-        assert!(redirected.starts_with("Bearer realm=\"https://r.example/auth/token/\","), "{redirected}");
-    }
 
     #[test]
     fn credentials_are_read_as_clients_write_them() {

@@ -1,28 +1,86 @@
-use super::token::Claims;
+use super::{
+    Right,
+    robots::{Allowed, Robot},
+    rules::Identity,
+    token::{Claims, Proof},
+    workloads::Workload,
+};
 use flotilla_proto::wire::metadata::{Actor, ActorKind};
 use std::sync::Arc;
 
-/// Sender of a request.
+/// Sender of a request. Names from different sources never meet: that of a user has no colon, and the others begin with `robot:`
+/// or with the name of their source and a colon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Caller {
     /// A client without credentials.
     Anonymous,
     /// A user whose password was verified.
     User(Arc<str>),
+    /// A robot whose secret was verified.
+    Robot(Arc<Robot>),
+    /// A job or a pod whose identity token or login was verified.
+    Workload(Arc<Workload>),
     /// The bearer of a token of an external server. Only the token decides what the caller may do.
     Guest(Arc<Claims>),
-    /// The bearer of a token of this cluster. The token and the policy for its subject must both permit a request.
-    Bearer(Arc<Claims>),
+    /// The bearer of a token of this cluster, and the caller that got it. The token and the policy for that caller must both
+    /// permit a request.
+    Bearer(Arc<Claims>, Box<Self>),
 }
 
 impl Caller {
-    /// The user's name, if there is one.
+    /// The caller's name, if there is one.
     pub fn name(&self) -> Option<&str> {
         match self {
             Self::Anonymous => None,
             Self::User(name) => Some(name),
-            Self::Guest(claims) | Self::Bearer(claims) => claims.subject.as_deref(),
+            Self::Robot(robot) => Some(&robot.name),
+            Self::Workload(workload) => Some(&workload.name),
+            Self::Guest(claims) | Self::Bearer(claims, _) => claims.subject.as_deref(),
         }
+    }
+
+    /// The claims of its token, if it sent one.
+    pub fn claims(&self) -> Option<&Claims> {
+        match self {
+            Self::Guest(claims) | Self::Bearer(claims, _) => Some(claims),
+            Self::Anonymous | Self::User(_) | Self::Robot(_) | Self::Workload(_) => None,
+        }
+    }
+
+    /// What a token for this caller must contain, so that it ends with the caller's secret or login.
+    pub fn proof(&self) -> Option<Proof> {
+        match self {
+            Self::Robot(robot) => Some(Proof::Robot { stamp: robot.stamp.clone() }),
+            Self::Workload(workload) => Some(workload.proof()),
+            Self::Anonymous | Self::User(_) | Self::Guest(_) | Self::Bearer(..) => None,
+        }
+    }
+
+    /// The caller as rules see it. A robot has its own list, and otherwise only what everybody has.
+    pub(super) fn identity(&self) -> Identity<'_> {
+        match self {
+            Self::Anonymous | Self::Robot(_) | Self::Guest(_) => Identity::default(),
+            Self::User(name) => Identity { name: Some(name), groups: &[], is_person: true },
+            Self::Workload(workload) => {
+                Identity { name: Some(&workload.name), groups: &workload.groups, is_person: false }
+            }
+            Self::Bearer(_, caller) => caller.identity(),
+        }
+    }
+
+    /// The list of a robot; empty for other callers.
+    pub(super) fn allowed(&self) -> &[Allowed] {
+        match self {
+            Self::Robot(robot) => &robot.allowed,
+            Self::Bearer(_, caller) => caller.allowed(),
+            Self::Anonymous | Self::User(_) | Self::Workload(_) | Self::Guest(_) => &[],
+        }
+    }
+
+    /// False if no rule can give this right to the caller. Only people create robots: a secret or a token must not buy another
+    /// secret that outlasts it.
+    pub(super) fn may_have(&self, right: Right) -> bool {
+        right != Right::Manage || matches!(self, Self::User(_))
     }
 
     /// The caller as it is stored with its changes.
@@ -35,8 +93,8 @@ impl Caller {
     pub const fn method(&self) -> &'static str {
         match self {
             Self::Anonymous => "none",
-            Self::User(_) => "basic",
-            Self::Guest(_) | Self::Bearer(_) => "token",
+            Self::User(_) | Self::Robot(_) | Self::Workload(_) => "basic",
+            Self::Guest(_) | Self::Bearer(..) => "token",
         }
     }
 }

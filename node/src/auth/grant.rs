@@ -16,6 +16,7 @@ impl Right {
             Self::Pull => &[Self::Pull],
             Self::Push => &[Self::Pull, Self::Push],
             Self::Delete => &[Self::Delete],
+            Self::Manage => &[Self::Manage],
         }
     }
 }
@@ -136,7 +137,7 @@ impl Listing {
 
     /// Names of the repositories whose details the caller may see.
     pub fn scope(&self) -> Scope {
-        let patterns = self.policy.patterns(&self.caller).into_iter();
+        let patterns = self.policy.patterns(&self.caller, Right::Pull).into_iter();
         Scope(patterns.map(|pattern| (pattern.find('*').unwrap_or(pattern.len()), pattern)).collect())
     }
 

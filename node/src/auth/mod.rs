@@ -1,22 +1,39 @@
 //! Authentication and authorization: credentials identify a [`Caller`], and the [`Policy`] gives it a [`Grant`], which the
 //! registry's operations require. This module does not depend on HTTP. Read `policy`, then `grant`.
+//!
+//! Callers come from `htpasswd`, `robots`, `workloads` and `token`; `access` chooses among them. `records` reads what the cluster's
+//! state says about access, and `steward` changes its policy.
 
 mod access;
 mod caller;
+mod challenge;
 mod delay;
+mod document;
 mod grant;
 mod htpasswd;
 mod login;
+mod pattern;
 mod policy;
+mod records;
+pub mod robots;
+mod rules;
+mod steward;
+#[cfg(test)]
+mod tests;
 pub mod token;
 mod users;
+mod workloads;
 
-pub use access::{Access, NotVerified, Passwords, Realm, Signer, TOKEN_PATH, Tokens, Verify};
+pub use access::{Access, NotVerified, Passwords, Signer, TOKEN_PATH, Tokens, Verify};
 pub use caller::Caller;
+pub use challenge::Realm;
 pub use grant::{Cache, Delete, Everything, Grant, Kind, Listing, Pull, Push, Right, Scope};
 pub use htpasswd::Htpasswd;
 pub use login::{Login, Logins};
-pub(crate) use policy::matches;
+pub(crate) use pattern::matches;
 pub use policy::{Denied, Policy, Rule, Who};
+pub use records::Error;
+pub use steward::Steward;
 pub use token::Resource;
 pub use users::Users;
+pub use workloads::{Workload, WorkloadLogins, Workloads};

@@ -4,16 +4,34 @@
 use super::{
     Caller, Listing, Right,
     grant::{Grant, Kind},
+    pattern::matches,
+    robots::Allowed,
+    rules::{self, Identity, Reason, Rules},
     token::Claims,
 };
-use flotilla_proto::oci::RepositoryName;
-use std::sync::Arc;
+use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
+use quick_cache::sync::Cache;
+use sha2::{Digest as _, Sha256};
+use std::{collections::BTreeSet, sync::Arc};
 
 pub use crate::config::{AccessRule as Rule, Who};
 
 /// The rules. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct Policy(Arc<[Rule]>);
+pub struct Policy(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    rules: Rules,
+    /// 0 for rules that are not from the cluster's log.
+    version: u64,
+    /// True if nobody has chosen rules or users.
+    is_open: bool,
+    /// True if anonymous clients may do anything.
+    is_public: bool,
+    /// Recent decisions by a hash over their question, so that the cost of a request does not grow with rules and groups.
+    decided: Option<Cache<[u8; 32], bool>>,
+}
 
 /// The policy does not permit the request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,17 +44,21 @@ pub struct Denied {
 }
 
 const ALL: &str = "**";
+/// Number of rules of a configuration up to which a decision is made faster than it is looked up.
+const FEW: usize = 8;
+/// Maximum number of remembered decisions.
+const DECIDED_MAX: usize = 100_000;
 
 impl Policy {
-    /// A policy of `rules`. The right to push or delete includes the right to pull, because the responses to pushes and deletes
-    /// would reveal the content of the repository anyway.
-    pub fn new(mut rules: Vec<Rule>) -> Self {
-        for rule in &mut rules {
-            if !rule.rights.is_empty() && !rule.rights.contains(&Right::Pull) {
-                rule.rights.push(Right::Pull);
-            }
-        }
-        Self(rules.into())
+    /// A policy of the rules of a configuration.
+    pub fn new(rules: Vec<Rule>) -> Self {
+        Self::of(Rules::of_configuration(rules), 0, false)
+    }
+
+    /// The policy of the cluster's log.
+    pub(super) fn stored(policy: wire::Policy) -> Self {
+        let version = policy.version;
+        Self::of(Rules::of_policy(policy), version, false)
     }
 
     /// Every client has full access.
@@ -50,16 +72,37 @@ impl Policy {
     }
 
     fn all(who: Who) -> Self {
-        Self::new(vec![Rule { repositories: vec![ALL.into()], who: vec![who], rights: Right::ALL.to_vec() }])
+        let is_open = who == Who::Anyone;
+        let rule = Rule { repositories: vec![ALL.into()], who: vec![who], rights: Right::ALL.to_vec() };
+        Self::of(Rules::of_configuration(vec![rule]), 0, is_open)
+    }
+
+    fn of(rules: Rules, version: u64, is_open: bool) -> Self {
+        let decided = (version > 0 || rules.written().len() > FEW).then(|| Cache::new(DECIDED_MAX));
+        let is_public = rules.gives(Identity::default(), Right::Pull);
+        Self(Arc::new(Inner { rules, version, is_open, is_public, decided }))
+    }
+
+    /// Version of the policy in the cluster's log; 0 for the rules of a configuration.
+    pub fn version(&self) -> u64 {
+        self.0.version
+    }
+
+    /// True for [`Policy::open`].
+    pub fn is_open(&self) -> bool {
+        self.0.is_open
+    }
+
+    pub(super) fn rules(&self) -> &Rules {
+        &self.0.rules
     }
 
     /// True if the caller may have access to anything. This is always true for a token: its claims are checked for each request.
     pub fn admits(&self, caller: &Caller) -> bool {
         match caller {
-            Caller::Guest(_) | Caller::Bearer(_) => true,
-            Caller::Anonymous | Caller::User(_) => {
-                Right::ALL.iter().any(|right| self.rules_for(caller.name(), *right).next().is_some())
-            }
+            Caller::Guest(_) | Caller::Bearer(..) | Caller::Robot(_) => true,
+            Caller::Anonymous => self.0.is_public,
+            Caller::User(_) | Caller::Workload(_) => self.0.rules.gives(caller.identity(), Right::Pull),
         }
     }
 
@@ -73,140 +116,86 @@ impl Policy {
 
     /// The caller's permission to list repositories; `None` if it may not list them.
     pub fn listing(&self, caller: &Caller) -> Option<Listing> {
-        let may_ask = match caller {
-            Caller::Guest(claims) | Caller::Bearer(claims) => claims.allow_catalog(),
-            Caller::Anonymous | Caller::User(_) => self.admits(caller),
-        };
+        let may_ask = caller.claims().map_or_else(|| self.admits(caller), Claims::allow_catalog);
         may_ask.then(|| Listing { policy: self.clone(), caller: caller.clone() })
     }
 
-    /// Rights of the caller on `repository`.
+    /// Rights of the caller on `repository` that a token can have.
     pub fn permitted(&self, caller: &Caller, repository: &RepositoryName) -> Vec<Right> {
         Right::ALL.into_iter().filter(|right| self.permits(caller, *right, repository)).collect()
     }
 
-    fn permits(&self, caller: &Caller, right: Right, repository: &RepositoryName) -> bool {
-        let claims_allow = |claims: &Claims| right.needs().iter().all(|right| claims.allow(*right, repository));
-        match caller {
-            Caller::Anonymous | Caller::User(_) => self.rules_permit(caller.name(), right, repository),
-            Caller::Guest(claims) => claims_allow(claims),
-            Caller::Bearer(claims) => claims_allow(claims) && self.rules_permit(caller.name(), right, repository),
-        }
+    /// True if the caller may create robots for any repository.
+    pub fn manages(&self, caller: &Caller) -> bool {
+        caller.may_have(Right::Manage) && self.0.rules.gives(caller.identity(), Right::Manage)
     }
 
-    fn rules_permit(&self, user: Option<&str>, right: Right, repository: &RepositoryName) -> bool {
-        self.rules_for(user, right)
-            .any(|rule| rule.repositories.iter().any(|pattern| matches(pattern, repository.as_str())))
+    pub(super) fn permits(&self, caller: &Caller, right: Right, repository: &RepositoryName) -> bool {
+        let allow = |claims: &Claims| right.needs().iter().all(|right| claims.allow(*right, repository));
+        caller.may_have(right) && caller.claims().is_none_or(allow) && self.has(caller, right, repository)
+    }
+
+    /// True if the caller has a right, whatever its token says.
+    fn has(&self, caller: &Caller, right: Right, repository: &RepositoryName) -> bool {
+        let (identity, repository) = (caller.identity(), repository.as_str());
+        if matches!(caller, Caller::Guest(_)) || self.entry(caller, right, repository).is_some() {
+            return true;
+        }
+        let decide = || self.0.rules.reason(identity, right, repository).is_some();
+        let Some(decided) = &self.0.decided else { return decide() };
+        let mut question = Sha256::new_with_prefix([right as u8, u8::from(identity.is_person)]);
+        for text in [repository].into_iter().chain(identity.name).chain(identity.groups.iter().map(String::as_str)) {
+            question.update(text.len().to_le_bytes());
+            question.update(text);
+        }
+        let question = question.finalize().into();
+        decided.get(&question).unwrap_or_else(|| {
+            let answer = decide();
+            decided.insert(question, answer);
+            answer
+        })
+    }
+
+    /// The entry in the list of a robot that gives it a right.
+    pub(super) fn entry<'a>(&self, caller: &'a Caller, right: Right, repository: &str) -> Option<&'a Allowed> {
+        caller
+            .allowed()
+            .iter()
+            .find(|entry| rules::include(&entry.rights, right) && matches(&entry.pattern, repository))
+    }
+
+    /// The first rule that gives a right to the caller.
+    pub(super) fn reason<'a>(&'a self, caller: &'a Caller, right: Right, repository: &str) -> Option<Reason<'a>> {
+        self.0.rules.reason(caller.identity(), right, repository).filter(|_| caller.may_have(right))
     }
 
     /// True if a list of repositories shows `repository` to the caller. The caller must be allowed to list repositories.
     pub(super) fn shows(&self, caller: &Caller, repository: &RepositoryName) -> bool {
-        match caller {
-            Caller::Guest(_) => true,
-            _ => self.rules_permit(caller.name(), Right::Pull, repository),
-        }
+        self.has(caller, Right::Pull, repository)
     }
 
-    /// Patterns of the repositories whose details a list shows to the caller, who must be allowed to list repositories.
-    pub(super) fn patterns(&self, caller: &Caller) -> Vec<String> {
+    /// Patterns of the repositories on which the caller has a right. The token of a bearer does not narrow them.
+    pub(super) fn patterns(&self, caller: &Caller, right: Right) -> BTreeSet<String> {
         if let Caller::Guest(claims) = caller {
             let names = claims.access.iter().filter_map(|resource| resource.name.parse().ok());
-            return names.filter(|name| self.permits(caller, Right::Pull, name)).map(|name| name.to_string()).collect();
+            return names.filter(|name| self.permits(caller, right, name)).map(|name| name.to_string()).collect();
         }
-        self.rules_for(caller.name(), Right::Pull).flat_map(|rule| rule.repositories.clone()).collect()
+        let own = caller.allowed().iter().filter(|entry| rules::include(&entry.rights, right));
+        let mut patterns = self.0.rules.patterns(caller.identity(), right);
+        patterns.extend(own.map(|entry| entry.pattern.clone()));
+        patterns
     }
 
     /// True if the caller may read every repository, including future ones. Always false for a token, which names its
     /// repositories.
     pub(super) fn permits_all(&self, caller: &Caller) -> bool {
-        match caller {
-            Caller::Guest(_) | Caller::Bearer(_) => false,
-            Caller::Anonymous | Caller::User(_) => self
-                .rules_for(caller.name(), Right::Pull)
-                .any(|rule| rule.repositories.iter().any(|pattern| pattern == ALL)),
-        }
-    }
-
-    /// The rules that give a right on any repository to a user, or to anonymous clients if `user` is `None`.
-    fn rules_for<'a>(&'a self, user: Option<&'a str>, right: Right) -> impl Iterator<Item = &'a Rule> {
-        let is_for = move |who: &Who| match (who, user) {
-            (Who::Anyone, _) | (Who::Authenticated, Some(_)) => true,
-            (Who::User(name), Some(user)) => name == user,
-            (Who::Authenticated | Who::User(_), None) => false,
-        };
-        self.0.iter().filter(move |rule| rule.rights.contains(&right) && rule.who.iter().any(is_for))
-    }
-}
-
-/// True if a name matches a pattern. Takes linear time for usual patterns, because only the last `*` and the last `**` are
-/// retried.
-pub(crate) fn matches(pattern: &str, name: &str) -> bool {
-    let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
-    let (mut p, mut n) = (0, 0);
-    // Positions at which to retry after a mismatch: in the pattern, behind the star; in the name, the end of the star's match,
-    // which grows by one byte at each retry.
-    let mut single: Option<(usize, usize)> = None;
-    let mut double = single;
-    loop {
-        if pattern[p..].starts_with(b"**") {
-            p += 2;
-            (double, single) = (Some((p, n)), None);
-            continue;
-        }
-        if pattern.get(p) == Some(&b'*') {
-            p += 1;
-            single = Some((p, n));
-            continue;
-        }
-        match (pattern.get(p), name.get(n)) {
-            (None, None) => return true,
-            (Some(wanted), Some(byte)) if wanted == byte => (p, n) = (p + 1, n + 1),
-            _ => match (single, double) {
-                (Some((behind, at)), _) if name.get(at).is_some_and(|byte| *byte != b'/') => {
-                    (p, n) = (behind, at + 1);
-                    single = Some((behind, n));
-                }
-                (_, Some((behind, at))) if at < name.len() => {
-                    (p, n) = (behind, at + 1);
-                    (double, single) = (Some((behind, n)), None);
-                }
-                _ => return false,
-            },
-        }
+        caller.claims().is_none() && self.patterns(caller, Right::Pull).contains(ALL)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn patterns_match_within_and_across_slashes() {
-        for (pattern, name, expected) in [
-            ("a/b", "a/b", true),
-            ("a/b", "a/bc", false),
-            ("*", "a", true),
-            ("*", "a/b", false),
-            ("a/*", "a/b", true),
-            ("a/*", "a/b/c", false),
-            ("a/*", "a", false),
-            ("a/**", "a/b/c", true),
-            ("a/**", "a", false),
-            ("**", "a/b/c", true),
-            ("**/c", "a/b/c", true),
-            ("**/c", "a/b/cc", false),
-            ("*/b/*", "a/b/c", true),
-            ("*/b/*", "a/x/c", false),
-            ("a*c", "abbc", true),
-            ("a*c", "ab/c", false),
-            ("a**c", "ab/c", true),
-            ("**/x-*-y", "a/x-b/x-c-y", true),
-            ("", "a", false),
-        ] {
-            assert_eq!(matches(pattern, name), expected, "{pattern} on {name}");
-        }
-        assert!(!matches(&"*a".repeat(60), &"a".repeat(200).replace("aa", "ab")));
-    }
 
     #[test]
     fn nothing_is_permitted_that_no_rule_permits() {

@@ -41,6 +41,12 @@ pub async fn drill(source: &Source, blobs: Arc<dyn BlobStore>, hash: bool) -> an
     Ok(Drill { reached, sha256, notes, took, found })
 }
 
+/// Reads something of the state at the end of `source`, which is restored in a temporary directory for this.
+pub async fn peek<T>(source: &Source, read: impl FnOnce(&View) -> Result<T, Error>) -> anyhow::Result<T> {
+    let dir = Temporary::new()?;
+    Ok(read(&source.load(&dir.0).await?.state.view()?)?)
+}
+
 /// Directory that is deleted when this is dropped.
 struct Temporary(PathBuf);
 

@@ -34,6 +34,9 @@ use tokio_util::sync::CancellationToken;
 
 /// Reason for which collection deletes nothing after a restore by an operator.
 pub const HOLD: &str = "restored: check the images, then run `flotillactl gc resume`";
+/// Advice after a loss of the last changes, which may have revoked something.
+pub const CHECK_ACCESS: &str =
+    "Run `flotillactl policy get` and `robot list`: a rule or a robot that you removed last may be back";
 /// Size of the log entries that are applied in one step, in bytes.
 const BATCH_BYTES: usize = 8 << 20;
 /// Number of parts of a snapshot that are read before the disk has written the last one.
@@ -312,7 +315,7 @@ impl Successor {
     }
 
     /// Makes `loaded` the state of the new cluster, with the only member `me`, and archives it. With `hold`, collection begins in
-    /// mode `verify`, for this reason; otherwise it continues as before.
+    /// mode `verify`, for this reason; otherwise it continues as before, and so do logins.
     pub async fn take(
         self,
         blobs: &dyn BlobStore,
@@ -323,7 +326,7 @@ impl Successor {
         let (place, marker, state) = (self.place(), self.marker(), loaded.state);
         let position = spawn_blocking(move || (state.position(), state)).await;
         let (position, mut state) = position.context("the restored state could not be read")?;
-        let (_, meta::Cluster { gc, wall, store, .. }) = position?;
+        let (_, meta::Cluster { gc, wall, store, access, .. }) = position?;
         let empty = empty_places(blobs, store.map(|store| store.earlier).unwrap_or_default()).await?;
         let held = hold.map(|reason| meta::Gc {
             mode: meta::GcMode::Verify.into(),
@@ -333,6 +336,9 @@ impl Successor {
             ..gc.clone().unwrap_or_default()
         });
         let finish = move |cluster: &mut meta::Cluster| {
+            if held.is_none() {
+                cluster.access = access;
+            }
             cluster.gc = held.or(gc);
             if let Some(store) = &mut cluster.store {
                 let mut seen = BTreeSet::new();

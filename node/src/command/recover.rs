@@ -4,6 +4,7 @@ use crate::{
     backup::{
         format::Place,
         lineage::{self, Parent},
+        restore::CHECK_ACCESS,
     },
     blobstore::{self, BlobStore},
     clock,
@@ -171,14 +172,16 @@ pub(crate) async fn accept_loss(
     if !choices.ignore_archive {
         catch_up(&mut survivor, store).await?;
     }
-    let Found { node_id, term, index, .. } = survivor.found;
+    let Found { node_id, term, index, has_access, .. } = survivor.found;
+    let access =
+        if has_access { format!("5. {CHECK_ACCESS}. All logins of jobs have ended.\n") } else { String::new() };
     survivor.finish().await?;
     Ok(format!(
         "Node {node_id} is now the only member of the new cluster {}, which continues after term {term}, index {index}. Next:\n\
          1. Start this node and wait until it is ready.\n\
          2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
          3. Run `flotillactl verify` and push the images again that it reports, and those that were pushed last.\n\
-         4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n",
+         4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n{access}",
         ours.cluster_id
     ))
 }
@@ -230,7 +233,7 @@ fn taken(found: &Marker) -> String {
 }
 
 fn describe(survivor: &Survivor, archive: &str, marker: anyhow::Result<Marker>) -> String {
-    let Found { cluster_id, node_id, members, voters, term, index, changed_ms, store } = &survivor.found;
+    let Found { cluster_id, node_id, members, voters, term, index, changed_ms, store, has_access: _ } = &survivor.found;
     let mut page = format!(
         "node {node_id} of cluster {cluster_id}\nlast entry: term {term}, index {index}\nlast change: {}\n{archive}members:\n",
         clock::rfc3339(*changed_ms)

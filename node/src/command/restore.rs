@@ -3,7 +3,7 @@
 use super::recover::{SETTLE, open_store, settle};
 use crate::{
     backup::{
-        drill::{Drill, drill},
+        drill::{self, Drill, drill},
         format::Place,
         lineage::Lineage,
         read::{Archive, Moment, Point},
@@ -13,12 +13,13 @@ use crate::{
     clock,
     config::Config,
     marker::Marker,
+    metadata::View,
     ownership::{self, NOTICE, call::Caller},
     raft::offline::Vacant,
 };
 use anyhow::{Context, ensure};
 use flotilla_client::{progress::Done, words};
-use flotilla_proto::{admin::Verification, time};
+use flotilla_proto::{admin::Verification, time, wire::metadata as wire};
 use std::{fmt::Write as _, sync::Arc};
 
 /// Age of the last entry in seconds from which a drill reports the archive as outdated. An idle cluster writes one a minute.
@@ -58,6 +59,11 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
                   add --force if you cannot. Nothing was changed";
     ownership::ensure_silent(&*blobs, owners, &Caller::new("`flotilla restore`"), allowed.force, advice).await?;
     let loaded = source.load(vacant.dir()).await?;
+    let has_policy = loaded.state.view()?.policy()?.is_some();
+    let (is_closed, later_policy) = match owner.as_ref().filter(|_| wanted.at.is_some() && !has_policy) {
+        Some(owner) => last_access(&blobs, owner, &source).await.unwrap_or_default(),
+        None => (false, None),
+    };
     let successor = Successor::announce(&*blobs, &source, &loaded, owner.as_ref(), ownership::kind_of(config)).await?;
     let ours = successor.marker();
     let finish = async {
@@ -66,7 +72,13 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
         tokio::time::sleep(NOTICE - SETTLE).await;
         settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
         let loaded = source.advance(loaded).await?;
-        let (reached, notes) = (loaded.reached, loaded.notes.clone());
+        let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
+        if is_closed {
+            loaded.state.keep_closed(later_policy.as_ref())?;
+        }
+        if later_policy.is_some() {
+            notes.push("this moment is before the first policy, so the last one stays in force".to_owned());
+        }
         let aside = vacant.make_room()?.map(|folder| {
             format!(
                 "The earlier metadata of this node is in {}; keep it until you have checked the last pushes.",
@@ -82,10 +94,11 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
     };
     let (state, reached, mut notes, aside) = ownership::while_answering(&*blobs, &ours, finish).await?;
     notes.extend(wanted.at.as_ref().and_then(|_| before_window(config, reached)));
+    let access = describe_access(config, &state.view()?)?;
     vacant.fill(state).await?;
     let (old, new) = (&source.archive.place.cluster_id, &ours.cluster_id);
     Ok(format!(
-        "{}{aside}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
+        "{}{aside}{access}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
          1. Start this node and wait until it is ready.\n\
          2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
          3. Run `flotillactl verify`, and check your images. To restore another moment instead, stop the nodes, and run \
@@ -93,6 +106,41 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
          4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n",
         lines("warning: ", &notes)
     ))
+}
+
+/// True if the cluster that owns the store has closed the registry, and its last policy. Without them, a restore of an earlier
+/// moment could open it. `None` if the end of the archive cannot be read: that must not prevent the restore.
+async fn last_access(
+    blobs: &Arc<dyn BlobStore>,
+    owner: &Marker,
+    shown: &Source,
+) -> Option<(bool, Option<wire::Policy>)> {
+    shown.progress.set("looking for a later policy", Done::Unknown);
+    let newest = Source::find(blobs, owner.into(), Moment::Newest).await.ok()??;
+    drill::peek(&newest, |view| Ok((view.cluster()?.access.is_some(), view.policy()?))).await.ok()
+}
+
+/// Says who has access after the restore: robots that were deleted since, and their secrets, are back.
+fn describe_access(config: &Config, view: &View) -> anyhow::Result<String> {
+    if view.cluster()?.access.is_none() {
+        return Ok(format!(
+            "There is no policy and no robot, so the configuration decides: {}.\n",
+            config.permissions()
+        ));
+    }
+    let rules = match view.policy()? {
+        Some(policy) => format!("Version {} of the policy is in force", policy.version),
+        None => "There is no policy".to_owned(),
+    };
+    let robots: Vec<_> =
+        view.robots()?.iter().map(|(name, robot)| format!("{name}  {}", robot.allow.join(" "))).collect();
+    let advice = match robots.is_empty() {
+        true => "There is no robot.",
+        false => {
+            "These robots work with the secrets that they had then; delete or rotate again what you revoked since:"
+        }
+    };
+    Ok(format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots)))
 }
 
 /// Lists the moments that can be restored.

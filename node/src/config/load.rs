@@ -88,6 +88,16 @@ pub fn inspect_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>)
     from_document(document, env)
 }
 
+/// Parses YAML within the limits of a configuration, and refuses parts that would have no effect. Fails with a problem and its fix.
+pub fn whole_yaml(text: &str) -> Result<Value, (String, &'static str)> {
+    let document = value::document(text).map_err(|error| (error.to_string(), remedy(text, &error)))?;
+    match document.repeated.first() {
+        Some(key) => Err((format!("`{key}` is there more than once"), "join the two")),
+        None if document.more => Err(("a line `---` begins a second document".to_owned(), "remove this line")),
+        None => Ok(document.value),
+    }
+}
+
 /// Suggestion to fix a text that is no valid YAML.
 fn remedy(text: &str, error: &serde_yaml_ng::Error) -> &'static str {
     let line = error.location().and_then(|at| text.lines().nth(at.line().saturating_sub(1)));
@@ -106,6 +116,11 @@ fn from_document(
 ) -> Result<Inspected, Mistakes> {
     let value::Document { value: mut tree, repeated, more } = document;
     let mut applied = overrides::apply(&mut tree, env);
+    for key in repeated.iter().filter(|key| key.starts_with("auth.workloads")).cloned() {
+        let (problem, fix) =
+            ("this key is there more than once".to_owned(), "join the two; `[a, b]` allows either value".to_owned());
+        applied.mistakes.push(Mistake { key, value: None, problem, fix });
+    }
     applied.notices.extend(repeated.into_iter().map(Notice::repeated));
     if more {
         let rest = "the part after the second line `---`";

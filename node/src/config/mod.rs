@@ -26,7 +26,7 @@ mod value;
 
 pub use docs::manual;
 pub use inspect::{Inspected, Setting, Source};
-pub use load::{DEFAULT_FILES, Loaded, from_yaml, inspect, inspect_yaml, load};
+pub use load::{DEFAULT_FILES, Loaded, from_yaml, inspect, inspect_yaml, load, whole_yaml};
 pub use mistake::{Mistake, Mistakes, Notice};
 pub use network::Network;
 pub use sections::{
@@ -48,6 +48,7 @@ pub use sections::{
     tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
     validation::Validation,
     web::Web,
+    workloads::{ClaimTemplate, KeySource, Slot, WorkloadSource, is_safe_url},
 };
 pub use signing::SigningAlgorithm;
 
@@ -84,6 +85,8 @@ pub struct Config {
     pub web: Web,
     /// `auth.token`
     pub token: Option<TokenAuth>,
+    /// `auth.workloads`
+    pub workloads: Vec<WorkloadSource>,
     /// `health`
     pub health: Health,
     /// `proxy`; `None` if there is no upstream
@@ -96,4 +99,11 @@ pub struct Config {
     pub cluster: Option<Cluster>,
     /// Directory of the Raft log, the state and the node's identity.
     pub data_dir: PathBuf,
+}
+
+impl Config {
+    /// True if there is any source of users.
+    pub fn has_users(&self) -> bool {
+        self.htpasswd.is_some() || self.token.is_some() || !self.workloads.is_empty()
+    }
 }

@@ -11,8 +11,8 @@ use super::{
 use serde_json::{Map, Value};
 
 const PREFIX: &str = "REGISTRY_";
-/// Variables that are not settings: the path of the file, and the version of its format.
-const EXCEPT: [&str; 2] = ["REGISTRY_CONFIGURATION_PATH", "REGISTRY_VERSION"];
+/// Variables that are not settings: the path of the file, the version of its format, and the credentials of podman.
+const EXCEPT: [&str; 3] = ["REGISTRY_CONFIGURATION_PATH", "REGISTRY_VERSION", "REGISTRY_AUTH_FILE"];
 
 /// Result of applying the variables, apart from the changed tree.
 #[derive(Default)]
@@ -39,6 +39,8 @@ pub(super) fn apply(tree: &mut Value, env: impl IntoIterator<Item = (String, Str
         if EXCEPT.contains(&name.as_str()) {
             if name == "REGISTRY_VERSION" {
                 applied.notices.push(Notice::ignored(name, "a variable cannot override `version`"));
+            } else if name == "REGISTRY_AUTH_FILE" {
+                applied.notices.push(Notice::ignored(name, "it belongs to podman and skopeo").warning());
             }
             continue;
         }

@@ -15,11 +15,15 @@ impl Config {
         let mut parts = match (&self.access.rules, users) {
             (Some(rules), users) => self.by_rules(rules, users, &rights),
             (None, Some(users)) => vec![format!("{users} may {all} in all repositories")],
-            (None, None) if self.token.is_some() => Vec::new(),
+            (None, None) if self.token.is_some() || !self.workloads.is_empty() => Vec::new(),
             (None, None) => vec![format!("everybody may {all} in all repositories, without a password")],
         };
         parts.extend(
             self.token.iter().map(|token| format!("tokens of {} decide what their bearers may do", token.issuer)),
+        );
+        let sources: Vec<&str> = self.workloads.iter().map(|source| source.name.as_str()).collect();
+        parts.extend(
+            (!sources.is_empty()).then(|| format!("workloads of {} may do what the policy says", words(&sources))),
         );
         parts.extend(self.proxy.iter().map(|_| "images of upstreams can only be pulled".to_owned()));
         parts.push(match &self.http.tls {
@@ -35,7 +39,7 @@ impl Config {
     /// Rights that the storage settings leave to anybody.
     fn possible_rights(&self) -> Vec<Right> {
         let is_possible = |right: &Right| match right {
-            Right::Pull => true,
+            Right::Pull | Right::Manage => true,
             Right::Push => !self.storage.read_only,
             Right::Delete => !self.storage.read_only && self.storage.delete,
         };

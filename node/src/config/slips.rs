@@ -17,12 +17,13 @@ enum Door {
     Access,
     Auth,
     Tls,
+    Workloads,
 }
 
 impl Loader {
     /// Reports the keys in `tree` that were probably meant to protect the registry, but do not.
     pub(super) fn find_slips(&self, tree: &Value, config: &Config) {
-        let has_auth = config.htpasswd.is_some() || config.token.is_some();
+        let has_auth = config.has_users();
         let (has_rules, has_tls) = (config.access.rules.is_some(), config.http.tls.is_some());
         let has_client_cas = config.http.tls.as_ref().is_some_and(|tls| tls.clients.is_some());
         let mut slips = Vec::new();
@@ -45,10 +46,16 @@ impl Loader {
                 // The rules in force may be an alias of it.
                 Door::Access if self.get(path).is_some_and(|value| self.is_in_force(value)) => {}
                 Door::Access => meant("access", "and its rules do not apply"),
+                Door::Workloads if !has_auth => self.mistake(
+                    path,
+                    "this looks like `auth.workloads`, but would be ignored, and clients would need no password",
+                    "write `auth:` at the start of a line, and `workloads:` indented below it; or remove this key",
+                ),
+                Door::Workloads if config.workloads.is_empty() => meant("auth.workloads", "so its jobs cannot log in"),
                 Door::Auth if !has_auth => meant("auth", "so clients need no password"),
                 Door::Tls if !has_tls => meant("http.tls", "so connections are not encrypted"),
                 Door::Tls if is_below("http.tls", path) => meant("http.tls.clientcas", "so it protects nothing"),
-                Door::Auth | Door::Tls => {}
+                Door::Auth | Door::Tls | Door::Workloads => {}
             }
         }
         for (section, is_in_force, effect) in [
@@ -117,7 +124,11 @@ fn door(outer: &str, name: &str, value: &Value) -> Option<Door> {
     let is_tls = is_near(&["tls", "ssl", "https"]) && mentions(&["cert"]) && letters(name) != "http"
         || ["", "http"].contains(&outer) && (letters(name).contains("cert") || is_near(&["clientcas"]))
         || outer == "http.tls";
-    [(is_access, Door::Access), (is_auth, Door::Auth), (is_tls, Door::Tls)]
+    let is_source = |item: &Value| field(item, "issuer").is_some() && field(item, "audience").is_some();
+    let has_sources = |list: &Value| list.as_array().is_some_and(|items| items.iter().any(is_source));
+    let is_workloads =
+        has_sources(value) || is_source(value) && !is_below("auth", outer) || is_near(&["workloads"]) && is_section;
+    [(is_access, Door::Access), (is_workloads, Door::Workloads), (is_auth, Door::Auth), (is_tls, Door::Tls)]
         .into_iter()
         .find_map(|(is, door)| is.then_some(door))
 }

@@ -575,7 +575,7 @@ fn tls_of_old_files_means_the_nearest_there_is() {
 fn access_rules_are_checked_and_tokens_follow_from_them() {
     const USERS: &str = "storage: {filesystem: {}}\nauth: {htpasswd: {realm: r, path: p}}\n";
     let access = |text: &str| loaded(&format!("{USERS}access: {text}"), &[]).map(|loaded| loaded.config.access);
-    assert!(matches!(access("{}"), Ok(Access { rules: None, tokens: None })));
+    assert!(matches!(access("{}"), Ok(Access { rules: None, tokens: None, .. })));
     let mixed = access(
         "{rules: [{repositories: [a/**], users: $all, rights: pull}, {repositories: ['**'], users: [ann, 7, $authenticated], \
          rights: [push, delete]}]}",

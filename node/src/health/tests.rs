@@ -20,7 +20,7 @@ fn pace(threshold: u32) -> Pace {
 /// Starts a check, or the check of the blob store.
 fn running(check: Option<(&str, Checked, u32)>, store: Option<u32>, blobs: &Memory) -> (Health, Lifecycle) {
     let checks = check.map(|(name, what, threshold)| Check { name: name.into(), what, pace: pace(threshold) });
-    let config = config::Health { storage: store.map(pace), checks: checks.into_iter().collect() };
+    let config = config::Health { storage: store.map(pace), checks: checks.into_iter().collect(), disk_free: 15 };
     let blobs: Arc<dyn BlobStore> = Arc::new(blobs.clone());
     let (health, lifecycle) = (Health::default(), Lifecycle::new());
     health.run(Checks::new(&config, "s3", &blobs).unwrap(), &lifecycle);

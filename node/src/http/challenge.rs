@@ -50,7 +50,7 @@ pub fn respond(
     debug_assert_eq!(response.status(), StatusCode::UNAUTHORIZED);
     let flaw = match (error, caller) {
         (Error::NotVerified(NotVerified::Token(_)), _) => Some("invalid_token"),
-        (_, Some(Caller::Guest(_) | Caller::Bearer(_))) => Some("insufficient_scope"),
+        (_, Some(Caller::Guest(_) | Caller::Bearer(..))) => Some("insufficient_scope"),
         _ => None,
     };
     if let Some(challenge) = access.challenge(&origin.realm_host(), origin.prefix, wanted, flaw) {

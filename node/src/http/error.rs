@@ -66,6 +66,12 @@ pub enum Error {
     /// The caller is not in `access.observers`.
     #[error("only the users in access.observers may see the cluster")]
     NoObserver,
+    /// The caller may create no robots.
+    #[error("only users with the right `manage` may see and change robots, with their password")]
+    NoManager,
+    /// A request about robots is refused.
+    #[error(transparent)]
+    Robots(auth::Error),
     /// The caller must authenticate.
     #[error("authentication is required")]
     Unauthenticated,
@@ -98,6 +104,15 @@ pub enum Error {
 impl From<metadata::Error> for Error {
     fn from(error: metadata::Error) -> Self {
         Self::Registry(error.into())
+    }
+}
+
+impl From<auth::Error> for Error {
+    fn from(error: auth::Error) -> Self {
+        match error {
+            auth::Error::Metadata(error) => error.into(),
+            error => Self::Robots(error),
+        }
     }
 }
 
@@ -154,11 +169,19 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         // Always 401: on a 403 clients give up instead of authenticating again.
         Error::Unauthenticated
         | Error::NoObserver
-        | Error::NotVerified(auth::NotVerified::Wrong | auth::NotVerified::Token(_))
+        | Error::NoManager
+        | Error::NotVerified(auth::NotVerified::Wrong | auth::NotVerified::Token(_) | auth::NotVerified::Ended(_))
         | Error::Denied(_) => (StatusCode::UNAUTHORIZED, ErrorCode::Unauthorized),
         Error::NotVerified(auth::NotVerified::Busy | auth::NotVerified::Unavailable) | Error::Unhealthy(_) => {
             (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable)
         }
+        Error::Robots(error) => match error {
+            auth::Error::Invalid(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),
+            auth::Error::Beyond(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
+            auth::Error::Unknown(_) => (StatusCode::NOT_FOUND, ErrorCode::NameUnknown),
+            auth::Error::Conflict(_) => (StatusCode::CONFLICT, ErrorCode::Denied),
+            auth::Error::Metadata(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
+        },
         Error::Upstream(error, unknown) => match error {
             proxy::Error::Absent { .. } | proxy::Error::Denied(_) => (StatusCode::NOT_FOUND, *unknown),
             proxy::Error::Away { limited: true, .. } => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
@@ -173,10 +196,14 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
 
 /// True if other credentials might help.
 pub fn is_about_caller(error: &Error) -> bool {
-    use auth::NotVerified::{Token, Wrong};
+    use auth::NotVerified::{Ended, Token, Wrong};
     matches!(
         error,
-        Error::Unauthenticated | Error::NoObserver | Error::Denied(_) | Error::NotVerified(Wrong | Token(_))
+        Error::Unauthenticated
+            | Error::NoObserver
+            | Error::NoManager
+            | Error::Denied(_)
+            | Error::NotVerified(Wrong | Token(_) | Ended(_))
     )
 }
 

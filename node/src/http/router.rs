@@ -7,7 +7,7 @@ use super::{
     challenge,
     connection::client::{Client, Connection},
     error::{self, Error, Refusal},
-    front::{Front, Setup, authorization},
+    front::{Front, Setup},
     headers,
     limits::{self, Overloaded},
     metrics::Answered,
@@ -191,7 +191,7 @@ impl Front {
                 ops::probe(path, readiness, health).ok_or(PathError::NotFound.into())
             }
             Route::Token => match self.access().issuer() {
-                Some(issuer) => token::answer(self, issuer, head, authorization(head), who).await,
+                Some(issuer) => Box::pin(token::answer(self, issuer, head, body, who)).await,
                 None => Err(PathError::NotFound.into()),
             },
             Route::Endpoint(endpoint, image) => {

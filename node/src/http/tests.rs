@@ -2,10 +2,13 @@
 
 mod access;
 mod access_log;
+mod accounts;
 mod audit;
 mod auth;
 mod cached;
 mod hardening;
+#[path = "../../../tests/src/identity.rs"]
+mod identity;
 mod manifests;
 #[path = "../../../tests/src/openapi.rs"]
 mod openapi;
@@ -60,6 +63,7 @@ const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 struct Cluster {
     nodes: Vec<SocketAddr>,
     metadata: Arc<LocalStore>,
+    access: Arc<Access>,
     blobs: Memory,
     readiness: watch::Sender<Readiness>,
     lifecycle: Lifecycle,
@@ -131,8 +135,8 @@ impl Cluster {
         access: Access,
         audits: &[Audit],
     ) -> Self {
-        let access = Arc::new(access);
         let metadata = Arc::new(LocalStore::new());
+        let access = Arc::new(access.with_state(metadata.clone()));
         let created = wire::CreateStore { cluster_id: "c".into(), incarnation: "i".into(), token: "t".into() };
         metadata.apply(Command::CreateStore(created)).unwrap();
         let lifecycle = Lifecycle::new();
@@ -151,7 +155,7 @@ impl Cluster {
             let handler = move |request| front.clone().handle(request);
             lifecycle.spawn(server::serve(listener, lifecycle.clone(), Some(metrics), handler));
         }
-        Self { nodes: addresses, metadata, blobs, readiness, lifecycle }
+        Self { nodes: addresses, metadata, access, blobs, readiness, lifecycle }
     }
 
     /// Sends a request to the first node.
@@ -167,9 +171,24 @@ impl Cluster {
         fields: &[(&str, &str)],
         body: impl Into<Bytes>,
     ) -> Answer {
+        Self::send_over(&mut self.connect(node).await, method, path, fields, body).await
+    }
+
+    async fn connect(&self, node: usize) -> http1::SendRequest<Full<Bytes>> {
         let stream = TcpStream::connect(self.nodes[node]).await.unwrap();
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
+        let (sender, connection) = http1::handshake(TokioIo::new(stream)).await.unwrap();
         self.lifecycle.spawn(connection);
+        sender
+    }
+
+    async fn send_over(
+        sender: &mut http1::SendRequest<Full<Bytes>>,
+        method: Method,
+        path: &str,
+        fields: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> Answer {
+        sender.ready().await.unwrap();
         let mut request = Request::builder().method(&method).uri(path);
         if !fields.iter().any(|(name, _)| *name == "host") {
             request = request.header(header::HOST, "registry");

@@ -1,19 +1,31 @@
-//! `GET /auth/token`: the built-in token service. It implements the token authentication of the distribution project.
+//! `/auth/token`: the built-in token service. It implements the token authentication of the distribution project.
 //!
-//! OAuth2 `POST` is not supported (containerd uses `GET` after the 405). There are no refresh tokens: clients send the password
-//! again. `issued_at` is omitted on purpose: clients then count a token's lifetime from the time they received it, so that wrong
-//! clocks do not matter.
+//! Only workloads get refresh tokens, which they send by OAuth2 `POST`. With one, docker forgets the password, and the kubelet
+//! could not use docker's file any more. Other kinds of `POST` get 405, after which containerd uses `GET`. `issued_at` is omitted
+//! on purpose: clients then count a token's lifetime from the time they received it, so that wrong clocks do not matter.
 
-use super::{audit::Who, body::Body, error::Error, front::Front, headers, query::Query};
+use super::{
+    audit::Who,
+    body::{Body, RequestBody},
+    error::Error,
+    front::{Front, authorization},
+    headers,
+    query::Query,
+};
 use crate::auth::{
-    NotVerified,
+    self, Caller, NotVerified,
     token::{Resource, granted, own},
 };
 use http::{Method, Response, request::Parts};
 use serde::Serialize;
+use std::sync::Arc;
+use tracing::warn;
 
 /// Maximum number of scopes in one request.
 const SCOPES_MAX: usize = 100;
+/// Largest form in bytes.
+const FORM_BYTES_MAX: usize = 64 << 10;
+const OTHER_METHOD: Error = Error::Method { allow: "GET, HEAD" };
 
 #[derive(Serialize)]
 struct Answer<'a> {
@@ -21,6 +33,8 @@ struct Answer<'a> {
     /// The same token under its OAuth2 name.
     access_token: &'a str,
     expires_in: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refresh_token: Option<String>,
 }
 
 /// Issues a token for the requested scopes that the caller is allowed to use. If there are none, the token is empty, as with
@@ -29,27 +43,75 @@ pub async fn answer(
     front: &Front,
     issuer: &own::Issuer,
     head: &Parts,
-    authorization: Option<&str>,
+    body: &RequestBody,
     who: &Who,
 ) -> Result<Response<Body>, Error> {
-    if !matches!(head.method, Method::GET | Method::HEAD) {
-        return Err(Error::Method { allow: "GET, HEAD" });
-    }
-    // A token is not accepted as credentials here: otherwise it could be renewed forever.
-    if authorization.is_some_and(|field| !is_basic(field)) {
-        return Err(NotVerified::Wrong.into());
-    }
-    let caller = front.caller(head, who).await?;
-    let mut asked = scopes(&Query::of(&head.uri))?;
+    let (caller, mut asked, refresh_token) = match head.method {
+        Method::GET | Method::HEAD => {
+            // A token is not accepted as credentials here: otherwise it could be renewed forever.
+            if authorization(head).is_some_and(|field| !is_basic(field)) {
+                return Err(NotVerified::Wrong.into());
+            }
+            let (caller, query) = (front.caller(head, who).await?, Query::of(&head.uri));
+            let asked = scopes(&query)?;
+            let stays = head.method == Method::GET && query.get("offline_token").is_some_and(|value| value == "true");
+            let (caller, refresh_token) = if stays { begin_login(front, caller, who).await? } else { (caller, None) };
+            (caller, asked, refresh_token)
+        }
+        Method::POST => {
+            let form = body.collect(FORM_BYTES_MAX).await.map_err(|_| OTHER_METHOD)?;
+            let form = String::from_utf8_lossy(&form);
+            let form = Query::of_form(&form);
+            (resume_login(front, form, who).await?, scopes(&form)?, None)
+        }
+        _ => return Err(OTHER_METHOD),
+    };
     front.rename(&mut asked);
-    let issued = match issuer.issue(caller.name(), granted(&asked, front.access().policy(), &caller)).await {
+    let access = granted(&asked, &front.access().policy(), &caller);
+    let issued = match issuer.issue_for(caller.name(), caller.proof(), access).await {
         Ok(issued) => issued,
         Err(own::Error::TooLarge) => return Err(Error::TooManyScopes),
         Err(own::Error::Metadata(error)) => return Err(error.into()),
     };
     let own::Issued { token, expires_in } = &issued;
-    let body = Answer { token, access_token: token, expires_in: expires_in.as_secs() };
+    let body = Answer { token, access_token: token, expires_in: expires_in.as_secs(), refresh_token };
     Ok(headers::json(serde_json::to_vec(&body).unwrap_or_default()))
+}
+
+/// Gives a workload a login and its refresh token. If the cluster takes no more logins, the client keeps its identity token.
+async fn begin_login(front: &Front, caller: Caller, who: &Who) -> Result<(Caller, Option<String>), Error> {
+    let (Caller::Workload(workload), Some(logins)) = (&caller, front.access().logins()) else {
+        return Ok((caller, None));
+    };
+    // A login buys no other one, or it would never end.
+    if workload.login().is_some() {
+        who.has_login(workload);
+        return Ok((caller, None));
+    }
+    match logins.begin(workload).await {
+        Ok((workload, secret)) => {
+            who.has_login(&workload);
+            Ok((Caller::Workload(Arc::new(workload)), Some(secret)))
+        }
+        Err(auth::Error::Conflict(reason)) => {
+            warn!("a workload gets no login, so its access ends with its identity token: {reason}");
+            Ok((caller, None))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// The caller of a refresh token.
+async fn resume_login(front: &Front, form: Query<'_>, who: &Who) -> Result<Caller, Error> {
+    let is_refresh = form.get("grant_type").is_some_and(|kind| kind == "refresh_token");
+    let logins = front.access().logins().filter(|_| is_refresh).ok_or(OTHER_METHOD)?;
+    front.access().confirm().await;
+    let verified = logins.verify(&form.get("refresh_token").unwrap_or_default()).await;
+    let workload = verified.inspect_err(|_| who.claims_to_be(None))?;
+    who.has_login(&workload);
+    let caller = Caller::Workload(Arc::new(workload));
+    who.is(&caller);
+    Ok(caller)
 }
 
 fn is_basic(field: &str) -> bool {

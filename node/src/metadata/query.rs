@@ -1,5 +1,6 @@
 //! Typed reads over a consistent view of the state. The cost of a read depends on its result, not on the size of the registry.
 
+mod access;
 mod acme;
 mod browse;
 mod cached;

@@ -1,8 +1,9 @@
 //! Creates authentication and access rules from the configuration.
 
+use super::Node;
 use crate::{
     auth::{
-        Access, Htpasswd, Passwords, Policy, Realm, Signer, Tokens,
+        Access, Htpasswd, Passwords, Policy, Realm, Signer, Tokens, Workloads,
         token::{
             External,
             own::{self, Issuer},
@@ -11,7 +12,10 @@ use crate::{
     config::{self, Config, TokenAuth},
     files::Refusal,
     lifecycle::Lifecycle,
-    metadata::MetadataStore,
+    workers::{
+        robot_uses::{self, RobotUses},
+        token_keys::{self, TokenKeys},
+    },
 };
 use anyhow::Context;
 use std::sync::Arc;
@@ -37,10 +41,12 @@ pub(super) fn open(config: &Config, lifecycle: &Lifecycle) -> anyhow::Result<(Ac
     let policy = match &config.access.rules {
         Some(rules) => Policy::new(rules.clone()),
         // These rules do not apply to external tokens, which name the permissions themselves.
-        None if passwords.is_some() || tokens.is_some() => Policy::authenticated(),
+        None if config.has_users() => Policy::authenticated(),
         None => Policy::open(),
     };
-    Ok((Access::new(policy, passwords, tokens), refusals))
+    let workloads = Workloads::open(&config.workloads).context("auth.workloads")?;
+    lifecycle.spawn(lifecycle.draining().clone().run_until_cancelled_owned(workloads.watch()));
+    Ok((Access::new(policy, passwords, tokens).with_workloads(workloads), refusals))
 }
 
 fn tokens(config: &TokenAuth, keys: External) -> Tokens {
@@ -48,10 +54,23 @@ fn tokens(config: &TokenAuth, keys: External) -> Tokens {
     Tokens { verifier: Arc::new(keys), realm, service: config.service.clone(), signer: Signer::External }
 }
 
-/// The cluster's own token service, if it is enabled.
-pub(super) fn issuer(config: &Config, metadata: &Arc<dyn MetadataStore>, cluster_id: String) -> Option<Arc<Issuer>> {
-    let settings = own::Settings { life: config.access.tokens?, ..own::Settings::new(cluster_id, SERVICE) };
-    Some(Arc::new(Issuer::new(metadata.clone(), settings)))
+impl Node {
+    /// Starts the cluster's own token service and the workers for access. `page` is the issuer of the web page's logins.
+    pub(super) fn run_access(&self, cluster_id: String, page: Option<Arc<Issuer>>) {
+        let settings = own::Settings { life: self.config.access.token_life, ..own::Settings::new(cluster_id, SERVICE) };
+        let issuer = self.config.token.is_none().then(|| Arc::new(Issuer::new(self.raft.clone(), settings)));
+        if let Some(issuer) = issuer.clone() {
+            self.access.add_issuer(issuer, self.config.access.tokens.is_some());
+        }
+        let (access, has_page) = (self.access.clone(), page.is_some());
+        if let Some(issuer) = issuer.or(page) {
+            let keys = TokenKeys::new(issuer).only_while(move || has_page || access.issuer().is_some());
+            self.supervisor.run(keys, token_keys::INTERVAL);
+        }
+        // Corrects the line about the configuration, which each start logs.
+        self.access.policy();
+        self.supervisor.run(RobotUses(self.access.clone()), robot_uses::INTERVAL);
+    }
 }
 
 /// Password checks use at most half of the processors, so that password guessing does not block other requests.

@@ -1,7 +1,7 @@
 //! Metrics of the node as a whole. They are read at each scrape.
 
 use super::Node;
-use crate::{health::Health, lifecycle::Readiness, metadata::MetadataStore as _, raft::RaftStore};
+use crate::{auth::Workloads, health::Health, lifecycle::Readiness, metadata::MetadataStore as _, raft::RaftStore};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
@@ -15,11 +15,13 @@ pub(super) struct Metrics {
     raft: Arc<RaftStore>,
     readiness: watch::Receiver<Readiness>,
     health: Health,
+    workloads: Workloads,
 }
 
 impl Metrics {
     pub(super) fn of(node: &Node) -> Self {
-        Self { raft: node.raft.clone(), readiness: node.readiness.subscribe(), health: node.health.clone() }
+        let (health, workloads) = (node.health.clone(), node.access.workloads().clone());
+        Self { raft: node.raft.clone(), readiness: node.readiness.subscribe(), health, workloads }
     }
 
     fn state(&self) -> &'static str {
@@ -49,6 +51,8 @@ impl Collector for Metrics {
         let now = self.state();
         let states = ["starting", "ready", "degraded", "unready"].map(|state| (state, u64::from(state == now)));
         family("flotilla_readiness", "1 for the state of this node", "state", &states)?;
+        let sources: Vec<_> = self.workloads.failures().map(|(name, why)| (name, u64::from(why.is_some()))).collect();
+        family("flotilla_workload_keys_failing", "1 while the keys of an issuer cannot be read", "source", &sources)?;
         // Before the node belongs to a cluster, there are no further values.
         let cluster = self.raft.view().and_then(|view| view.cluster());
         let (Some(vitals), Ok(cluster)) = (self.raft.vitals(), cluster) else { return Ok(()) };
@@ -62,6 +66,7 @@ impl Collector for Metrics {
         for (name, help, value) in [
             ("flotilla_disk_free_bytes", "Room on the disk of the data directory", vitals.disk_free),
             ("flotilla_disk_size_bytes", "Size of the disk of the data directory", vitals.disk_size),
+            ("flotilla_policy_version", "Version of the policy", cluster.access.unwrap_or_default().policy_version),
             ("flotilla_repositories", "Repositories", cluster.repositories),
             ("flotilla_store_blobs", "Blobs in the store", cluster.blobs),
             ("flotilla_store_bytes", "Bytes of the blobs in the store", cluster.blob_bytes),

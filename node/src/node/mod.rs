@@ -24,6 +24,7 @@ mod web;
 
 use crate::{
     audit::Audit,
+    auth::Access,
     backup::{self, Archiver},
     blobstore::BlobStore,
     config::{Config, Driver, Gc},
@@ -74,7 +75,7 @@ pub fn run(config: Config, lifecycle: Lifecycle) -> LocalBoxFuture<'static, anyh
 
 async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let mut metrics = telemetry::metrics::registry();
-    let mut opened = Opened::open(&config, &lifecycle, &mut metrics).await?;
+    let (mut opened, access) = Opened::open(&config, &lifecycle, &mut metrics).await?;
     let aside = Aside::carry_out(&config.data_dir)?;
     if let Some((_, folder)) = &aside {
         warn!("moved the metadata of this node to {}", folder.display());
@@ -109,6 +110,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         health: Health::new(&mut metrics),
         http_metrics: http::Metrics::new(&mut metrics),
         supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics),
+        access: Arc::new(access.with_state(raft.clone())),
         blobs: opened.blobs.clone(),
         audit: opened.audit.clone(),
         access_log: opened.access_log.clone(),
@@ -211,6 +213,7 @@ struct Node {
     archiver: Arc<OnceLock<Weak<Archiver>>>,
     blobs: Arc<dyn BlobStore>,
     registry: Registry,
+    access: Arc<Access>,
     proxy: Option<Proxy>,
     webhooks: Option<Webhooks>,
     health: Health,

@@ -26,7 +26,6 @@ use tracing::info;
 pub(super) struct Opened {
     pub(super) blobs: Arc<dyn BlobStore>,
     pub(super) checks: health::Checks,
-    pub(super) access: Access,
     pub(super) access_log: AccessLog,
     pub(super) audit: Option<Audit>,
     /// Socket that is bound to the ops address.
@@ -47,8 +46,12 @@ pub(super) struct Ordered {
 }
 
 impl Opened {
-    /// Errors name the section of the configuration.
-    pub(super) async fn open(config: &Config, lifecycle: &Lifecycle, registry: &mut Registry) -> anyhow::Result<Self> {
+    /// Also returns the users and rules of the configuration. Errors name the section of the configuration.
+    pub(super) async fn open(
+        config: &Config,
+        lifecycle: &Lifecycle,
+        registry: &mut Registry,
+    ) -> anyhow::Result<(Self, Access)> {
         if let Driver::Filesystem(filesystem) = &config.storage.driver {
             establish::refuse_distribution(&filesystem.root_directory)?;
         }
@@ -88,6 +91,6 @@ impl Opened {
         let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, registry));
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
-        Ok(Self { blobs, checks, access, access_log, audit, ops, public, tls, ordered, refusals })
+        Ok((Self { blobs, checks, access_log, audit, ops, public, tls, ordered, refusals }, access))
     }
 }

@@ -1,7 +1,7 @@
 //! Opens the ports of a node for operators and for clients.
 
 use super::{
-    Node, access, listen,
+    Node, listen,
     open::{Opened, Ordered},
 };
 use crate::{
@@ -10,10 +10,7 @@ use crate::{
     lifecycle::Lifecycle,
     metadata::MetadataStore,
     operator::{self, Operators},
-    workers::{
-        gc::verify::Verifier,
-        token_keys::{self, TokenKeys},
-    },
+    workers::gc::verify::Verifier,
 };
 use anyhow::Context;
 use flotilla_client::admin::SOCKET;
@@ -53,6 +50,7 @@ impl Node {
         let operators = Operators::new(
             self.reporter(),
             self.ownership.clone(),
+            self.access.clone(),
             (operator::Desk::new(self.registry.clone()), verifier),
             proxy,
             audit,
@@ -66,7 +64,7 @@ impl Node {
 
     /// Starts to accept clients at the public address.
     pub(super) fn accept(&self, opened: Opened, cluster_id: String) -> anyhow::Result<JoinHandle<()>> {
-        let Opened { checks, mut access, public, mut tls, ordered, .. } = opened;
+        let Opened { checks, public, mut tls, ordered, .. } = opened;
         let metadata: Arc<dyn MetadataStore> = self.raft.clone();
         if let Some(Ordered { wanted, served, metrics }) = ordered {
             let mut follower = acme::Follower::new(metadata.clone(), wanted.clone(), served, metrics);
@@ -77,12 +75,7 @@ impl Node {
         }
         self.health.run(checks, &self.lifecycle);
         let web = self.web(&cluster_id);
-        if let Some(issuer) = access::issuer(&self.config, &metadata, cluster_id) {
-            self.supervisor.run(TokenKeys::new(issuer.clone()), token_keys::INTERVAL);
-            access = access.with_issuer(issuer);
-        } else if let Some(logins) = &web.logins {
-            self.supervisor.run(TokenKeys::new(logins.issuer()), token_keys::INTERVAL);
-        }
+        self.run_access(cluster_id, web.logins.as_ref().map(|logins| logins.issuer()));
         let limits = http::Limits {
             connections: listen::connections(self.config.limits.connections),
             requests: self.config.limits.requests,
@@ -94,7 +87,7 @@ impl Node {
         let front = http::Front::new(http::Setup {
             registry: self.registry.clone(),
             proxy: self.proxy.clone(),
-            access: Arc::new(access),
+            access: self.access.clone(),
             readiness: self.readiness.subscribe(),
             health: self.health.clone(),
             metrics: self.http_metrics.clone(),

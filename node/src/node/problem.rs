@@ -10,7 +10,7 @@ impl Node {
             (opened.refusals.clone(), opened.ordered.as_ref().map(|ordered| ordered.served.clone()));
         let (readiness, health) = (self.readiness.subscribe(), self.health.clone());
         let (ownership, archiver) = (self.ownership.clone(), self.archiver.clone());
-        let store_refusal = self.store_refusal.clone();
+        let (store_refusal, workloads) = (self.store_refusal.clone(), self.access.workloads().clone());
         self.raft.report_problems(Box::new(move || {
             let unready = match &*readiness.borrow() {
                 Readiness::Ready => None,
@@ -29,6 +29,7 @@ impl Node {
                 .or_else(|| ownership.problem())
                 .or_else(|| served.as_ref()?.problem())
                 .or_else(|| refusals.iter().find_map(Refusal::problem))
+                .or_else(|| workloads.problem())
         }));
     }
 }

@@ -5,21 +5,20 @@ use crate::{auth::Logins, config::Config, http, operator::Desk, registry::browse
 
 impl Node {
     pub(super) fn web(&self, cluster_id: &str) -> http::Web {
-        let Config { web, htpasswd, token, access, .. } = &self.config;
+        let Config { web, htpasswd, token, .. } = &self.config;
         let is_external = htpasswd.is_none() && token.is_some();
         if web.ui && is_external {
             tracing::info!(
                 "the web page is off: users of auth.token cannot sign in, because only their server knows them"
             );
         }
-        let is_open = htpasswd.is_none() && token.is_none() && access.rules.is_none();
         let reporter = self.reporter();
         http::Web {
             ui: web.ui && !is_external,
             api: web.api,
             browser: Browser::new(self.registry.clone()),
             logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(self.raft.clone(), cluster_id)),
-            observers: (!is_open).then(|| web.observers.clone()),
+            observers: web.observers.clone(),
             desk: Desk::new(self.registry.clone()),
             status: Box::new(move || {
                 let reporter = reporter.clone();

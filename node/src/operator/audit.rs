@@ -1,13 +1,14 @@
 //! Lines of the audit log for requests of operators.
 
 use super::Asker;
-use crate::{audit::cut, clock};
+use crate::{audit::cut, auth::robots, clock};
 use flotilla_proto::{
+    admin::access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, RotateRobot},
     admin::ask::{
         Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection, SetVoters,
         TransferLeader, Undelete,
     },
-    oci::{Reference, RepositoryName},
+    oci::{Algorithm, Digest, Reference, RepositoryName},
 };
 use serde::Serialize;
 use std::net::IpAddr;
@@ -27,7 +28,7 @@ struct Line {
     certificate: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<IpAddr>,
-    /// `DELETE` for a deleted repository, manifest or tag, otherwise `POST`.
+    /// `DELETE` for a deleted repository, manifest, tag or robot, otherwise `POST`.
     method: &'static str,
     #[serde(flatten)]
     change: Change,
@@ -54,6 +55,14 @@ struct Change {
     by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    robot: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    allow: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    login: Option<String>,
 }
 
 /// Line for a request that was answered with `status`, with a line break; `None` if the request changes nothing.
@@ -68,7 +77,11 @@ pub(super) fn line(from: &Asker, ask: &Ask, status: u16) -> Option<Vec<u8>> {
         _ => "failed",
     };
     let time = clock::rfc3339(clock::wall_ms());
-    let method = if matches!(ask, Ask::DeleteRepository(_) | Ask::DeleteImage(_)) { "DELETE" } else { "POST" };
+    let method = if matches!(ask, Ask::DeleteRepository(_) | Ask::DeleteImage(_) | Ask::DeleteRobot(_)) {
+        "DELETE"
+    } else {
+        "POST"
+    };
     let mut line = Line { time, event, outcome, status, user: "operator", method, change, ..Line::default() };
     match from {
         Asker::Socket { uid } => (line.auth, line.uid) = ("socket", *uid),
@@ -122,7 +135,31 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
             let repository = name.as_deref().and_then(repository);
             ("purge", Change { object: Some("cache"), repository, ..Change::default() })
         }
-        Ask::GetStatus(_)
+        Ask::ApplyPolicy(ApplyPolicy { text, replaces }) => {
+            let (digest, version) =
+                (Some(Digest::of(Algorithm::Sha256, text.as_bytes()).to_string()), Some(replaces.saturating_add(1)));
+            ("apply", Change { object: Some("policy"), digest, version, ..Change::default() })
+        }
+        Ask::CreateRobot(CreateRobot { name, allow, .. }) => {
+            ("create", Change { allow: robots::valid(allow), ..of_robot(name) })
+        }
+        Ask::RotateRobot(RotateRobot { name, .. }) => ("rotate", of_robot(name)),
+        Ask::DeleteRobot(DeleteRobot { name }) => ("delete", of_robot(name)),
+        Ask::EndLogins(EndLogins { which }) => {
+            // Anything else may be a refresh token.
+            let is_shown =
+                which.contains(':') || which.bytes().all(|byte| byte.is_ascii_hexdigit()) && which.len() < 64;
+            (
+                "logout",
+                Change { object: Some("login"), login: is_shown.then(|| cut(which).to_owned()), ..Change::default() },
+            )
+        }
+        Ask::GetPolicy(_)
+        | Ask::PlanPolicy(_)
+        | Ask::CheckAccess(_)
+        | Ask::ListRobots(_)
+        | Ask::ListLogins(_)
+        | Ask::GetStatus(_)
         | Ask::GetCollection(_)
         | Ask::Explain(_)
         | Ask::GetTrash(_)
@@ -135,6 +172,10 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::Inspect(_)
         | Ask::GetAuditMarks(_) => ("read", Change::default()),
     }
+}
+
+fn of_robot(name: &str) -> Change {
+    Change { object: Some("robot"), robot: robots::is_name(name).then(|| name.to_owned()), ..Change::default() }
 }
 
 fn of_node(node: Option<&str>, by: Option<&str>) -> Change {

@@ -1,6 +1,7 @@
 //! Requests of operators (`flotilla_proto::admin::ask`). They arrive at the socket in the data directory (`socket`) or, with
 //! mutual TLS, at the cluster port (`raft::port::operators`). [`Operators::answer`] handles both.
 
+mod access;
 mod advice;
 mod audit;
 mod desk;
@@ -23,6 +24,7 @@ pub use status::Reporter;
 
 use crate::{
     audit::Audit,
+    auth::{Access, robots::Manager},
     backup,
     lifecycle::Lifecycle,
     metadata::{MetadataStore, RequestInfo},
@@ -31,10 +33,15 @@ use crate::{
     raft::{self, RaftStore},
     workers::gc::verify::Verifier,
 };
+use access::refused;
 use bytes::Bytes;
 use flotilla_proto::{
     admin::{
         Collect, Decided, Refused, Verify,
+        access::{
+            ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots,
+            PlanPolicy, RotateRobot,
+        },
         ask::{
             Ask, DeleteImage, DeleteRepository, Explain, GetAuditMarks, GetBackup, GetCollection, GetEvents, GetProxy,
             GetStatus, GetTrash, GetVerification, Inspect, ListImages, ListRepositories, PromoteNode, PurgeProxy,
@@ -88,6 +95,7 @@ pub struct Operators {
     raft: Arc<RaftStore>,
     ownership: Ownership,
     reporter: Reporter,
+    access: Arc<Access>,
     desk: Desk,
     images: images::Catalog,
     verifier: Verifier,
@@ -104,6 +112,7 @@ impl Operators {
     pub fn new(
         reporter: Reporter,
         ownership: Ownership,
+        access: Arc<Access>,
         (desk, verifier): (Desk, Verifier),
         proxy: Option<Proxy>,
         audit: Option<Audit>,
@@ -114,6 +123,7 @@ impl Operators {
             raft: reporter.raft.clone(),
             ownership,
             reporter,
+            access,
             images: images::Catalog::new(desk.registry().clone()),
             desk,
             verifier,
@@ -210,6 +220,31 @@ impl Operators {
                 reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), Some(from.request())).await?)
             }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
+            Ask::GetPolicy(_) => reply::<GetPolicy>(self.steward()?.policy().await.map_err(refused)?),
+            Ask::PlanPolicy(PlanPolicy { text }) => {
+                reply::<PlanPolicy>(self.steward()?.plan(&text).await.map_err(refused)?)
+            }
+            Ask::ApplyPolicy(ApplyPolicy { text, replaces }) => {
+                reply::<ApplyPolicy>(self.steward()?.apply(&text, replaces).await.map_err(refused)?)
+            }
+            Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(asked).await?),
+            Ask::CreateRobot(asked) => reply::<CreateRobot>(self.create_robot(asked).await?),
+            Ask::RotateRobot(asked) => {
+                reply::<RotateRobot>(self.robots()?.rotate(&Manager::of_operator(), asked).await.map_err(refused)?)
+            }
+            Ask::DeleteRobot(DeleteRobot { name }) => {
+                self.robots()?.delete(&Manager::of_operator(), &name).await.map_err(refused)?;
+                reply::<DeleteRobot>(())
+            }
+            Ask::ListRobots(_) => {
+                reply::<ListRobots>(self.robots()?.list(&Manager::of_operator()).await.map_err(refused)?)
+            }
+            Ask::ListLogins(ListLogins { text }) => {
+                reply::<ListLogins>(self.logins()?.list(&text).await.map_err(refused)?)
+            }
+            Ask::EndLogins(EndLogins { which }) => {
+                reply::<EndLogins>(self.logins()?.end(&which).await.map_err(refused)?)
+            }
             Ask::GetAuditMarks(_) => {
                 self.raft.catch_up().await?;
                 reply::<GetAuditMarks>(self.raft.view()?.audit_marks()?)

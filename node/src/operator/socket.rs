@@ -17,8 +17,8 @@ use tracing::{debug, warn};
 
 /// Maximum number of open connections.
 const CONNECTIONS_MAX: usize = 64;
-/// Largest request, in bytes.
-const REQUEST_MAX: usize = 64 << 10;
+/// Largest request in bytes, as at the cluster port. The largest policy fits, also with its escapes.
+const REQUEST_MAX: usize = 4 << 20;
 
 /// Binds the socket, for this user only. Replaces an existing socket: its process has ended, because this one holds the lock on
 /// the data directory.

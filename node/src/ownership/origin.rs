@@ -11,7 +11,7 @@ use crate::{
         format::Place,
         lineage::Lineage,
         read::Moment,
-        restore::{HOLD, Loaded, Source, Successor, is_damage},
+        restore::{CHECK_ACCESS, HOLD, Loaded, Source, Successor, is_damage},
     },
     blobstore::Key,
     marker::{Kind, Marker},
@@ -251,6 +251,10 @@ impl Claim {
             let (reached, hold) = (loaded.reached, (is_chosen || source.was_chosen()).then_some(HOLD));
             let restored = successor.take(blobs, loaded, self.me.clone(), hold).await?;
             info!("restored the metadata up to {reached}; the registry continues as cluster {}", marker.cluster_id);
+            // An ephemeral owner archives each change before it confirms it.
+            if owner.kind != Some(Kind::Ephemeral) && restored.position()?.1.access.is_some() {
+                warn!("if the nodes had failed, their last changes are lost. {CHECK_ACCESS}");
+            }
             Ok(restored)
         };
         while_answering(blobs, &marker, restore).await

@@ -10,6 +10,7 @@ pub mod forms;
 mod frame;
 pub mod image;
 pub mod lists;
+pub mod robots;
 mod words;
 
 pub use answer::Answer;

@@ -117,6 +117,40 @@ paths:
       responses:
         '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Results'}}}}
         default: {$ref: '#/components/responses/Errors'}
+  /robots:
+    get:
+      operationId: listRobots
+      summary: List the robots of the repositories that the user manages
+      security: [{basic: []}]
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Robots'}}}}
+        default: {$ref: '#/components/responses/Errors'}
+    post:
+      operationId: createRobot
+      summary: Create a robot, with rights that the user has
+      security: [{basic: []}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/NewRobot'}}}}
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Robot'}}}}
+        default: {$ref: '#/components/responses/Errors'}
+  /robots/rotate:
+    post:
+      operationId: rotateRobot
+      summary: Give a robot a new secret
+      security: [{basic: []}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/Rotation'}}}}
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Robot'}}}}
+        default: {$ref: '#/components/responses/Errors'}
+  /robots/delete:
+    post:
+      operationId: deleteRobot
+      summary: Delete a robot
+      security: [{basic: []}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/RobotName'}}}}
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {type: object, properties: {}}}}}
+        default: {$ref: '#/components/responses/Errors'}
   /cluster:
     get:
       operationId: getCluster
@@ -416,3 +450,45 @@ components:
         waiting: {type: integer}
         due: {type: integer}
         more: {type: boolean, description: 'True if the count reached its limit.'}
+    Robots:
+      description: Robots, by name.
+      type: object
+      required: [robots]
+      properties:
+        robots: {type: array, items: {$ref: '#/components/schemas/Robot'}}
+    Robot:
+      description: An account for a machine.
+      type: object
+      required: [name, allow, created, created_by, expires, expired, former_expires, last_used]
+      properties:
+        name: {type: string, description: 'Also the user name to log in with.'}
+        secret: {type: string, description: 'Its password. Only in the answer that creates it.'}
+        allow: {type: array, items: {type: string}}
+        created: {type: string, format: date-time}
+        created_by: {type: [string, 'null'], description: 'Null for an operator.'}
+        expires: {type: [string, 'null'], format: date-time}
+        expired: {type: boolean}
+        former_expires: {type: [string, 'null'], format: date-time, description: 'End of its former secret, while that works.'}
+        last_used: {type: [string, 'null'], format: date}
+    NewRobot:
+      description: A robot to create.
+      type: object
+      required: [name, allow]
+      properties:
+        name: {type: string}
+        allow: {type: array, items: {type: string}, description: 'Entries like pay/**:pull,push.'}
+        life: {type: string, default: 90d, description: 'Life of its secret, or never.'}
+    Rotation:
+      description: A robot that gets a new secret.
+      type: object
+      required: [name]
+      properties:
+        name: {type: string}
+        overlap: {type: string, default: 1d, description: 'Time for which the present secret still works, or 0.'}
+        life: {type: string, description: 'Life of the new secret; by default, that of the present one.'}
+    RobotName:
+      description: A robot.
+      type: object
+      required: [name]
+      properties:
+        name: {type: string}

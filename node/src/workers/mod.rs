@@ -7,6 +7,7 @@
 pub mod audit_marks;
 pub mod gc;
 mod metrics;
+pub mod robot_uses;
 pub mod settings;
 mod supervisor;
 pub mod token_keys;

@@ -15,12 +15,18 @@ pub const INTERVAL: Duration = Duration::from_secs(1);
 /// Worker for the keys that sign tokens.
 pub struct TokenKeys {
     issuer: Arc<Issuer>,
+    is_needed: Box<dyn Fn() -> bool + Send>,
 }
 
 impl TokenKeys {
     /// Creates the worker for the keys of `issuer`.
     pub fn new(issuer: Arc<Issuer>) -> Self {
-        Self { issuer }
+        Self { issuer, is_needed: Box::new(|| true) }
+    }
+
+    /// Creates no key while nobody needs one.
+    pub fn only_while(self, is_needed: impl Fn() -> bool + Send + 'static) -> Self {
+        Self { is_needed: Box::new(is_needed), ..self }
     }
 }
 
@@ -29,6 +35,9 @@ impl Worker for TokenKeys {
     const NAME: &'static str = "token_keys";
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
+        if !(self.is_needed)() {
+            return Ok(Report::default());
+        }
         let Some(rotated) = stop.run_until_cancelled(self.issuer.rotate()).await else { return Ok(Report::default()) };
         let done = u64::from(rotated.context("cannot replace the key that signs tokens")?);
         if done > 0 {

@@ -1,6 +1,10 @@
 //! Requests of operators as JSON: `{"ask": "Explain", "what": "sha256:…"}`. The socket in a node's data directory and its cluster
 //! port accept the same requests.
 
+use super::access::{
+    self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots, PlanPolicy,
+    RotateRobot,
+};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
     Undeleted, Upgrade, Verification, Verify, Why,
@@ -71,6 +75,16 @@ asks! {
     ListImages => Images,
     Inspect => Image,
     DeleteImage => (),
+    GetPolicy => access::Policy,
+    PlanPolicy => access::Plan,
+    ApplyPolicy => access::Plan,
+    CheckAccess => access::Verdict,
+    CreateRobot => access::Credentials,
+    RotateRobot => access::Credentials,
+    DeleteRobot => (),
+    ListRobots => access::Robots,
+    ListLogins => access::Logins,
+    EndLogins => access::Logins,
 }
 
 impl Ask {
@@ -91,6 +105,11 @@ impl Ask {
             | Self::SetVoters(_)
             | Self::TakeStore(_)
             | Self::YieldStore(_)
+            | Self::ApplyPolicy(_)
+            | Self::CreateRobot(_)
+            | Self::RotateRobot(_)
+            | Self::DeleteRobot(_)
+            | Self::EndLogins(_)
             | Self::PurgeProxy(_) => true,
             Self::GetStatus(_)
             | Self::GetCollection(_)
@@ -103,6 +122,11 @@ impl Ask {
             | Self::ListRepositories(_)
             | Self::ListImages(_)
             | Self::Inspect(_)
+            | Self::GetPolicy(_)
+            | Self::PlanPolicy(_)
+            | Self::CheckAccess(_)
+            | Self::ListRobots(_)
+            | Self::ListLogins(_)
             | Self::GetAuditMarks(_) => false,
         }
     }

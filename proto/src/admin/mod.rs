@@ -1,5 +1,6 @@
 //! Operator API: the requests (`ask`) and the JSON of their responses, one file per topic.
 
+pub mod access;
 pub mod ask;
 mod audit;
 mod backup;

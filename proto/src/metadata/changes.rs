@@ -1,6 +1,6 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
-use super::{ACME_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL};
+use super::{ACCESS_LEVEL, ACME_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, VOTERS_LEVEL, WEB_LEVEL};
 use crate::wire::metadata::{self as wire, command, outcome};
 
 /// Properties of a command.
@@ -152,6 +152,11 @@ changes! {
     AddTokenKey(1, Later, AnyNode) => Done;
     EndLogin(WEB_LEVEL, Later, AnyNode) => Done;
     SetAcme(ACME_LEVEL, Later, AnyNode) => Done;
+    SetPolicy(ACCESS_LEVEL, Awaited, AnyNode) => Done;
+    SetRobot(ACCESS_LEVEL, Awaited, AnyNode) => Done;
+    UseRobots(ACCESS_LEVEL, Later, AnyNode) => Done;
+    BeginLogin(ACCESS_LEVEL, Later, AnyNode) => Done;
+    RevokeLogins(ACCESS_LEVEL, Awaited, AnyNode) => Done;
     CacheManifest(CACHE_LEVEL, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
     UseManifests(CACHE_LEVEL, Later, AnyNode) => Done;
     EvictManifests(CACHE_LEVEL, Later, AnyNode) => Done;

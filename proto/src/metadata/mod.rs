@@ -45,7 +45,8 @@ pub const IMPROVEMENTS: &[&str] = &[
     "the web page lists repositories and tags by their last push and shows who pushed them, and signing out ends a login on \
      all nodes",
     "blobs get stronger checksums, and `flotillactl verify --hash` gives them to the blobs that are stored already; \
-     certificates can be ordered from Let's Encrypt; cosign's signatures are deleted and restored with their image",
+     certificates can be ordered from Let's Encrypt; cosign's signatures are deleted and restored with their image; \
+     `flotillactl policy` and `robot` work, and docker keeps a login for the token of a CI job",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -68,6 +69,15 @@ pub const ACME_LEVEL: u32 = 4;
 
 /// Feature level from which the tags of cosign follow their image into the trash and back.
 pub const SIGNATURES_LEVEL: u32 = 4;
+
+/// Feature level from which the policy, robots and logins may be stored (`SetPolicy` and the commands after it).
+pub const ACCESS_LEVEL: u32 = 4;
+
+/// Maximum number of robots.
+pub const ROBOTS_MAX: u64 = 10_000;
+
+/// Maximum number of logins that have not expired.
+pub const LOGINS_MAX: u64 = 50_000;
 
 /// Maximum number of endpoints of webhooks.
 pub const ENDPOINTS_MAX: usize = 100;

@@ -26,6 +26,11 @@ pub struct Kube {
 
 impl Kube {
     pub async fn start(test: &str) -> Option<Self> {
+        Self::start_with(test, "").await
+    }
+
+    /// With further flags of the kubelet.
+    pub async fn start_with(test: &str, flags: &str) -> Option<Self> {
         let minio = std::env::var("FLOTILLA_MINIO").ok().filter(|file| fs::exists(file).unwrap());
         let Some(minio) = minio.filter(|_| programs().is_some()) else {
             skip(test, "Kubernetes or MinIO is not installed");
@@ -36,7 +41,7 @@ impl Kube {
         }
         let dir = TempDir::new().unwrap();
         let mut kube = Self { image: package(dir.path(), "image").await, dir, store: None };
-        if let Err(error) = run(&mut kube.script("up"), LIMIT).await {
+        if let Err(error) = run(kube.script("up").env("KUBELET_FLAGS", flags), LIMIT).await {
             eprintln!("{error:#}");
             skip(test, "Kubernetes does not start on this machine");
             return None;

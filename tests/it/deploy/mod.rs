@@ -5,6 +5,7 @@ mod compose;
 mod kube;
 mod kubernetes;
 mod packages;
+mod workloads;
 
 use flotilla_tests::{cluster::server, process::run};
 use std::{

@@ -3,6 +3,7 @@
 //! Each group of commands has a file with its arguments, examples and output. A command gets the [`Node`] that `connection` has
 //! found, asks it, and prints the answer with [`Node::show`]. `manual` writes `docs/flotillactl.md` from the arguments.
 
+mod access;
 mod audit;
 mod backup;
 mod cluster;
@@ -11,14 +12,18 @@ mod events;
 mod gc;
 mod images;
 mod inspect;
+mod kubelet;
 mod lists;
+mod login;
 #[cfg(test)]
 mod manual;
 mod node;
 mod output;
 mod pki;
+mod policy;
 mod proxy;
 mod repository;
+mod robot;
 mod status;
 mod store;
 mod verify;
@@ -62,6 +67,19 @@ enum Command {
     Trash(images::Trash),
     Undelete(images::Undelete),
     Events(events::Events),
+    /// Show and change who may do what
+    #[command(subcommand)]
+    Policy(policy::Policy),
+    /// Ask what the policy permits
+    #[command(subcommand)]
+    Access(access::Access),
+    /// Manage accounts for machines
+    #[command(subcommand, alias = "robots")]
+    Robot(robot::Robot),
+    /// Show and end the logins of CI jobs
+    #[command(subcommand, alias = "logins")]
+    Login(login::Login),
+    CredentialProvider(kubelet::Arguments),
     /// Manage garbage collection
     #[command(subcommand)]
     Gc(gc::Gc),
@@ -110,6 +128,11 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Trash(command) => images::trash(node, command).await?,
         Command::Undelete(command) => images::undelete(node, command).await?,
         Command::Events(command) => events::run(node, command).await?,
+        Command::Policy(command) => return policy::run(node, command).await,
+        Command::Access(command) => return Ok(access::run(node, command).await),
+        Command::Robot(command) => robot::run(node, command).await?,
+        Command::Login(command) => login::run(node, command).await?,
+        Command::CredentialProvider(_) => kubelet::run()?,
         Command::Gc(command) => return gc::run(node, command).await,
         Command::Verify(command) => return Ok(verify::run(node, command).await),
         Command::Node(command) => node::members(node, command).await?,

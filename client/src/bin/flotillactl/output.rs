@@ -35,6 +35,11 @@ pub(crate) fn line(text: &str) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout(), "{}", visible(text)).map_err(Unwritten)?)
 }
 
+/// Prints a document that people save, unchanged.
+pub(crate) fn raw(text: &str) -> anyhow::Result<()> {
+    Ok(std::io::stdout().write_all(text.as_bytes()).map_err(Unwritten)?)
+}
+
 /// Prints several lines that this program has made.
 pub(crate) fn page(text: &str) -> anyhow::Result<()> {
     text.lines().try_for_each(line)
@@ -135,6 +140,11 @@ pub(crate) fn stamp(Stamp { at, by, .. }: &Stamp) -> String {
 /// Formats Unix milliseconds as an age.
 pub(crate) fn ago(at: u64) -> String {
     words::ago(at, now())
+}
+
+/// Formats Unix milliseconds as the time that is left until then.
+pub(crate) fn left(until: u64) -> String {
+    words::duration(until.saturating_sub(now()))
 }
 
 /// The time in Unix milliseconds.

@@ -116,7 +116,7 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{/* What the pods of the nodes and of the Jobs have in common. It ends with `volumes`, to which the caller adds `flotilla.files`. */}}
 {{- define "flotilla.pod" -}}
 enableServiceLinks: false
-automountServiceAccountToken: false
+automountServiceAccountToken: {{ toJson (.Values.config | default dict).auth | contains "/var/run/secrets/kubernetes.io/" }}
 serviceAccountName: {{ .Values.serviceAccountName | default "default" | quote }}
 securityContext: {{ merge (deepCopy (.Values.podSecurityContext | default dict)) (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toJson }}
 priorityClassName: {{ quote .Values.priorityClassName }}

@@ -1,8 +1,8 @@
 //! Bearer tokens (RFC 6750), as in the token authentication of the distribution project: a signed list of permissions, so that
 //! the registry need not know the bearer. `resource` defines the entries of that list. `own` issues and verifies the tokens of
-//! this cluster; it is the only part of `auth` that uses the metadata. `external` verifies the tokens of another server.
+//! this cluster. `external` verifies the tokens of another server.
 
-mod external;
+pub(super) mod external;
 pub mod own;
 mod resource;
 
@@ -11,6 +11,7 @@ pub use resource::{Resource, granted};
 
 use super::Right;
 use flotilla_proto::oci::RepositoryName;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// Maximum length of a token in bytes.
@@ -23,6 +24,31 @@ pub struct Claims {
     pub subject: Option<Arc<str>>,
     /// Permissions of the bearer.
     pub access: Vec<Resource>,
+    /// Set if the cluster has issued it to a robot or a workload.
+    pub proof: Option<Proof>,
+}
+
+/// The credentials for which a token was issued. The token ends with them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Proof {
+    /// The secret of a robot.
+    Robot {
+        /// Identifies the secret.
+        stamp: String,
+    },
+    /// An identity token.
+    Workload {
+        /// Hash over the settings that accepted it.
+        source: String,
+        /// Groups of the caller.
+        groups: Vec<String>,
+    },
+    /// The login of a workload.
+    Login {
+        /// Its id.
+        id: String,
+    },
 }
 
 impl Claims {

@@ -14,6 +14,8 @@ pub struct Access {
     pub rules: Option<Vec<AccessRule>>,
     /// `tokens.expiration`: lifetime of the tokens that this cluster issues; `None` if it issues none
     pub tokens: Option<Duration>,
+    /// `tokens.expiration` in any case: the cluster's policy can need tokens, too
+    pub token_life: Duration,
 }
 
 impl Access {
@@ -72,11 +74,18 @@ pub enum Right {
     Push,
     /// Delete manifests, tags and blobs.
     Delete,
+    /// Create robots. Only the cluster's policy gives this right.
+    Manage,
 }
 
 impl Right {
-    /// All rights.
+    /// All rights that clients of the registry use.
     pub const ALL: [Self; 3] = [Self::Pull, Self::Push, Self::Delete];
+
+    /// The right with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().chain([Self::Manage]).find(|right| right.as_str() == name)
+    }
 
     /// Its name in tokens and configuration files.
     pub const fn as_str(self) -> &'static str {
@@ -84,6 +93,7 @@ impl Right {
             Self::Pull => "pull",
             Self::Push => "push",
             Self::Delete => "delete",
+            Self::Manage => "manage",
         }
     }
 }
@@ -97,10 +107,12 @@ const EXPIRATION: &str = "access.tokens.expiration";
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// list of `{repositories: [patterns], users: [names, $authenticated or $all], rights: [pull, push, delete]}`. In a
     /// pattern, `*` matches any characters except `/`, and `**` matches any characters. `push` and `delete` include `pull`.
-    /// Everything that no rule allows is denied, also if the list is empty. Without this key, every user has full access
+    /// Everything that no rule allows is denied, also if the list is empty. Without this key, every user has full access.
+    /// After the first [`flotillactl policy apply`](policy.md), these rules have no effect
     key(RULES);
     /// clients exchange their password for a short-lived token at `/auth/token` of this cluster. Enabled by default, and
-    /// required, if there are users with passwords and `access.rules` also allow anonymous access (`$all`)
+    /// required, if there are users with passwords and `access.rules` also allow anonymous access (`$all`). Also enabled by
+    /// default with `auth.workloads`. While the [policy](policy.md) has a rule for `$all`, clients get tokens in any case
     key(ENABLED, "false");
     /// lifetime of a token
     key(EXPIRATION, "5m");
@@ -108,7 +120,7 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
 
 impl Loader {
     /// `has_users`: users with passwords are configured. `has_tokens`: an external server issues tokens.
-    pub(super) fn access(&self, has_users: bool, has_tokens: bool) -> Access {
+    pub(super) fn access(&self, has_users: bool, has_tokens: bool, has_workloads: bool) -> Access {
         let rules = self.access_rules();
         let is_for = |wanted: fn(&Who) -> bool| rules.iter().flatten().any(|rule| rule.who.iter().any(wanted));
         if !has_users && is_for(|who| *who != Who::Anyone) {
@@ -123,11 +135,11 @@ impl Loader {
         // not push without tokens.
         let mixed = has_users && !has_tokens && is_for(|who| *who == Who::Anyone);
         let mut is_enabled: bool = self.read(ENABLED);
-        if mixed && !self.is_written(ENABLED) {
+        if (mixed || has_workloads && !has_tokens) && !self.is_written(ENABLED) {
             is_enabled = true;
             self.uses(ENABLED, true, None);
         }
-        if is_enabled && !has_users {
+        if is_enabled && !has_users && !has_workloads {
             self.mistake(ENABLED, "tokens need users, but no users are configured", "also set `auth.htpasswd`");
         }
         if is_enabled && has_tokens {
@@ -138,7 +150,7 @@ impl Loader {
         if !(Duration::from_secs(60)..=Duration::from_secs(24 * 3600)).contains(&life) {
             self.mistake(EXPIRATION, "expected a duration from 1m to 24h", "write a duration, like `5m`");
         }
-        Access { rules, tokens: is_enabled.then_some(life) }
+        Access { rules, tokens: is_enabled.then_some(life), token_life: life }
     }
 
     fn access_rules(&self) -> Option<Vec<AccessRule>> {

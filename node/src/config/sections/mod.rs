@@ -20,6 +20,7 @@ pub mod storage;
 pub mod tls;
 pub mod validation;
 pub mod web;
+pub mod workloads;
 
 use super::{
     Config, Driver, Log, Pages, Validation,
@@ -47,6 +48,7 @@ pub(super) const ALL: &[&[Key]] = &[
     storage::KEYS,
     blob_cache::BlobCache::KEYS,
     cluster::Cluster::KEYS,
+    workloads::KEYS,
     auth::KEYS,
     access::KEYS,
     web::Web::KEYS,
@@ -77,6 +79,7 @@ impl Config {
         }
         let (storage, cluster) = (loader.storage(), loader.cluster());
         let (htpasswd, token) = (loader.htpasswd(), loader.token());
+        let workloads = loader.workloads(token.is_some());
         let notifications = loader.notifications();
         let mut gc = loader.gc();
         if matches!(storage.driver, Driver::S3(_)) && !loader.is_written("gc.rehash") {
@@ -102,10 +105,11 @@ impl Config {
             blob_cache: blob_cache::BlobCache::read(loader),
             validation: Validation::read(loader),
             pages: Pages::read(loader),
-            access: loader.access(htpasswd.is_some(), token.is_some()),
+            access: loader.access(htpasswd.is_some(), token.is_some(), !workloads.is_empty()),
             web: web::Web::read(loader),
             htpasswd,
             token,
+            workloads,
             health: loader.health(),
             proxy: loader.proxy(),
             events: loader.events(!notifications.endpoints.is_empty()),

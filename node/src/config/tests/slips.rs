@@ -46,6 +46,30 @@ fn a_near_miss_of_access_stops_the_start() {
 }
 
 #[test]
+fn a_near_miss_of_workloads_stops_the_start_of_an_open_registry() {
+    let source = "{name: ci, issuer: 'https://ci.example', audience: r, claims: {a: b}}";
+    for text in [
+        "workloads: [S]",
+        "auth:\nworkloads:\n- S",
+        "Auth:\n  workloads: [S]",
+        "  auth: {workloads: [S]}",
+        "ci: S",
+        "auht: {workloads: [S]}",
+    ] {
+        assert!(load(&text.replace('S', source)).is_err(), "{text}");
+    }
+    assert!(warnings(&load(&format!("AUTH\nworkloads: [{source}]")).unwrap())[0].contains("its jobs cannot log in"));
+    assert!(load(&format!("auth: {{workloads: [{source}]}}")).unwrap().notices.is_empty());
+}
+
+#[test]
+fn the_variable_of_podman_is_no_setting() {
+    let loaded =
+        from_yaml(&format!("{BASE}{AUTH}"), [("REGISTRY_AUTH_FILE".to_owned(), "auth.json".to_owned())]).unwrap();
+    assert!(loaded.config.htpasswd.is_some() && warnings(&loaded)[0].contains("podman"));
+}
+
+#[test]
 fn rules_without_a_rule_deny() {
     for text in ["rules:\n#   RULE\n", "rules: []\n", "rules: ~\n"] {
         let loaded = load(&format!("AUTH\naccess:\n  {text}")).unwrap();

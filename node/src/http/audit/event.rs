@@ -1,7 +1,7 @@
 use super::Who;
 use crate::{
     audit::cut,
-    auth::Caller,
+    auth::{Caller, robots},
     clock,
     http::{body::Body, connection::client::Client, headers, query::Query, route::Route, v2::endpoint::Endpoint},
 };
@@ -20,6 +20,8 @@ struct Line<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     user: Option<&'a str>,
     auth: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    login: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<IpAddr>,
     method: &'a str,
@@ -48,6 +50,10 @@ struct Object {
     digest: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     upload: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    robot: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    allow: Vec<String>,
 }
 
 /// Audit line of a request, with its newline; `None` if such requests are not audited.
@@ -85,6 +91,21 @@ pub(in crate::http) fn web_line(head: &Parts, who: &Who, id: &str, act: &Act<'_>
     write(&Line { object, auth: act.auth.unwrap_or(line.auth), ..line })
 }
 
+/// The same for a change of the robot with this name and list.
+pub(in crate::http) fn robot_line(
+    head: &Parts,
+    who: &Who,
+    id: &str,
+    act: &Act<'_>,
+    name: &str,
+    allow: &[String],
+) -> Option<Vec<u8>> {
+    let line = describe(act.event, act.status, head, who, id);
+    let (robot, allow) = (robots::is_name(name).then(|| name.to_owned()), robots::valid(allow));
+    let object = Object { object: Some("robot"), robot, allow, ..Object::default() };
+    write(&Line { object, auth: act.auth.unwrap_or(line.auth), ..line })
+}
+
 fn describe<'a>(event: &'static str, status: StatusCode, head: &'a Parts, who: &'a Who, id: &'a str) -> Line<'a> {
     Line {
         event,
@@ -97,6 +118,7 @@ fn describe<'a>(event: &'static str, status: StatusCode, head: &'a Parts, who: &
         status: status.as_u16(),
         user: who.name().map(cut),
         auth: who.caller().map_or_else(|| scheme(head), Caller::method),
+        login: who.login.get().and_then(Option::as_deref),
         from: head.extensions.get::<Client>().map(|client| client.0),
         method: cut(head.method.as_str()),
         object: Object::default(),
@@ -123,7 +145,7 @@ fn event(head: &Parts, route: &Route, who: &Who, status: StatusCode) -> Option<&
                 // Not a login: the client sent no credentials (as in its first request), or the registry does not check them.
                 Some(Caller::Anonymous) => None,
                 // The request ended before authentication and had no credentials.
-                None if !has_credentials => None,
+                None if !has_credentials && who.sender.get().is_none() => None,
                 _ => Some("login"),
             };
         }

@@ -3,14 +3,18 @@
 
 mod event;
 
-pub(super) use event::{Act, line, web_line};
+pub(super) use event::{Act, line, robot_line, web_line};
 
-use crate::auth::Caller;
+use crate::auth::{Caller, Workload};
 use std::sync::OnceLock;
 
 /// Sender of a request, recorded while the request is handled.
 #[derive(Default)]
-pub(super) struct Who(OnceLock<Sender>);
+pub(super) struct Who {
+    sender: OnceLock<Sender>,
+    /// Id of the login that the request began or used.
+    login: OnceLock<Option<String>>,
+}
 
 enum Sender {
     Known(Caller),
@@ -20,16 +24,20 @@ enum Sender {
 
 impl Who {
     pub(super) fn is(&self, caller: &Caller) {
-        let _first_counts = self.0.set(Sender::Known(caller.clone()));
+        let _first_counts = self.sender.set(Sender::Known(caller.clone()));
     }
 
     pub(super) fn claims_to_be(&self, user: Option<String>) {
-        let _first_counts = self.0.set(Sender::Claimed(user));
+        let _first_counts = self.sender.set(Sender::Claimed(user));
+    }
+
+    pub(super) fn has_login(&self, workload: &Workload) {
+        let _first_counts = self.login.set(workload.login().map(str::to_owned));
     }
 
     /// The caller, if it is authenticated or anonymous.
     fn caller(&self) -> Option<&Caller> {
-        match self.0.get()? {
+        match self.sender.get()? {
             Sender::Known(caller) => Some(caller),
             Sender::Claimed(_) => None,
         }
@@ -41,7 +49,7 @@ impl Who {
     }
 
     fn name(&self) -> Option<&str> {
-        match self.0.get()? {
+        match self.sender.get()? {
             Sender::Known(Caller::Anonymous) => Some("anonymous"),
             Sender::Known(caller) => caller.name(),
             Sender::Claimed(user) => user.as_deref(),

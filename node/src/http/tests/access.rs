@@ -20,7 +20,11 @@ impl Verify for Believer {
         let subject = words.next().filter(|subject| !subject.is_empty()).map(Into::into);
         let access =
             words.map(|scope| Resource::parse(scope).ok_or(TokenError::Malformed)).collect::<Result<_, _>>()?;
-        if subject.as_deref() == Some("forged") { Err(TokenError::Signature) } else { Ok(Claims { subject, access }) }
+        if subject.as_deref() == Some("forged") {
+            Err(TokenError::Signature)
+        } else {
+            Ok(Claims { subject, access, proof: None })
+        }
     }
 }
 

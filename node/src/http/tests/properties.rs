@@ -1,8 +1,9 @@
-//! Tests of listings, ranges and hidden repositories with random input to the whole HTTP server. The expected results are
+//! Tests of listings, ranges, policies and hidden repositories with random input to the whole HTTP server. The expected results are
 //! computed independently, in the simplest way. If a test fails, proptest prints the seed.
 
 mod hiding;
 mod listings;
+mod policy;
 mod ranges;
 
 use super::*;

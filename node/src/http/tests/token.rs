@@ -28,7 +28,8 @@ fn access() -> (Access, Issuer) {
     let access = Access::users(Passwords { realm: "the \"registry\"".into(), users: Box::new(users) });
     let metadata = Arc::new(LocalStore::new());
     let issuer = || Issuer::new(metadata.clone(), TokenSettings::new("c", "registry.example"));
-    (access.with_issuer(Arc::new(issuer())), issuer())
+    access.add_issuer(Arc::new(issuer()), true);
+    (access, issuer())
 }
 
 fn scopes(claims: &Claims) -> String {
@@ -76,7 +77,7 @@ async fn nobody_gets_a_token_for_nothing_and_it_says_so() {
     let (cluster, issuer) = service().await;
     let answer = cluster.get("/auth/token?scope=repository:a:pull,push&scope=registry:catalog:*").await.expect(200);
     let claims = issuer.verify(answer.json()["token"].as_str().unwrap()).await.unwrap();
-    assert_eq!(claims, Claims { subject: None, access: vec![] });
+    assert_eq!(claims, Claims { subject: None, access: vec![], proof: None });
 }
 
 #[tokio::test]

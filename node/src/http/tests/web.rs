@@ -15,7 +15,7 @@ pub(super) fn parts(registry: &Registry, metadata: &Arc<LocalStore>) -> Web {
         api: true,
         browser: Browser::new(registry.clone()),
         logins: Some(Logins::new(metadata.clone(), "c")),
-        observers: Some(Vec::new()),
+        observers: Vec::new(),
         status: Box::new(|| unreachable!("nobody may see the cluster")),
         desk: Desk::new(registry.clone()),
     }

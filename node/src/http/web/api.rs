@@ -3,8 +3,7 @@
 use super::{
     Call,
     call::json,
-    field,
-    target::{Read, Target},
+    target::{Read, RobotAction, Target},
 };
 use crate::auth::{Caller, Resource};
 use crate::http::error::{self, Error};
@@ -32,7 +31,8 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         Err(error) => error,
     };
     call.audit_denial(&error, target.repository(), None).await;
-    if !error::is_about_caller(&error) {
+    // No token would help with robots.
+    if !error::is_about_caller(&error) || matches!(target, Target::Robots(_)) {
         return Err(error);
     }
     let action = if matches!(target, Target::Change(..)) { "delete" } else { "pull" };
@@ -51,17 +51,21 @@ async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Respon
             }
             call.read(caller, read, Query::of(&call.head.uri), None).await
         }
-        Target::Change(..) if call.head.method != Method::POST => Err(Error::Method { allow: "POST" }),
+        Target::Robots(RobotAction::All) if is_read(&call.head.method) => {
+            call.robots_as_json(caller, RobotAction::All).await
+        }
+        Target::Robots(RobotAction::All) if call.head.method != Method::POST => {
+            Err(Error::Method { allow: "GET, HEAD, POST" })
+        }
+        Target::Change(..) | Target::Robots(_) if call.head.method != Method::POST => {
+            Err(Error::Method { allow: "POST" })
+        }
         // Browsers remember passwords, and some registries need none.
-        Target::Change(..) if call.is_from_our_page() == Some(false) => Err(Error::ForeignPage),
+        Target::Change(..) | Target::Robots(_) if call.is_from_our_page() == Some(false) => Err(Error::ForeignPage),
+        Target::Robots(action) => call.robots_as_json(caller, *action).await,
         Target::Change(change, name) => {
             call.delete_grant(caller, name)?;
-            if !field(call.head, "content-type").is_some_and(|kind| kind.starts_with("application/json")) {
-                return Err(Error::Parameter("the header Content-Type must be application/json"));
-            }
-            let body = serde_json::from_slice(&call.body().await?);
-            let References { references } =
-                body.map_err(|_| Error::Parameter(r#"expected a body like {"references": ["v1"]}"#))?;
+            let References { references } = call.json(r#"expected a body like {"references": ["v1"]}"#).await?;
             Ok(json(&BTreeMap::from([("results", call.change(caller, *change, name, references, None).await?)])))
         }
     }

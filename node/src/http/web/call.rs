@@ -33,7 +33,7 @@ use flotilla_proto::{
     oci::{Digest, Reference, RepositoryName},
 };
 use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 
 /// Number of items in a page, and of references in a request.
 const ITEMS_MAX: usize = 100;
@@ -236,9 +236,10 @@ impl<'a> Call<'a> {
 
     /// True if the caller may see the cluster. A token must also allow the catalog.
     pub(super) fn observes(&self, caller: &Caller) -> bool {
-        let Some(observers) = &self.web.observers else { return true };
-        let is_allowed = matches!(caller, Caller::User(_)) || self.front.access().policy().listing(caller).is_some();
-        is_allowed && observers.iter().any(|observer| Some(observer.as_str()) == caller.name())
+        let policy = self.front.access().policy();
+        let is_allowed = matches!(caller, Caller::User(_)) || policy.listing(caller).is_some();
+        policy.is_open()
+            || is_allowed && self.web.observers.iter().any(|observer| Some(observer.as_str()) == caller.name())
     }
 
     /// True if a browser sent the request from a page of this registry; `None` if the request does not say so. The cookie proves
@@ -262,6 +263,14 @@ impl<'a> Call<'a> {
         })
     }
 
+    /// The body of a change in the API. `form` is the message if it has another form.
+    pub(super) async fn json<T: DeserializeOwned>(&self, form: &'static str) -> Result<T, Error> {
+        if !field(self.head, "content-type").is_some_and(|kind| kind.starts_with("application/json")) {
+            return Err(Error::Parameter("the header Content-Type must be application/json"));
+        }
+        serde_json::from_slice(&self.body().await?).map_err(|_| Error::Parameter(form))
+    }
+
     /// Writes a line to the audit log if the error denies access.
     pub(super) async fn audit_denial(
         &self,
@@ -276,9 +285,14 @@ impl<'a> Call<'a> {
     }
 
     pub(super) async fn audit(&self, act: Act<'_>) {
+        self.write_audit(|id| audit::web_line(self.head, self.who, id, &act)).await;
+    }
+
+    /// `line` gets the id of the request.
+    pub(super) async fn write_audit(&self, line: impl FnOnce(&str) -> Option<Vec<u8>>) {
         let id = self.head.extensions.get::<RequestId>().map_or("", |id| &id.0);
         if let Some(audit) = &self.front.setup().audit
-            && let Some(line) = audit::web_line(self.head, self.who, id, &act)
+            && let Some(line) = line(id)
         {
             audit.write(line).await;
         }

@@ -3,6 +3,7 @@
 
 pub(super) mod api;
 mod call;
+mod robots;
 mod target;
 pub(super) mod ui;
 
@@ -30,8 +31,8 @@ pub struct Web {
     pub browser: Browser,
     /// Logins of the page, if there are users with passwords.
     pub logins: Option<Logins>,
-    /// Users who may see the cluster; `None`: everybody.
-    pub observers: Option<Vec<String>>,
+    /// Users who may see the cluster. In an open registry, everybody may.
+    pub observers: Vec<String>,
     /// Source of the nodes' state.
     pub status: GetStatus,
     /// Source of the state of garbage collection.

@@ -10,6 +10,16 @@ pub(super) enum Target {
     Change(Change, RepositoryName),
     /// A manifest or a blob as it is stored. Only the page has this: the API's callers have `/v2/`.
     Stored(Form, RepositoryName, Digest),
+    Robots(RobotAction),
+}
+
+/// Subject of a request about robots.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RobotAction {
+    /// List them, or with `POST` create one.
+    All,
+    Rotate,
+    Delete,
 }
 
 /// Content to show.
@@ -74,6 +84,9 @@ impl Target {
             "images" => image(&rest)?,
             "deletion" => Read::Deletion(rest.parse()?),
             "cluster" if rest.is_empty() => Read::Cluster,
+            "robots" if rest.is_empty() => return Ok(Self::Robots(RobotAction::All)),
+            "robots" if rest == "rotate" => return Ok(Self::Robots(RobotAction::Rotate)),
+            "robots" if rest == "delete" => return Ok(Self::Robots(RobotAction::Delete)),
             "delete" => return Ok(Self::Change(Change::Delete, rest.parse()?)),
             "undelete" => return Ok(Self::Change(Change::Undelete, rest.parse()?)),
             _ => return Err(PathError::NotFound),
@@ -82,7 +95,7 @@ impl Target {
 
     pub(super) fn repository(&self) -> Option<&RepositoryName> {
         match self {
-            Self::Read(Read::Repositories(_) | Read::Digest(_) | Read::Cluster) => None,
+            Self::Read(Read::Repositories(_) | Read::Digest(_) | Read::Cluster) | Self::Robots(_) => None,
             Self::Read(Read::Tags(name) | Read::Untagged(name) | Read::Deleted(name))
             | Self::Read(Read::Image(name, _) | Read::Deletion(name))
             | Self::Stored(_, name, _)

@@ -19,7 +19,7 @@ use crate::{
         v2::endpoint::PathError,
     },
     registry,
-    web::{Frame, assets, forms},
+    web::{Frame, assets, forms, robots},
 };
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderValue, Method, Response, StatusCode, header};
@@ -41,6 +41,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     let target = Target::of_page(path);
     let repository = target.as_ref().ok().and_then(Target::repository).cloned();
     let here = match call.head.uri.query() {
+        _ if matches!(target, Ok(Target::Robots(_))) => robots::PATH.to_owned(),
         _ if is_post => repository.as_ref().map(ToString::to_string).unwrap_or_default(),
         Some(query) => format!("{path}?{query}"),
         None => path.to_owned(),
@@ -89,6 +90,7 @@ impl Visit<'_> {
             return self.sign_in(form).await;
         }
         let fresh = call.web.browser.refresh().await;
+        call.front.access().confirm().await;
         let login = self.login().await?;
         self.frame.user = login.as_ref().map(|login| login.user.clone());
         let caller = self.frame.user.clone().map_or(Caller::Anonymous, Caller::User);
@@ -97,6 +99,7 @@ impl Visit<'_> {
             return Ok(self.sign_out(login).await);
         }
         self.frame.observes = call.observes(&caller);
+        self.frame.manages = call.front.access().policy().manages(&caller);
         let target = target?;
         self.frame.stale = if let Target::Read(Read::Cluster) = target { fresh.unwrap_or_default() } else { fresh? };
         if let Some(name) = target.repository() {
@@ -110,6 +113,9 @@ impl Visit<'_> {
                 call.read(&caller, &read, form, Some(&self.frame)).await
             }
             Target::Stored(form, name, digest) => call.stored(&caller, form, &name, digest, &self.frame).await,
+            Target::Robots(action) => {
+                call.robots_as_page(&caller, action, self.is_post.then_some(form), &self.frame).await
+            }
             Target::Change(change, name) if self.is_post => self.change(&caller, change, &name, form).await,
             Target::Change(_, name) => Ok(see_other(&self.frame.path(name.as_str()))),
         }

@@ -14,7 +14,7 @@ mod walk;
 
 use super::cached::is_cached;
 use super::keys::{Table, key, segment};
-use super::records::decode;
+use super::records::{decode, get};
 use super::tables::{Tables, TablesError};
 use flotilla_proto::metadata::{TOKEN_KEYS_MAX, TOKEN_SECRET_BYTES};
 use flotilla_proto::wire::metadata as wire;
@@ -40,6 +40,7 @@ pub fn violations(tables: &dyn Tables) -> Result<Vec<String>, TablesError> {
     check.objects()?;
     check.memory()?;
     check.token_keys()?;
+    check.access()?;
     check.events()?;
     check.totals()?;
     Ok(check.found)
@@ -437,6 +438,20 @@ impl Check<'_> {
                 "a token key has a wrong length or inconsistent times".to_owned()
             });
         }
+        Ok(())
+    }
+
+    fn access(&mut self) -> Checked {
+        let cluster: Option<wire::Cluster> = get(self.tables, &key(Table::Cluster, &[]))?;
+        let noted = cluster.and_then(|cluster| cluster.access).unwrap_or_default();
+        let policy: Option<wire::Policy> = get(self.tables, &key(Table::Policy, &[]))?;
+        let found = wire::Access {
+            policy_version: policy.map_or(0, |policy| policy.version),
+            robots: count(self.tables, Table::Robot, &[])?,
+            logins: count(self.tables, Table::Login, &[])?,
+            era: noted.era,
+        };
+        self.expect(noted == found, || format!("the cluster has noted {noted:?}, but its records are {found:?}"));
         Ok(())
     }
 

@@ -86,6 +86,12 @@ pub(crate) enum Table {
     EndedLogin = 0x61,
     /// () → `AcmeRecord`
     Acme = 0x62,
+    /// () → `Policy`
+    Policy = 0x63,
+    /// name → `Robot`
+    Robot = 0x64,
+    /// mono at which it expires, login → `Login`
+    Login = 0x65,
     /// mono, repository, digest → nothing: cached manifests by their last use
     Used = 0x70,
     /// repository, digest → `Link`: blobs that cached manifests reference, but the repository does not have

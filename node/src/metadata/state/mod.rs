@@ -6,6 +6,7 @@
 //! `keys` defines the tables and their keys. `apply` matches the commands; the other files implement them, grouped by subject.
 //! [`invariants`] checks that the records are consistent.
 
+mod access;
 mod acme;
 mod apply;
 mod audit;
@@ -35,6 +36,7 @@ mod tags;
 mod token_keys;
 mod trash;
 
+pub(crate) use access::{keep_closed, login_key};
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};
 pub(crate) use recovery::{change_cluster, hand_over};

@@ -22,7 +22,8 @@ const HOURS_AHEAD: u64 = 7 * 24;
 /// Makes this the state of the cluster that owns `store`. `index` is the last applied entry.
 ///
 /// All uploads end: the old cluster may have deleted their objects since. Garbage collection is paused: the store may have
-/// objects of images that were pushed after the last entry, and an operator may still find a disk that knows them.
+/// objects of images that were pushed after the last entry, and an operator may still find a disk that knows them. All logins end:
+/// this state may not know that one was revoked.
 pub(crate) fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire::Store) -> Result<(), TablesError> {
     end_uploads(tables, index)?;
     token_keys::remove_erased(tables)?;
@@ -37,6 +38,9 @@ pub(crate) fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire:
     cluster.store = Some(store);
     // Older versions would lose `earlier`.
     cluster.feature_level = cluster.feature_level.max(VOTERS_LEVEL);
+    if let Some(access) = &mut cluster.access {
+        access.era += 1;
+    }
     let wall = cluster.wall;
     let gc = cluster.gc.get_or_insert_default();
     gc.set_mode(wire::GcMode::Paused);

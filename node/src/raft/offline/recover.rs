@@ -55,6 +55,8 @@ pub struct Found {
     pub index: u64,
     /// Time of the last change in Unix milliseconds.
     pub changed_ms: u64,
+    /// True if the cluster has had a policy, a robot or a login.
+    pub has_access: bool,
     /// Identity of the blob store.
     pub store: Option<meta::Store>,
 }

@@ -4,7 +4,10 @@
 use super::{aside::Aside, recover::convert};
 use crate::{
     config::Config,
-    metadata::{View, state::change_cluster},
+    metadata::{
+        View,
+        state::{change_cluster, keep_closed},
+    },
     raft::{
         error::{Error, is_damage},
         options::Options,
@@ -200,6 +203,17 @@ impl Restored {
 
     fn read<T>(&self, read: impl FnOnce(SnapshotView) -> io::Result<T>) -> Result<T, Error> {
         SnapshotView::open(self.state.clone(), &self.cluster_id).and_then(read).map_err(unreadable)
+    }
+
+    /// Keeps a state without a policy closed, with the policy of a later moment if there is one.
+    pub fn keep_closed(&self, policy: Option<&meta::Policy>) -> Result<(), Error> {
+        let (index, _) = self.position()?;
+        let change = || {
+            let txn = self.state.begin_write(false)?;
+            keep_closed(&mut WriteTables::new(&txn)?, index, policy).map_err(io::Error::other)?;
+            txn.commit().map_err(io_error)
+        };
+        change().map_err(|error| Error::Io("the restored state could not be changed", error))
     }
 
     /// Makes this the state of the new cluster that owns `store`, with the only member `me`. Then calls `finish` with the record of

@@ -53,5 +53,6 @@ pub(super) fn read(part: &str, config: &TokenAuth, now_ms: u64) -> Result<Claims
         // Servers write an empty subject for users who did not log in.
         subject: payload.sub.filter(|subject| !subject.is_empty()).map(Into::into),
         access: payload.access.unwrap_or_default(),
+        proof: None,
     })
 }

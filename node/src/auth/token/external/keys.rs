@@ -44,7 +44,10 @@ impl Keys {
             files.parse(path, |pem| keys.add_bundle(&flotilla_client::text::pem(pem)))?;
         }
         if let Some(path) = &config.jwks {
-            files.parse_text(path, |json| keys.add_jwks(json.as_bytes()))?;
+            files.parse_text(path, |json| {
+                ensure!(keys.add_jwks(json.as_bytes())? > 0, "the file has no key that can verify tokens");
+                Ok(())
+            })?;
         }
         info!(roots = keys.roots.len(), "loaded the trusted token keys");
         if !keys.skipped.is_empty() {
@@ -76,8 +79,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Adds the keys of a JSON Web Key Set. Unusable keys are skipped.
-    fn add_jwks(&mut self, json: &[u8]) -> anyhow::Result<()> {
+    /// Adds the keys of a JSON Web Key Set. Unusable keys are skipped. Returns the number of the others.
+    pub(super) fn add_jwks(&mut self, json: &[u8]) -> anyhow::Result<usize> {
         let set: JwkSet = serde_json::from_slice(json)?;
         let before = self.keys.len();
         for (index, value) in set.keys.into_iter().enumerate() {
@@ -90,8 +93,7 @@ impl Keys {
                 None => self.skipped.push(format!("key {index} of the set")),
             }
         }
-        ensure!(self.keys.len() > before, "the file has no key that can verify tokens");
-        Ok(())
+        Ok(self.keys.len() - before)
     }
 
     fn add_spki(&mut self, spki: &[u8]) {
@@ -99,6 +101,10 @@ impl Keys {
             Some(public) => self.keys.push(Key { names: vec![libtrust_id(spki), public.thumbprint()], public }),
             None => self.skipped.push(format!("key {}", libtrust_id(spki))),
         }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
     }
 
     /// Keys with this key id.

@@ -2,16 +2,19 @@
 //!
 //! `header` finds the key of a token among the trusted `keys`. `chain` verifies the certificates in a token, and `claims` reads
 //! the signed payload. Nothing is fetched from the network. A key inside a token is accepted only if it is trusted independently
-//! of the token.
+//! of the token. `identity` verifies the tokens of workloads with the same kinds of keys.
 
 mod chain;
 mod claims;
 mod header;
+mod identity;
 mod jwk;
 mod key;
 mod keys;
 #[cfg(test)]
 mod tests;
+
+pub(in crate::auth) use identity::{Identified, KeySet};
 
 use super::{Claims, Parts, TokenError};
 use crate::{

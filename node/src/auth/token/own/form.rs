@@ -1,7 +1,7 @@
 //! Format of the cluster's own tokens: a JSON Web Token (RFC 7519) whose header is fixed except for the key id. Headers are
 //! compared, not interpreted, so that a token cannot select another algorithm, type or parameter.
 
-use super::super::{Parts, Resource, TokenError};
+use super::super::{Parts, Proof, Resource, TokenError};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use flotilla_proto::wire::metadata as wire;
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, crypto};
@@ -39,6 +39,8 @@ pub(super) struct Payload {
     /// Time at which the token expires, in milliseconds of replicated time.
     pub(super) flt_exp: u64,
     pub(super) access: Vec<Resource>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) flt_for: Option<Proof>,
 }
 
 /// Checks that the header has exactly the form that this program writes.

@@ -8,7 +8,7 @@ mod form;
 #[cfg(test)]
 mod tests;
 
-use super::{Claims, Parts, Resource, TokenError};
+use super::{Claims, Parts, Proof, Resource, TokenError};
 use crate::{
     clock::{self, millis},
     metadata::{self, MetadataStore},
@@ -118,6 +118,16 @@ impl Issuer {
     /// Issues a token that permits `access` to `subject`, or to anyone. The caller must have checked these permissions. Works
     /// without a leader, except for the very first token: it creates the cluster's first key if no leader has done so yet.
     pub async fn issue(&self, subject: Option<&str>, access: Vec<Resource>) -> Result<Issued, Error> {
+        self.issue_for(subject, None, access).await
+    }
+
+    /// Like [`Issuer::issue`], for a token that ends with the credentials of `proof`.
+    pub async fn issue_for(
+        &self,
+        subject: Option<&str>,
+        proof: Option<Proof>,
+        access: Vec<Resource>,
+    ) -> Result<Issued, Error> {
         let mut known = self.known()?;
         if known.signing().is_none() {
             self.rotate().await?;
@@ -135,6 +145,7 @@ impl Issuer {
             exp: now.saturating_add(life.as_secs()),
             flt_exp: known.mono.saturating_add(millis(*life + SLACK)),
             access,
+            flt_for: proof,
         };
         let token = key.sign(&payload);
         if token.len() > super::TOKEN_BYTES_MAX {
@@ -163,7 +174,7 @@ impl Issuer {
         if known.mono >= payload.flt_exp {
             return Err(TokenError::Expired);
         }
-        Ok(Claims { subject: payload.sub.map(Into::into), access: payload.access })
+        Ok(Claims { subject: payload.sub.map(Into::into), access: payload.access, proof: payload.flt_for })
     }
 
     /// Replaces the signing key if it is old enough, or creates the first one. Returns true if it added a key. Any node may call

@@ -47,6 +47,7 @@ fn payload() -> Payload {
         exp: 0,
         flt_exp: u64::MAX,
         access: vec![],
+        flt_for: None,
     }
 }
 
@@ -168,9 +169,9 @@ async fn a_token_says_what_it_was_made_for() {
     let Issued { token, expires_in } = issuer.issue(Some("änn"), scopes.clone()).await.unwrap();
     assert_eq!(expires_in, LIFE);
     let claims = issuer.verify(&token).await.unwrap();
-    assert_eq!(claims, Claims { subject: Some("änn".into()), access: scopes });
+    assert_eq!(claims, Claims { subject: Some("änn".into()), access: scopes, proof: None });
     let anyone = issuer.issue(None, vec![]).await.unwrap().token;
-    assert_eq!(issuer.verify(&anyone).await.unwrap(), Claims { subject: None, access: vec![] });
+    assert_eq!(issuer.verify(&anyone).await.unwrap(), Claims { subject: None, access: vec![], proof: None });
     assert_eq!(store.view().unwrap().token_keys().unwrap().len(), 1, "one first key");
     assert!(token.len() < 700, "{}", token.len());
 }
@@ -208,7 +209,7 @@ async fn a_header_is_ours_letter_by_letter() {
     let other = format!("flt.{}", "00".repeat(16));
     let fine = format!(r#"{{"typ":"flotilla+jwt","alg":"HS256","kid":"{kid}"}}"#);
     let good = forged(&store, &fine, Algorithm::HS256);
-    assert_eq!(issuer.verify(&good).await.unwrap(), Claims { subject: None, access: vec![] });
+    assert_eq!(issuer.verify(&good).await.unwrap(), Claims { subject: None, access: vec![], proof: None });
     let change = |from: &str, to: &str| {
         assert!(fine.contains(from), "{from}");
         fine.replace(from, to)

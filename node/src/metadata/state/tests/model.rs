@@ -347,8 +347,13 @@ impl Model {
             | Command::EvictManifests(_)
             | Command::PauseUpstream(_)
             | Command::SetAcme(_)
+            | Command::SetPolicy(_)
+            | Command::SetRobot(_)
+            | Command::UseRobots(_)
+            | Command::BeginLogin(_)
+            | Command::RevokeLogins(_)
             | Command::MarkAudit(_) => {
-                unreachable!("the pull-through cache, certificates and the audit log have their own tests")
+                unreachable!("the pull-through cache, certificates, access and the audit log have their own tests")
             }
         }
     }

@@ -63,6 +63,7 @@ pub(super) fn look(state: &Database, entries: &[Entry], skip: Option<u64>, membe
         term: position.applied.map_or(0, |id| id.leader_id.term),
         index: position.applied.map_or(0, |id| id.index),
         changed_ms: cluster.wall,
+        has_access: cluster.access.is_some(),
         store: cluster.store,
     })
 }

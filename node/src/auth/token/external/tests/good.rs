@@ -88,7 +88,10 @@ fn claims_are_read_as_servers_write_them() {
     let read: Vec<_> = read.access.iter().map(|r| (&*r.kind, &*r.name, r.actions.len())).collect();
     assert_eq!(read, [("repository", "a", 0), ("registry", "catalog", 1), ("repository", "b", 0)]);
     let bare = json!({"iss": "tokens", "aud": "registry", "exp": NOW});
-    assert_eq!(external.verify_now(&signer.sign(&header, &bare)), Ok(Claims { subject: None, access: Vec::new() }));
+    assert_eq!(
+        external.verify_now(&signer.sign(&header, &bare)),
+        Ok(Claims { subject: None, access: Vec::new(), proof: None })
+    );
 }
 
 /// Test vectors of RFC 7638 §3.1 and RFC 8037 §A.3. The one for libtrust was computed by other programs.

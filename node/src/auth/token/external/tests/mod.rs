@@ -141,7 +141,7 @@ fn payload() -> Value {
 fn claims() -> Claims {
     let actions = vec!["pull".to_owned(), "push".to_owned()];
     let resource = super::super::Resource { kind: "repository".to_owned(), name: "a/b".to_owned(), actions };
-    Claims { subject: Some("ann".into()), access: vec![resource] }
+    Claims { subject: Some("ann".into()), access: vec![resource], proof: None }
 }
 
 /// A valid payload with `change` applied.

@@ -1,0 +1,55 @@
+//! The command `login`.
+
+use crate::{
+    Node,
+    output::{self, Table, count},
+};
+use clap::Subcommand;
+use flotilla_proto::admin::access::{self, EndLogins, ListLogins, Logins};
+
+#[derive(Subcommand)]
+pub(crate) enum Login {
+    /// List the logins that docker got for identity tokens, the newest first
+    #[command(alias = "ls", after_help = "flotillactl login list\nflotillactl login list acme/api")]
+    List {
+        /// Only users whose name contains this text
+        text: Option<String>,
+    },
+    /// End a login, or all logins of a user
+    ///
+    /// An identity token that has not expired can log in again. To keep it out, change the policy.
+    #[command(after_help = "flotillactl login end ci:repo:acme/api:ref:refs/heads/main")]
+    End {
+        /// The id of a login, or a user, as `list` shows them
+        which: String,
+    },
+}
+
+pub(crate) async fn run(node: &Node, command: Login) -> anyhow::Result<()> {
+    match command {
+        Login::List { text } => {
+            node.show(&node.open()?.ask(ListLogins { text: text.unwrap_or_default() }).await?, list)
+        }
+        Login::End { which } => node.show(&node.open()?.ask(EndLogins { which }).await?, |ended| {
+            output::line(&format!("ended {}", count(ended.count, "login")))
+        }),
+    }
+}
+
+fn list(Logins { logins, count: all }: &Logins) -> anyhow::Result<()> {
+    let row = |login: &access::Login| {
+        [
+            login.id.clone(),
+            output::ago(login.began.0),
+            format!("in {}", output::left(login.expires.0)),
+            login.user.clone(),
+            login.groups.join(" "),
+        ]
+    };
+    Table::new(["ID", "BEGAN", "EXPIRES", "USER", "GROUPS"]).print(logins.iter().map(row))?;
+    match all.saturating_sub(logins.len() as u64) {
+        0 if logins.is_empty() => output::line("there are no logins"),
+        0 => Ok(()),
+        more => output::line(&format!("and {}: name a part of the user", count(more, "older login"))),
+    }
+}

@@ -1,0 +1,266 @@
+//! The policy as the YAML document that operators write.
+
+use super::{
+    Right,
+    pattern::{Template, is_pattern},
+    robots,
+    rules::{ANYONE, AUTHENTICATED},
+};
+use crate::config::whole_yaml;
+use flotilla_proto::{
+    admin::access::{Mistake, POLICY_BYTES_MAX},
+    wire::metadata as wire,
+};
+use prost::Message as _;
+use serde_json::{Map, Value};
+use std::{collections::BTreeSet, fmt::Write as _};
+
+const RULES_MAX: usize = 5_000;
+/// Longest name of a user or a group in bytes.
+const NAME_BYTES_MAX: usize = 512;
+/// Largest policy in bytes, with all aliases written out.
+const EXPANDED_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
+/// Maximum number of mistakes that are named.
+const MISTAKES_MAX: usize = 200;
+const RULE: &str = "write `- {repositories: [\"team/**\"], users: [ann], rights: [pull, push]}`";
+const RIGHTS: [&str; 4] = ["pull", "push", "delete", "manage"];
+
+/// A document without mistakes.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Document {
+    /// The version that it was made from, if it says so.
+    pub(super) version: Option<u64>,
+    pub(super) groups: Vec<wire::PolicyGroup>,
+    pub(super) rules: Vec<wire::PolicyRule>,
+}
+
+/// Collects the mistakes of a document.
+#[derive(Default)]
+struct Reader(Vec<Mistake>);
+
+/// A rule in one line.
+pub(super) fn line(wire::PolicyRule { repositories, users, rights }: &wire::PolicyRule) -> String {
+    format!("{{repositories: {}, users: {}, rights: [{}]}}", list(repositories), list(users), rights.join(", "))
+}
+
+fn list(texts: &[String]) -> String {
+    format!("[{}]", texts.iter().map(|text| Value::from(text.as_str()).to_string()).collect::<Vec<_>>().join(", "))
+}
+
+/// `did you mean …?`, or else the list of what is known.
+fn nearest(word: &str, known: &[&str]) -> String {
+    let distances = known.iter().map(|known| (strsim::osa_distance(&word.to_lowercase(), known), known));
+    match distances.min().filter(|(distance, _)| *distance <= 2) {
+        Some((_, near)) => format!("did you mean `{near}`?"),
+        None => format!("use {}", known.join(", ")),
+    }
+}
+
+impl Document {
+    /// Reads a document, or names all its mistakes.
+    pub(super) fn read(text: &str) -> Result<Self, Vec<Mistake>> {
+        let mut reader = Reader::default();
+        let document = reader.document(text);
+        let sizes = document
+            .rules
+            .iter()
+            .map(|rule| rule.encoded_len())
+            .chain(document.groups.iter().map(|group| group.encoded_len()));
+        if sizes.sum::<usize>() > EXPANDED_BYTES_MAX {
+            reader.note(
+                "the file",
+                "with its aliases written out, it is larger than 2 MiB",
+                "use groups in place of aliases",
+            );
+        }
+        if reader.0.is_empty() { Ok(document) } else { Err(reader.0) }
+    }
+
+    /// The document without the comments and the layout of its author.
+    pub(super) fn write(&self) -> String {
+        let mut text = self.version.map(|version| format!("version: {version}\n")).unwrap_or_default();
+        text += if self.groups.is_empty() { "groups: {}\n" } else { "groups:\n" };
+        // Writing to a `String` cannot fail.
+        for wire::PolicyGroup { name, members } in &self.groups {
+            let _ = writeln!(text, "  {}: {}", Value::from(name.as_str()), list(members));
+        }
+        text += if self.rules.is_empty() { "rules: []\n" } else { "rules:\n" };
+        self.rules.iter().fold(text, |text, rule| text + "  - " + &line(rule) + "\n")
+    }
+
+    /// The record of this document as `version`. Its text is `written` with that version, unless its layout does not allow that.
+    pub(super) fn record(self, written: &str, version: u64) -> wire::Policy {
+        let this = Self { version: Some(version), ..self };
+        let lines = written.lines().filter(|line| !line.starts_with("version:") && line.trim_end() != "---");
+        let text = lines.fold(format!("version: {version}\n"), |text, line| text + line + "\n");
+        let text = if Self::read(&text).is_ok_and(|read| read == this) { text } else { this.write() };
+        wire::Policy { version, text, groups: this.groups, rules: this.rules, applied_wall: 0 }
+    }
+
+    /// Members of groups and rules, one line each. Their order has no effect.
+    pub(super) fn facts(&self) -> BTreeSet<String> {
+        let members = |group: &wire::PolicyGroup| -> Vec<String> {
+            group.members.iter().map(|member| format!("group {}: {member}", group.name)).collect()
+        };
+        self.groups
+            .iter()
+            .flat_map(members)
+            .chain(self.rules.iter().map(|rule| format!("rule {}", line(rule))))
+            .collect()
+    }
+}
+
+impl Reader {
+    fn note(&mut self, place: &str, problem: impl Into<String>, fix: impl Into<String>) {
+        if self.0.len() < MISTAKES_MAX {
+            self.0.push(Mistake { place: place.to_owned(), problem: problem.into(), fix: fix.into() });
+        }
+    }
+
+    fn document(&mut self, text: &str) -> Document {
+        let place = "the file";
+        let parsed = match text.len() > POLICY_BYTES_MAX {
+            true => Err(("it is larger than 1 MiB".to_owned(), "use groups, and parts like `{team}`")),
+            false => whole_yaml(text),
+        };
+        let value = match parsed {
+            Ok(value) => value,
+            Err((problem, fix)) => {
+                self.note(place, problem, fix.replace("special characters", "`@`, `*` or `{`"));
+                return Document::default();
+            }
+        };
+        let fields = value.as_object().cloned().unwrap_or_default();
+        self.known_keys(place, &fields, &["version", "groups", "rules"]);
+        let version = fields.get("version").map(Value::as_u64);
+        if version == Some(None) {
+            self.note("version", "expected a number", "keep what `flotillactl policy get` printed, or remove the line");
+        }
+        let groups = match &value["groups"] {
+            Value::Null => Vec::new(),
+            Value::Object(groups) => groups.iter().map(|(name, members)| self.group(name, members)).collect(),
+            _ => {
+                self.note("groups", "expected a map", "write `groups: {release: [ann, bob]}`");
+                Vec::new()
+            }
+        };
+        // A file that was cut off must not lock everybody out.
+        let rules = value["rules"].as_array().filter(|rules| rules.len() <= RULES_MAX);
+        if rules.is_none() {
+            let fix = format!("{RULE} below `rules:`, or `rules: []` to deny everything");
+            self.note("rules", format!("expected a list of at most {RULES_MAX} rules"), fix);
+        }
+        let rules =
+            (1..).zip(rules.into_iter().flatten()).map(|(number, rule)| self.rule(&format!("rule {number}"), rule));
+        Document { version: version.flatten(), groups, rules: rules.collect() }
+    }
+
+    fn known_keys(&mut self, place: &str, fields: &Map<String, Value>, known: &[&str]) {
+        for key in fields.keys().filter(|key| !known.contains(&key.as_str())) {
+            self.note(place, format!("unknown key `{key}`"), nearest(key, known));
+        }
+    }
+
+    /// A text or a list of texts.
+    fn texts(&mut self, place: &str, value: &Value) -> Vec<String> {
+        let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter();
+        let text = |item: &Value| {
+            let text = item.as_str().filter(|text| (1..=NAME_BYTES_MAX).contains(&text.len()));
+            let text = text.filter(|text| text.trim() == *text && !text.contains(char::is_control));
+            if text.is_none() {
+                let shown: String = item.to_string().chars().take(60).collect();
+                let fix = format!("write it in quotes, with 1 to {NAME_BYTES_MAX} bytes and no space at its ends");
+                self.note(place, format!("{shown} is no name"), fix);
+            }
+            text.map(str::to_owned)
+        };
+        items.filter(|_| !value.is_null()).filter_map(text).collect()
+    }
+
+    fn group(&mut self, name: &str, members: &Value) -> wire::PolicyGroup {
+        let place = &format!("group {name}");
+        let is_odd = |letter: char| ":{}*".contains(letter) || letter.is_control();
+        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.starts_with(['@', '$']) || name.contains(is_odd) {
+            let fix =
+                "write a plain name like `release`; only rules write `@` before it, and `:` belongs to auth.workloads";
+            self.note(place, "this cannot be the name of a group", fix);
+        }
+        let members = self.texts(place, members);
+        for member in &members {
+            if member.starts_with(['@', '$']) || member.contains(['{', '}']) {
+                self.note(
+                    place,
+                    format!("`{member}` is no user"),
+                    "list users by name, and name other groups in the rules",
+                );
+            }
+            self.plain_name(place, member);
+        }
+        wire::PolicyGroup { name: name.to_owned(), members }
+    }
+
+    fn plain_name(&mut self, place: &str, name: &str) {
+        if name.starts_with(robots::PREFIX) {
+            self.note(place, format!("`{name}` is a robot"), "remove it: a robot has only the rights of its own list");
+        } else if name.contains('*') {
+            let fix = "write a part like `{any}` for one part of a name, or `$authenticated` for all people";
+            self.note(place, format!("`{name}` has a star, which only repositories can have"), fix);
+        }
+    }
+
+    fn rule(&mut self, place: &str, rule: &Value) -> wire::PolicyRule {
+        const KEYS: [&str; 3] = ["repositories", "users", "rights"];
+        let Some(fields) = rule.as_object() else {
+            self.note(place, "expected a map", RULE);
+            return wire::PolicyRule::default();
+        };
+        self.known_keys(place, fields, &KEYS);
+        let [repositories, users, rights] = KEYS.map(|key| {
+            if rule[key].is_null() || rule[key].as_array().is_some_and(Vec::is_empty) {
+                self.note(place, format!("`{key}` is missing"), RULE);
+            }
+            self.texts(place, &rule[key])
+        });
+        let mut needed = BTreeSet::new();
+        for text in &repositories {
+            match Template::parse(text).filter(|template| is_pattern(&template.with_all("x"))) {
+                Some(template) => needed.extend(template.names().map(str::to_owned)),
+                None => self.note(
+                    place,
+                    format!("`{text}` is no pattern of repositories"),
+                    "use lower-case letters, digits, `._-/`, `*`, `**` and parts like `{team}`; no host, tag or `/` at the ends",
+                ),
+            }
+        }
+        users.iter().for_each(|user| self.user(place, user, &needed));
+        for right in rights.iter().filter(|right| Right::named(right).is_none()) {
+            self.note(place, format!("unknown right `{right}`"), nearest(right, &RIGHTS));
+        }
+        if users.iter().any(|user| user == ANYONE) && rights.iter().any(|right| right == Right::Manage.as_str()) {
+            self.note(place, "anonymous clients cannot create robots", "give `manage` to users or groups");
+        }
+        wire::PolicyRule { repositories, users, rights }
+    }
+
+    /// `needed` are the parts that the repositories of the rule have.
+    fn user(&mut self, place: &str, user: &str, needed: &BTreeSet<String>) {
+        self.plain_name(place, user);
+        if user.starts_with('$') && ![ANYONE, AUTHENTICATED].contains(&user) {
+            return self.note(place, format!("`{user}` is unknown"), nearest(user, &[ANYONE, AUTHENTICATED]));
+        }
+        let Some(template) = Template::parse(user).filter(|_| user != "@") else {
+            return self.note(
+                place,
+                format!("`{user}` is no name"),
+                "write a user, `@group`, or parts like `@team-{team}`",
+            );
+        };
+        if !template.is_unambiguous() {
+            self.note(place, format!("a name could fit `{user}` in several ways"), "put `/` or `:` between two parts");
+        }
+        for part in needed.iter().filter(|part| !template.names().any(|name| name == *part)) {
+            let fix = format!("use {{{part}}} on both sides, or give `{user}` a rule of its own, with `*`");
+            self.note(place, format!("the repositories have {{{part}}}, but `{user}` does not"), fix);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The records about access in the cluster's state, as this node reads and changes them.
+
+use super::{NotVerified, Policy};
+use crate::metadata::{self, MetadataStore, View};
+use flotilla_proto::{
+    metadata::{ACCESS_LEVEL, changes::Change},
+    wire::metadata as wire,
+};
+use parking_lot::{Mutex, RwLock};
+use sha2::{Digest as _, Sha256};
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::Semaphore, time::Instant};
+use tracing::{debug, info};
+
+/// Time after which the version of the policy is read again.
+const FRESH: Duration = Duration::from_millis(50);
+/// Age of the last barrier from which a request waits for another one, and the longest wait for it.
+const BEHIND: Duration = Duration::from_millis(750);
+const BEHIND_WAIT: Duration = Duration::from_millis(250);
+/// Longest wait for a record that another node may know.
+const RECORD_WAIT: Duration = Duration::from_secs(5);
+/// Maximum number of requests that wait for such a record. Anybody can invent secrets, and without a leader the wait is long.
+const ASKING_MAX: usize = 512;
+
+/// Errors of requests about the policy, robots and logins.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request is not valid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The caller lacks a right that it wants to give.
+    #[error("{0}")]
+    Beyond(String),
+    /// There is no such record, or the caller may not see it.
+    #[error("{0}")]
+    Unknown(String),
+    /// The state does not allow the change.
+    #[error("{0}")]
+    Conflict(String),
+    /// The metadata cannot be read or changed.
+    #[error(transparent)]
+    Metadata(#[from] metadata::Error),
+}
+
+/// What the state says about access.
+#[derive(Clone)]
+pub(super) enum Stored {
+    /// It never had a policy, a robot or a login.
+    Nothing,
+    /// It has or had robots or logins, but no policy.
+    Accounts,
+    Policy(Policy),
+}
+
+/// Reads and changes the records.
+pub(super) struct Records {
+    pub(super) metadata: Arc<dyn MetadataStore>,
+    /// With the time at which it was read.
+    known: RwLock<(Stored, Option<Instant>)>,
+    /// Time of the last barrier that failed.
+    failed: Mutex<Option<Instant>>,
+    asking: Semaphore,
+}
+
+/// The form in which a secret is stored. Secrets have 256 random bits, so a fast hash is enough.
+pub(super) fn hash(secret: &str) -> [u8; 32] {
+    Sha256::digest(secret).into()
+}
+
+impl Records {
+    pub(super) fn new(metadata: Arc<dyn MetadataStore>) -> Self {
+        // Nothing is permitted until the state was read.
+        let known = RwLock::new((Stored::Policy(Policy::new(Vec::new())), None));
+        Self { metadata, known, failed: Mutex::default(), asking: Semaphore::new(ASKING_MAX) }
+    }
+
+    /// What the state said a moment ago.
+    pub(super) fn stored(&self) -> Stored {
+        let (stored, looked) = self.known.read().clone();
+        if looked.is_some_and(|looked| looked.elapsed() < FRESH) { stored } else { self.look() }
+    }
+
+    /// What the local state says now, or what it last said if it cannot be read.
+    pub(super) fn look(&self) -> Stored {
+        let (looked, before) = (Instant::now(), self.known.read().0.clone());
+        let read = self.metadata.view().and_then(|view| match (view.cluster()?.access, &before) {
+            (None, _) => Ok(Stored::Nothing),
+            (Some(wire::Access { policy_version: 0, .. }), _) => Ok(Stored::Accounts),
+            (Some(access), Stored::Policy(policy)) if policy.version() == access.policy_version => Ok(before.clone()),
+            (Some(wire::Access { policy_version, .. }), _) => {
+                info!("version {policy_version} of the policy is in force; the configuration gives no rights");
+                Ok(Stored::Policy(Policy::stored(view.policy()?.unwrap_or_default())))
+            }
+        });
+        let Ok(stored) = read else { return before };
+        let mut known = self.known.write();
+        // Another thread may have begun later, and finished earlier.
+        if known.1 <= Some(looked) {
+            *known = (stored, Some(looked));
+        }
+        known.0.clone()
+    }
+
+    /// Catches up if this node may have missed a change, for example because it was frozen. Without a leader, it goes on with what
+    /// it knows, and most requests do not wait.
+    pub(super) async fn confirm(&self) {
+        let is_recent = |age: Option<Duration>| age.is_some_and(|age| age < BEHIND);
+        if is_recent(self.metadata.fresh_age()) || is_recent(self.failed.lock().map(|at| at.elapsed())) {
+            return;
+        }
+        match self.metadata.barrier(Instant::now() + BEHIND_WAIT).await {
+            Ok(()) => drop(self.look()),
+            Err(_) => *self.failed.lock() = Some(Instant::now()),
+        }
+    }
+
+    /// Finds a record for credentials. If this node lacks it, waits for all earlier changes, because another node may just have
+    /// given them out.
+    pub(super) async fn find<T>(
+        &self,
+        read: impl Fn(&View) -> Result<Option<T>, metadata::Error>,
+    ) -> Result<Option<T>, NotVerified> {
+        let unavailable = |error: metadata::Error| {
+            debug!("credentials cannot be verified now: {error}");
+            NotVerified::Unavailable
+        };
+        let look = || self.metadata.view().and_then(|view| read(&view)).map_err(unavailable);
+        if let Some(found) = look()? {
+            return Ok(Some(found));
+        }
+        let _place = self.asking.try_acquire().map_err(|_| NotVerified::Busy)?;
+        self.metadata.barrier(Instant::now() + RECORD_WAIT).await.map_err(unavailable)?;
+        look()
+    }
+
+    /// A view with all earlier changes.
+    pub(super) async fn view(&self) -> Result<View, metadata::Error> {
+        self.metadata.barrier(Instant::now() + RECORD_WAIT).await?;
+        self.look();
+        self.metadata.view()
+    }
+
+    /// Proposes a change, and returns the number of changed records.
+    pub(super) async fn change(&self, change: impl Change<Outcome = wire::Done>) -> Result<u64, Error> {
+        if self.metadata.view()?.cluster()?.feature_level < ACCESS_LEVEL {
+            let next = "upgrade all nodes, then run flotillactl cluster upgrade";
+            return Err(Error::Conflict(format!("the cluster cannot store this yet: {next}")));
+        }
+        let count = self.metadata.change(change).await?.count;
+        self.look();
+        Ok(count)
+    }
+}

@@ -1,0 +1,68 @@
+//! Signatures of identity tokens (OpenID Connect). Their key is always one of the issuer's set, named by `kid`.
+
+use super::{keys::Keys, object};
+use crate::{
+    auth::token::{Parts, TokenError},
+    config::SigningAlgorithm,
+};
+use serde_json::Value;
+
+/// Fields of a header that bring a key, point to one, or name extensions that the reader must support.
+const REFUSED: [&str; 5] = ["jwk", "jku", "x5c", "x5u", "crit"];
+
+/// A token whose signature is not verified yet.
+pub struct Identified<'a> {
+    parts: Parts<'a>,
+    header: Value,
+    claims: Value,
+}
+
+/// A JSON Web Key Set.
+#[derive(Default)]
+pub struct KeySet(Keys);
+
+impl<'a> Identified<'a> {
+    /// Fails if the text is no JSON Web Token.
+    pub fn read(token: &'a str) -> Result<Self, TokenError> {
+        let parts = Parts::of(token)?;
+        Ok(Self { header: object(parts.header)?, claims: object(parts.payload)?, parts })
+    }
+
+    /// True if it claims to be from this issuer.
+    pub fn is_from(&self, issuer: &str) -> bool {
+        self.claims["iss"] == issuer
+    }
+
+    fn key_id(&self) -> Option<&str> {
+        self.header["kid"].as_str()
+    }
+}
+
+impl KeySet {
+    /// Keys of other kinds are skipped.
+    pub fn parse(json: &[u8]) -> anyhow::Result<Self> {
+        let mut keys = Keys::default();
+        keys.add_jwks(json)?;
+        Ok(Self(keys))
+    }
+
+    /// True if it has no usable key.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// True if the set has the key that a token names.
+    pub fn has_key_of(&self, token: &Identified<'_>) -> bool {
+        token.key_id().is_some_and(|id| self.0.named(id).next().is_some())
+    }
+
+    /// The claims of a token, if a key of the set has signed it.
+    pub fn verify<'t>(&self, token: &'t Identified<'_>) -> Result<&'t Value, TokenError> {
+        let algorithm = token.header["alg"].as_str().and_then(SigningAlgorithm::named).ok_or(TokenError::Algorithm)?;
+        let is_plain = REFUSED.iter().all(|field| token.header.get(field).is_none());
+        let id = token.key_id().filter(|_| is_plain).ok_or(TokenError::Malformed)?;
+        let key = self.0.named(id).find(|key| key.fits(algorithm)).ok_or(TokenError::UnknownKey)?;
+        key.verify(algorithm, token.parts.signed.as_bytes(), token.parts.signature)?;
+        Ok(&token.claims)
+    }
+}

@@ -1,0 +1,77 @@
+//! The claims of an identity token whose signature was verified.
+
+use crate::config::{ClaimTemplate, WorkloadSource};
+use serde_json::Value;
+
+/// Time in seconds by which the issuer's clock may be ahead. An expired token gets no such allowance.
+const AHEAD_S: f64 = 60.0;
+/// Longest name of a caller or a group in bytes.
+const NAME_BYTES_MAX: usize = 512;
+/// Maximum size of all groups of a caller in bytes. They must fit into its tokens.
+const GROUPS_BYTES_MAX: usize = 8 << 10;
+
+/// The name and the groups of a token, or the reason why it is refused.
+pub(super) fn read(source: &WorkloadSource, claims: &Value, now_ms: u64) -> Result<(String, Vec<String>), String> {
+    let audiences = values(claims, "aud");
+    if !audiences.contains(&source.audience) {
+        return Err(format!("it is for the audience {audiences:?}, not for {:?}", source.audience));
+    }
+    let now = now_ms as f64 / 1e3;
+    if claims["exp"].as_f64().is_none_or(|end| end <= now) {
+        return Err("it has expired".to_owned());
+    }
+    if ["nbf", "iat"].into_iter().filter_map(|name| claims[name].as_f64()).any(|start| start > now + AHEAD_S) {
+        return Err("it is not valid yet".to_owned());
+    }
+    for (claim, allowed) in &source.claims {
+        let found = values(claims, claim);
+        let fits = |value: &String, allowed: &String| {
+            allowed.strip_suffix('*').map_or(value == allowed, |start| value.starts_with(start))
+        };
+        if !found.iter().any(|value| allowed.iter().any(|allowed| fits(value, allowed))) {
+            return Err(format!("its claim {claim} is {found:?}, not one of {allowed:?}"));
+        }
+    }
+    let Ok([name]) = <[String; 1]>::try_from(fill(source, &source.user, claims)) else {
+        return Err(format!("its claims make no name of the form {:?}", source.user.written));
+    };
+    let groups: Vec<String> = source.groups.iter().flat_map(|template| fill(source, template, claims)).collect();
+    if groups.iter().map(|group| group.len() + 3).sum::<usize>() > GROUPS_BYTES_MAX {
+        return Err(format!("its groups have more than {} KiB", GROUPS_BYTES_MAX >> 10));
+    }
+    Ok((name, groups))
+}
+
+/// The names that a template makes: none if a claim is missing, and several if its only claim is a list. Beside another claim, a
+/// value must have no colon. Otherwise whoever names a branch or an environment could forge the other claim.
+fn fill(source: &WorkloadSource, template: &ClaimTemplate, claims: &Value) -> Vec<String> {
+    let mut names = vec![format!("{}:", source.name)];
+    for slot in &template.slots {
+        let found = values(claims, &slot.claim);
+        if template.slots.len() > 1 && !matches!(found.as_slice(), [value] if !value.contains(':')) {
+            return Vec::new();
+        }
+        let start = names.pop().unwrap_or_default() + &slot.before;
+        let case = |value: String| if slot.is_lowered { value.to_ascii_lowercase() } else { value };
+        names = found.into_iter().map(|value| start.clone() + &case(value)).collect();
+    }
+    let names = names.into_iter().map(|name| name + &template.end);
+    names.filter(|name| name.len() <= NAME_BYTES_MAX && !name.contains(char::is_control)).collect()
+}
+
+/// The values of a claim as texts.
+fn values(claims: &Value, path: &str) -> Vec<String> {
+    let text = |value: &Value| match value {
+        Value::String(text) => Some(text.clone()).filter(|text| !text.is_empty()),
+        Value::Number(_) | Value::Bool(_) => Some(value.to_string()),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    };
+    let Some(value) = find(claims, path) else { return Vec::new() };
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().filter_map(text).collect()
+}
+
+/// The claim at a path whose steps are joined by `/` or `.`. Names of claims have these characters, too: the longest name counts.
+fn find<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
+    let nested = |(at, _): (usize, &str)| find(claims.get(&path[..at])?, &path[at + 1..]);
+    claims.get(path).or_else(|| path.rmatch_indices(['/', '.']).find_map(nested))
+}

@@ -1,0 +1,52 @@
+//! Requests about the policy, robots and logins.
+
+use super::{Operators, names::repository_name};
+use crate::auth::{
+    self, Steward, WorkloadLogins,
+    robots::{Manager, Robots},
+};
+use anyhow::Context as _;
+use flotilla_proto::admin::{
+    Refused,
+    access::{CheckAccess, CreateRobot, Credentials, Verdict},
+};
+
+const STATELESS: &str = "this node has no metadata";
+
+/// Makes a refusal of every error that another attempt would meet again.
+pub(super) fn refused(error: auth::Error) -> anyhow::Error {
+    match error {
+        auth::Error::Metadata(error) => error.into(),
+        error => Refused(error.to_string()).into(),
+    }
+}
+
+impl Operators {
+    pub(super) fn steward(&self) -> anyhow::Result<Steward<'_>> {
+        self.access.steward().context(STATELESS)
+    }
+
+    pub(super) fn robots(&self) -> anyhow::Result<&Robots> {
+        self.access.robots().context(STATELESS)
+    }
+
+    pub(super) fn logins(&self) -> anyhow::Result<&WorkloadLogins> {
+        self.access.logins().context(STATELESS)
+    }
+
+    pub(super) async fn check_access(&self, asked: CheckAccess) -> anyhow::Result<Verdict> {
+        let name = repository_name(&asked.repository)?;
+        let cached = self.proxy.as_ref().and_then(|proxy| proxy.names().canonical(name.as_str()));
+        self.steward()?.check(asked, &cached.unwrap_or(name)).await.map_err(refused)
+    }
+
+    /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.
+    pub(super) async fn create_robot(&self, asked: CreateRobot) -> anyhow::Result<Credentials> {
+        self.steward()?.policy().await.map_err(refused)?;
+        if !self.access.checks_credentials() {
+            let next = "say first who may do what: flotillactl policy get > policy.yml, edit it, flotillactl policy apply policy.yml";
+            return Err(Refused(format!("this registry has no users and asks nobody for a password; {next}")).into());
+        }
+        self.robots()?.create(&Manager::of_operator(), asked).await.map_err(refused)
+    }
+}

@@ -1,0 +1,126 @@
+//! Pages about robots.
+
+use super::{
+    Frame,
+    frame::command,
+    words::{ago, until},
+};
+use flotilla_proto::admin::access::{CreateRobot, Credentials, LIFE, OVERLAP, Robot, Robots};
+use maud::{Markup, html};
+
+/// Path of the list, after `/ui/`.
+pub const PATH: &str = "-/robots";
+/// Number of managed patterns that the form names.
+const PATTERNS_MAX: usize = 10;
+
+/// The reader's robots, and the form for a new one. `typed` and `failure` are from the last attempt.
+pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobot, failure: Option<&str>) -> Markup {
+    let example = format!("{}:pull,push", managed.first().map_or("team/**", String::as_str));
+    let content = html! {
+        div.head { div { h1 { "Robots" } p.facts { "Accounts for machines. Each may do what its list says." } } }
+        @if let Some(failure) = failure { p.note.bad role="alert" { "Nothing was changed: " (failure) "." } }
+        div.two {
+            ul.card.plain {
+                @for robot in &list.robots { (row(frame, robot)) }
+                @if list.robots.is_empty() { li { "Your repositories have no robot yet." } }
+            }
+            form.card method="post" action=(frame.path(PATH)) {
+                h2 { "New robot" }
+                div.text {
+                    label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci-pay" spellcheck="false" required; }
+                    label {
+                        "Rights"
+                        input type="text" name="allow" value=(typed.allow.join(" ")) placeholder=(example) spellcheck="false" required;
+                        small {
+                            "Put a space between several entries. You manage "
+                            (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
+                            @if managed.len() > PATTERNS_MAX { " and more" } "."
+                        }
+                    }
+                    label {
+                        "Life of its secret"
+                        input type="text" name="life" value=(typed.life.as_deref().unwrap_or(LIFE)) required;
+                        small { "Like 12h or 90d, or never." }
+                    }
+                    button.btn.main { "Create" }
+                }
+            }
+        }
+    };
+    frame.page("Robots", &content)
+}
+
+fn row(frame: &Frame, robot: &Robot) -> Markup {
+    html! { li {
+        div {
+            b { (robot.name) } @if robot.expired { " " span.tag.bad { "expired" } }
+            @for entry in &robot.allow { small { code { (entry) } } }
+            small { "created by " (robot.created_by.as_deref().unwrap_or("an operator")) ", " (ago(robot.created)) }
+            small {
+                @if let Some(day) = &robot.last_used { "last used on " (day) } @else { "never used" }
+                @if let Some(end) = robot.expires.filter(|_| !robot.expired) { "; expires in " (until(end)) }
+                @if let Some(end) = robot.former_expires { "; its former secret works for " (until(end)) }
+            }
+        }
+        @for (action, text) in [("rotate", "New secret"), ("delete", "Delete")] {
+            form method="post" action=(frame.path(&format!("{PATH}/{action}"))) {
+                button.btn name="name" value=(robot.name) aria-label={ (text) ": " (robot.name) } { (text) }
+            }
+        }
+    } }
+}
+
+/// Asks how long the present secret is to work.
+pub fn rotation(frame: &Frame, name: &str) -> Markup {
+    let choices = html! {
+        label.choice {
+            input type="radio" name="overlap" value=(OVERLAP) checked;
+            span { "The present secret works for one more day" }
+            small { "Time to store the new one everywhere." }
+        }
+        label.choice {
+            input type="radio" name="overlap" value="0";
+            span { "The present secret ends now" }
+            small { "For a secret that has leaked." }
+        }
+    };
+    question(frame, &format!("Give {name} a new secret?"), ("rotate", "New secret"), name, &choices)
+}
+
+/// Asks before a robot is deleted.
+pub fn deletion(frame: &Frame, name: &str) -> Markup {
+    let effect = html! {
+        p { "Its secret and its tokens stop working at once. This cannot be undone." }
+        input type="hidden" name="sure" value="yes";
+    };
+    question(frame, &format!("Delete the robot {name}?"), ("delete", "Delete"), name, &effect)
+}
+
+fn question(frame: &Frame, title: &str, (action, button): (&str, &str), name: &str, fields: &Markup) -> Markup {
+    let content = html! {
+        form.card.question method="post" action=(frame.path(&format!("{PATH}/{action}"))) {
+            h1 { (title) }
+            input type="hidden" name="name" value=(name);
+            (fields)
+            div.buttons { a.btn href=(frame.path(PATH)) { "Keep" } button.btn.danger { (button) } }
+        }
+    };
+    frame.page(title, &content)
+}
+
+/// Shows a new secret, for the only time.
+pub fn secret(frame: &Frame, Credentials { robot, secret }: &Credentials) -> Markup {
+    let title = format!("The secret of {}", robot.name);
+    let content = html! {
+        div.card.question {
+            h1 { (title) }
+            p.note.warn { "Store it now: it is not shown again." }
+            (command(secret))
+            p { "It is the password for" }
+            (command(&format!("docker login -u {} {}", robot.name, frame.host)))
+            @if let Some(end) = robot.expires { p.soft { "It expires in " (until(end)) "." } }
+            p { a href=(frame.path(PATH)) { "Back to the robots" } }
+        }
+    };
+    frame.page(&title, &content)
+}

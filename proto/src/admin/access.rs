@@ -1,0 +1,226 @@
+//! Requests and responses about access: the policy, robots and logins. `/api/v1` has the same JSON for robots.
+
+use crate::browse::Time;
+use serde::{Deserialize, Serialize};
+
+/// Largest policy document in bytes.
+pub const POLICY_BYTES_MAX: usize = 1 << 20;
+/// Life of a robot's secret if none is chosen.
+pub const LIFE: &str = "90d";
+/// Time for which the former secret of a robot still works if none is chosen.
+pub const OVERLAP: &str = "1d";
+
+/// Asks for the policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GetPolicy {}
+
+/// The policy in force.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Policy {
+    /// Number of changes so far. At 0, the text has the rules of the node's configuration.
+    pub version: u64,
+    /// Time of the last change.
+    pub applied: Option<Time>,
+    /// The document.
+    pub text: String,
+}
+
+/// Asks what a document would change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlanPolicy {
+    /// The document.
+    pub text: String,
+}
+
+/// Makes a document the policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ApplyPolicy {
+    /// The document.
+    pub text: String,
+    /// The version that it replaces. If another one is in force, nothing changes.
+    pub replaces: u64,
+}
+
+/// Effect of a document.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Plan {
+    /// The version in force.
+    pub version: u64,
+    /// True if the document would become a new version; in the answer to [`ApplyPolicy`], if it did.
+    pub is_new: bool,
+    /// Rules and members of groups that come (`+ …`) and go (`- …`).
+    pub changes: Vec<String>,
+    /// Parts that are valid, but probably not meant.
+    pub warnings: Vec<String>,
+    /// Reasons why it cannot be applied.
+    pub mistakes: Vec<Mistake>,
+}
+
+/// A mistake in a document.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mistake {
+    /// Where it is, like `rule 2`.
+    pub place: String,
+    /// What is wrong.
+    pub problem: String,
+    /// What to do.
+    pub fix: String,
+}
+
+/// Asks if a caller has a right.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CheckAccess {
+    /// Name of a user, `robot:NAME`, `SOURCE:NAME` for a workload, or `$anonymous`.
+    pub user: String,
+    /// Groups that the token of a workload gives it.
+    #[serde(default)]
+    pub groups: Vec<String>,
+    /// Name of the repository.
+    pub repository: String,
+    /// `pull`, `push`, `delete` or `manage`.
+    pub action: String,
+}
+
+/// Answer to [`CheckAccess`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Verdict {
+    /// True if the caller has the right.
+    pub allowed: bool,
+    /// The caller, as logs name it.
+    pub user: String,
+    /// Version of the policy; 0 for the rules of the node's configuration.
+    pub version: u64,
+    /// Number of the first rule that gives the right, from 1. `None` also if the list of a robot gives it.
+    pub number: Option<usize>,
+    /// That rule, or the entry in the list of the robot.
+    pub rule: Option<String>,
+    /// Group through which the rule applies.
+    pub group: Option<String>,
+    /// All groups of the caller.
+    pub groups: Vec<String>,
+    /// Reasons why a request may be decided differently.
+    pub notes: Vec<String>,
+}
+
+/// Creates a robot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct CreateRobot {
+    /// Its name.
+    pub name: String,
+    /// Its rights, like `pay/**:pull,push`.
+    pub allow: Vec<String>,
+    /// Life of its secret, like `30d`, or `never`; [`LIFE`] by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<String>,
+}
+
+/// Gives a robot a new secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct RotateRobot {
+    /// Its name.
+    pub name: String,
+    /// Time for which the present secret still works; [`OVERLAP`] by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<String>,
+    /// Life of the new secret; by default, that of the present one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub life: Option<String>,
+}
+
+/// Deletes a robot.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DeleteRobot {
+    /// Its name.
+    pub name: String,
+}
+
+/// Asks for all robots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListRobots {}
+
+/// Robots, by name.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Robots {
+    /// The robots.
+    pub robots: Vec<Robot>,
+}
+
+/// An account for a machine.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Robot {
+    /// Its name, which is also the user name to log in with.
+    pub name: String,
+    /// Its rights.
+    pub allow: Vec<String>,
+    /// Time of its creation.
+    pub created: Time,
+    /// User who created it; `None` for an operator.
+    pub created_by: Option<String>,
+    /// End of its secret; `None` if that has no end.
+    pub expires: Option<Time>,
+    /// True if its secret has expired.
+    pub expired: bool,
+    /// End of its former secret, while that works.
+    pub former_expires: Option<Time>,
+    /// Day of its last use in UTC, like `2026-12-27`.
+    pub last_used: Option<String>,
+}
+
+/// A robot with its new secret, which is never shown again.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Credentials {
+    /// The robot.
+    #[serde(flatten)]
+    pub robot: Robot,
+    /// Its password.
+    pub secret: String,
+}
+
+/// Asks for logins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListLogins {
+    /// Only those of callers whose name contains this text.
+    #[serde(default)]
+    pub text: String,
+}
+
+/// Ends logins.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EndLogins {
+    /// The id of a login, or the name of a caller for all of its logins.
+    pub which: String,
+}
+
+/// Logins, the newest first.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Logins {
+    /// At most 10,000 of them.
+    pub logins: Vec<Login>,
+    /// Number of all.
+    pub count: u64,
+}
+
+/// A login that a client got for the identity token of a workload.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Login {
+    /// Its id, as in the audit log.
+    pub id: String,
+    /// Name of the caller.
+    pub user: String,
+    /// Groups that its identity token gave it.
+    pub groups: Vec<String>,
+    /// Its start.
+    pub began: Time,
+    /// Its end.
+    pub expires: Time,
+}

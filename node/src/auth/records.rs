@@ -14,9 +14,11 @@ use tracing::{debug, info};
 
 /// Time after which the version of the policy is read again.
 const FRESH: Duration = Duration::from_millis(50);
-/// Age of the last barrier from which a request waits for another one, and the longest wait for it.
-const BEHIND: Duration = Duration::from_millis(750);
-const BEHIND_WAIT: Duration = Duration::from_millis(250);
+/// Age of the last barrier from which a request waits for another one. A node that is well passes one sooner by itself.
+const BEHIND: Duration = Duration::from_millis(900);
+/// Longest wait for it: an election fits. The short one is for a cluster that has nothing to revoke yet.
+const BEHIND_WAIT: Duration = Duration::from_secs(2);
+const SHORT_WAIT: Duration = Duration::from_millis(250);
 /// Longest wait for a record that another node may know.
 const RECORD_WAIT: Duration = Duration::from_secs(5);
 /// Maximum number of requests that wait for such a record. Anybody can invent secrets, and without a leader the wait is long.
@@ -101,14 +103,15 @@ impl Records {
         known.0.clone()
     }
 
-    /// Catches up if this node may have missed a change, for example because it was frozen. Without a leader, it goes on with what
-    /// it knows, and most requests do not wait.
+    /// Catches up if this node may have missed a change, for example because it was frozen. If that fails, requests go on with what
+    /// the node knows, and do not wait again until it has reached a leader.
     pub(super) async fn confirm(&self) {
-        let is_recent = |age: Option<Duration>| age.is_some_and(|age| age < BEHIND);
-        if is_recent(self.metadata.fresh_age()) || is_recent(self.failed.lock().map(|at| at.elapsed())) {
+        let age = self.metadata.fresh_age().unwrap_or(Duration::MAX);
+        if age < BEHIND || self.failed.lock().is_some_and(|at| at.elapsed() < age) {
             return;
         }
-        match self.metadata.barrier(Instant::now() + BEHIND_WAIT).await {
+        let limit = if matches!(self.stored(), Stored::Nothing) { SHORT_WAIT } else { BEHIND_WAIT };
+        match self.metadata.barrier(Instant::now() + limit).await {
             Ok(()) => drop(self.look()),
             Err(_) => *self.failed.lock() = Some(Instant::now()),
         }

@@ -58,9 +58,22 @@ async fn lists_and_images_say_what_was_pushed() {
     assert_eq!(column(&column(&found["images"], "index"), "tag"), json!(["2.14.1"]));
 
     // Each documented path exists.
+    let node = &site.cluster.nodes[0];
+    crate::access::apply(node, node.ask(&["policy", "get"]).await.replace("delete]", "delete, manage]")).await;
+    let post = async |path: &str, body: Value| {
+        parse(site.send("ann", Method::POST, &format!("/api/v1/{path}"), "application/json", body.to_string()).await)
+    };
     for (path, methods) in site.api("openapi.json").await["paths"].as_object().unwrap() {
         let path = path[1..].replace("{name}", "payments/api").replace("{image}", "payments/api:latest");
         match methods.get("post") {
+            Some(_) if path.starts_with("robots") => {
+                let name = path.replace('/', "-");
+                post("robots", json!({"name": name, "allow": ["payments/**:pull"]})).await;
+                match path.as_str() {
+                    "robots" => site.api(&path).await,
+                    _ => post(&path, json!({ "name": name })).await,
+                };
+            }
             Some(_) => drop(site.change(&path, &["none"]).await),
             None => drop(site.api(&format!("{}?reference=latest", path.replace("{digest}", &digest_of(b"")))).await),
         }

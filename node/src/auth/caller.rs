@@ -47,7 +47,7 @@ impl Caller {
         }
     }
 
-    /// What a token for this caller must contain, so that it ends with the caller's secret or login.
+    /// The proof that makes a token for this caller end with the caller's secret or login.
     pub fn proof(&self) -> Option<Proof> {
         match self {
             Self::Robot(robot) => Some(Proof::Robot { stamp: robot.stamp.clone() }),

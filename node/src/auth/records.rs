@@ -44,7 +44,7 @@ pub enum Error {
     Metadata(#[from] metadata::Error),
 }
 
-/// What the state says about access.
+/// The kind of records about access that the state has.
 #[derive(Clone)]
 pub(super) enum Stored {
     /// It never had a policy, a robot or a login.
@@ -76,13 +76,13 @@ impl Records {
         Self { metadata, known, failed: Mutex::default(), asking: Semaphore::new(ASKING_MAX) }
     }
 
-    /// What the state said a moment ago.
+    /// The records as they were read a moment ago.
     pub(super) fn stored(&self) -> Stored {
         let (stored, looked) = self.known.read().clone();
         if looked.is_some_and(|looked| looked.elapsed() < FRESH) { stored } else { self.look() }
     }
 
-    /// What the local state says now, or what it last said if it cannot be read.
+    /// Reads the local state now. Returns the last result if it cannot be read.
     pub(super) fn look(&self) -> Stored {
         let (looked, before) = (Instant::now(), self.known.read().0.clone());
         let read = self.metadata.view().and_then(|view| match (view.cluster()?.access, &before) {

@@ -1,4 +1,4 @@
-//! What operators do with the policy: read it, plan and apply a change, and ask what it permits.
+//! Operations of operators on the policy: read it, plan and apply a change, and ask what it permits.
 
 use super::{
     Access, Caller, Policy, Right,
@@ -44,7 +44,7 @@ impl Steward<'_> {
         }))
     }
 
-    /// What a document would change.
+    /// The changes that a document would make.
     pub async fn plan(&self, text: &str) -> Result<Plan, Error> {
         Ok(self.prepare(text).await?.0)
     }

@@ -62,11 +62,11 @@ pub struct Plan {
 /// A mistake in a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mistake {
-    /// Where it is, like `rule 2`.
+    /// Its place, like `rule 2`.
     pub place: String,
-    /// What is wrong.
+    /// Description of the problem.
     pub problem: String,
-    /// What to do.
+    /// Suggestion to fix it.
     pub fix: String,
 }
 

@@ -75,7 +75,7 @@ impl Stage {
         is_refused(tool.login(&stranger, &self.registry).await);
     }
 
-    /// What docker keeps in place of the password.
+    /// The token that docker keeps in place of the password.
     fn refresh_token(&self, account: &Account) -> Option<String> {
         let file: Value = serde_json::from_slice(&std::fs::read(account.file()).unwrap()).unwrap();
         let token = file["auths"][&self.registry]["identitytoken"].as_str().map(str::to_owned);

@@ -88,7 +88,7 @@ async fn may_pull(node: &Node, authorization: &str) -> bool {
     answer.status != 401
 }
 
-/// What `docker login` gets, with a token for `pay/api`.
+/// The answer to `docker login`, with a token for `pay/api`.
 async fn login(node: &Node, authorization: &str) -> Value {
     let answer = get(node, authorization, "/auth/token?offline_token=true&scope=repository:pay/api:pull").await;
     serde_json::from_slice(&answer.expect(200).unwrap().body).unwrap()

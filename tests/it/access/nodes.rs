@@ -96,6 +96,7 @@ async fn every_node_refuses_within_a_second_and_pulls_write_nothing() {
     cluster.nodes[leader].ask(&["robot", "delete", "late"]).await;
     let pid = rustix::process::Pid::from_raw(cluster.nodes[frozen].process().pid().cast_signed()).unwrap();
     let thaw = async {
+        // The promise holds from one second after the change, so this time is the condition.
         tokio::time::sleep(Duration::from_secs(1)).await;
         rustix::process::kill_process(pid, Signal::CONT).unwrap();
     };

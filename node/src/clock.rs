@@ -3,6 +3,9 @@
 
 pub use flotilla_proto::time::rfc3339;
 
+#[doc(hidden)]
+pub use crate::released::clock::*;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Unix milliseconds, for display and for the times in tokens and certificates.

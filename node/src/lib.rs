@@ -27,6 +27,7 @@ pub mod ownership;
 pub mod proxy;
 pub mod raft;
 pub mod registry;
+mod released;
 pub mod replication;
 pub mod telemetry;
 pub mod trust;

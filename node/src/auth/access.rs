@@ -275,7 +275,7 @@ impl Access {
     }
 
     /// The form of the password decides whose it is, so a robot and a user may have the same name.
-    async fn basic(
+    pub(crate) async fn basic(
         &self,
         authorization: &str,
         client: Option<IpAddr>,

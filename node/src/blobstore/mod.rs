@@ -24,6 +24,9 @@ pub use metrics::{Metrics, Operation};
 pub use open::{check, open};
 pub use resumable::{ResumableHasher, StateError};
 
+#[doc(hidden)]
+pub use crate::released::blobstore::*;
+
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};

@@ -29,7 +29,7 @@ impl EventSettings {
         Self::new(wire::ConfigureEvents { settings: Some(settings), endpoints })
     }
 
-    fn new(mut wanted: wire::ConfigureEvents) -> Self {
+    pub(crate) fn new(mut wanted: wire::ConfigureEvents) -> Self {
         // The state has them in this order.
         wanted.endpoints.sort_unstable();
         Self { wanted, surplus: None }

@@ -38,5 +38,8 @@ pub use ops::Ops;
 pub use origin::{Origin, Origins};
 pub use web::{GetStatus, Web};
 
+#[doc(hidden)]
+pub use crate::released::http::*;
+
 #[cfg(test)]
 mod tests;

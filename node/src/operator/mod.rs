@@ -15,7 +15,7 @@ mod nodes;
 mod rehearsal;
 mod replication;
 pub mod socket;
-mod status;
+pub(crate) mod status;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -27,6 +27,12 @@ pub use rehearsal::Rehearsal;
 pub use status::Reporter;
 pub use trust::ScannerMetrics;
 
+#[doc(hidden)]
+pub use crate::released::operator::*;
+// Also released paths. This module uses them, and a private import would hide those of `released`.
+#[doc(hidden)]
+pub use {crate::workers::gc::verify::Verifier, flotilla_proto::admin::Refused};
+
 use crate::{
     audit::Audit,
     auth::{Access, robots::Manager},
@@ -36,13 +42,12 @@ use crate::{
     ownership::Ownership,
     proxy::Proxy,
     raft::{self, RaftStore},
-    workers::gc::verify::Verifier,
 };
 use access::refused;
 use bytes::Bytes;
 use flotilla_proto::{
     admin::{
-        Collect, Decided, Refused, Verify,
+        Collect, Decided, Verify,
         access::{
             ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots,
             PlanPolicy, RotateRobot, TestAccess,

@@ -31,7 +31,12 @@ impl Reporter {
     }
 }
 
-async fn status(store: &RaftStore, readiness: &Readiness, disk_free: u64, hash: bool) -> anyhow::Result<Status> {
+pub(crate) async fn status(
+    store: &RaftStore,
+    readiness: &Readiness,
+    disk_free: u64,
+    hash: bool,
+) -> anyhow::Result<Status> {
     let state_hash = match hash {
         true => {
             let (index, sha256) = store.state_hash().await?;

@@ -35,6 +35,9 @@ pub use resolved::Tagging;
 pub use start::{check, open, run, upstreams};
 pub use upstream::client_for;
 
+#[doc(hidden)]
+pub use crate::released::proxy::*;
+
 use crate::{
     blobstore::fs::spool::Spools,
     config,
@@ -166,6 +169,14 @@ impl Proxy {
                 "a client asks for images of {ns:?}: add it to proxy.upstreams to cache them, or to proxy.aliases if it means this registry"
             );
         }
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.0.parts.registry
+    }
+
+    pub(crate) fn config(&self) -> &config::Proxy {
+        &self.0.config
     }
 
     fn upstream(&self, image: &Image) -> &Upstream {

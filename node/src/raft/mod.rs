@@ -51,3 +51,6 @@ pub use storage::dir::make_dir;
 pub use storage::log::tail::Loss;
 pub use store::{Health, Measured, RaftStore, Vitals};
 pub use threads::Threads;
+
+#[doc(hidden)]
+pub use crate::released::raft::*;

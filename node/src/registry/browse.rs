@@ -20,6 +20,9 @@ pub use raw::{Document, Download};
 pub use search::Found;
 pub use selection::Selection;
 
+#[doc(hidden)]
+pub use crate::released::browse::*;
+
 use super::{Error, Registry};
 use crate::metadata::{
     self, View,

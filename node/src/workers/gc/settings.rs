@@ -10,7 +10,7 @@ use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use std::time::Duration;
 
 /// The delays of this node's configuration.
-pub struct Delays(wire::GcDelays);
+pub struct Delays(pub(crate) wire::GcDelays);
 
 impl Delays {
     /// The delays of the section `gc`.

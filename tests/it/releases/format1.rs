@@ -55,7 +55,7 @@ async fn nodes_touch_nothing_until_all_voters_run_this_version() {
         assert!(!node.is_ready().await && metadata(&node.data) == *before);
     }
     cluster.restart(2).await.unwrap();
-    complete_upgrade(&cluster, &upload).await;
+    complete_upgrade(&cluster, RELEASES[0], &upload).await;
     for (node, before) in cluster.nodes.iter().zip(&before) {
         assert!(metadata(&node.data.join("format-1")) == *before);
     }
@@ -80,7 +80,7 @@ async fn a_node_with_a_damaged_log_joins_the_others() {
     let (mut cluster, upload) = unpack(RELEASES[0], 3);
     damage_log(&cluster.nodes[0], None);
     start_all(&mut cluster).await;
-    complete_upgrade(&cluster, &upload).await;
+    complete_upgrade(&cluster, RELEASES[0], &upload).await;
 }
 
 #[tokio::test]
@@ -104,7 +104,7 @@ async fn a_complete_log_replaces_a_lost_state() {
     let (mut cluster, upload) = unpack(RELEASES[0], 1);
     fs::remove_dir_all(cluster.nodes[0].data.join("state")).unwrap();
     start_all(&mut cluster).await;
-    complete_upgrade(&cluster, &upload).await;
+    complete_upgrade(&cluster, RELEASES[0], &upload).await;
 }
 
 #[tokio::test]

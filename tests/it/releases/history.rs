@@ -6,12 +6,12 @@ use crate::lifecycle::{Load, replace};
 use flotilla_tests::{cluster::server, haproxy::Haproxy, skip};
 
 /// Folder with the source of a release, and its programs in `bin`.
-fn built(release: &str) -> PathBuf {
-    PathBuf::from(std::env::var_os("FLOTILLA_RELEASES").expect("tests/run.sh releases sets it")).join(release)
+fn built(release: Release) -> PathBuf {
+    PathBuf::from(std::env::var_os("FLOTILLA_RELEASES").expect("tests/run.sh releases sets it")).join(release.commit)
 }
 
 /// Starts the cluster with a release and fills it. Returns the location of the open upload.
-async fn filled(cluster: &mut Cluster, release: &str) -> String {
+async fn filled(cluster: &mut Cluster, release: Release) -> String {
     cluster.nodes.iter_mut().for_each(|node| node.program = built(release).join("bin/flotilla"));
     start_all(cluster).await;
     fill(&cluster.client()).await
@@ -33,7 +33,7 @@ async fn each_release_is_upgraded_on_a_directory_and_on_s3() {
                 node.program = server();
             }
             start_all(&mut cluster).await;
-            complete_upgrade(&cluster, &upload).await;
+            complete_upgrade(&cluster, release, &upload).await;
         }
     }
 }
@@ -59,24 +59,27 @@ async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken
         }
     }
     cluster.wait_ready().await;
-    complete_upgrade(&cluster, &upload).await;
+    complete_upgrade(&cluster, RELEASES[0], &upload).await;
 }
 
 #[tokio::test]
-async fn the_previous_release_is_upgraded_node_by_node_under_load() {
-    let (mut cluster, previous) = (prepare(Cluster::builder(), 3), RELEASES[RELEASES.len() - 1]);
-    let upload = filled(&mut cluster, previous).await;
-    let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
-        return skip("the_previous_release_is_upgraded_node_by_node_under_load", "haproxy is not installed");
-    };
-    let load = Load::start(&balancer);
-    for program in [server(), built(previous).join("bin/flotilla"), server()] {
-        for number in 0..3 {
-            replace(&mut cluster, number, program.clone()).await;
+async fn each_release_after_format_1_is_upgraded_node_by_node_under_load() {
+    for &release in &RELEASES[1..] {
+        println!("{release}");
+        let mut cluster = prepare(Cluster::builder(), 3);
+        let upload = filled(&mut cluster, release).await;
+        let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
+            return skip("each_release_after_format_1_is_upgraded_node_by_node_under_load", "haproxy is not installed");
+        };
+        let load = Load::start(&balancer);
+        for program in [server(), built(release).join("bin/flotilla"), server()] {
+            for number in 0..3 {
+                replace(&mut cluster, number, program.clone()).await;
+            }
         }
+        assert!(load.end().await > 0);
+        complete_upgrade(&cluster, release, &upload).await;
     }
-    assert!(load.end().await > 0);
-    complete_upgrade(&cluster, &upload).await;
 }
 
 #[tokio::test]
@@ -92,14 +95,17 @@ async fn each_release_has_its_golden_files() {
         for nodes in [1, 3].into_iter().filter(|nodes| is_due(&format!("{nodes}.tar.gz"))) {
             pack(release, nodes).await;
         }
+        if release.feature_level >= features::LEVEL && is_due(features::FILE) {
+            features::pack(release, &built(release).join("bin/flotilla")).await;
+        }
         if is_due("interfaces.txt") {
-            let lines = interfaces::of(&built(release), &built(release).join("bin")).await;
+            let lines = interfaces::of(&built(release), &built(release).join("bin"), release.feature_level).await;
             fs::write(golden(release, "interfaces.txt"), Vec::from_iter(lines).join("\n") + "\n").unwrap();
         }
     }
 }
 
-async fn pack(release: &str, nodes: usize) {
+async fn pack(release: Release, nodes: usize) {
     // No test listens at these addresses when the data is used.
     let mut cluster =
         prepare(Cluster::builder().hosts((201..204).map(|host| format!("127.0.0.{host}")).collect()), nodes);
@@ -109,6 +115,5 @@ async fn pack(release: &str, nodes: usize) {
     for (number, node) in cluster.nodes.iter_mut().enumerate() {
         if release == RELEASES[0] && number == 0 { node.kill() } else { node.stop().await.unwrap() }
     }
-    let arguments = ["-cz", "--numeric-owner", "--exclude=./node?.*", "--exclude=*.sock", "."];
-    tar(&arguments, &golden(release, &format!("{nodes}.tar.gz")), cluster.dir());
+    store_files(&cluster, &golden(release, &format!("{nodes}.tar.gz")));
 }

@@ -3,13 +3,13 @@
 use super::*;
 use flotilla_tests::{
     cluster::server,
-    http::{Client, digest_of},
+    http::{Client, Response, digest_of},
     process::output,
 };
 use http::Method;
 use std::collections::BTreeSet;
 
-type Lines = BTreeSet<String>;
+pub(super) type Lines = BTreeSet<String>;
 
 /// Lines of 792525d that a41fc3e has replaced by others. Programs that were written for that one need the later form.
 const REPLACED: [&str; 2] = ["function address", "json flotillactl why: .places[].manifest.tags[] string"];
@@ -18,7 +18,7 @@ const PASSING: [&str; 1] = ["oldest_due_ms"];
 
 #[tokio::test]
 async fn every_interface_of_each_release_is_still_there() {
-    let now = of(root(), server().parent().unwrap()).await;
+    let now = of(root(), server().parent().unwrap(), FEATURE_LEVEL).await;
     for release in RELEASES {
         let text = fs::read_to_string(golden(release, "interfaces.txt")).unwrap();
         let gone: Vec<&str> = text.lines().filter(|line| !now.contains(*line) && !REPLACED.contains(line)).collect();
@@ -27,7 +27,7 @@ async fn every_interface_of_each_release_is_still_there() {
 }
 
 /// The interfaces of the version with this source, and with its programs in `bin`.
-pub(super) async fn of(source: &Path, bin: &Path) -> Lines {
+pub(super) async fn of(source: &Path, bin: &Path, feature_level: u32) -> Lines {
     let mut lines = Lines::new();
     for program in ["flotilla", "flotillactl"] {
         flags(bin, program, &mut lines).await;
@@ -50,6 +50,9 @@ pub(super) async fn of(source: &Path, bin: &Path) -> Lines {
     }
     for line in parsed(cluster.nodes[0].log_text()).iter().filter(|line| line["target"] == "access") {
         fields("json access log: ", line, &mut lines);
+    }
+    if feature_level >= features::LEVEL {
+        lines.extend(features::interfaces::of(&bin.join("flotilla")).await);
     }
     lines
 }
@@ -117,13 +120,17 @@ async fn routes(node: &Node, upload: &str, lines: &mut Lines) {
             let (method, path): (Method, _) = (method.parse().unwrap(), path.replace("UPLOAD", upload));
             let answer = Client::new([address.clone()]).send(method, &path).await.unwrap();
             if answer.status.is_success() {
-                let route = format!("{port} {route}");
-                lines.insert(format!("route {route}: {}", answer.status.as_u16()));
-                lines.extend(answer.headers.keys().map(|name| format!("route {route}: {name}")));
-                fields(&format!("json {route}: "), &serde_json::from_slice(&answer.body).unwrap_or_default(), lines);
+                response(&format!("{port} {route}"), &answer, lines);
             }
         }
     }
+}
+
+/// Adds the status of a route, the names of its headers and the fields of its JSON.
+pub(super) fn response(route: &str, answer: &Response, lines: &mut Lines) {
+    lines.insert(format!("route {route}: {}", answer.status.as_u16()));
+    lines.extend(answer.headers.keys().map(|name| format!("route {route}: {name}")));
+    fields(&format!("json {route}: "), &serde_json::from_slice(&answer.body).unwrap_or_default(), lines);
 }
 
 /// Fields of the JSON of `flotillactl`.
@@ -148,7 +155,7 @@ async fn answers(node: &Node, bin: &Path, lines: &mut Lines) {
 }
 
 /// Adds the path and the type of each value that is not null.
-fn fields(path: &str, value: &Value, lines: &mut Lines) {
+pub(super) fn fields(path: &str, value: &Value, lines: &mut Lines) {
     let kind = match value {
         Value::Null => return,
         Value::Object(map) => {

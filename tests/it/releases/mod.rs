@@ -2,37 +2,65 @@
 //! release. The tests in `history` run the releases themselves, and write these files.
 
 mod content;
+mod features;
 mod format1;
 mod history;
 mod interfaces;
 
 use content::{check, fill};
+use flotilla_proto::metadata::{CRC_LEVEL, FEATURE_LEVEL};
 use flotilla_tests::{
     cluster::{Builder, Cluster, Node},
     wait_for,
 };
 use serde_json::{Value, json};
 use std::{
-    fs,
+    fmt, fs,
     path::{Path, PathBuf},
     process::Command,
     time::Duration,
 };
 
 /// All releases, oldest first.
-const RELEASES: [&str; 2] = ["792525d", "a41fc3e"];
+const RELEASES: [Release; 3] = [
+    Release { commit: "792525d", feature_level: 1 },
+    Release { commit: "a41fc3e", feature_level: 3 },
+    Release { commit: "3461b62", feature_level: 4 },
+];
 const LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Release {
+    commit: &'static str,
+    /// Feature level of a cluster that this release has created.
+    feature_level: u32,
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.commit)
+    }
+}
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
-fn golden(release: &str, name: &str) -> PathBuf {
-    root().join("tests/golden").join(release).join(name)
+fn golden(release: Release, name: &str) -> PathBuf {
+    root().join("tests/golden").join(release.commit).join(name)
 }
 
 fn tar(arguments: &[&str], file: &Path, dir: &Path) {
     assert!(Command::new("tar").arg("-C").arg(dir).arg("-f").arg(file).args(arguments).status().unwrap().success());
+}
+
+/// Writes the data directories and the store of a stopped cluster to a golden file.
+fn store_files(cluster: &Cluster, file: &Path) {
+    tar(&["-cz", "--numeric-owner", "--exclude=./node?.*", "--exclude=*.sock", "."], file, cluster.dir());
+}
+
+fn load_files(cluster: &Cluster, file: &Path) {
+    tar(&["-xz", "--no-same-owner"], file, cluster.dir());
 }
 
 /// A cluster that was not started, with a directory as its store. A single node has no section `cluster`, as after registry:2.
@@ -49,9 +77,9 @@ fn prepare(builder: Builder, nodes: usize) -> Cluster {
 }
 
 /// A cluster with the files of a release, and the location of its open upload.
-fn unpack(release: &str, nodes: usize) -> (Cluster, String) {
+fn unpack(release: Release, nodes: usize) -> (Cluster, String) {
     let cluster = prepare(Cluster::builder(), nodes);
-    tar(&["-xz", "--no-same-owner"], &golden(release, &format!("{nodes}.tar.gz")), cluster.dir());
+    load_files(&cluster, &golden(release, &format!("{nodes}.tar.gz")));
     let upload = fs::read_to_string(cluster.dir().join("upload")).unwrap();
     (cluster, upload)
 }
@@ -75,7 +103,7 @@ async fn until_problem(node: &Node, text: &str) {
 }
 
 /// Checks a cluster that this version has just started with the files of a release, then completes the upgrade.
-async fn complete_upgrade(cluster: &Cluster, upload: &str) {
+async fn complete_upgrade(cluster: &Cluster, release: Release, upload: &str) {
     let node = &cluster.nodes[0];
     for node in &cluster.nodes {
         check(&node.client()).await;
@@ -83,12 +111,21 @@ async fn complete_upgrade(cluster: &Cluster, upload: &str) {
     content::restore_trash(node).await;
     content::finish_upload(&cluster.client(), upload).await;
     assert_eq!(answer(node, &["gc", "status"]).await["mode"], "on");
-    assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0, "older nodes could not store them");
+    // The blobs have their checksums already, or the feature level is too low to store them.
+    assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0);
 
-    until_problem(node, "flotillactl cluster upgrade").await;
-    node.ask(&["cluster", "upgrade"]).await;
+    if release.feature_level < FEATURE_LEVEL {
+        until_problem(node, "flotillactl cluster upgrade").await;
+        node.ask(&["cluster", "upgrade"]).await;
+    }
+    wait_for("the feature level of this version", LIMIT, || async {
+        (answer(node, &["status"]).await["feature_level"] == FEATURE_LEVEL).then_some(())
+    })
+    .await;
     let verified = answer(node, &["verify", "--hash"]).await;
-    assert!(verified["new_checksums"].as_u64() > Some(0) && verified["differences_all"] == 0, "{verified}");
+    let got_checksums = verified["new_checksums"].as_u64().unwrap() > 0;
+    assert_eq!(got_checksums, release.feature_level < CRC_LEVEL, "{verified}");
+    assert_eq!(verified["differences_all"], 0, "{verified}");
     assert_eq!(answer(node, &["verify", "--hash"]).await["new_checksums"], 0, "all blobs have them");
     check(&cluster.client()).await;
     cluster.wait_equal_hash().await;
@@ -106,7 +143,7 @@ async fn the_data_of_each_release_opens() {
         println!("{release} with {nodes} nodes");
         let (mut cluster, upload) = unpack(release, nodes);
         start_all(&mut cluster).await;
-        complete_upgrade(&cluster, &upload).await;
+        complete_upgrade(&cluster, release, &upload).await;
         content::assert_two_flipped_bits_are_found(&cluster).await;
         assert!(cluster.nodes.iter().all(|node| !node.data.join("damaged").exists()));
     }
@@ -115,7 +152,7 @@ async fn the_data_of_each_release_opens() {
 #[tokio::test]
 async fn the_archive_of_each_release_is_restored() {
     // The first release has none.
-    for release in &RELEASES[1..] {
+    for &release in &RELEASES[1..] {
         let (mut cluster, _) = unpack(release, 1);
         let node = &cluster.nodes[0];
         fs::remove_dir_all(&node.data).unwrap();

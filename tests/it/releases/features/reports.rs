@@ -1,0 +1,58 @@
+//! The answers of a release's `flotillactl` about its data. This version must report the same names, numbers and times.
+
+use super::*;
+use std::collections::BTreeMap;
+
+/// The JSON of each command.
+pub(super) type Reports = BTreeMap<String, Value>;
+
+const COMMANDS: [&str; 9] = [
+    "policy get",
+    "robot list",
+    "trust why prod/blocked:v1",
+    "trust why prod/failed:v1",
+    "trust find CVE-2099-0002",
+    "retention status",
+    "history kept/app:latest",
+    "usage kept",
+    "adopt status",
+];
+/// Deadlines, which move while the node is stopped, and sentences for people. Only their presence is compared.
+const VARYING: [&str; 4] = ["expires", "former_expires", "until", "reason"];
+/// The reason why retention is paused, which a restore sets.
+const IGNORED: &str = "waits";
+
+pub(super) async fn collect(site: &Site) -> Reports {
+    let mut reports = Reports::new();
+    for command in COMMANDS {
+        reports.insert(command.to_owned(), site.ask(command).await);
+    }
+    reports
+}
+
+pub(super) async fn check(site: &Site, reports: &Reports) {
+    for (command, released) in reports {
+        assert_includes(&site.ask(command).await, released, &format!("{command}: "));
+    }
+}
+
+/// Asserts that `current` has all values of `released`. Its objects may have further fields.
+fn assert_includes(current: &Value, released: &Value, path: &str) {
+    match (current, released) {
+        (Value::Object(_), Value::Object(fields)) => {
+            for (name, value) in fields {
+                if VARYING.contains(&name.as_str()) {
+                    assert_eq!(current[name].is_null(), value.is_null(), "{path}.{name}");
+                } else if name != IGNORED {
+                    assert_includes(&current[name], value, &format!("{path}.{name}"));
+                }
+            }
+        }
+        (Value::Array(current), Value::Array(released)) if current.len() == released.len() => {
+            for (current, released) in current.iter().zip(released) {
+                assert_includes(current, released, &format!("{path}[]"));
+            }
+        }
+        _ => assert_eq!(current, released, "{path}"),
+    }
+}

@@ -86,7 +86,7 @@ mkdir -p "$FLOTILLA_CACHE"
 
 scratch=$(mktemp -d)
 export FLOTILLA_SKIP_FILE=$scratch/skips
-export FLOTILLA_NEXT_BIN=$scratch/flotilla-next
+export FLOTILLA_NEXT_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/examples/next-version
 touch "$FLOTILLA_SKIP_FILE" "$scratch/tests"
 table=()
 failed=()
@@ -251,12 +251,7 @@ stage_deny() {
 
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --release --workspace --no-deps --quiet; }
 
-# First a made-up next version of the server, for the rolling upgrade. The real one then takes its place. A small test is built
-# with it: without any, cargo would choose other features, and compile the dependencies twice.
 stage_build() {
-    RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/next-version.sh \
-        cargo build --locked --release --workspace --bin flotilla --test golden &&
-        cp "${CARGO_TARGET_DIR:-target}/release/flotilla" "$FLOTILLA_NEXT_BIN" &&
         cargo build --locked --release --workspace --all-targets &&
         cargo build --locked --release --workspace --test it # `test = false` hides it above
 }

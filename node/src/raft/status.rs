@@ -9,7 +9,7 @@ use super::{
     types::{DiskId, NodeInfo, log_id_to_wire, vote_to_wire},
 };
 use crate::clock::{self, millis};
-use flotilla_proto::{metadata::FEATURE_LEVEL, wire::cluster as wire};
+use flotilla_proto::{metadata::supported_level, wire::cluster as wire};
 use openraft::{
     RaftLogReader as _, ServerState, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _,
 };
@@ -116,7 +116,7 @@ pub async fn answer(
         vote: vote.as_ref().map(vote_to_wire),
         committed: committed.last.as_ref().map(log_id_to_wire),
         history: Some(position.history.to_wire()),
-        feature_level: FEATURE_LEVEL,
+        feature_level: supported_level(),
         cluster_level: opened.state.feature_level()?,
         // A node that has just started has not tried to reach others yet.
         reaches_you: parts

@@ -35,7 +35,27 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
 /// it. Each level needs a sentence in [`IMPROVEMENTS`].
-pub const FEATURE_LEVEL: u32 = 4 + cfg!(flotilla_next_level) as u32; // `tests/lib/next-version.sh`
+pub const FEATURE_LEVEL: u32 = 4;
+
+/// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
+#[doc(hidden)]
+pub fn supported_level() -> u32 {
+    #[cfg(feature = "test-util")]
+    if IS_NEXT_VERSION.get().is_some() {
+        return FEATURE_LEVEL + 1;
+    }
+    FEATURE_LEVEL
+}
+
+#[cfg(feature = "test-util")]
+static IS_NEXT_VERSION: std::sync::OnceLock<()> = std::sync::OnceLock::new();
+
+/// Makes this process the made-up next version. Call it before a node starts.
+#[cfg(feature = "test-util")]
+#[doc(hidden)]
+pub fn pretend_next_level() {
+    IS_NEXT_VERSION.get_or_init(|| ());
+}
 
 /// Improvements of the feature levels from 2 on, one sentence each, for operators.
 pub const IMPROVEMENTS: &[&str] = &[

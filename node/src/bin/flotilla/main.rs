@@ -23,7 +23,7 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(15);
 /// Time that the node has to end by itself after a hard stop.
 const HARD_STOP_MAX: Duration = Duration::from_secs(10);
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     // Before the arguments are parsed: they may be those of any other program.
     if std::env::args_os().nth(1).is_some_and(|word| word == "entrypoint") {
         let program = arguments::program();

@@ -8,7 +8,7 @@ use super::records;
 use super::retention::Removal;
 use super::tables::{TablesError, TablesMut};
 use crate::metadata::{Command, Outcome};
-use flotilla_proto::{metadata::FEATURE_LEVEL, wire::metadata as wire};
+use flotilla_proto::{metadata::supported_level, wire::metadata as wire};
 
 /// Feature level at the start of every log, regardless of the version that replays it. `RaiseFeatureLevel` raises it.
 const FIRST_LEVEL: u32 = 1;
@@ -26,7 +26,10 @@ pub struct UnknownCommand {
 
 /// Error for a feature level that this version does not support: it would apply entries differently from the other nodes.
 #[derive(Debug, thiserror::Error)]
-#[error("the cluster has feature level {level}, this version supports 1 to {FEATURE_LEVEL}: start a matching version")]
+#[error(
+    "the cluster has feature level {level}, this version supports 1 to {}: start a matching version",
+    supported_level()
+)]
 pub struct UnknownFeatureLevel {
     /// Feature level of the cluster.
     pub level: u32,

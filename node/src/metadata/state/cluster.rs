@@ -5,7 +5,7 @@ use super::keys::{Table, key};
 use super::mutant::Mutant;
 use super::tables::TablesError;
 use crate::metadata::Outcome;
-use flotilla_proto::metadata::{FEATURE_LEVEL, NODE_ID_BASE, TICK_MAX_MS, VOTERS_MAX};
+use flotilla_proto::metadata::{NODE_ID_BASE, TICK_MAX_MS, VOTERS_MAX, supported_level};
 use flotilla_proto::wire::metadata as wire;
 
 /// Maximum number of expired records of each kind removed per tick.
@@ -70,7 +70,7 @@ impl Machine<'_> {
     /// Fails if this version does not support the level. Level 0 belongs to builds before the first release; their records are
     /// not supported.
     pub(super) fn knows_level(&self, level: u32) -> Result<(), TablesError> {
-        if !(1..=FEATURE_LEVEL).contains(&level) {
+        if !(1..=supported_level()).contains(&level) {
             return Err(TablesError(Box::new(UnknownFeatureLevel { level })));
         }
         Ok(())

@@ -25,7 +25,7 @@ use crate::{
 };
 use async_trait::async_trait;
 use flotilla_proto::{
-    metadata::FEATURE_LEVEL,
+    metadata::supported_level,
     wire::{
         cluster::{self as wire, snapshot_chunk::Part},
         metadata as meta,
@@ -170,7 +170,7 @@ impl Restored {
     pub fn position(&self) -> Result<(u64, meta::Cluster), Error> {
         let (index, cluster) =
             self.read(|view| Ok((view.position.applied.map_or(0, |id| id.index), view.cluster()?)))?;
-        if cluster.feature_level > FEATURE_LEVEL {
+        if cluster.feature_level > supported_level() {
             return Err(Error::Newer("the archive".to_owned()));
         }
         Ok((index, cluster))

@@ -13,7 +13,7 @@ use crate::raft::{
     types::{LogId, Proposal, StoredMembership, entry_from_wire},
 };
 use flotilla_proto::{
-    metadata::FEATURE_LEVEL,
+    metadata::supported_level,
     wire::metadata::{self as meta, command::Kind},
 };
 use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
@@ -70,7 +70,7 @@ impl Opened {
         if me.log_seen && log.read_vote().await.map_err(failed)?.is_none() {
             return Err(Error::damaged(dir.join("log"), "the log of this node is missing"));
         }
-        if state.feature_level().map_err(failed)? > FEATURE_LEVEL {
+        if state.feature_level().map_err(failed)? > supported_level() {
             return Err(Error::Newer(dir.join("state").display().to_string()));
         }
         let position = state.position().map_err(failed)?;

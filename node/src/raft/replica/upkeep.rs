@@ -3,7 +3,7 @@
 use super::{Replica, compare, propose};
 use crate::metadata::Command;
 use flotilla_proto::{
-    metadata::{FEATURE_LEVEL, NODE_ID_BASE},
+    metadata::{NODE_ID_BASE, supported_level},
     wire::metadata as meta,
 };
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -84,7 +84,7 @@ fn common_level(replica: &Replica) -> Option<u32> {
     let recent = |id: u64| replica.agreement.last(id).filter(|(ago, _)| *ago < compare::LATELY);
     let others = compare::others(&replica.me, &membership).into_keys();
     let levels: Option<Vec<u32>> = others.map(|id| Some(recent(id)?.1.feature_level)).collect();
-    levels?.into_iter().chain([FEATURE_LEVEL]).min()
+    levels?.into_iter().chain([supported_level()]).min()
 }
 
 /// Publishes metrics and logs changes of the leader.

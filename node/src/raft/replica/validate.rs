@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{FEATURE_LEVEL, changes::Proposer},
+    metadata::{changes::Proposer, supported_level},
     wire::metadata as meta,
 };
 use meta::command::Kind;
@@ -28,7 +28,7 @@ pub fn batch(bytes: &Bytes) -> Result<(), String> {
 /// Fails for a feature level that this version does not support.
 fn check_level(kind: &Kind) -> Result<(), String> {
     match kind {
-        Kind::RaiseFeatureLevel(raise) if raise.level > FEATURE_LEVEL => {
+        Kind::RaiseFeatureLevel(raise) if raise.level > supported_level() => {
             Err(format!("this version does not know feature level {}", raise.level))
         }
         _ => Ok(()),
@@ -59,11 +59,11 @@ mod tests {
         }
         let raise = |level| with(Bytes::new(), 0, Kind::RaiseFeatureLevel(meta::RaiseFeatureLevel { level }));
         for (operation, good) in
-            [(known, true), (tick, true), (raise(FEATURE_LEVEL), true), (raise(FEATURE_LEVEL + 1), false)]
+            [(known, true), (tick, true), (raise(supported_level()), true), (raise(supported_level() + 1), false)]
         {
             assert_eq!(batch(&Bytes::from(batch_of(operation).encode_to_vec())).is_ok(), good);
         }
-        for (level, good) in [(FEATURE_LEVEL, true), (FEATURE_LEVEL + 1, false)] {
+        for (level, good) in [(supported_level(), true), (supported_level() + 1, false)] {
             assert_eq!(operation(&encoded(&raise(level))).is_ok(), good);
         }
         assert!(batch(&Bytes::from_static(&[0x0a, 0])).is_err(), "an operation without a command");

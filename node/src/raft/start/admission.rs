@@ -22,7 +22,7 @@ use crate::raft::{
     storage::state_machine::files,
     types::{log_id_from_wire, vote_from_wire},
 };
-use flotilla_proto::metadata::FEATURE_LEVEL;
+use flotilla_proto::metadata::supported_level;
 use futures_util::future::join_all;
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
 use std::{
@@ -114,7 +114,7 @@ impl Check<'_> {
     /// Reason to wait, if there is one.
     async fn round(&mut self, heard: &BTreeMap<u64, Heard>) -> Result<Option<Wait>, Error> {
         // This version would refuse the leader's entries forever.
-        let ahead = heard.values().filter(|heard| heard.answer.cluster_level > FEATURE_LEVEL).count();
+        let ahead = heard.values().filter(|heard| heard.answer.cluster_level > supported_level()).count();
         if quorum::is_majority(ahead, heard.len()) {
             return Err(Error::Newer("the cluster".to_owned()));
         }

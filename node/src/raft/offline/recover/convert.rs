@@ -16,7 +16,7 @@ use crate::{
         types::{Entry, LogId, Malformed, Membership, NodeInfo, StoredMembership},
     },
 };
-use flotilla_proto::{metadata::FEATURE_LEVEL, wire::metadata as meta};
+use flotilla_proto::{metadata::supported_level, wire::metadata as meta};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -51,7 +51,7 @@ pub(super) fn look(state: &Database, entries: &[Entry], skip: Option<u64>, membe
     let (txn, position) = replay(state, entries, skip)?;
     let cluster = records::get::<meta::Cluster>(&WriteTables::new(&txn)?, &key(Table::Cluster, &[]));
     let cluster = cluster.map_err(io::Error::other)?.unwrap_or_default();
-    if cluster.feature_level > FEATURE_LEVEL {
+    if cluster.feature_level > supported_level() {
         return Err(io::ErrorKind::Unsupported.into());
     }
     let members = position.membership.membership();

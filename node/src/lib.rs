@@ -24,6 +24,9 @@ pub mod metadata;
 pub mod node;
 pub mod operator;
 pub mod ownership;
+#[cfg(test)]
+#[path = "../../tests/src/ports.rs"]
+mod ports;
 pub mod proxy;
 pub mod raft;
 pub mod registry;

@@ -1,7 +1,8 @@
 //! Loopback ports for servers, below the range of outgoing connections, so that a restarted server can use its port again.
+//! The unit tests of the node and the client use this file, too.
 
 use parking_lot::Mutex;
-use std::{fs::File, net::TcpListener, ops::Range, path::PathBuf};
+use std::{net::TcpListener, ops::Range};
 
 const FIRST: u16 = 12_000;
 const PORTS_PER_BLOCK: u16 = 100;
@@ -9,33 +10,24 @@ const BLOCKS: u16 = 180;
 static CLAIMED: Mutex<Claimed> = Mutex::new(Claimed { left: 0..0, locks: Vec::new() });
 
 /// Blocks of ports reserved by this process until it ends. Tests run concurrently in separate processes, and the port of a server
-/// that is briefly down looks free to all of them. Each block therefore has a lock file.
+/// that is briefly down looks free to all of them. So the owner of a block listens on its first port, as a lock.
 struct Claimed {
     left: Range<u16>,
-    locks: Vec<File>,
+    locks: Vec<TcpListener>,
 }
 
 impl Claimed {
     /// Reserves the first block that no other process holds.
     fn claim(&mut self) {
-        let dir = std::env::temp_dir().join(format!("flotilla-ports-{}", rustix::process::geteuid().as_raw()));
-        std::fs::create_dir_all(&dir).expect("the folder for temporary files is writable");
-        for block in 0..BLOCKS {
-            let file = open(dir.join(block.to_string()));
-            if file.try_lock().is_ok() {
-                self.locks.push(file);
-                let first = FIRST + block * PORTS_PER_BLOCK;
-                self.left = first..first + PORTS_PER_BLOCK;
+        for first in (0..BLOCKS).map(|block| FIRST + block * PORTS_PER_BLOCK) {
+            if let Ok(lock) = TcpListener::bind(("127.0.0.1", first)) {
+                self.locks.push(lock);
+                self.left = first + 1..first + PORTS_PER_BLOCK;
                 return;
             }
         }
         panic!("no port is free: other processes hold all of them");
     }
-}
-
-fn open(path: PathBuf) -> File {
-    let file = File::options().create(true).truncate(false).write(true).open(&path);
-    file.unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
 /// A port without a listener. It is returned only once, and only to one process.

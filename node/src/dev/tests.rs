@@ -61,11 +61,11 @@ async fn echo_once_ended(listener: TcpListener) {
 
 #[tokio::test]
 async fn the_front_skips_dead_nodes_and_keeps_half_closed_connections() {
-    let alive = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let dead = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let alive = TcpListener::bind(crate::ports::address()).await.unwrap();
+    let dead = TcpListener::bind(crate::ports::address()).await.unwrap();
     let nodes = [node(alive.local_addr().unwrap()), node(dead.local_addr().unwrap())];
     drop(dead);
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(crate::ports::address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     let mut tasks = tokio::task::JoinSet::new();
     tasks.spawn(echo_once_ended(alive));

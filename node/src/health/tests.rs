@@ -66,7 +66,7 @@ async fn a_path_that_cannot_be_looked_at_is_no_good_sign() {
 
 #[tokio::test]
 async fn a_tcp_check_follows_its_service() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(crate::ports::address()).await.unwrap();
     let address = listener.local_addr().unwrap();
     let (health, _lifecycle) = running(Some(("tcp", Checked::Tcp(address.to_string()), 3)), None, &Memory::new());
     for _ in 0..3 {
@@ -98,7 +98,7 @@ async fn only_services_get_an_interval_to_start() {
 
 /// An HTTP service that answers with `status` and redirects `/moved`. Counts the requests with the secret header.
 async fn service(status: Arc<AtomicU16>, secrets: Arc<AtomicUsize>, lifecycle: &Lifecycle) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(crate::ports::address()).await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let stop = lifecycle.draining().clone();
     let serve = async move {
@@ -143,7 +143,7 @@ async fn an_http_check_wants_its_status_after_redirects() {
 
 #[tokio::test]
 async fn a_service_that_says_nothing_fails_in_bounded_time() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let listener = TcpListener::bind(crate::ports::address()).await.unwrap();
     let uri = format!("http://{}/", listener.local_addr().unwrap());
     let service = HttpService { uri, headers: Vec::new(), status: 200 };
     let (health, _lifecycle) = running(Some(("mute", Checked::Http(service), 2)), None, &Memory::new());

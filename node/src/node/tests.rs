@@ -2,12 +2,7 @@
 
 use super::run;
 use crate::{config, lifecycle::Lifecycle};
-use std::{
-    collections::BTreeMap,
-    net::{SocketAddr, TcpListener},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, path::Path, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -15,7 +10,7 @@ use tokio::{
 };
 
 fn free_address() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    crate::ports::address().parse().unwrap()
 }
 
 /// Status and body of a page.

@@ -9,7 +9,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as meta;
 use prometheus_client::registry::Registry;
-use std::{net::TcpListener, path::PathBuf, sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
@@ -37,8 +37,7 @@ pub struct Cluster {
 impl Cluster {
     /// `count` nodes, none running.
     pub fn new(count: usize) -> Self {
-        let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let addresses = listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
+        let addresses = (0..count).map(|_| crate::ports::address()).collect();
         let (dir, stores) = (tempfile::tempdir().unwrap(), (0..count).map(|_| None).collect());
         let options = Options { tick: Duration::from_millis(200), ..Options::default() };
         Self {
@@ -55,8 +54,7 @@ impl Cluster {
 
     /// Adds a node with an address of its own, not running. Returns its number.
     pub fn add(&mut self) -> usize {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        self.addresses.push(listener.local_addr().unwrap().to_string());
+        self.addresses.push(crate::ports::address());
         self.stores.push(None);
         self.stores.len() - 1
     }

@@ -122,7 +122,7 @@ async fn a_node_that_moved_is_found_again() {
     let moved = (cluster.leader().await + 1) % 3;
     let id = cluster.store(moved).status().node_id.unwrap();
     cluster.stop(moved).await;
-    let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = std::net::TcpListener::bind(crate::ports::address()).unwrap();
     cluster.addresses[moved] = port.local_addr().unwrap().to_string();
     drop(port);
     cluster.start(moved).await;

@@ -21,8 +21,8 @@ while [ $# -gt 0 ]; do
   shift
 done
 
-target=${CARGO_TARGET_DIR:-target}/release
-cargo build --release --locked --workspace >&2
+target=${CARGO_TARGET_DIR:-target}/dist
+cargo build --profile dist --locked --workspace >&2
 for tool in htpasswd jq curl; do
   command -v "$tool" >/dev/null || { echo "auth.sh: $tool is not installed; nothing measured" >&2; exit 3; }
 done

@@ -6,7 +6,7 @@
 # Prints a markdown table of medians, ratios (ours to theirs) and every round; writes JSON lines to --out.
 # --check  fails if a limit is violated (benches/src/report.rs).    --quick  one short round.
 # --cluster  three nodes of each side on MinIO (FLOTILLA_MINIO), without redirects. It has no limits.
-# Environment: BIN, a folder with the built binaries (default: build them in release mode);
+# Environment: BIN, a folder with the built binaries (default: build them with the profile dist);
 # OURS and THEIRS, commands that take the path of a configuration file; TMPDIR, parent of the data directories;
 # ACCESSLOG=off disables both access logs (default: on, as in production).
 # Both get the same configuration file. Only one of the two runs at a time, on an empty directory in each round.
@@ -27,8 +27,8 @@ while [ $# -gt 0 ]; do
   shift
 done
 
-target=${BIN:-${CARGO_TARGET_DIR:-target}/release}
-[ -n "${BIN:-}" ] || cargo build --release --locked --workspace >&2
+target=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
 ours=${OURS:-$target/flotilla serve}
 theirs=${THEIRS:-docker-registry serve}
 if ! command -v "${theirs%% *}" >/dev/null; then

@@ -13,7 +13,7 @@
 #          load: median p50 at most 1.5x, median p99 at most 2x of the values without collection.
 # --quick  cost: 2,000 and 20,000 live blobs, fewer rounds; load: three short pairs; looser time limits, for a busy machine.
 # --s3     on a Garage started by this script (GARAGE names its binary), else on a directory. Not for load.
-# Environment: BIN (target/release), folder of flotilla and flotillactl; TOOLS (BIN), folder of seed and flotilla-load; TMPDIR.
+# Environment: BIN (target/dist), folder of flotilla and flotillactl; TOOLS (BIN), folder of seed and flotilla-load; TMPDIR.
 #
 # `seed` writes the live blobs through the state machine. Only their first 10,000 objects, in key order, exist in the store:
 # only the scrub reads objects of live blobs, and here its interval is longer than a run. A run in which the scrub finds a
@@ -36,8 +36,8 @@ while [ $# -gt 0 ]; do
   shift
 done
 
-[ -n "${BIN:-}" ] || cargo build --release --locked --workspace >&2
-bin=${BIN:-${CARGO_TARGET_DIR:-target}/release}
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
+bin=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
 tools=${TOOLS:-$bin}
 for tool in jq curl python3; do
   command -v $tool >/dev/null || { echo "gc.sh: $tool is not installed; nothing measured" >&2; exit 3; }

@@ -11,8 +11,8 @@ cd "$(dirname "$0")/.."
 what=${1:-}
 [[ $what = tags || $what = blob ]] || { sed -n '2,8s/^# \{0,1\}//p' "$0" >&2; exit 2; }
 shift
-[ -n "${BIN:-}" ] || cargo build --release --locked --workspace >&2
-bin=${BIN:-${CARGO_TARGET_DIR:-target}/release}
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
+bin=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
 export AWS_EC2_METADATA_DISABLED=true
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/flotilla-scale.XXXXXX")

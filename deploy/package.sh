@@ -9,8 +9,8 @@ shift
 [ $# -gt 0 ] || set -- tar deb image
 cd "$(dirname "$0")"
 if [ -z "$bin" ]; then
-    cargo build --locked --release -p flotilla-node -p flotilla-client --features flotilla-client/cli --bins
-    bin=${CARGO_TARGET_DIR:-../target}/release
+    cargo build --locked --profile dist -p flotilla-node -p flotilla-client --features flotilla-client/cli --bins
+    bin=${CARGO_TARGET_DIR:-../target}/dist
 fi
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' ../Cargo.toml)
 arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')

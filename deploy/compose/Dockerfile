@@ -6,8 +6,8 @@ WORKDIR /src
 COPY . .
 # The commit that the programs print with their version. The context has no history.
 ARG FLOTILLA_COMMIT
-RUN cargo build --locked --release -p flotilla-node -p flotilla-client --features flotilla-client/cli --bins \
-    && bash deploy/image/root.sh target/release /image
+RUN cargo build --locked --profile dist -p flotilla-node -p flotilla-client --features flotilla-client/cli --bins \
+    && bash deploy/image/root.sh target/dist /image
 
 # deploy/package.sh has the same settings.
 FROM scratch

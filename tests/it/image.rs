@@ -175,7 +175,7 @@ impl Place {
             "mkdir builder
             strip -o builder/flotilla {}
             strip -o builder/flotillactl {}
-            printf '#!/bin/sh\\nmkdir -p target/release && cp /built/* target/release/\\n' >builder/cargo
+            printf '#!/bin/sh\\nmkdir -p target/dist && cp /built/* target/dist/\\n' >builder/cargo
             chmod +x builder/cargo
             printf 'FROM {debian}\\nCOPY cargo /usr/local/bin/\\nCOPY flotilla flotillactl /built/\\n' >builder/Dockerfile
             docker build -t {rust} builder

@@ -26,12 +26,16 @@ jobs:
         run: |
           curl -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal --default-toolchain none
           echo "$HOME/.cargo/bin" >> "$GITHUB_PATH"
+      - uses: mamba-org/setup-micromamba@v2
+        with: {micromamba-binary-path: /usr/local/bin/micromamba, init-shell: none}
+      - uses: actions/setup-node@v4
+        with: {node-version: 20}
       - uses: actions/cache@v4
         with:
           path: |
             ~/.cargo/registry
             ~/.cache/flotilla
-            target
-          key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/run.sh') }}
+          key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'Cargo.toml', 'tests/lib/install.sh') }}
           restore-keys: ${{ runner.os }}-
-      - run: bash .ci/run
+      - name: tests/run.sh, then tests/run.sh real
+        run: bash .ci/run

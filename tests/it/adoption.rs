@@ -1,6 +1,5 @@
 //! The data of Debian's registry:2 is taken over where it lies.
 
-use crate::faults::can;
 use flotilla_tests::{
     bucket::Store,
     cluster::{Cluster, Node, Storage},
@@ -9,8 +8,8 @@ use flotilla_tests::{
     http::{Client, digest_of, empty, full},
     images::Layout,
     old_tree::OldTree,
+    preload::Preload,
     process::run,
-    skip,
     upstream::Debian,
     wait_for,
 };
@@ -137,18 +136,15 @@ async fn restore(cluster: &mut Cluster) {
     cluster.nodes[0].ask(&["gc", "resume"]).await;
 }
 
-async fn story(test: &str, mut garage: Option<Garage>) {
-    if !can(test, &["docker", "dockerd", "skopeo", "docker-registry", "tar"]) {
-        return;
-    }
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+async fn story(mut garage: Option<Garage>) {
+    let engine = Dockerd::start().await.unwrap();
     let mut builder = Cluster::builder().sections(SECTIONS);
     if let Some(garage) = &garage {
         builder = builder.storage(Storage::garage(garage).await.unwrap());
     }
     let mut cluster = builder.prepare().unwrap();
     let (storage, store) = (cluster.storage.clone(), Store::of(&cluster.storage, None));
-    let start_old = async || Debian::start_on(Some(storage.clone()), "").await.unwrap().unwrap();
+    let start_old = async || Debian::start_on(Some(storage.clone()), "").await.unwrap();
     let (untagged, big) = fill(start_old().await, &engine, cluster.dir()).await;
     engine.stop().await.unwrap();
     let old = start_old().await;
@@ -222,16 +218,15 @@ async fn story(test: &str, mut garage: Option<Garage>) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, docker-registry, skopeo"]
 async fn a_directory_is_adopted() {
-    story("a_directory_is_adopted", None).await;
+    story(None).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, docker-registry, garage, skopeo"]
 async fn a_bucket_is_adopted() {
-    match Garage::start_at("info").await.unwrap() {
-        Some(garage) => story("a_bucket_is_adopted", Some(garage)).await,
-        None => skip("a_bucket_is_adopted", "Garage is not installed (FLOTILLA_GARAGE)"),
-    }
+    story(Some(Garage::start_at("info").await.unwrap())).await;
 }
 
 /// A cluster that was not started, on a directory with this number of images, a thousand in each repository.
@@ -262,14 +257,21 @@ async fn a_commit_notices_a_lost_blob() {
 async fn a_root_without_an_old_tree_gets_a_warning() {
     let mut cluster = on_old_tree(1, 0);
     cluster.restart(0).await.unwrap();
-    let is_warned = || cluster.nodes[0].log_text().contains("has no data of registry:2");
-    wait_for("the warning", LIMIT, || async { is_warned().then_some(()) }).await;
+    cluster.nodes[0].wait_log("has no data of registry:2").await;
 }
 
 #[tokio::test]
 async fn the_pass_goes_on_after_its_leader_is_killed() {
     let mut cluster = on_old_tree(3, 3_000);
-    cluster.nodes.iter_mut().for_each(|node| node.start().unwrap());
+    // The pass waits before the last repository until its leader is dead.
+    let last = OldTree(cluster.dir().join("store")).path("repositories/team/app2");
+    let hold = cluster.dir().join("hold");
+    std::fs::write(&hold, "").unwrap();
+    let preload = Preload::build(cluster.dir()).unwrap();
+    for node in &mut cluster.nodes {
+        preload.hold_listing(node, &last, &hold);
+        node.start().unwrap();
+    }
     let status = async |node: &Node| {
         serde_json::from_slice::<Value>(&node.operate(&["status", "--json"], LIMIT).await.ok()?.stdout).ok()
     };
@@ -284,6 +286,7 @@ async fn the_pass_goes_on_after_its_leader_is_killed() {
     .await;
     cluster.nodes[leader].kill();
     assert!(!cluster.nodes[leader].log_text().contains("has ended"), "the pass was over");
+    std::fs::remove_file(hold).unwrap();
     cluster.restart(leader).await.unwrap();
     let report = ask_json(&cluster.nodes[leader], &["adopt", "status"]).await["report"].take();
     assert!(report["tags"] == 3_000 && report["left"] == 0 && report["changed"].as_u64() < Some(6_000), "{report}");

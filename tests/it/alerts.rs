@@ -3,7 +3,7 @@
 
 use crate::{
     deploy::{DEPLOY, is_whole},
-    faults::{Disks, can, fill},
+    faults::{Disks, fill},
 };
 use flotilla_tests::{
     cluster::{Cluster, Storage},
@@ -72,10 +72,8 @@ impl Prometheus {
 }
 
 #[tokio::test]
+#[ignore = "needs prometheus"]
 async fn each_alert_fires_at_its_limit_and_has_a_runbook() {
-    if !can("each_alert_fires_at_its_limit_and_has_a_runbook", &["promtool"]) {
-        return;
-    }
     let [rules, tests] = ["alerts.yml", "alerts_test.yml"].map(|name| format!("{DEPLOY}/prometheus/{name}"));
     run(Command::new("promtool").args(["test", "rules", &tests]), LIMIT).await.unwrap();
     let [rules, tests] = [rules, tests].map(|file| std::fs::read_to_string(file).unwrap());
@@ -90,10 +88,8 @@ async fn each_alert_fires_at_its_limit_and_has_a_runbook() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, curl, mkfs.ext4, prometheus"]
 async fn a_working_cluster_fills_the_dashboard_and_failures_of_nodes_raise_alerts() {
-    if !can("a_working_cluster_fills_the_dashboard", &["prometheus", "curl", "mkfs.ext4", "mount"]) {
-        return;
-    }
     let mut cluster = Cluster::builder().prepare().unwrap();
     let _disks = Disks::mount(&cluster, 400).await;
     let prometheus = Prometheus::watch(&mut cluster).await;
@@ -128,12 +124,9 @@ async fn a_working_cluster_fills_the_dashboard_and_failures_of_nodes_raise_alert
 }
 
 #[tokio::test]
+#[ignore = "needs curl, garage, prometheus"]
 async fn an_absent_store_and_its_outdated_archive_raise_alerts() {
-    let test = "an_absent_store_and_its_outdated_archive_raise_alerts";
-    if !can(test, &["prometheus", "curl"]) {
-        return;
-    }
-    let Some(garage) = crate::garage(test).await else { return };
+    let garage = crate::garage().await;
     let (mut storage, way) = (Storage::garage(&garage).await.unwrap(), Relay::start(&garage.s3).await.unwrap());
     if let Storage::S3 { endpoint, .. } = &mut storage {
         endpoint.clone_from(&way.listen);

@@ -8,9 +8,7 @@ use flotilla_tests::{
     authority::Authority,
     containerd::Containerd,
     dockerd::Dockerd,
-    is_root, missing,
     process::run,
-    skip,
     token_server::{ISSUER, Named, SERVICE, Signed, TokenServer, User},
     wait_for,
 };
@@ -186,13 +184,8 @@ async fn there(place: &Place, image: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, containerd, curl, docker, htpasswd, jq, kubernetes, podman, skopeo"]
 async fn what_the_guide_to_authentication_shows_works() {
-    let test = "what_the_guide_to_authentication_shows_works";
-    let tools = ["htpasswd", "skopeo", "podman", "docker", "dockerd", "curl", "jq", "tar"];
-    let lacking = missing(&tools);
-    if !lacking.is_empty() || !is_root() {
-        return skip(test, &format!("it needs root and {lacking:?}"));
-    }
     let (book, place, authority) = (Book::open(&["auth.md", "clients.md"]), Place::new(), Authority::new().unwrap());
     for file in ["ca.crt", "tls.crt", "tls.key"] {
         std::fs::copy(authority.file(file), place.path(&format!("etc/{file}"))).unwrap();
@@ -204,7 +197,7 @@ async fn what_the_guide_to_authentication_shows_works() {
     let registry = place.serve(book.block("public")).await;
     place.stands_for(SECURE, &registry.address);
     let _trusted = authority.trusted_for(&registry.address).unwrap();
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     image(&engine, &place, &format!("{SECURE}/team/app:v1")).await;
     for name in ["docker", "podman", "skopeo"] {
         place.sh_logs_in(book.block(name)).await;
@@ -227,9 +220,9 @@ async fn what_the_guide_to_authentication_shows_works() {
     actions(&book, &place).await;
     jenkins(&book, &place).await;
     engine.stop().await.unwrap();
-    gitlab(test, &book, &place).await;
-    containerd(test, &book, &place).await;
-    plain(test, &book, &place).await;
+    gitlab(&book, &place).await;
+    containerd(&book, &place).await;
+    plain(&book, &place).await;
 
     rotate(&book, &place).await;
     book.close();
@@ -283,10 +276,8 @@ async fn clients_files(book: &Book, place: &Place) {
     let shown = book.block("dockerconfigjson");
     used("dockerconfigjson", shown).await;
     let command = book.block("kubectl");
-    if !missing(&["kubectl"]).is_empty() {
-        return skip("the command kubectl of docs/clients.md", "it is not installed");
-    }
-    let made = place.sh(&format!("{command} --dry-run=client -o json")).await.unwrap();
+    let folder = flotilla_tests::tool("kubernetes").display().to_string();
+    let made = place.sh(&format!("PATH={folder}:$PATH; {command} --dry-run=client -o json")).await.unwrap();
     let made: Value = serde_json::from_str(&made).unwrap();
     let made = STANDARD.decode(made["data"][".dockerconfigjson"].as_str().unwrap()).unwrap();
     let [made, shown] = [String::from_utf8(made).unwrap(), place.put_right(shown)];
@@ -351,7 +342,7 @@ async fn jenkins(book: &Book, place: &Place) {
 }
 
 /// The service is a docker engine with the arguments from the file.
-async fn gitlab(test: &str, book: &Book, place: &Place) {
+async fn gitlab(book: &Book, place: &Place) {
     place.set("CI_COMMIT_SHORT_SHA", "89abcdef");
     let file = book.yaml("gitlab");
     let job = &file["push"];
@@ -360,7 +351,7 @@ async fn gitlab(test: &str, book: &Book, place: &Place) {
     };
     let service = texts(&job["services"][0]["command"]);
     let service: Vec<&str> = service.iter().map(String::as_str).collect();
-    let engine = Dockerd::start_with(test, &service).await.unwrap().unwrap();
+    let engine = Dockerd::start_with(&service).await.unwrap();
     place.set("DOCKER_HOST", engine.host());
     let script = texts(&job["script"]).join("\n");
     place.sh_logs_in(&script).await;
@@ -379,9 +370,9 @@ pub fn hosts(place: &Place, name: &str, text: &str) -> Result<PathBuf> {
     Ok(folder)
 }
 
-async fn containerd(test: &str, book: &Book, place: &Place) {
+async fn containerd(book: &Book, place: &Place) {
     let (file, fetch) = (book.block("hosts-toml"), book.block("ctr"));
-    let Some(daemon) = Containerd::start(&format!("{test}: containerd")).await.unwrap() else { return };
+    let daemon = Containerd::start().await.unwrap();
     place.set("CONTAINERD_ADDRESS", &daemon.socket());
     // Without the file containerd does not know the authority, and uses plain HTTP on loopback.
     place.sh(fetch).await.expect_err("no hosts.toml is needed");
@@ -391,12 +382,12 @@ async fn containerd(test: &str, book: &Book, place: &Place) {
 }
 
 /// A registry without TLS.
-async fn plain(test: &str, book: &Book, place: &Place) {
+async fn plain(book: &Book, place: &Place) {
     let registry = place.serve("auth: {htpasswd: {realm: registry, path: /etc/flotilla/htpasswd}}").await;
     place.stands_for(PLAIN, &registry.address);
     let file = place.path("daemon.json");
     std::fs::write(&file, place.put_right(book.block("daemon-json"))).unwrap();
-    let engine = Dockerd::start_with(test, &["--config-file", &file]).await.unwrap().unwrap();
+    let engine = Dockerd::start_with(&["--config-file", &file]).await.unwrap();
     image(&engine, place, &format!("{PLAIN}/team/app:v1")).await;
     let known = place.sh("docker info --format '{{json .RegistryConfig.IndexConfigs}}'").await.unwrap();
     let known: Value = serde_json::from_str(&known).unwrap();
@@ -410,7 +401,7 @@ async fn plain(test: &str, book: &Book, place: &Place) {
         place.sh(&format!("{tool} logout {PLAIN}")).await.unwrap();
     }
     let file = book.block("hosts-toml-plain");
-    let Some(daemon) = Containerd::start(&format!("{test}: containerd")).await.unwrap() else { return };
+    let daemon = Containerd::start().await.unwrap();
     place.set("CONTAINERD_ADDRESS", &daemon.socket());
     hosts(place, PLAIN, file).unwrap();
     place.sh_logs_in(&book.block("ctr").replace(SECURE, PLAIN)).await;

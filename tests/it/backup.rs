@@ -70,15 +70,17 @@ async fn start_anew(cluster: &mut Cluster) -> Duration {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_container_without_a_volume_loses_nothing_when_it_is_killed() {
-    let Some(store) = garage("a_container_without_a_volume_loses_nothing_when_it_is_killed").await else { return };
+    let store = garage().await;
     let builder = on_garage(&store).await.nodes(1).sections("backup:\n  sync: true\n");
     replace_containers(builder, true).await;
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn three_containers_without_volumes_lose_nothing_when_they_stop() {
-    let Some(store) = garage("three_containers_without_volumes_lose_nothing_when_they_stop").await else { return };
+    let store = garage().await;
     replace_containers(on_garage(&store).await, false).await;
 }
 
@@ -140,9 +142,9 @@ async fn lose_all_disks(cluster: &mut Cluster, kill: bool) {
 }
 
 /// Kills all nodes and empties their disks. Then docker pulls an image that it has pushed before.
-async fn kill_all_nodes(test: &str, builder: Builder) {
+async fn kill_all_nodes(builder: Builder) {
     let mut cluster = builder.sections(SHORT).start().await.unwrap();
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return lose_all_disks(&mut cluster, true).await };
+    let engine = Dockerd::start().await.unwrap();
     let (cli, image) = (clis().remove(0).0, format!("{}/team/docker:v1", cluster.nodes[0].http));
     let layout = Layout::image(&cluster.dir().join("image"), 15, &[10_000]).unwrap();
     let tar = layout.archive(&cluster.dir().join("files.tar")).await.unwrap().display().to_string();
@@ -154,20 +156,22 @@ async fn kill_all_nodes(test: &str, builder: Builder) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker"]
 async fn killed_nodes_without_disks_continue_the_registry_in_a_directory() {
-    kill_all_nodes("killed_nodes_without_disks_continue_the_registry_in_a_directory", Cluster::builder()).await;
+    kill_all_nodes(Cluster::builder()).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, garage"]
 async fn killed_nodes_without_disks_continue_the_registry_in_a_bucket() {
-    let test = "killed_nodes_without_disks_continue_the_registry_in_a_bucket";
-    let Some(store) = garage(test).await else { return };
-    kill_all_nodes(test, on_garage(&store).await).await;
+    let store = garage().await;
+    kill_all_nodes(on_garage(&store).await).await;
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn stopped_nodes_without_disks_continue_the_registry_in_a_bucket() {
-    let Some(store) = garage("stopped_nodes_without_disks_continue_the_registry_in_a_bucket").await else { return };
+    let store = garage().await;
     lose_all_disks(&mut on_garage(&store).await.start().await.unwrap(), false).await;
 }
 
@@ -238,9 +242,9 @@ async fn a_mistake_is_undone_and_the_old_cluster_changes_nothing() {
     let (code, page) = cluster.nodes[0].command("restore", &["--at", &at, "--force"]).await;
     assert!(code == 0 && page.contains(&format!("up to index {at}")), "{page}");
     for old in &cluster.nodes[1..] {
-        assert!(old.log_text().contains("refusing all changes"), "the old cluster still accepts changes");
         let answer = old.client().send(Method::POST, "/v2/team/app/blobs/uploads/").await.unwrap();
-        assert_eq!(answer.status, 503);
+        assert_eq!(answer.status, 503, "the old cluster still accepts changes");
+        old.wait_log("refusing all changes").await;
     }
     cluster.nodes[0].start().unwrap();
     let (node, address) = (&cluster.nodes[0], [cluster.nodes[0].http.clone()]);
@@ -255,10 +259,7 @@ async fn a_mistake_is_undone_and_the_old_cluster_changes_nothing() {
         cluster.nodes[old].kill();
     }
     cluster.nodes[1].start().unwrap();
-    wait_for("the old node to give the reason", LIMIT, || async {
-        cluster.nodes[1].log_text().contains(r#"Starting(\"the blob store now belongs to"#).then_some(())
-    })
-    .await;
+    cluster.nodes[1].wait_log(r#"Starting(\"the blob store now belongs to"#).await;
     cluster.nodes[1].kill();
     for old in [1, 2] {
         cluster.wipe(old).unwrap();

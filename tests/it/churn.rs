@@ -5,12 +5,11 @@ use flotilla_tests::{
     bucket::Store,
     churn::{self, Ended, GC_SECTION, Plan, faults, report::Report, site::Site, worker::GIVEN_UP},
     cluster::{Cluster, Storage},
-    crashfs,
     faulty_s3::{Fault, FaultyS3, Rates, operation::Operation},
     garage::Garage,
     haproxy::Haproxy,
-    netns::{self, Network},
-    skip, wait_for,
+    netns::Network,
+    wait_for,
 };
 use std::time::Duration;
 
@@ -70,19 +69,15 @@ pub async fn start(site: &mut Site) {
     .await;
 }
 
-/// Runs the plan on a started site and checks the result. Returns `None` if HAProxy is not installed.
+/// Runs the plan on a started site and checks the result.
 pub async fn churn(
-    test: &str,
     plan: Plan,
     mut site: Site,
     store: Store,
     lacks: impl Fn(&Report) -> Option<String>,
     at_the_end: impl FnOnce(),
-) -> Option<Ended> {
-    let Some(balancer) = Haproxy::start(&site.cluster.addresses()).await.unwrap() else {
-        skip(test, "haproxy is not installed");
-        return None;
-    };
+) -> Ended {
+    let balancer = Haproxy::start(&site.cluster.addresses()).await.unwrap();
     let ended = churn::run(plan, &mut site, &balancer.listen, lacks).await.unwrap();
     at_the_end();
     let report = &ended.world.report;
@@ -92,7 +87,7 @@ pub async fn churn(
     assert!(report.violations().is_empty(), "{:#?}", report.violations());
     checked.unwrap();
     site.cluster.wait_equal_hash().await;
-    Some(ended)
+    ended
 }
 
 fn summary(ended: &Ended) -> String {
@@ -180,33 +175,21 @@ fn is_churn(plan: &Plan, ended: &Ended) {
     assert!(blobs >= planned && objects >= blobs, "only {blobs} blobs were collected and {objects} objects deleted");
 }
 
-/// A site of four nodes, with every fault that this machine allows.
-async fn fragile(test: &str, garage: &Garage) -> (Site, Store) {
+/// A site of four nodes, with every kind of fault.
+async fn fragile(garage: &Garage) -> (Site, Store) {
     let mut storage = Storage::garage(garage).await.unwrap();
-    let mut builder = Cluster::builder().sections(GC_SECTION);
-    let mut network = None;
-    match (netns::obstacle(), &mut storage) {
-        (None, Storage::S3 { endpoint, .. }) => {
-            let network = network.insert(Network::new(4).unwrap());
-            *endpoint = network.forward(endpoint).await.unwrap();
-            builder = builder.hosts(network.addresses()).cluster_section(&network.section().unwrap());
-        }
-        (why, _) => skip(&format!("{test}, faults of the network"), &why.unwrap_or_default()),
-    }
+    let mut network = Network::new(4).unwrap();
+    let Storage::S3 { endpoint, .. } = &mut storage else { unreachable!("a bucket") };
+    *endpoint = network.forward(endpoint).await.unwrap();
+    let builder =
+        Cluster::builder().sections(GC_SECTION).hosts(network.addresses()).cluster_section(&network.section().unwrap());
     let store = Store::of(&storage, Some(&garage.s3));
     let mut cluster = builder.storage(storage).prepare().unwrap();
     cluster.add().unwrap();
     let mut site = Site::from(cluster);
-    if let Some(network) = network {
-        site.join(network);
-    }
-    match crashfs::obstacle() {
-        None => site.add_disks().unwrap(),
-        Some(why) => skip(&format!("{test}, faults of disks and power"), why),
-    }
-    if !site.add_clocks() {
-        skip(&format!("{test}, jumps of clocks"), "libfaketime is not installed");
-    }
+    site.join(network);
+    site.add_disks().unwrap();
+    site.add_clocks();
     start(&mut site).await;
     (site, store)
 }
@@ -214,9 +197,9 @@ async fn fragile(test: &str, garage: &Garage) -> (Site, Store) {
 /// `FLOTILLA_CHURN_FAULTS` is the smallest number of faults; 1000 before a release. `FLOTILLA_CHURN_PAUSE` is the longest pause
 /// between two of them, in seconds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root, fuse, garage, haproxy, ip, iptables, libfaketime"]
 async fn nothing_promised_is_lost_while_a_site_suffers_faults_and_collection_runs() {
-    let test = "nothing_promised_is_lost_while_a_site_suffers_faults_and_collection_runs";
-    let Some(garage) = garage(test).await else { return };
+    let garage = garage().await;
     let plan = Plan {
         workers: 12,
         rest_max: rest_max(),
@@ -227,17 +210,17 @@ async fn nothing_promised_is_lost_while_a_site_suffers_faults_and_collection_run
         pause_max: Duration::from_secs(number("FLOTILLA_CHURN_PAUSE").unwrap_or(6)),
         huge_in: 120,
     };
-    let (site, store) = fragile(test, &garage).await;
+    let (site, store) = fragile(&garage).await;
     let lacks = |report: &Report| lacks_activity(&plan, report);
-    let Some(ended) = churn(test, plan, site, store, lacks, || {}).await else { return };
+    let ended = churn(plan, site, store, lacks, || {}).await;
     is_churn(&plan, &ended);
     assert!(garage.requests().await.unwrap().create > 0, "the store saw no upload in parts");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs garage, haproxy"]
 async fn nothing_promised_is_lost_on_a_store_that_fails() {
-    let test = "nothing_promised_is_lost_on_a_store_that_fails";
-    let Some(garage) = garage(test).await else { return };
+    let garage = garage().await;
     let plan = Plan {
         workers: 8,
         rest_max: rest_max(),
@@ -255,12 +238,11 @@ async fn nothing_promised_is_lost_on_a_store_that_fails() {
     start(&mut site).await;
     proxy.set(Rates::some());
     let lacks = |report: &Report| lacks_activity(&plan, report).or(lacks_fault(&proxy));
-    let ended = churn(test, plan, site, store, lacks, || {
+    let ended = churn(plan, site, store, lacks, || {
         proxy.set(Rates::none());
         println!("{}", proxy.counters());
     })
     .await;
-    let Some(ended) = ended else { return };
     is_churn(&plan, &ended);
 }
 

@@ -8,9 +8,7 @@ use flotilla_tests::{
     haproxy::Haproxy,
     http::{Client, digest_of},
     images::{Layout, debian_rootfs},
-    is_root, missing,
     process::run,
-    skip,
 };
 use sha2::{Digest, Sha256};
 use std::{
@@ -36,74 +34,52 @@ struct Samples {
 }
 
 impl Samples {
-    async fn make(test: &str, large: bool) -> Self {
+    async fn make(large: bool) -> Self {
         // podman derives the image name from this path, so it must not contain upper-case letters.
         let name = format!("flotilla-{}-{}", std::process::id(), flotilla_tests::ports::free());
         let dir = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir().unwrap();
         let sizes: Vec<u64> = (1..=10).map(|number| number * 150_000).collect();
         let ten_layers = Layout::image(&dir.path().join("ten"), 11, &sizes).unwrap();
         let two_platforms = Layout::two_platforms(&dir.path().join("two"), 22).unwrap();
-        let rootfs = if large { Self::rootfs(test, &dir).await } else { None };
+        let rootfs = if large { Some(Self::rootfs(&dir).await) } else { None };
         Self { dir, ten_layers, two_platforms, rootfs }
     }
 
-    async fn rootfs(test: &str, dir: &TempDir) -> Option<(PathBuf, Layout)> {
-        match debian_rootfs().await.unwrap() {
-            Ok(tar) => {
-                let layout = Layout::of_tar(&dir.path().join("rootfs"), &tar).unwrap();
-                assert!(layout.blobs[0].1 > 100_000_000, "the layer is too small: {:?}", layout.blobs);
-                Some((tar, layout))
-            }
-            Err(why) => {
-                skip(&format!("{test}: Debian root file system"), &why);
-                None
-            }
-        }
+    async fn rootfs(dir: &TempDir) -> (PathBuf, Layout) {
+        let tar = debian_rootfs().await.unwrap();
+        let layout = Layout::of_tar(&dir.path().join("rootfs"), &tar).unwrap();
+        assert!(layout.blobs[0].1 > 100_000_000, "the layer is too small: {:?}", layout.blobs);
+        (tar, layout)
     }
 }
 
 #[tokio::test]
+#[ignore = "needs root, buildah, debootstrap, docker, podman, skopeo"]
 async fn every_client_pushes_and_pulls_through_dev() {
-    let test = "every_client_pushes_and_pulls_through_dev";
     let dir = TempDir::new().unwrap();
     let dev = Dev::start(&dir.path().join("data"), &[]).await.unwrap();
     let nodes: Vec<_> = dev.description().unwrap().nodes.into_iter().map(|node| node.http).collect();
     // The large image is pushed in the other test; compressing it takes each client several seconds.
-    every_client(test, &dev.listen, &nodes, false).await;
+    every_client(&dev.listen, &nodes, false).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, buildah, debootstrap, docker, garage, haproxy, podman, skopeo"]
 async fn every_client_pushes_and_pulls_through_haproxy_on_garage() {
-    let test = "every_client_pushes_and_pulls_through_haproxy_on_garage";
-    let Some(store) = garage(test).await else { return };
+    let store = garage().await;
     let cluster = on_garage(&store).await.start().await.unwrap();
-    let Some(balancer) = Haproxy::start(&cluster.addresses()).await.unwrap() else {
-        skip(test, "haproxy is not installed");
-        return;
-    };
-    every_client(test, &balancer.listen, &cluster.addresses(), true).await;
+    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap();
+    every_client(&balancer.listen, &cluster.addresses(), true).await;
 }
 
-async fn every_client(test: &str, registry: &str, nodes: &[String], large: bool) {
-    let samples = Samples::make(test, large).await;
-    if missing(&["skopeo"]).is_empty() {
-        skopeo(&samples, registry, nodes).await.unwrap();
-    } else {
-        skip(&format!("{test}: skopeo"), "it is not installed");
-    }
+async fn every_client(registry: &str, nodes: &[String], large: bool) {
+    let samples = Samples::make(large).await;
+    skopeo(&samples, registry, nodes).await.unwrap();
     for tool in ["podman", "buildah"] {
-        if !missing(&[tool]).is_empty() || !is_root() {
-            skip(&format!("{test}: {tool}"), "it is not installed, or this is not root");
-            continue;
-        }
         containers_tool(tool, &samples, registry, nodes).await.unwrap();
     }
-    let Some(engine) = Dockerd::start(&format!("{test}: docker")).await.unwrap() else { return };
-    let clis = clis();
-    if clis.len() < 2 {
-        skip(&format!("{test}: newer docker CLI"), "only Debian's CLI is in PATH");
-    }
-    for (number, (cli, version)) in clis.iter().enumerate() {
+    let engine = Dockerd::start().await.unwrap();
+    for (number, (cli, version)) in clis().iter().enumerate() {
         println!("{version}");
         docker(&engine, cli, &format!("docker{number}"), &samples, registry, nodes).await.unwrap();
     }
@@ -176,28 +152,24 @@ async fn docker(
 ) -> Result<()> {
     // The ten-layer image that skopeo has pushed to the registry.
     let source = format!("{registry}/skopeo/ten:latest");
-    if missing(&["skopeo"]).is_empty() {
-        engine.docker(cli, &["pull", "-q", &source]).await?;
-        let image = format!("{registry}/{name}/ten:latest");
-        push_and_pull(engine, cli, &source, &image, nodes).await?;
-        engine.docker(cli, &["pull", "-q", &format!("{registry}/skopeo/two:latest")]).await?;
-        // An index of both platforms, created by `docker manifest`.
-        let children: Vec<_> = samples.two_platforms.manifests[..2]
-            .iter()
-            .map(|digest| format!("{registry}/skopeo/two@{digest}"))
-            .collect();
-        for (child, architecture) in children.iter().zip(["amd64", "arm64"]) {
-            let image = format!("{registry}/{name}/two:{architecture}");
-            engine.docker(cli, &["pull", "-q", "--platform", &format!("linux/{architecture}"), child]).await?;
-            engine.docker(cli, &["tag", child, &image]).await?;
-            engine.docker(cli, &["push", "-q", &image]).await?;
-        }
-        let list = format!("{registry}/{name}/two:latest");
-        let parts = [format!("{registry}/{name}/two:amd64"), format!("{registry}/{name}/two:arm64")];
-        engine.docker(cli, &["manifest", "create", "--insecure", &list, &parts[0], &parts[1]]).await?;
-        engine.docker(cli, &["manifest", "push", "--insecure", &list]).await?;
-        check_tag(&format!("{name}/two"), "latest", nodes).await?;
+    engine.docker(cli, &["pull", "-q", &source]).await?;
+    let image = format!("{registry}/{name}/ten:latest");
+    push_and_pull(engine, cli, &source, &image, nodes).await?;
+    engine.docker(cli, &["pull", "-q", &format!("{registry}/skopeo/two:latest")]).await?;
+    // An index of both platforms, created by `docker manifest`.
+    let children: Vec<_> =
+        samples.two_platforms.manifests[..2].iter().map(|digest| format!("{registry}/skopeo/two@{digest}")).collect();
+    for (child, architecture) in children.iter().zip(["amd64", "arm64"]) {
+        let image = format!("{registry}/{name}/two:{architecture}");
+        engine.docker(cli, &["pull", "-q", "--platform", &format!("linux/{architecture}"), child]).await?;
+        engine.docker(cli, &["tag", child, &image]).await?;
+        engine.docker(cli, &["push", "-q", &image]).await?;
     }
+    let list = format!("{registry}/{name}/two:latest");
+    let parts = [format!("{registry}/{name}/two:amd64"), format!("{registry}/{name}/two:arm64")];
+    engine.docker(cli, &["manifest", "create", "--insecure", &list, &parts[0], &parts[1]]).await?;
+    engine.docker(cli, &["manifest", "push", "--insecure", &list]).await?;
+    check_tag(&format!("{name}/two"), "latest", nodes).await?;
     // The engine pushes, so one CLI is enough for the large image.
     if let Some((tar, _)) = samples.rootfs.as_ref().filter(|_| name == "docker0") {
         let tar = tar.display().to_string();

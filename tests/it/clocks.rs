@@ -6,7 +6,7 @@ use flotilla_tests::{
     cluster::{Cluster, Node},
     faketime::Clock,
     http::{digest_of, empty, full, path_of, with_digest},
-    skip, wait_for,
+    wait_for,
 };
 use http::Method;
 use std::time::Duration;
@@ -30,11 +30,10 @@ async fn mono(cluster: &Cluster, node: usize) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs libfaketime"]
 async fn nothing_expires_early_when_the_wall_clock_of_a_node_jumps_by_a_day() {
-    let test = "nothing_expires_early_when_the_wall_clock_of_a_node_jumps_by_a_day";
     let mut cluster = Cluster::builder().sections(GC_SECTION).prepare().unwrap();
-    let clocks: Option<Vec<Clock>> = cluster.nodes.iter_mut().map(Clock::of).collect();
-    let Some(clocks) = clocks else { return skip(test, "libfaketime is not installed") };
+    let clocks: Vec<Clock> = cluster.nodes.iter_mut().map(Clock::of).collect();
     for node in &mut cluster.nodes {
         node.start().unwrap();
     }

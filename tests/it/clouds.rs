@@ -8,7 +8,7 @@ use flotilla_tests::{
     mock::{Asked, Mock, forward, header, reply},
     old_tree::OldTree,
     process::run,
-    skip, wait_for,
+    wait_for,
 };
 use http::Method;
 use std::{
@@ -29,11 +29,8 @@ enum Cloud {
 }
 
 impl Cloud {
-    fn azure(test: &str) -> Option<Self> {
-        Azurite::start().map(Self::Azure).or_else(|| {
-            skip(test, "Azurite is not installed (FLOTILLA_AZURITE)");
-            None
-        })
+    fn azure() -> Self {
+        Self::Azure(Azurite::start())
     }
 
     async fn google() -> Self {
@@ -106,8 +103,7 @@ async fn story(cloud: Cloud) {
     assert_eq!(redirected(&client, &path, &[("range", "bytes=5-9")]).await.body, whole[5..10]);
     wait_for("the collection", LIMIT, || ready((lengths() == [2, LARGE].into()).then_some(()))).await;
     cluster.nodes[1].ask(&["verify", "--hash"]).await;
-    let is_healthy = async || cluster.nodes[1].operate(&["status", "--check"], LIMIT).await.unwrap().status.success();
-    wait_for("a status without problems", LIMIT, || async { is_healthy().await.then_some(()) }).await;
+    cluster.nodes[1].wait_healthy().await;
 
     client.put_manifest("team/app", "v2", image.as_bytes()).await.unwrap();
     for node in &mut cluster.nodes {
@@ -125,10 +121,9 @@ async fn story(cloud: Cloud) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs azurite"]
 async fn a_cluster_runs_on_azure() {
-    if let Some(cloud) = Cloud::azure("a_cluster_runs_on_azure") {
-        story(cloud).await;
-    }
+    story(Cloud::azure()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,10 +150,9 @@ async fn adoption(cloud: Cloud) {
 }
 
 #[tokio::test]
+#[ignore = "needs azurite"]
 async fn a_container_of_registry_2_is_adopted() {
-    if let Some(cloud) = Cloud::azure("a_container_of_registry_2_is_adopted") {
-        adoption(cloud).await;
-    }
+    adoption(Cloud::azure()).await;
 }
 
 #[tokio::test]
@@ -178,10 +172,9 @@ async fn with_a_blob(driver: String, variables: &[(&str, &str)]) -> (Cluster, St
 }
 
 #[tokio::test]
+#[ignore = "needs azurite"]
 async fn a_workload_identity_of_aks_pushes_and_signs_redirects() {
-    let Some(Cloud::Azure(azurite)) = Cloud::azure("a_workload_identity_of_aks_pushes_and_signs_redirects") else {
-        return;
-    };
+    let azurite = Azurite::start();
     let (address, file) = (azurite.address.clone(), tempfile::NamedTempFile::new().unwrap());
     std::fs::write(&file, "token-of-the-pod").unwrap();
     // Entra ID, and the check of its tokens in front of Azurite.
@@ -264,14 +257,14 @@ async fn a_workload_identity_of_gke_that_cannot_sign_sends_blobs_itself() {
     }
     let calls = mock.seen().into_iter().filter(|asked| asked.method() == Method::CONNECT);
     assert_eq!(Vec::from_iter(calls.map(|asked| asked.uri().to_string())), ["iamcredentials.googleapis.com:443"]);
-    wait_for("the warning", LIMIT, || ready(cluster.nodes[0].log_text().find("cannot sign a redirect"))).await;
+    cluster.nodes[0].wait_log("cannot sign a redirect").await;
 }
 
 #[tokio::test]
+#[ignore = "needs azurite, libfaketime"]
 async fn azure_takes_the_redirects_of_a_node_whose_clock_is_ahead() {
-    let test = "azure_takes_the_redirects_of_a_node_whose_clock_is_ahead";
-    let Some(library) = flotilla_tests::faketime::library() else { return skip(test, "libfaketime is not installed") };
-    let Some(cloud) = Cloud::azure(test) else { return };
+    let library = flotilla_tests::faketime::library();
+    let cloud = Cloud::azure();
     let Storage::Other(driver) = cloud.storage() else { unreachable!("a cloud") };
     let clock = [("LD_PRELOAD", library.to_str().unwrap()), ("FAKETIME", "+5m"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     let (cluster, path) = with_a_blob(driver, &clock).await;

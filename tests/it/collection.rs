@@ -17,14 +17,6 @@ const LIMIT: Duration = Duration::from_secs(60);
 const SHORT: &str =
     "gc:\n  unsafedelays: true\n  grace: 3s\n  promise: 2s\n  deletedelay: 1s\n  sweepdelay: 10s\n  breaker: off\n";
 
-/// Value of a counter in the metrics of a node.
-pub async fn counted(node: &Node, metric: &str) -> u64 {
-    let page = Client::new([node.ops.clone()]).get("/metrics").await.unwrap();
-    let text = String::from_utf8(page.body.to_vec()).unwrap();
-    let value = text.lines().find_map(|line| line.strip_prefix(metric)?.trim().parse().ok());
-    value.unwrap_or_else(|| panic!("no {metric} in {text}"))
-}
-
 /// Number of entries in a queue, from `gc status`.
 async fn queued(node: &Node, queue: &str) -> Option<u64> {
     let status = gc_status(node).await.ok()?;
@@ -83,7 +75,7 @@ async fn all_nodes_share_the_deletes_and_the_leader_takes_those_of_a_dead_one() 
     wait_for("one object for each blob", LIMIT, || async { (objects().await? == 60).then_some(()) }).await;
     // A node counts its objects after they are gone.
     for node in &cluster.nodes {
-        let has_shared = async || counted(node, "flotilla_gc_objects_deleted_total").await >= 5;
+        let has_shared = async || node.metric("flotilla_gc_objects_deleted_total").await >= 5.0;
         wait_for("each node to do its part", LIMIT, || async { has_shared().await.then_some(()) }).await;
     }
 
@@ -116,18 +108,14 @@ async fn those_who_do_not_lead_count_the_state_again() {
         client.push_image("team/app", &format!("v{number}"), &format!("image {number}")).await.unwrap();
     }
     let leader = cluster.leader().await;
-    let before = counted(&cluster.nodes[leader], "flotilla_gc_recounts_total").await;
+    let before = cluster.nodes[leader].metric("flotilla_gc_recounts_total").await;
     for (number, node) in cluster.nodes.iter().enumerate().filter(|(number, _)| *number != leader) {
         wait_for("a follower to count", LIMIT, || async {
-            (counted(node, "flotilla_gc_recounts_total").await >= 3).then_some(())
+            (node.metric("flotilla_gc_recounts_total").await >= 3.0).then_some(())
         })
         .await;
-        assert_eq!(counted(node, "flotilla_gc_miscounts_total").await, 0, "{number}");
+        assert_eq!(node.metric("flotilla_gc_miscounts_total").await, 0.0, "{number}");
     }
-    assert_eq!(
-        counted(&cluster.nodes[leader], "flotilla_gc_recounts_total").await,
-        before,
-        "the leader has other work"
-    );
+    assert_eq!(cluster.nodes[leader].metric("flotilla_gc_recounts_total").await, before, "the leader has other work");
     assert_eq!(gc_status(&cluster.nodes[leader]).await.unwrap()["mode"], "on");
 }

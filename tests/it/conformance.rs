@@ -8,7 +8,7 @@ use flotilla_tests::{
     http::Client,
     ports,
     process::Process,
-    program, skip, wait_for,
+    program, wait_for,
 };
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
@@ -37,20 +37,18 @@ async fn three_nodes_behind_round_robin_conform() {
 }
 
 #[tokio::test]
+#[ignore = "needs haproxy"]
 async fn three_nodes_behind_haproxy_conform() {
     let cluster = Cluster::builder().start().await.unwrap();
-    match Haproxy::start(&cluster.addresses()).await.unwrap() {
-        Some(balancer) => conforms("haproxy", std::slice::from_ref(&balancer.listen), &[Version::Dev]).await,
-        None => skip("three_nodes_behind_haproxy_conform", "haproxy is not installed"),
-    }
+    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap();
+    conforms("haproxy", std::slice::from_ref(&balancer.listen), &[Version::Dev]).await;
 }
 
 /// The suite must detect the missing features of an older registry, and accept the existing ones.
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn the_suite_tells_what_dockers_registry_lacks() {
-    let Some(registry) = program("docker-registry") else {
-        return skip("the_suite_tells_what_dockers_registry_lacks", "docker-registry is not installed");
-    };
+    let registry = program("docker-registry");
     let (dir, address) = (TempDir::new().unwrap(), ports::address());
     let config = dir.path().join("config.yml");
     let root = dir.path().join("store");

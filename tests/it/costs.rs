@@ -8,11 +8,10 @@ use crate::{
 };
 use flotilla_proto::audit::End;
 use flotilla_tests::{
-    cluster::{Cluster, Node, Storage, server},
+    cluster::{Cluster, Node, Storage},
     http::{Client, digest_of, full, manifest},
     process::run,
     receiver::{Reaction, Receiver},
-    skip,
     upstream::Debian,
     wait_for,
 };
@@ -63,17 +62,10 @@ async fn single(sections: &str) -> Cluster {
 
 /// Runs `flotilla-load` against a node, and returns the figure at a path of its result.
 async fn load(address: &str, arguments: &str, figure: &str) -> f64 {
-    let mut command = Command::new(server().with_file_name("flotilla-load"));
+    let mut command = Command::new(flotilla_tests::programs::built("flotilla-load"));
     command.args(["run", "--url", &format!("http://{address}")]).args(arguments.split(' '));
     let outcome: Value = serde_json::from_str(&run(&mut command, LIMIT).await.unwrap()).unwrap();
     outcome.pointer(figure).and_then(Value::as_f64).unwrap()
-}
-
-/// Sum of the series of a metric.
-async fn metric(node: &Node, name: &str) -> f64 {
-    let page = Client::new([node.ops.clone()]).get("/metrics").await.unwrap().body;
-    let lines = std::str::from_utf8(&page).unwrap().lines().filter(|line| line.starts_with(name));
-    lines.map(|line| line.rsplit(' ').next().unwrap().parse().unwrap()).reduce(|a: f64, b| a + b).expect(name)
 }
 
 /// CPU time for an operation with these sections, as a multiple of that without them. The speed of a shared machine changes within
@@ -185,20 +177,18 @@ async fn a_receiver_that_never_answers_harms_nobody() {
     let (plain, hooked) = (&mut plain.nodes[0], &mut hooked.nodes[0]);
     results.ratio("p99 of pushes with a dead receiver", with / without, 1.0);
     results.add("MiB of further memory", mib(hooked) - mib(plain), 20.0);
-    results.add("MiB of stored events", metric(hooked, "flotilla_events_bytes").await / f64::from(1 << 20), 1.0);
-    assert!(metric(hooked, "flotilla_events_dropped_total").await > 0.0, "the limit was not reached");
-    let more = metric(hooked, "flotilla_raft_log_bytes").await - metric(plain, "flotilla_raft_log_bytes").await;
+    results.add("MiB of stored events", hooked.metric("flotilla_events_bytes").await / f64::from(1 << 20), 1.0);
+    assert!(hooked.metric("flotilla_events_dropped_total").await > 0.0, "the limit was not reached");
+    let more = hooked.metric("flotilla_raft_log_bytes").await - plain.metric("flotilla_raft_log_bytes").await;
     results.add("bytes in the log for an event", more / (PUSHES * 2) as f64, 400.0);
     results.check();
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, garage"]
 async fn a_push_that_waits_for_the_archive_is_faster_than_one_to_registry_2() {
-    let test = "a_push_that_waits_for_the_archive_is_faster_than_one_to_registry_2";
-    let Some(store) = garage(test).await else { return };
-    let Some(theirs) = Debian::start_on(Some(Storage::garage(&store).await.unwrap()), "").await.unwrap() else {
-        return skip(test, "docker-registry is not installed");
-    };
+    let store = garage().await;
+    let theirs = Debian::start_on(Some(Storage::garage(&store).await.unwrap()), "").await.unwrap();
     let ours = on_garage(&store).await.nodes(1).sections("backup: {sync: true}\n").start().await.unwrap();
     let times = push_times([ours.client(), Client::new([theirs.listen.clone()])], 50).await;
     let (mut results, [ours, theirs]) = (Results::default(), times.map(|times| quantile(times, 50)));
@@ -208,8 +198,9 @@ async fn a_push_that_waits_for_the_archive_is_faster_than_one_to_registry_2() {
 
 /// A second cluster, whose store stays, shows the usual speed and memory.
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn manifests_are_pushed_while_the_store_is_away_for_ten_minutes() {
-    let Some(mut store) = garage("manifests_are_pushed_while_the_store_is_away_for_ten_minutes").await else { return };
+    let mut store = garage().await;
     let mut clusters = [on_garage(&store).await.nodes(1).start().await.unwrap(), single("").await];
     let (config, mut times) = (digest_of(b"{}"), [Vec::new(), Vec::new()]);
     for cluster in &clusters {
@@ -244,7 +235,7 @@ async fn million() -> Cluster {
     // Most objects of the seeded blobs do not exist, so they must not be read.
     let mut cluster = single("gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n").await;
     cluster.nodes[0].stop().await.unwrap();
-    let mut seed = Command::new(server().with_file_name("seed"));
+    let mut seed = Command::new(flotilla_tests::programs::built("seed"));
     seed.args(["metadata", "--live", "1000000", "--per-manifest", "1", "--config"]).arg(&cluster.nodes[0].config);
     println!("{}", run(&mut seed, LIMIT).await.unwrap());
     restart(&mut cluster, "1h").await;
@@ -375,7 +366,7 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     let quiet = "gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n";
     let mut site = Site::prepare(Cluster::builder().nodes(1), &format!("{rules}{quiet}")).start().await;
     site.cluster.nodes[0].stop().await.unwrap();
-    let mut seed = Command::new(server().with_file_name("seed"));
+    let mut seed = Command::new(flotilla_tests::programs::built("seed"));
     seed.args("metadata --live 200000 --objects 200000 --per-manifest 1 --repositories 100000 --config".split(' '));
     run(seed.arg(&site.cluster.nodes[0].config), LIMIT).await.unwrap();
     site.cluster.restart(0).await.unwrap();

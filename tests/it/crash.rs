@@ -6,7 +6,6 @@ use flotilla_tests::{
     bucket::Store,
     churn::{GC_SECTION, Plan, faults::Fault, report::Report, site::Site},
     cluster::Cluster,
-    crashfs, skip,
 };
 use std::time::Duration;
 
@@ -16,11 +15,8 @@ fn crashes() -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root, fuse, haproxy"]
 async fn nothing_promised_is_lost_wherever_the_power_fails() {
-    let test = "nothing_promised_is_lost_wherever_the_power_fails";
-    if let Some(why) = crashfs::obstacle() {
-        return skip(test, why);
-    }
     let plan = Plan {
         workers: 6,
         rest_max: rest_max(),
@@ -39,5 +35,5 @@ async fn nothing_promised_is_lost_wherever_the_power_fails() {
         let steps = ["pushes done", "images pulled and verified"];
         steps.into_iter().find(|step| report.of(step) < plan.faults_min).map(str::to_owned)
     };
-    churn(test, plan, site, store, lacks, || {}).await;
+    churn(plan, site, store, lacks, || {}).await;
 }

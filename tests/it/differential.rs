@@ -2,21 +2,16 @@
 
 use flotilla_tests::{
     differential::{groups, material::Material, proxy, rules::Ledger, run},
-    missing, skip,
     upstream::Upstream,
 };
 use tempfile::TempDir;
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn every_answer_is_as_of_docker_registry_or_a_listed_difference() {
-    let test = "every_answer_is_as_of_docker_registry_or_a_listed_difference";
-    if !missing(&["docker-registry"]).is_empty() {
-        skip(test, "Debian's docker-registry is not installed");
-        return;
-    }
     let dir = TempDir::new().unwrap();
     let material = Material::new(dir.path().join("files")).unwrap();
-    let upstream = Upstream::start(test).await.unwrap().expect("docker-registry is installed");
+    let upstream = Upstream::start().await.unwrap();
     let mut groups = groups(&material);
     groups.push(proxy::group(&material, &upstream).await.unwrap());
     let mut ledger = Ledger::default();

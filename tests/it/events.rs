@@ -10,11 +10,11 @@ use flotilla_tests::{
     cluster::Cluster,
     differential::{events::compare, material::Material},
     http::{Client, OCI_MANIFEST, digest_of, empty, full, manifest},
-    missing, ports,
+    ports,
     process::Process,
     program,
     receiver::{Delivery, Reaction, Receiver},
-    skip, wait_for,
+    wait_for,
 };
 use futures_util::future::join_all;
 use http::Method;
@@ -39,11 +39,8 @@ use tokio::{
 const LIMIT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn the_same_requests_cause_the_same_events_as_in_docker_registry() {
-    let test = "the_same_requests_cause_the_same_events_as_in_docker_registry";
-    if !missing(&["docker-registry"]).is_empty() {
-        return skip(test, "Debian's docker-registry is not installed");
-    }
     let dir = TempDir::new().unwrap();
     let material = Material::new(dir.path().join("files")).unwrap();
     let receiver = Receiver::start(|| Reaction::Accept).await.unwrap();
@@ -256,12 +253,8 @@ async fn the_log_describes_pushes_only_while_events_are_on_and_pulls_never() {
 
 /// The receiver, the endpoint and the configuration of rsyslog in `docs/events.md`.
 #[tokio::test]
+#[ignore = "needs python3, rsyslogd"]
 async fn what_the_guide_to_events_shows_works() {
-    let test = "what_the_guide_to_events_shows_works";
-    let lacking = missing(&["python3", "rsyslogd"]);
-    if !lacking.is_empty() {
-        return skip(test, &format!("{lacking:?} are not installed"));
-    }
     let (book, place, siem) = (Book::open(&["events.md"]), Place::new(), ports::address());
     let (listener, audit) = (TcpListener::bind(&siem).await.unwrap(), place.path("audit.log"));
     let command = r#"["docker", "compose", "--project-directory", "/srv/app", "up", "--detach", "--pull", "always"]"#;
@@ -278,7 +271,7 @@ async fn what_the_guide_to_events_shows_works() {
     let start = |name: &str, arguments: &[&str], text: String| {
         let file = place.path(name);
         std::fs::write(&file, text).unwrap();
-        let mut command = Command::new(program(arguments[0]).unwrap());
+        let mut command = Command::new(program(arguments[0]));
         command.args(&arguments[1..]).arg(&file).current_dir(place.dir.path());
         Process::start(name, &mut command, &place.dir.path().join(format!("{name}.log"))).unwrap()
     };

@@ -5,9 +5,9 @@ use flotilla_tests::{
     cluster::Cluster,
     http::{Client, Response, empty},
     images::Layout,
-    missing, ports,
+    ports,
     process::{Process, output, run},
-    program, skip,
+    program,
     token_server::{ISSUER, Named, Signed, TokenServer, User},
     wait_for,
 };
@@ -110,11 +110,8 @@ async fn what_is_no_good_token_is_refused_with_a_challenge() {
 }
 
 #[tokio::test]
+#[ignore = "needs skopeo"]
 async fn skopeo_gets_its_tokens_from_the_server() {
-    let test = "skopeo_gets_its_tokens_from_the_server";
-    if !missing(&["skopeo"]).is_empty() {
-        return skip(test, "skopeo is not installed");
-    }
     for (signed, named) in [(Signed::Rs256, Named::Libtrust), (Signed::Es256, Named::Chain)] {
         let server = TokenServer::start(signed, named, users()).await.unwrap();
         let cluster = registry(&server).await;
@@ -140,11 +137,9 @@ async fn skopeo_gets_its_tokens_from_the_server() {
 
 /// Debian's `docker-registry` 2.8.2 and this registry, with the same `auth` section.
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_token_is_worth_the_same_here_as_at_distribution() {
-    let test = "a_token_is_worth_the_same_here_as_at_distribution";
-    let Some(registry) = program("docker-registry") else {
-        return skip(test, "docker-registry is not installed");
-    };
+    let registry = program("docker-registry");
     let ways = [
         (Signed::Rs256, Named::Libtrust),
         (Signed::Es256, Named::Libtrust),

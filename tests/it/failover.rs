@@ -12,9 +12,10 @@ use flotilla_tests::{
     haproxy::Haproxy,
     http::{digest_of, full, manifest},
     images::Layout,
-    in_time, is_timed, missing,
+    in_time, is_timed,
     process::{Process, run},
-    skip, wait_for,
+    relay::{Line, Relay},
+    wait_for,
 };
 use rustix::process::Signal;
 use std::{
@@ -24,36 +25,36 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Docker compresses it for some seconds. The node is killed after `PART` of it has arrived.
+/// Size of the layer. The node is killed after more than `PART` of it has arrived.
 const LAYER: u64 = 120 << 20;
 const PART: u64 = 20 << 20;
 
 #[tokio::test]
+#[ignore = "needs root, docker, garage, haproxy, skopeo, ss"]
 async fn dockers_push_survives_kill_9_of_the_leader() {
-    kill_while_docker_pushes("dockers_push_survives_kill_9_of_the_leader", true).await;
+    kill_while_docker_pushes(true).await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, garage, haproxy, skopeo, ss"]
 async fn dockers_push_survives_kill_9_of_the_node_that_serves_its_patch() {
-    kill_while_docker_pushes("dockers_push_survives_kill_9_of_the_node_that_serves_its_patch", false).await;
+    kill_while_docker_pushes(false).await;
 }
 
-async fn kill_while_docker_pushes(test: &str, leader: bool) {
-    let Some(store) = garage(test).await else { return };
-    let lacking = missing(&["skopeo", "haproxy", "ss"]);
-    if !lacking.is_empty() {
-        return skip(test, &format!("{lacking:?} are not installed"));
-    }
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+async fn kill_while_docker_pushes(leader: bool) {
+    let store = garage().await;
+    let engine = Dockerd::start().await.unwrap();
     let mut cluster = on_garage(&store).await.start().await.unwrap();
-    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap().expect("haproxy is installed");
+    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap();
     let (cli, _) = clis().into_iter().next().expect("a docker CLI");
 
     // Content acknowledged before the failure must still exist afterwards.
     let earlier = cluster.client().push_image("team/earlier", "v1", "earlier").await.unwrap();
     let dir = TempDir::new().unwrap();
     let layout = Layout::image(&dir.path().join("image"), 300, &[LAYER]).unwrap();
-    let image = format!("{}/team/large:v1", balancer.listen);
+    let relay = Relay::start(&balancer.listen).await.unwrap();
+    relay.hold_after(2 * PART);
+    let image = format!("{}/team/large:v1", relay.listen);
     let archive = dir.path().join("image.tar");
     let mut convert = Command::new("skopeo");
     let target = format!("docker-archive:{}:{image}", archive.display());
@@ -65,6 +66,7 @@ async fn kill_while_docker_pushes(test: &str, leader: bool) {
     let mut command = engine.command(&cli);
     let mut push = Process::start("docker push", command.args(["push", &image]), &dir.path().join("push.log")).unwrap();
     // In the middle of the push: a node has received a part of it on one connection, and most of the layer is left.
+    relay.wait_held().await;
     let serving = wait_for("a node to receive the layer", Duration::from_secs(60), || async {
         for (number, node) in cluster.nodes.iter().enumerate() {
             if received(&node.http).await > PART {
@@ -77,6 +79,7 @@ async fn kill_while_docker_pushes(test: &str, leader: bool) {
     let victim = if leader { cluster.leader().await } else { serving };
     assert!(push.is_running(), "the push was over too soon: {}", push.log_text());
     cluster.nodes[victim].kill();
+    relay.set(Line::FAST);
 
     let status = push.wait(Duration::from_secs(300)).await.unwrap();
     assert!(status.success(), "docker push: {status}\n{}", push.log_text());

@@ -5,10 +5,10 @@ use flotilla_tests::{
     churn::site::Site,
     cluster::Cluster,
     http::{Client, digest_of, manifest},
-    in_time, is_root, is_timed, missing,
-    netns::{self, Network},
+    in_time, is_timed,
+    netns::Network,
     process::run,
-    skip, wait_for,
+    wait_for,
 };
 use rustix::process::Signal;
 use std::{
@@ -81,15 +81,6 @@ impl Drop for Wall {
     fn drop(&mut self) {
         let _ = Command::new("iptables").args(["-w", "-D"]).args(&self.0).status();
     }
-}
-
-pub fn can(test: &str, programs: &[&str]) -> bool {
-    let lacking = missing(programs);
-    if !is_root() || !lacking.is_empty() {
-        skip(test, &format!("needs root and {lacking:?}"));
-        return false;
-    }
-    true
 }
 
 /// Starts all nodes, and pushes `team/app:v1`.
@@ -176,10 +167,8 @@ async fn write_elsewhere(cluster: &Cluster, fault: usize) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4"]
 async fn writes_go_on_elsewhere_when_the_leaders_file_system_is_frozen() {
-    if !can("writes_go_on_elsewhere_when_the_leaders_file_system_is_frozen", &["mkfs.ext4", "fsfreeze", "mount"]) {
-        return;
-    }
     let (mut cluster, _disks) = on_own_disks().await;
     let leader = cluster.leader().await;
     let data = cluster.nodes[leader].data.display().to_string();
@@ -191,10 +180,8 @@ async fn writes_go_on_elsewhere_when_the_leaders_file_system_is_frozen() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, iptables"]
 async fn writes_go_on_elsewhere_when_nobody_reaches_the_leader() {
-    if !can("writes_go_on_elsewhere_when_nobody_reaches_the_leader", &["iptables"]) {
-        return;
-    }
     let mut cluster = Cluster::builder().start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
     let leader = cluster.leader().await;
@@ -223,10 +210,8 @@ async fn who_follows_readyz_is_served_after_a_node_was_paused_or_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4"]
 async fn who_follows_readyz_is_served_after_the_leaders_disk_has_filled_up() {
-    if !can("who_follows_readyz_is_served_after_the_leaders_disk_has_filled_up", &["mkfs.ext4", "mount"]) {
-        return;
-    }
     let (cluster, _disks) = on_own_disks().await;
     let ballast = cluster.nodes[cluster.leader().await].data.join("ballast");
     fill(&ballast);
@@ -236,10 +221,8 @@ async fn who_follows_readyz_is_served_after_the_leaders_disk_has_filled_up() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, ip, iptables"]
 async fn who_follows_readyz_is_served_after_the_leader_was_cut_off_from_all_others() {
-    if let Some(why) = netns::obstacle() {
-        return skip("who_follows_readyz_is_served_after_the_leader_was_cut_off_from_all_others", &why);
-    }
     let network = Network::new(3).unwrap();
     let builder = Cluster::builder().hosts(network.addresses()).cluster_section(&network.section().unwrap());
     let mut site = Site::from(builder.prepare().unwrap());
@@ -257,10 +240,8 @@ async fn who_follows_readyz_is_served_after_the_leader_was_cut_off_from_all_othe
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4"]
 async fn pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room() {
-    if !can("pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room", &["mkfs.ext4", "mount"]) {
-        return;
-    }
     let (mut cluster, _disks) = on_own_disks().await;
     let client = cluster.client();
     let digest = digest_of(&client.get("/v2/team/app/manifests/v1").await.unwrap().body);
@@ -297,10 +278,8 @@ async fn pulls_go_on_while_all_disks_are_full_and_writes_return_with_the_room() 
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4"]
 async fn a_follower_with_a_full_disk_keeps_running_while_the_state_grows() {
-    if !can("a_follower_with_a_full_disk_keeps_running_while_the_state_grows", &["mkfs.ext4", "mount"]) {
-        return;
-    }
     let (mut cluster, _disks) = on_own_disks().await;
     let leader = cluster.leader().await;
     let (client, full) = (cluster.nodes[leader].client(), (leader + 1) % 3);
@@ -316,10 +295,8 @@ async fn a_follower_with_a_full_disk_keeps_running_while_the_state_grows() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4"]
 async fn pushes_are_refused_and_pulls_go_on_while_only_the_leader_has_room() {
-    if !can("pushes_are_refused_and_pulls_go_on_while_only_the_leader_has_room", &["mkfs.ext4", "mount"]) {
-        return;
-    }
     let (mut cluster, _disks) = on_own_disks().await;
     let leader = cluster.leader().await;
     let mut followers = [(leader + 1) % 3, (leader + 2) % 3];

@@ -114,9 +114,8 @@ async fn rules_that_are_all_commented_out_deny_everything() {
     let (cluster, _) = start(format!("ann:{HASH}").as_bytes(), rules).await;
     let node = &cluster.nodes[0];
     send(node, "ann", Method::POST, "/v2/team/app/blobs/uploads/", "").await.expect(401).unwrap();
-    let log = node.log_text();
+    let log = node.wait_log("access: access.rules is empty, so nobody may do anything").await;
     assert!(log.lines().any(|line| line.contains("WARN") && line.contains("access.rules has no rule")), "{log}");
-    assert!(log.contains("access: access.rules is empty, so nobody may do anything"), "{log}");
 }
 
 #[tokio::test]
@@ -162,9 +161,7 @@ async fn names_and_reasons_are_shown_and_not_obeyed() {
     }
     let status: serde_json::Value = serde_json::from_str(printed.last().unwrap()).unwrap();
     assert_eq!(status["reason"], reason);
-    printed.push(
-        wait_for("the log", LIMIT, || async { Some(node.log_text()).filter(|log| log.contains("ticket")) }).await,
-    );
+    printed.push(node.wait_log("ticket").await);
     for text in printed {
         assert!(text.contains("[2K") && !text.contains(['\x1b', '\u{9b}', '\u{202e}']), "{text}");
         assert!(!text.contains("\nsecond line"), "{text}");

@@ -8,24 +8,14 @@ use flotilla_tests::{
     cluster::server,
     dockerd::{Dockerd, clis},
     http::{Client, digest_of, empty},
-    is_root, missing, ports,
+    is_root, ports,
     process::{output, run},
-    skip,
 };
 use guide::{DEFAULT, Guide, NOTICES};
 use http::Method;
 use std::{net::TcpListener, path::Path, process::Command, time::Duration};
 
 const LIMIT: Duration = Duration::from_secs(120);
-
-/// True if skopeo is missing; the test is then reported as skipped.
-fn lacks_skopeo(test: &str) -> bool {
-    let lacks = !missing(&["skopeo"]).is_empty();
-    if lacks {
-        skip(test, "skopeo is not installed");
-    }
-    lacks
-}
 
 /// `htpasswd -Bbn testuser testpassword > auth/htpasswd`
 async fn htpasswd(file: &str) -> Result<()> {
@@ -67,12 +57,8 @@ async fn login(engine: &Dockerd, address: &str, password: &str) -> Result<String
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, htpasswd"]
 async fn native_basic_auth() {
-    let test = "native_basic_auth";
-    if !missing(&["htpasswd"]).is_empty() {
-        skip(test, "htpasswd is not installed");
-        return;
-    }
     let guide = Guide::new();
     let file = guide.path("htpasswd");
     htpasswd(&file).await.unwrap();
@@ -83,7 +69,7 @@ async fn native_basic_auth() {
     let guide = guide.start(&NOTICES).await;
     let answer = guide.client().send(Method::GET, "/v2/").await.unwrap().expect(401).unwrap();
     assert_eq!(answer.header("www-authenticate"), "Basic realm=\"Registry Realm\"");
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     let refused = docker(&engine, &guide, "team/app").await;
     assert!(refused.is_err(), "a push without a login");
     let wrong = login(&engine, &guide.address, "wrong").await.unwrap_err().to_string();
@@ -94,12 +80,8 @@ async fn native_basic_auth() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, openssl, skopeo"]
 async fn tls_by_variables_on_port_443() {
-    let test = "tls_by_variables_on_port_443";
-    if !missing(&["openssl"]).is_empty() || lacks_skopeo(test) {
-        skip(test, "openssl or skopeo is not installed");
-        return;
-    }
     let mut guide = Guide::new();
     let is_free = is_root() && TcpListener::bind("0.0.0.0:443").is_ok();
     let port = if is_free { 443 } else { ports::free() };
@@ -118,7 +100,7 @@ async fn tls_by_variables_on_port_443() {
     assert!(stranger.contains("certificate"), "{stranger}");
     let layout = guide.skopeo("team/app", &["--dest-cert-dir", &trusted], &["--src-cert-dir", &trusted]).await.unwrap();
     guide.holds(&guide.path("data"), &layout);
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     docker(&engine, &guide, "team/docker").await.unwrap();
     engine.stop().await.unwrap();
 }
@@ -141,12 +123,9 @@ async fn deletes_by_variable_and_by_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage, skopeo"]
 async fn s3_by_variables_over_the_default_file() {
-    let test = "s3_by_variables_over_the_default_file";
-    if lacks_skopeo(test) {
-        return;
-    }
-    let Some(store) = crate::garage(test).await else { return };
+    let store = crate::garage().await;
     let bucket = store.bucket().await.unwrap();
     let mut guide = Guide::new();
     // No variable of the filesystem storage may remain.
@@ -185,11 +164,8 @@ async fn s3_by_variables_over_the_default_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs skopeo"]
 async fn a_custom_configuration_file() {
-    let test = "a_custom_configuration_file";
-    if lacks_skopeo(test) {
-        return;
-    }
     // The file of the deployment guide, with the fields of the configuration reference.
     let file = DEFAULT.replace("    service: registry\n", "    service: registry\n    environment: staging\n");
     let guide = Guide::of_file(&file).start(&NOTICES).await;
@@ -200,11 +176,8 @@ async fn a_custom_configuration_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs skopeo"]
 async fn a_root_directory_by_variable() {
-    let test = "a_root_directory_by_variable";
-    if lacks_skopeo(test) {
-        return;
-    }
     let guide = Guide::new();
     let root = guide.path("somewhere/else");
     let guide = guide.set("REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY", &root).start(&NOTICES).await;
@@ -214,12 +187,8 @@ async fn a_root_directory_by_variable() {
 }
 
 #[tokio::test]
+#[ignore = "needs htpasswd, openssl, skopeo"]
 async fn the_list_of_a_compose_file() {
-    let test = "the_list_of_a_compose_file";
-    if !missing(&["htpasswd", "openssl"]).is_empty() || lacks_skopeo(test) {
-        skip(test, "htpasswd, openssl or skopeo is not installed");
-        return;
-    }
     let guide = Guide::new();
     certificate(guide.dir.path()).await.unwrap();
     htpasswd(&guide.path("htpasswd")).await.unwrap();

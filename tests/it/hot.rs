@@ -1,7 +1,7 @@
 //! Copies of hot blobs on the nodes, in front of a bucket.
 
 use crate::{
-    faults::{Disks, can, fill},
+    faults::{Disks, fill},
     garage, on_garage,
 };
 use flotilla_tests::{
@@ -35,17 +35,11 @@ async fn pull(client: &Client, path: &str) {
 
 /// Bytes that a node has read from the store, including those of the archive.
 async fn read_bytes(node: &Node) -> u64 {
-    metric(node, "flotilla_blobstore_read_bytes_total ").await
+    node.metric("flotilla_blobstore_read_bytes_total").await as u64
 }
 
 async fn reads(node: &Node, result: &str) -> u64 {
-    metric(node, &format!("flotilla_blobcache_reads_total{{result=\"{result}\"}} ")).await
-}
-
-async fn metric(node: &Node, name: &str) -> u64 {
-    let page = Client::new([node.ops.clone()]).get("/metrics").await.unwrap().body;
-    let page = String::from_utf8_lossy(&page);
-    page.lines().find_map(|line| line.strip_prefix(name)).unwrap().parse().unwrap()
+    node.metric(&format!("flotilla_blobcache_reads_total{{result=\"{result}\"}}")).await as u64
 }
 
 fn files(node: &Node) -> Vec<PathBuf> {
@@ -53,8 +47,9 @@ fn files(node: &Node) -> Vec<PathBuf> {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
-    let Some(mut store) = garage("a_thousand_pulls_read_each_blob_once_for_each_node").await else { return };
+    let mut store = garage().await;
     let cluster = on_garage(&store).await.start().await.unwrap();
     let client = cluster.client();
     let (sizes, mut blobs) = ([1_000, 100_000, MIB + 7], Vec::new());
@@ -84,8 +79,9 @@ async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn damaged_and_deleted_copies_cause_no_wrong_byte() {
-    let Some(store) = garage("damaged_and_deleted_copies_cause_no_wrong_byte").await else { return };
+    let store = garage().await;
     let cluster = on_garage(&store).await.nodes(1).start().await.unwrap();
     let (client, node) = (cluster.client(), &cluster.nodes[0]);
     let blob = push(&client, 1, 20 * MIB + 5).await;
@@ -118,9 +114,9 @@ async fn damaged_and_deleted_copies_cause_no_wrong_byte() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, garage, mkfs.ext4"]
 async fn a_scan_keeps_the_hot_blobs_and_a_full_disk_gets_their_room() {
-    let test = "a_scan_keeps_the_hot_blobs_and_a_full_disk_gets_their_room";
-    let Some(store) = garage(test).await.filter(|_| can(test, &["mkfs.ext4", "mount"])) else { return };
+    let store = garage().await;
     let mut cluster: Cluster =
         on_garage(&store).await.nodes(1).sections("blobcache: {disk: 8MiB}\n").prepare().unwrap();
     let _disks = Disks::mount(&cluster, 400).await;
@@ -145,8 +141,9 @@ async fn a_scan_keeps_the_hot_blobs_and_a_full_disk_gets_their_room() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn wrong_bytes_of_the_store_do_not_become_a_copy() {
-    let Some(store) = garage("wrong_bytes_of_the_store_do_not_become_a_copy").await else { return };
+    let store = garage().await;
     let (mut storage, proxy) = (Storage::garage(&store).await.unwrap(), FaultyS3::start(&store.s3, 1).await.unwrap());
     if let Storage::S3 { endpoint, .. } = &mut storage {
         endpoint.clone_from(&proxy.listen);
@@ -166,8 +163,9 @@ async fn wrong_bytes_of_the_store_do_not_become_a_copy() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_copy_is_sent_only_to_those_who_may_read_the_repository() {
-    let Some(store) = garage("a_copy_is_sent_only_to_those_who_may_read_the_repository").await else { return };
+    let store = garage().await;
     let mut cluster = on_garage(&store).await.nodes(1).start().await.unwrap();
     let client = cluster.client();
     let blobs = [push(&client, 1, 1_000).await, push(&client, 2, MIB).await];
@@ -196,8 +194,9 @@ async fn a_copy_is_sent_only_to_those_who_may_read_the_repository() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn slow_clients_hold_no_more_than_the_buffers_of_their_connections() {
-    let Some(store) = garage("slow_clients_hold_no_more_than_the_buffers_of_their_connections").await else { return };
+    let store = garage().await;
     let mut cluster =
         on_garage(&store).await.nodes(1).sections("blobcache: {memory: 4MiB, disk: 40MiB}\n").start().await.unwrap();
     let (client, mut small, mut large) = (cluster.client(), Vec::new(), Vec::new());
@@ -232,9 +231,9 @@ async fn slow_clients_hold_no_more_than_the_buffers_of_their_connections() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_near_the_bucket() {
-    let test = "only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_near_the_bucket";
-    let Some(store) = garage(test).await else { return };
+    let store = garage().await;
     let builder = on_garage(&store).await.nodes(1).redirects().http_section("  trustedproxies: [127.0.0.1]\n");
     let mut cluster = builder.prepare().unwrap();
     let rules = [

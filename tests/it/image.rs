@@ -1,10 +1,7 @@
 //! The container image, built from its Dockerfile and used with compose files and commands from guides for registry:2. It has the
 //! name of that image here.
 
-use crate::{
-    deploy::{IMAGE_PARTS, VERSION, package},
-    faults::can,
-};
+use crate::deploy::{VERSION, package};
 use anyhow::{Context, Result};
 use flotilla_tests::{
     authority::Authority,
@@ -12,7 +9,6 @@ use flotilla_tests::{
     dockerd::Dockerd,
     images::debian_rootfs,
     process::run,
-    skip,
 };
 use serde_json::Value;
 use std::{path::absolute, process::Command, time::Duration};
@@ -156,21 +152,16 @@ impl Place {
     }
 
     /// Builds the image. Its builder cannot be pulled here. Debian's root file system takes its place, with a `cargo` that
-    /// copies the binaries of this workspace. Returns the reason if this machine cannot do it.
-    async fn build(&self) -> Result<Option<String>> {
-        let rootfs = match debian_rootfs().await? {
-            Ok(tar) => tar,
-            Err(why) => return Ok(Some(why)),
-        };
+    /// copies the binaries of this workspace.
+    async fn build(&self) -> Result<()> {
+        let rootfs = debian_rootfs().await?;
         let dockerfile = std::fs::read_to_string(format!("{REPOSITORY}/deploy/compose/Dockerfile"))?;
         let rust = dockerfile.lines().find_map(|line| line.strip_prefix("FROM ")?.split(' ').next());
         let (rust, debian) = (rust.context("the image has a base")?, "debian");
         self.sh(&format!("docker import {} rootfs", rootfs.display())).await?;
         let update = "FROM rootfs\\nRUN apt-get -o APT::Update::Error-Mode=any update\\n";
-        if let Err(error) = self.sh(&format!("printf '{update}' | docker build --network host -t {debian} -")).await {
-            eprintln!("{error:#}");
-            return Ok(Some("containers do not run, or cannot reach a Debian mirror".into()));
-        }
+        let updated = self.sh(&format!("printf '{update}' | docker build --network host -t {debian} -")).await;
+        updated.context("containers do not run, or cannot reach a Debian mirror")?;
         let script = format!(
             "mkdir builder
             strip -o builder/flotilla {}
@@ -184,7 +175,7 @@ impl Place {
             absolute(operator())?.display()
         );
         self.sh(&script).await?;
-        Ok(None)
+        Ok(())
     }
 
     /// Checks that `deploy/package.sh` makes an image with the same settings, and that little is added to the programs.
@@ -264,16 +255,11 @@ fn items(value: &Value) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs root, busybox, curl, debootstrap, docker, htpasswd, nc"]
 async fn guides_for_registry_2_work_with_the_image() {
-    let test = "guides_for_registry_2_work_with_the_image";
-    if !can(test, &[&IMAGE_PARTS[..], &["curl", "nsenter"]].concat()) {
-        return;
-    }
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     let place = Place { engine, dir: TempDir::new().unwrap() };
-    if let Some(why) = place.build().await.unwrap() {
-        return skip(test, &why);
-    }
+    place.build().await.unwrap();
     place.equals_the_packaged_image().await.unwrap();
     let authority = Authority::new().unwrap();
     for file in ["tls.crt", "tls.key"] {

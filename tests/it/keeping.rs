@@ -3,7 +3,6 @@
 use crate::{
     access::apply,
     auth_docs::{Book, Place},
-    faults::can,
 };
 use flotilla_tests::{
     cluster::{Cluster, Node},
@@ -12,7 +11,7 @@ use flotilla_tests::{
     faketime::Clock,
     http::{Client, OCI_MANIFEST, Response, digest_of, full, manifest},
     images::Layout,
-    skip, wait_for,
+    wait_for,
 };
 use futures_util::future::join_all;
 use http::Method;
@@ -118,12 +117,9 @@ async fn immutable_tags_and_quotas_hold_while_leaders_are_killed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, skopeo"]
 async fn docker_and_skopeo_print_the_reason() {
-    let test = "docker_and_skopeo_print_the_reason";
-    if !can(test, &["docker", "dockerd", "skopeo", "tar"]) {
-        return;
-    }
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     let (cluster, place) = (Cluster::builder().nodes(1).start().await.unwrap(), Place::new());
     let (node, cli) = (&cluster.nodes[0], clis().pop().unwrap().0);
     for repository in ["app", "full"] {
@@ -151,16 +147,12 @@ async fn docker_and_skopeo_print_the_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, containerd, curl, jq, libfaketime"]
 async fn retention_spares_what_is_used_or_young_and_is_undone_across_leaders() {
-    let test = "retention_spares_what_is_used_or_young_and_is_undone_across_leaders";
-    if !can(test, &["curl", "jq"]) {
-        return;
-    }
-    let Some(containerd) = Containerd::start(test).await.unwrap() else { return };
+    let containerd = Containerd::start().await.unwrap();
     let gc = "gc: {unsafedelays: true, grace: 4s, promise: 2s, deletedelay: 1s, sweepdelay: 10s}\n";
     let mut cluster = Cluster::builder().sections(gc).prepare().unwrap();
-    let clocks: Option<Vec<Clock>> = cluster.nodes.iter_mut().map(Clock::of).collect();
-    let Some(clocks) = clocks else { return skip(test, "libfaketime is not installed") };
+    let clocks: Vec<Clock> = cluster.nodes.iter_mut().map(Clock::of).collect();
     cluster.nodes.iter_mut().for_each(|node| node.start().unwrap());
     cluster.wait_ready().await;
     let (client, book, place) =

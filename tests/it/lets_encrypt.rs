@@ -4,10 +4,10 @@ use flotilla_tests::{
     authority::Authority,
     cluster::Cluster,
     haproxy::Haproxy,
-    missing, ports,
+    ports,
     process::{Process, run},
     relay::{Line, Relay},
-    skip, wait_for,
+    wait_for,
 };
 use serde_json::json;
 use std::{collections::BTreeSet, process::Command, time::Duration};
@@ -29,12 +29,7 @@ fn port(address: &str) -> u16 {
 
 impl Site {
     /// Starts an authority whose certificates last `seconds`. The nodes do not run yet.
-    async fn new(test: &str, seconds: u32) -> Option<Self> {
-        let lacking = missing(&["pebble", "haproxy", "curl"]);
-        if !lacking.is_empty() {
-            skip(test, &format!("needs {lacking:?}"));
-            return None;
-        }
+    async fn new(seconds: u32) -> Self {
         let (authority, listen, management) = (Authority::new().unwrap(), ports::address(), ports::address());
         let section = format!(
             "  tls:\n    letsencrypt: {{hosts: [localhost], email: ops@example.com, directoryurl: 'https://{listen}/dir'}}\n"
@@ -43,7 +38,7 @@ impl Site {
         for node in &mut cluster.nodes {
             node.environment.push(("SSL_CERT_FILE".to_owned(), authority.file("ca.crt")));
         }
-        let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap()?;
+        let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap();
         let way = Relay::start(&balancer.listen).await.unwrap();
         let settings = json!({"pebble": {
             "listenAddress": listen, "managementListenAddress": management, "tlsPort": port(&way.listen), "httpPort": 0,
@@ -66,7 +61,7 @@ impl Site {
         })
         .await;
         std::fs::write(cluster.dir().join("root.pem"), root).unwrap();
-        Some(Self { cluster, balancer, way, pebble, _authority: authority })
+        Self { cluster, balancer, way, pebble, _authority: authority }
     }
 
     async fn start(&mut self) {
@@ -100,10 +95,9 @@ impl Site {
 }
 
 #[tokio::test]
+#[ignore = "needs curl, haproxy, pebble"]
 async fn one_certificate_survives_a_killed_leader_and_ten_restarts() {
-    let Some(mut site) = Site::new("one_certificate_survives_a_killed_leader_and_ten_restarts", 7_776_000).await else {
-        return;
-    };
+    let mut site = Site::new(7_776_000).await;
     site.way.set(Line::Silent);
     site.start().await;
     let leader = site.cluster.leader().await;
@@ -135,8 +129,9 @@ async fn one_certificate_survives_a_killed_leader_and_ten_restarts() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl, haproxy, pebble"]
 async fn a_renewal_fails_no_request() {
-    let Some(mut site) = Site::new("a_renewal_fails_no_request", 60).await else { return };
+    let mut site = Site::new(60).await;
     site.start().await;
     let first = site.certificate().await;
     // Each node presents the new certificate to some of the last requests.
@@ -150,8 +145,9 @@ async fn a_renewal_fails_no_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs curl, haproxy, pebble"]
 async fn status_says_why_the_authority_refuses() {
-    let Some(mut site) = Site::new("status_says_why_the_authority_refuses", 7_776_000).await else { return };
+    let mut site = Site::new(7_776_000).await;
     drop(std::mem::replace(&mut site.way, Relay::start(&site.balancer.listen).await.unwrap()));
     site.start().await;
     wait_for("the reason", LIMIT, || async {

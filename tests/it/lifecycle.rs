@@ -2,10 +2,11 @@
 
 use anyhow::{Result, ensure};
 use flotilla_tests::{
+    cluster::next_version,
     cluster::{Cluster, server},
     haproxy::Haproxy,
     http::{Client, Noise, digest_of, empty},
-    is_timed, skip, wait_for,
+    is_timed, wait_for,
 };
 use http::{Method, Request, header};
 use http_body_util::BodyExt;
@@ -129,8 +130,7 @@ async fn serving(cluster: &Cluster) -> usize {
     wait_for("one node to serve the pull", LIMIT, || async {
         let mut busy = Vec::new();
         for (number, node) in cluster.nodes.iter().enumerate() {
-            let metrics = Client::new([node.ops.clone()]).get("/metrics").await.ok()?;
-            if !String::from_utf8_lossy(&metrics.body).contains("\nflotilla_http_connections 0\n") {
+            if node.metric("flotilla_http_connections").await > 0.0 {
                 busy.push(number);
             }
         }
@@ -146,11 +146,6 @@ pub(crate) async fn replace(cluster: &mut Cluster, number: usize, program: PathB
     assert!(ended.success(), "{ended}: {}", node.log_text());
     node.program = program;
     cluster.restart(number).await.unwrap();
-}
-
-/// The server binary of a simulated next version, with one more feature level (`tests/lib/next-version.sh`).
-fn next_version() -> Option<PathBuf> {
-    std::env::var_os("FLOTILLA_NEXT_BIN").map(PathBuf::from).filter(|program| program.is_file())
 }
 
 /// Runs `flotillactl cluster upgrade` on a node. Returns its exit code and its output.
@@ -171,12 +166,10 @@ async fn until_dry_run_says(cluster: &Cluster, number: usize, text: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs haproxy"]
 async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() {
-    let test = "three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request";
     let mut cluster = Cluster::builder().start().await.unwrap();
-    let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
-        return skip(test, "haproxy is not installed");
-    };
+    let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
     let client = cluster.client();
     client.push_image("team/app", "v1", "first").await.unwrap();
     let layer = Noise::new(1, LAYER);
@@ -196,17 +189,14 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
         println!("restart {} is complete after {:?}", round + 1, load.began.elapsed());
     }
     pull.join_next().await.unwrap().unwrap().unwrap();
-    match next_version() {
-        Some(next) => {
-            for number in order {
-                replace(&mut cluster, number, next.clone()).await;
-            }
-            until_dry_run_says(&cluster, last, "all nodes support level 5").await;
-            let (code, said) = upgrade(&cluster, last, &[]).await;
-            assert!(code == Some(0) && said.contains("uses feature level 5"), "{code:?}: {said}");
-        }
-        None => skip(&format!("{test}: upgrade"), "there is no next version (FLOTILLA_NEXT_BIN)"),
+    let next = next_version();
+    for number in order {
+        replace(&mut cluster, number, next.clone()).await;
     }
+    until_dry_run_says(&cluster, last, "all nodes support level 5").await;
+    let (code, said) = upgrade(&cluster, last, &[]).await;
+    assert!(code == Some(0) && said.contains("uses feature level 5"), "{code:?}: {said}");
+
     let rate = load.end().await;
     assert!(!is_timed() || rate >= 180, "the clients fell more than a tenth behind their pace");
     cluster.wait_equal_hash().await;
@@ -214,8 +204,7 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
 
 #[tokio::test]
 async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
-    let test = "a_new_version_can_be_taken_back_until_the_cluster_is_upgraded";
-    let Some(next) = next_version() else { return skip(test, "there is no next version (FLOTILLA_NEXT_BIN)") };
+    let next = next_version();
     let mut cluster = Cluster::builder().start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
     until_dry_run_says(&cluster, 0, "uses feature level 4, the newest of its nodes").await;
@@ -252,8 +241,7 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
 
 #[tokio::test]
 async fn with_autoupgrade_the_last_new_node_upgrades_the_cluster() {
-    let test = "with_autoupgrade_the_last_new_node_upgrades_the_cluster";
-    let Some(next) = next_version() else { return skip(test, "there is no next version (FLOTILLA_NEXT_BIN)") };
+    let next = next_version();
     let builder = Cluster::builder().nodes(1).cluster_section("  autoupgrade: true\n");
     let mut cluster = builder.start().await.unwrap();
     replace(&mut cluster, 0, next).await;
@@ -261,11 +249,10 @@ async fn with_autoupgrade_the_last_new_node_upgrades_the_cluster() {
 }
 
 #[tokio::test]
+#[ignore = "needs haproxy"]
 async fn haproxy_frees_the_requests_of_a_node_that_hangs() {
     let mut cluster = Cluster::builder().start().await.unwrap();
-    let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
-        return skip("haproxy_frees_the_requests_of_a_node_that_hangs", "haproxy is not installed");
-    };
+    let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
     let victim = (cluster.leader().await + 1) % 3;
     cluster.nodes[victim].process().signal(Signal::STOP);
@@ -286,7 +273,7 @@ async fn haproxy_frees_the_requests_of_a_node_that_hangs() {
     }
     let took = requests.join_all().await;
     println!("the requests took {took:?}");
-    assert!(took.iter().all(|took| *took < Duration::from_secs(20)), "{took:?}");
+    assert!(took.iter().all(|took| *took < flotilla_tests::in_time(Duration::from_secs(20))), "{took:?}");
     cluster.nodes[victim].process().signal(Signal::CONT);
     cluster.wait_ready().await;
 }

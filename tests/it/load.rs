@@ -2,9 +2,8 @@
 
 use flotilla_tests::{
     cluster::{Cluster, server},
-    missing,
     process::{output, run},
-    skip, wait_for,
+    wait_for,
 };
 use rustix::process::Signal;
 use std::{fs, path::Path, process::Command, time::Duration};
@@ -19,7 +18,7 @@ async fn every_scenario_of_the_load_generator_runs() {
     for scenario in
         ["manifest-tag", "manifest-digest", "blob-get", "push", "image", "image-push", "image-pull", "mixed"]
     {
-        let mut command = Command::new(server().with_file_name("loadgen"));
+        let mut command = Command::new(flotilla_tests::programs::built("loadgen"));
         command
             .args(["run", "--scenario", scenario, "--warmup", "0", "--seconds", "0.2", "--objects", "2"])
             .args(&urls);
@@ -30,7 +29,7 @@ async fn every_scenario_of_the_load_generator_runs() {
 }
 
 fn generator() -> Command {
-    Command::new(server().with_file_name("flotilla-load"))
+    Command::new(flotilla_tests::programs::built("flotilla-load"))
 }
 
 #[tokio::test]
@@ -87,11 +86,8 @@ async fn a_stall_of_the_registry_counts_for_all_operations_that_were_due() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_row_of_the_comparison_with_docker_registry_runs() {
-    let test = "a_row_of_the_comparison_with_docker_registry_runs";
-    if !missing(&["docker-registry"]).is_empty() {
-        return skip(test, "docker-registry is not installed");
-    }
     let mut command = Command::new("bash");
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../benches/compare.sh"));
     command.args(["--quick", "--rows", "^blob GET 4 KiB$"]).env("BIN", server().parent().unwrap());

@@ -12,9 +12,7 @@ use flotilla_tests::{
     dockerd::{Dockerd, clis},
     haproxy::Haproxy,
     images::Layout,
-    is_root, missing,
     process::run,
-    skip,
     token_server::{Named, Signed, TokenServer, User},
 };
 use std::{cell::Cell, process::Command, time::Duration};
@@ -64,15 +62,11 @@ struct Stage {
     accounts: Cell<usize>,
     dir: TempDir,
     _trusted: Trusted,
-    _balancer: Option<Haproxy>,
+    _balancer: Haproxy,
 }
 
 impl Stage {
-    async fn start(test: &str, alike: bool, sections: &str) -> Option<Self> {
-        if !is_root() || !missing(&["skopeo", "tar"]).is_empty() {
-            skip(test, "it needs root, skopeo and tar");
-            return None;
-        }
+    async fn start(alike: bool, sections: &str) -> Self {
         // podman derives the image name from this path, so it must not contain upper-case letters.
         let name = format!("flotilla-{}-{}", std::process::id(), flotilla_tests::ports::free());
         let dir = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir().unwrap();
@@ -82,10 +76,7 @@ impl Stage {
         let authority = Authority::new().unwrap();
         let cluster = Cluster::builder().http_section(&authority.section()).sections(&sections).start().await.unwrap();
         let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap();
-        if balancer.is_none() {
-            skip(&format!("{test}: balancer"), "haproxy is not installed; one node is asked");
-        }
-        let registry = balancer.as_ref().map_or(&cluster.nodes[0].http, |balancer| &balancer.listen).clone();
+        let registry = balancer.listen.clone();
         let layout = Layout::image(&dir.path().join("image"), 5, &[100_000, 3_000]).unwrap();
         let stranger = Command::new("skopeo")
             .args(["--insecure-policy", "inspect", "--raw", &format!("docker://{registry}/public/app:v1")])
@@ -95,17 +86,7 @@ impl Stage {
         assert!(said.contains("certificate"), "who does not trust the authority went on: {said}");
         let trusted = authority.trusted_for(&registry).unwrap();
         let accounts = Cell::new(0);
-        Some(Self {
-            registry,
-            cluster,
-            authority,
-            layout,
-            alike,
-            accounts,
-            dir,
-            _trusted: trusted,
-            _balancer: balancer,
-        })
+        Self { registry, cluster, authority, layout, alike, accounts, dir, _trusted: trusted, _balancer: balancer }
     }
 
     fn account(&self, [user, password]: [&str; 2]) -> Account {
@@ -117,7 +98,7 @@ impl Stage {
         format!("{}/{repository}:v1", self.registry)
     }
 
-    async fn every_client(&mut self, test: &str) {
+    async fn every_client(&mut self) {
         let dir = self.dir.path();
         let skopeo = Tool::new("skopeo", Program::Skopeo, &self.layout, dir).await.unwrap();
         let ann = self.account(ANN).remembered(&self.registry);
@@ -127,34 +108,28 @@ impl Stage {
         self.logs_in(&skopeo).await;
         self.deletes(&skopeo.name).await;
         for program in ["podman", "buildah"] {
-            if !missing(&[program]).is_empty() {
-                skip(&format!("{test}: {program}"), "it is not installed");
-                continue;
-            }
             let storage = dir.join(program);
             let tool = Tool::new(program, Program::Containers(program, storage), &self.layout, dir).await;
             self.logs_in(&tool.unwrap()).await;
         }
-        if let Some(daemon) = Containerd::start(&format!("{test}: ctr")).await.unwrap() {
-            // Without this file containerd uses plain HTTP on loopback.
-            let (registry, hosts) = (&self.registry, dir.join("hosts").join(&self.registry));
-            std::fs::create_dir_all(&hosts).unwrap();
-            let ca = self.authority.file("ca.crt");
-            let text = format!("server = \"https://{registry}\"\n[host.\"https://{registry}\"]\n  ca = \"{ca}\"\n");
-            std::fs::write(hosts.join("hosts.toml"), text).unwrap();
-            let tool = Tool::new("ctr", Program::Ctr(&daemon), &self.layout, dir).await.unwrap();
+        let daemon = Containerd::start().await.unwrap();
+        // Without this file containerd uses plain HTTP on loopback.
+        let (registry, hosts) = (&self.registry, dir.join("hosts").join(&self.registry));
+        std::fs::create_dir_all(&hosts).unwrap();
+        let ca = self.authority.file("ca.crt");
+        let text = format!("server = \"https://{registry}\"\n[host.\"https://{registry}\"]\n  ca = \"{ca}\"\n");
+        std::fs::write(hosts.join("hosts.toml"), text).unwrap();
+        let tool = Tool::new("ctr", Program::Ctr(&daemon), &self.layout, dir).await.unwrap();
+        self.logs_in(&tool).await;
+        daemon.stop().await.unwrap();
+        let engine = Dockerd::start().await.unwrap();
+        for (number, (cli, version)) in clis().iter().enumerate() {
+            println!("{version}");
+            let name = format!("docker{number}");
+            let tool = Tool::new(&name, Program::Docker(&engine, cli), &self.layout, dir).await.unwrap();
             self.logs_in(&tool).await;
-            daemon.stop().await.unwrap();
         }
-        if let Some(engine) = Dockerd::start(&format!("{test}: docker")).await.unwrap() {
-            for (number, (cli, version)) in clis().iter().enumerate() {
-                println!("{version}");
-                let name = format!("docker{number}");
-                let tool = Tool::new(&name, Program::Docker(&engine, cli), &self.layout, dir).await.unwrap();
-                self.logs_in(&tool).await;
-            }
-            engine.stop().await.unwrap();
-        }
+        engine.stop().await.unwrap();
         let users = [ANN, BOB, CARL].map(|[user, password]| STANDARD.encode(format!("{user}:{password}")));
         for node in &mut self.cluster.nodes {
             let log = node.process().log_text();
@@ -244,24 +219,24 @@ fn said(error: &anyhow::Error, repository: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root, buildah, containerd, docker, haproxy, podman, skopeo"]
 async fn clients_log_in_by_password_over_tls() {
-    let test = "clients_log_in_by_password_over_tls";
     let sections = "auth:\n  htpasswd:\n    realm: tests\n    path: HTPASSWD\n";
-    let Some(mut stage) = Stage::start(test, true, sections).await else { return };
-    stage.every_client(test).await;
+    let mut stage = Stage::start(true, sections).await;
+    stage.every_client().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, buildah, containerd, docker, haproxy, podman, skopeo"]
 async fn clients_log_in_for_tokens_of_the_cluster_over_tls() {
-    let test = "clients_log_in_for_tokens_of_the_cluster_over_tls";
     let sections = format!("auth:\n  htpasswd:\n    realm: tests\n    path: HTPASSWD\n{RULES}");
-    let Some(mut stage) = Stage::start(test, false, &sections).await else { return };
-    stage.every_client(test).await;
+    let mut stage = Stage::start(false, &sections).await;
+    stage.every_client().await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, buildah, containerd, docker, haproxy, podman, skopeo"]
 async fn clients_log_in_for_tokens_of_another_server_over_tls() {
-    let test = "clients_log_in_for_tokens_of_another_server_over_tls";
     let new = |[user, password]: [&str; 2]| User::new(user, password).may("repository:public/*", &["pull"]);
     let users = vec![
         new(ANN).may("repository:public/*", &["push"]).may("repository:team/*", &["pull", "push"]),
@@ -270,7 +245,7 @@ async fn clients_log_in_for_tokens_of_another_server_over_tls() {
         User::anyone().may("repository:public/*", &["pull"]),
     ];
     let server = TokenServer::start(Signed::Es256, Named::Libtrust, users).await.unwrap();
-    let Some(mut stage) = Stage::start(test, false, &server.section()).await else { return };
-    stage.every_client(test).await;
+    let mut stage = Stage::start(false, &server.section()).await;
+    stage.every_client().await;
     assert!(server.issued() > 0);
 }

@@ -1,4 +1,4 @@
-//! Real clusters with real clients: one module per guarantee. Run by `tests/run.sh integration`, several tests at a time.
+//! Real clusters with real clients: one module per guarantee. Run by `tests/run.sh` and `tests/run.sh real`, several tests at a time.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on panics, and so do its helpers")]
 
@@ -74,16 +74,11 @@ mod writes_once;
 use flotilla_tests::{
     cluster::{Builder, Cluster, Storage},
     garage::Garage,
-    skip,
 };
 
-/// Starts a Garage; reports `test` as skipped and returns `None` if it is not installed.
-async fn garage(test: &str) -> Option<Garage> {
-    let garage = Garage::start().await.unwrap();
-    if garage.is_none() {
-        skip(test, "Garage is not installed (FLOTILLA_GARAGE)");
-    }
-    garage
+/// Starts a Garage.
+async fn garage() -> Garage {
+    Garage::start().await.unwrap()
 }
 
 /// Builder of a cluster with three nodes and a new bucket.

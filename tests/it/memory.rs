@@ -26,8 +26,9 @@ async fn eight_large_pushes_at_once_stay_under_200_mib_on_a_directory() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn eight_large_pushes_at_once_stay_under_200_mib_on_s3() {
-    let Some(store) = garage("eight_large_pushes_at_once_stay_under_200_mib_on_s3").await else { return };
+    let store = garage().await;
     eight_pushes(on_garage(&store).await.nodes(1).start().await.unwrap(), "s3").await;
 }
 
@@ -75,10 +76,10 @@ async fn push_to_a_slow_store(client: &Client, noise: Noise, size: u64) {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn the_time_from_the_last_byte_to_201_does_not_depend_on_the_size() {
-    let test = "the_time_from_the_last_byte_to_201_does_not_depend_on_the_size";
     last_byte(Cluster::builder().start().await.unwrap(), "directory").await;
-    let Some(store) = garage(test).await else { return };
+    let store = garage().await;
     last_byte(on_garage(&store).await.start().await.unwrap(), "s3").await;
 }
 
@@ -119,10 +120,10 @@ async fn put_whole(cluster: &Cluster, mut noise: Noise, digest: &str, length: u6
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_client_that_hangs_up_after_the_last_byte_and_repeats_its_put_gets_201() {
-    let test = "a_client_that_hangs_up_after_the_last_byte_and_repeats_its_put_gets_201";
     hang_up(&Cluster::builder().start().await.unwrap()).await;
-    let Some(store) = garage(test).await else { return };
+    let store = garage().await;
     hang_up(&on_garage(&store).await.start().await.unwrap()).await;
 }
 
@@ -180,10 +181,10 @@ async fn found_everywhere(cluster: &Cluster, digest: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn twelve_stalled_uploads_do_not_slow_a_further_push() {
-    let test = "twelve_stalled_uploads_do_not_slow_a_further_push";
     stalled(Cluster::builder().nodes(1).start().await.unwrap(), "directory").await;
-    let Some(store) = garage(test).await else { return };
+    let store = garage().await;
     stalled(on_garage(&store).await.nodes(1).start().await.unwrap(), "s3").await;
 }
 

@@ -6,9 +6,7 @@ use flotilla_tests::{
     containerd::Containerd,
     dockerd::{Dockerd, clis},
     images::Layout,
-    is_root, missing,
     process::run,
-    skip,
 };
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
@@ -34,14 +32,14 @@ fn image(dir: &TempDir) -> Layout {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker"]
 async fn docker_pulls_images_of_the_hub_through_registry_mirrors() {
-    let test = "docker_pulls_images_of_the_hub_through_registry_mirrors";
     let dir = TempDir::new().unwrap();
     let layout = image(&dir);
     let cluster = cluster_with(&layout, "flotilla/mirrored").await;
     let mirrors: Vec<_> = cluster.addresses().iter().map(|node| format!("--registry-mirror=http://{node}")).collect();
     let mirrors: Vec<_> = mirrors.iter().map(String::as_str).collect();
-    let Some(engine) = Dockerd::start_with(test, &mirrors).await.unwrap() else { return };
+    let engine = Dockerd::start_with(&mirrors).await.unwrap();
     let (cli, _) = clis().into_iter().next().expect("a docker CLI");
     engine.docker(&cli, &["pull", "-q", "flotilla/mirrored:latest"]).await.unwrap();
     let format = ["image", "inspect", "--format", "{{.RepoDigests}}", "flotilla/mirrored:latest"];
@@ -51,9 +49,9 @@ async fn docker_pulls_images_of_the_hub_through_registry_mirrors() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, containerd"]
 async fn containerd_pulls_through_the_mirrors_of_hosts_toml() {
-    let test = "containerd_pulls_through_the_mirrors_of_hosts_toml";
-    let Some(daemon) = Containerd::start(test).await.unwrap() else { return };
+    let daemon = Containerd::start().await.unwrap();
     let dir = TempDir::new().unwrap();
     let layout = image(&dir);
     let cluster = cluster_with(&layout, "team/app").await;
@@ -79,11 +77,8 @@ async fn containerd_pulls_through_the_mirrors_of_hosts_toml() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, podman"]
 async fn podman_pulls_through_the_mirrors_of_registries_conf() {
-    let test = "podman_pulls_through_the_mirrors_of_registries_conf";
-    if !missing(&["podman"]).is_empty() || !is_root() {
-        return skip(test, "podman is not installed, or this is not root");
-    }
     let dir = TempDir::new().unwrap();
     let layout = image(&dir);
     let cluster = cluster_with(&layout, "team/app").await;

@@ -1,29 +1,24 @@
 //! Further clients from Debian and PyPI: containerd with `ctr`, umoci with skopeo, and the Python client of oras.
 
 use crate::clients::check_tag;
-use flotilla_tests::{
-    cluster::Cluster, containerd::Containerd, haproxy::Haproxy, images::Layout, missing, process::run, skip,
-};
-use std::{path::PathBuf, process::Command, time::Duration};
+use flotilla_tests::{cluster::Cluster, containerd::Containerd, haproxy::Haproxy, images::Layout, process::run, tool};
+use std::{process::Command, time::Duration};
 use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// Three nodes behind a load balancer without sticky sessions.
-async fn balanced(test: &str) -> Option<(Cluster, Haproxy)> {
+async fn balanced() -> (Cluster, Haproxy) {
     let cluster = Cluster::builder().start().await.unwrap();
-    let Some(balancer) = Haproxy::start(&cluster.addresses()).await.unwrap() else {
-        skip(test, "haproxy is not installed");
-        return None;
-    };
-    Some((cluster, balancer))
+    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap();
+    (cluster, balancer)
 }
 
 #[tokio::test]
+#[ignore = "needs root, containerd, haproxy"]
 async fn containerd_pushes_and_pulls_images_and_indexes() {
-    let test = "containerd_pushes_and_pulls_images_and_indexes";
-    let Some(daemon) = Containerd::start(test).await.unwrap() else { return };
-    let Some((cluster, balancer)) = balanced(test).await else { return };
+    let daemon = Containerd::start().await.unwrap();
+    let (cluster, balancer) = balanced().await;
     let dir = TempDir::new().unwrap();
     let image = Layout::image(&dir.path().join("image"), 91, &[100_000, 9_000_000, 3_000_000, 50]).unwrap();
     let index = Layout::two_platforms(&dir.path().join("index"), 92).unwrap();
@@ -56,13 +51,9 @@ async fn containerd_pushes_and_pulls_images_and_indexes() {
 }
 
 #[tokio::test]
+#[ignore = "needs haproxy, skopeo, umoci"]
 async fn umoci_changes_an_image_that_skopeo_carries() {
-    let test = "umoci_changes_an_image_that_skopeo_carries";
-    let lacking = missing(&["umoci", "skopeo"]);
-    if !lacking.is_empty() {
-        return skip(test, &format!("{lacking:?} are not installed"));
-    }
-    let Some((cluster, balancer)) = balanced(test).await else { return };
+    let (cluster, balancer) = balanced().await;
     let dir = TempDir::new().unwrap();
     let layout = Layout::image(&dir.path().join("image"), 93, &[40_000, 600_000]).unwrap();
     let remote = |tag: &str| format!("docker://{}/umoci/app:{tag}", balancer.listen);
@@ -113,13 +104,10 @@ for name, options in [("whole", {}), ("chunked", {"do_chunked": True, "chunk_siz
 "#;
 
 #[tokio::test]
+#[ignore = "needs haproxy, oras"]
 async fn the_python_client_of_oras_pushes_whole_and_in_chunks() {
-    let test = "the_python_client_of_oras_pushes_whole_and_in_chunks";
-    let python = std::env::var_os("FLOTILLA_ORAS").map(PathBuf::from).filter(|file| file.exists());
-    let Some(python) = python else {
-        return skip(test, "it is not installed (FLOTILLA_ORAS)");
-    };
-    let Some((cluster, balancer)) = balanced(test).await else { return };
+    let python = tool("oras");
+    let (cluster, balancer) = balanced().await;
     let dir = TempDir::new().unwrap();
     let layout = Layout::image(&dir.path().join("image"), 94, &[3_500_000]).unwrap();
     let layer = layout.dir.join("blobs/sha256").join(layout.blobs[0].0.trim_start_matches("sha256:"));

@@ -97,7 +97,7 @@ async fn a_node_that_waits_says_once_what_it_waits_for() {
     let reason =
         format!("waiting for {}, {}, listed in cluster.peers", cluster.nodes[1].cluster, cluster.nodes[2].cluster);
     let said = || node.log_text().matches(&reason).count();
-    wait_for("the reason", LIMIT, || async { (said() > 0).then_some(()) }).await;
+    node.wait_log(&reason).await;
     let (_, out, _) = ask(node, &["status"]).await;
     assert!(out.contains(&format!("problem: {reason}")), "{out}");
     // Nothing else can show that the reason is not repeated.

@@ -130,8 +130,7 @@ async fn a_deleted_image_stays_while_collection_is_paused_and_goes_when_it_is_re
     let did = json(node, &["gc", "run"]).await;
     if did["blobs"] == serde_json::json!([]) {
         // A worker was faster.
-        let metrics = Client::new([node.ops.clone()]).get("/metrics").await.unwrap();
-        assert!(String::from_utf8_lossy(&metrics.body).contains("flotilla_gc_blobs_collected_total 1"), "{did}");
+        node.wait_metric("flotilla_gc_blobs_collected_total", |blobs| blobs == 1.0).await;
     } else {
         assert_eq!((&did["blobs"], &did["bytes"]), (&would["blobs"], &would["bytes"]), "{did}");
     }

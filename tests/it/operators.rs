@@ -3,9 +3,8 @@
 use flotilla_tests::{
     cluster::{Cluster, Node},
     http::{Client, Response, digest_of, full},
-    missing,
     process::{output, run},
-    skip, wait_for,
+    wait_for,
 };
 use http::Method;
 use std::{path::Path, process::Command, time::Duration};
@@ -57,7 +56,7 @@ async fn a_file_takes_one_node_out_and_brings_it_back() {
     let failures: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!((status, &failures[file.to_str().unwrap()]), (503, &"file exists".into()));
     assert_eq!((page(out, "/readyz").await.0, page(out, "/livez").await.0), (503, 200));
-    assert!(page(out, "/metrics").await.1.contains("flotilla_health_failing{kind=\"file\"} 1"));
+    out.wait_metric(r#"flotilla_health_failing{kind="file"}"#, |failing| failing == 1.0).await;
     // The cluster continues to work, and the node's replica stays up to date.
     others.push_image("team/app", "v2", "while it is out").await.unwrap();
 
@@ -99,6 +98,7 @@ async fn copy(arguments: &[&str], from: &str, to: &str) -> std::process::Output 
 }
 
 #[tokio::test]
+#[ignore = "needs skopeo"]
 async fn a_read_only_registry_is_pulled_from_and_not_pushed_to() {
     let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
     let client = cluster.client();
@@ -128,10 +128,6 @@ async fn a_read_only_registry_is_pulled_from_and_not_pushed_to() {
     }
     client.get("/v2/team/app/manifests/v1").await.unwrap();
 
-    let test = "a_read_only_registry_is_pulled_from_and_not_pushed_to: skopeo";
-    if !missing(&["skopeo"]).is_empty() {
-        return skip(test, "it is not installed");
-    }
     let dir = TempDir::new().unwrap();
     let image = format!("docker://{}/team/app", cluster.nodes[0].http);
     let back = dir.path().join("back");

@@ -17,7 +17,6 @@ use flotilla_tests::{
     garage::Garage,
     haproxy::Haproxy,
     images::Layout,
-    skip,
     upstream::{Debian, Seen, Upstream},
 };
 use http::Method;
@@ -43,25 +42,21 @@ struct Cache {
 }
 
 impl Cache {
-    /// Starts all of them. `keys` are further lines of the section `proxy`. Reports `test` as skipped and returns `None` if a
-    /// program is missing.
-    async fn start(test: &str, nodes: usize, keys: &str) -> Option<Self> {
-        let store = if number("FLOTILLA_CACHE_ON_S3") == Some(1) { Some(garage(test).await?) } else { None };
-        Self::start_on(store, test, nodes, keys).await
+    /// Starts all of them. `keys` are further lines of the section `proxy`.
+    async fn start(nodes: usize, keys: &str) -> Self {
+        let store = if number("FLOTILLA_CACHE_ON_S3") == Some(1) { Some(garage().await) } else { None };
+        Self::start_on(store, nodes, keys).await
     }
 
-    async fn start_on(store: Option<Garage>, test: &str, nodes: usize, keys: &str) -> Option<Self> {
-        let upstream = Upstream::start(test).await.unwrap()?;
+    async fn start_on(store: Option<Garage>, nodes: usize, keys: &str) -> Self {
+        let upstream = Upstream::start().await.unwrap();
         let builder = match &store {
             Some(store) => on_garage(store).await,
             None => Cluster::builder(),
         };
         let cluster = builder.nodes(nodes).sections(&section(&upstream, keys)).start().await.unwrap();
-        let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
-            skip(test, "haproxy is not installed");
-            return None;
-        };
-        Some(Self { upstream, cluster, balancer, store })
+        let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
+        Self { upstream, cluster, balancer, store }
     }
 
     /// A client of the balancer.
@@ -127,20 +122,20 @@ fn transfers(seen: &[Seen]) -> BTreeMap<&str, u32> {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn a_new_image_is_fetched_once_for_all_clients_on_a_directory() {
-    let test = "a_new_image_is_fetched_once_for_all_clients_on_a_directory";
-    fetched_once(test, None).await;
+    fetched_once(None).await;
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, garage, haproxy"]
 async fn a_new_image_is_fetched_once_for_all_clients_on_s3() {
-    let test = "a_new_image_is_fetched_once_for_all_clients_on_s3";
-    let Some(store) = garage(test).await else { return };
-    fetched_once(test, Some(store)).await;
+    let store = garage().await;
+    fetched_once(Some(store)).await;
 }
 
-async fn fetched_once(test: &str, store: Option<Garage>) {
-    let Some(cache) = Cache::start_on(store, test, 3, "").await else { return };
+async fn fetched_once(store: Option<Garage>) {
+    let cache = Cache::start_on(store, 3, "").await;
     let (upstream, clients) = (&cache.upstream, cache.registry());
     raise_open_files();
     let (dir, pulls) = (TempDir::new().unwrap(), number("FLOTILLA_PULLS").unwrap_or(100));
@@ -178,7 +173,7 @@ async fn fetched_once(test: &str, store: Option<Garage>) {
         return;
     }
     // The figures in docs/pull-through.md.
-    let other = Debian::start(&format!("proxy: {{remoteurl: '{}'}}\n", upstream.url())).await.unwrap().unwrap();
+    let other = Debian::start(&format!("proxy: {{remoteurl: '{}'}}\n", upstream.url())).await.unwrap();
     upstream.seen();
     let failed = pull_many(&registry(std::slice::from_ref(&other.listen)), "compared", pulls).await;
     let theirs: u32 = transfers(&upstream.seen()).values().sum();

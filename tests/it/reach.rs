@@ -40,10 +40,9 @@ async fn single(store: &Garage) -> Cluster {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn the_store_is_reached_with_a_self_signed_certificate_or_through_a_proxy() {
-    let Some(store) = garage("the_store_is_reached_with_a_self_signed_certificate_or_through_a_proxy").await else {
-        return;
-    };
+    let store = garage().await;
     let (dir, address) = (tempfile::tempdir().unwrap(), store.s3.clone());
     let (file, pass) = (dir.path().join("store.crt"), move |asked| forward(address.clone(), asked));
     let (encrypted, proxy) = (Mock::self_signed(&file, pass.clone()).await.unwrap(), Mock::start(pass).await.unwrap());
@@ -109,8 +108,9 @@ fn after(seconds: u32) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn keys_come_from_a_process_or_a_web_identity() {
-    let Some(store) = garage("keys_come_from_a_process_or_a_web_identity").await else { return };
+    let store = garage().await;
     let (dir, id, secret, end) = (tempfile::tempdir().unwrap(), &store.access_key, &store.secret_key, after(3_600));
     let [keys, profile] = ["keys", "profile"].map(|name| dir.path().join(name).display().to_string());
     fs::write(
@@ -139,8 +139,9 @@ async fn keys_come_from_a_process_or_a_web_identity() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn no_redirect_outlives_its_keys() {
-    let Some(store) = garage("no_redirect_outlives_its_keys").await else { return };
+    let store = garage().await;
     let (life, id, secret) = (Arc::new(AtomicU32::new(30)), store.access_key.clone(), store.secret_key.clone());
     let next = life.clone();
     let agent = Mock::start(move |_| {
@@ -162,8 +163,9 @@ async fn no_redirect_outlives_its_keys() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn keys_that_the_store_calls_invalid_are_read_again() {
-    let Some(store) = garage("keys_that_the_store_calls_invalid_are_read_again").await else { return };
+    let store = garage().await;
     let (dir, mut cluster, address) = (tempfile::tempdir().unwrap(), single(&store).await, store.s3.clone());
     let (file, valid) = (dir.path().join("credentials"), Arc::new(Mutex::new("")));
     let wanted = valid.clone();

@@ -67,8 +67,9 @@ async fn one_disk_of_three_is_enough_to_recover_every_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn one_disk_of_three_is_enough_with_a_bucket() {
-    let Some(store) = garage("one_disk_of_three_is_enough_with_a_bucket").await else { return };
+    let store = garage().await;
     recover_from_one_disk(on_garage(&store).await.start().await.unwrap()).await;
 }
 
@@ -134,10 +135,7 @@ async fn an_old_majority_changes_nothing_after_another_node_was_recovered() {
     }
     for old in [1, 2] {
         cluster.nodes[old].start().unwrap();
-        wait_for("the old node to give the reason", LIMIT, || async {
-            cluster.nodes[old].log_text().contains(r#"Starting(\"the blob store now belongs to"#).then_some(())
-        })
-        .await;
+        cluster.nodes[old].wait_log(r#"Starting(\"the blob store now belongs to"#).await;
     }
     for old in [1, 2] {
         let status = wait_for("the old node to name the command", LIMIT, || async {

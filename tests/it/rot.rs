@@ -60,9 +60,10 @@ async fn rot(cluster: &Cluster) {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn of_a_store_that_gives_wrong_bytes_no_wrong_answer_is_complete() {
     const READS: u64 = 2000;
-    let Some(garage) = garage("of_a_store_that_gives_wrong_bytes_no_wrong_answer_is_complete").await else { return };
+    let garage = garage().await;
     let proxy = FaultyS3::start(&garage.s3, 1).await.unwrap();
     let Storage::S3 { bucket, access_key, secret_key, .. } = Storage::garage(&garage).await.unwrap() else {
         panic!("a bucket")
@@ -96,10 +97,7 @@ async fn of_a_store_that_gives_wrong_bytes_no_wrong_answer_is_complete() {
     proxy.set(Rates::none());
     let injected = proxy.counters().of_fault(Fault::WrongByte);
     // The proxy also damages the reads that verify an error; those do not reach a client.
-    let reported = wait_for("a line in the log for each broken read", LIMIT, || async {
-        Some(cluster.nodes[0].log_text().matches(REPORTED).count()).filter(|reported| *reported >= broken)
-    })
-    .await;
+    let reported = cluster.nodes[0].wait_log_count(REPORTED, broken).await.matches(REPORTED).count();
     println!("{READS} reads, {injected} with a wrong byte: {broken} broken off, {reported} reported");
     assert!(injected >= READS / 200, "{injected}");
     assert!(broken > 0);

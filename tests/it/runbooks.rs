@@ -3,12 +3,12 @@
 mod machines;
 pub mod page;
 
-use crate::faults::{Disks, can, fill};
+use crate::faults::{Disks, fill};
 use flotilla_tests::{
+    cluster::next_version,
     cluster::{Cluster, Node, Storage, operator},
-    garage,
     process::run,
-    skip, wait_for,
+    tool, wait_for,
 };
 use machines::Machines;
 use std::{path::PathBuf, process::Command, time::Duration};
@@ -82,10 +82,8 @@ async fn a_cluster_grows_from_one_node_to_five() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, mkfs.ext4"]
 async fn a_full_disk_gets_room_again() {
-    if !can("a_full_disk_gets_room_again", &["mkfs.ext4", "mount"]) {
-        return;
-    }
     let mut cluster = Cluster::builder().prepare().unwrap();
     let _disks = Disks::mount(&cluster, 400).await;
     for node in &mut cluster.nodes {
@@ -101,8 +99,9 @@ async fn a_full_disk_gets_room_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_full_bucket_gets_room_again() {
-    let Some(garage) = crate::garage("a_full_bucket_gets_room_again").await else { return };
+    let garage = crate::garage().await;
     let storage = Storage::garage(&garage).await.unwrap();
     let Storage::S3 { bucket, .. } = storage.clone() else { unreachable!("Garage is an S3 store") };
     let mut machines = Machines::new(Cluster::builder().storage(storage).start().await.unwrap()).await;
@@ -113,7 +112,7 @@ async fn a_full_bucket_gets_room_again() {
     garage.cli(&["bucket", "set-quotas", &bucket, "--max-size", "1"]).await.unwrap();
     let refused = client.push_image("team/app", "v3", "v3").await.expect_err("the bucket is full").to_string();
     assert!(refused.contains("the storage of the registry is full"), "{refused}");
-    let program = garage::program().unwrap();
+    let program = tool("garage");
     machines.stands_for("garage bucket", &format!("{} -c {} bucket", program.display(), garage.config.display()));
     machines.stands_for(" registry ", &format!(" {bucket} "));
     machines.follow("full-bucket").await;
@@ -133,10 +132,7 @@ async fn a_lost_quorum_is_recovered_from_one_disk() {
 
 #[tokio::test]
 async fn a_cluster_is_upgraded() {
-    let next = std::env::var_os("FLOTILLA_NEXT_BIN").map(PathBuf::from).filter(|program| program.is_file());
-    let Some(next) = next else {
-        return skip("a_cluster_is_upgraded", "there is no next version (FLOTILLA_NEXT_BIN)");
-    };
+    let next = next_version();
     let mut machines = three().await;
     machines.next = next;
     machines.follow("upgrade").await;

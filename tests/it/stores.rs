@@ -5,11 +5,10 @@ use flotilla_tests::{
     bucket::Store,
     cluster::{Cluster, Node, Storage},
     http::{Client, Noise, digest_of, full, manifest, path_of},
-    is_root, missing,
     mock::{Asked, Mock, Reply, forward, reply},
     ports,
     process::{Process, run},
-    skip, wait_for,
+    wait_for,
 };
 use http::Method;
 use std::{
@@ -27,11 +26,13 @@ const SHORT: &str =
     "gc: {unsafedelays: true, grace: 20s, promise: 15s, deletedelay: 1s, sweepdelay: 20s, breaker: 'off'}\n";
 
 #[tokio::test]
+#[ignore = "needs minio"]
 async fn real_stores_serve_a_cluster_without_versioning() {
     on_real_stores("plain").await;
 }
 
 #[tokio::test]
+#[ignore = "needs minio"]
 async fn real_stores_serve_a_cluster_with_versioning() {
     on_real_stores("versioned").await;
 }
@@ -39,11 +40,6 @@ async fn real_stores_serve_a_cluster_with_versioning() {
 async fn on_real_stores(bucket: &str) {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/lib/store.sh");
     for kind in std::env::var("FLOTILLA_STORES").as_deref().unwrap_or("minio").split_whitespace() {
-        if !std::env::var_os(format!("FLOTILLA_{}", kind.to_uppercase())).is_some_and(|file| Path::new(&file).is_file())
-        {
-            skip(&format!("real_stores: {kind}"), "it is not installed");
-            continue;
-        }
         let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 8].map(|()| ports::free().to_string()));
         let mut serve = Command::new("sh");
         serve.args([script, "serve", kind]).arg(dir.path()).args(&ports);
@@ -84,8 +80,7 @@ async fn push_pull_and_collect(storage: Storage) {
     let bytes = Client::new(location.split('/').nth(2)).get(&path_of(location)).await.unwrap().body;
     assert_eq!(digest_of(&bytes), digest);
     cluster.nodes[1].ask(&["verify", "--hash"]).await;
-    let is_healthy = async || cluster.nodes[1].operate(&["status", "--check"], LIMIT).await.unwrap().status.success();
-    wait_for("a status without problems", LIMIT, || async { is_healthy().await.then_some(()) }).await;
+    cluster.nodes[1].wait_healthy().await;
 }
 
 async fn restore_a_long_archive(storage: Storage) {
@@ -120,10 +115,8 @@ impl Drop for Mount {
 }
 
 #[tokio::test]
+#[ignore = "needs root, bindfs, fuse"]
 async fn nodes_share_a_directory_whose_mounts_remember_missing_files() {
-    if !is_root() || !missing(&["bindfs"]).is_empty() || std::fs::File::open("/dev/fuse").is_err() {
-        return skip("nodes_share_a_directory_whose_mounts_remember_missing_files", "it needs root, FUSE and bindfs");
-    }
     let (dir, mut mounts) = (tempfile::tempdir().unwrap(), Vec::new());
     let shared = dir.path().join("shared");
     std::fs::create_dir_all(shared.join("mounted")).unwrap();
@@ -184,21 +177,23 @@ fn error(status: u16, code: &str) -> Reply {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn messages_name_the_missing_permission_and_the_right_region() {
-    let Some(store) = garage("messages_name_the_missing_permission_and_the_right_region").await else { return };
+    let store = garage().await;
     for (status, code, advice) in
         [(301, "PermanentRedirect", "is in eu-north-1"), (403, "AccessDenied", "s3:ListBucket")]
     {
         let (storage, _front) = behind(&store, move |_| Some(error(status, code))).await;
         let mut cluster = Cluster::builder().nodes(1).storage(storage).prepare().unwrap();
         cluster.nodes[0].start().unwrap();
-        wait_for(advice, LIMIT, || async { cluster.nodes[0].log_text().contains(advice).then_some(()) }).await;
+        cluster.nodes[0].wait_log(advice).await;
     }
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_trial_write_finds_a_refusal_before_any_client() {
-    let Some(store) = garage("a_trial_write_finds_a_refusal_before_any_client").await else { return };
+    let store = garage().await;
     let refuses = Arc::new(AtomicBool::new(true));
     let is_on = refuses.clone();
     let rule = move |asked: &Asked| {
@@ -218,8 +213,9 @@ async fn a_trial_write_finds_a_refusal_before_any_client() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_drill_does_not_take_an_error_of_the_store_for_damage() {
-    let Some(store) = garage("a_drill_does_not_take_an_error_of_the_store_for_damage").await else { return };
+    let store = garage().await;
     let fails = Arc::new(AtomicBool::new(false));
     let is_on = fails.clone();
     let rule = move |asked: &Asked| {
@@ -237,8 +233,9 @@ async fn a_drill_does_not_take_an_error_of_the_store_for_damage() {
 
 /// Prints the figure in docs/storage.md. `FLOTILLA_IDLE_SECONDS` is the length of the measurement.
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn idle_nodes_send_few_requests() {
-    let Some(store) = garage("idle_nodes_send_few_requests").await else { return };
+    let store = garage().await;
     let (storage, front) = behind(&store, |_| None).await;
     let cluster = Cluster::builder().storage(storage).start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
@@ -258,8 +255,9 @@ async fn idle_nodes_send_few_requests() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn followers_answer_for_a_leader_that_cannot_write() {
-    let Some(store) = garage("followers_answer_for_a_leader_that_cannot_write").await else { return };
+    let store = garage().await;
     let (storage, is_cut) =
         (Storage::garage(&store).await.unwrap(), [(); 3].map(|()| Arc::new(AtomicBool::new(false))));
     let (mut cluster, mut fronts) = (Cluster::builder().storage(storage).prepare().unwrap(), Vec::new());

@@ -130,7 +130,7 @@ async fn a_certificate_is_replaced_under_pulls_and_no_request_fails() {
     let first = authority.renew(dir.path()).unwrap();
     let file = |name: &str| dir.path().join(name).display().to_string();
     let section = format!("  tls:\n    certificate: {}\n    key: {}\n", file("tls.crt"), file("tls.key"));
-    let mut cluster = Cluster::builder().nodes(1).http_section(&section).start().await.unwrap();
+    let cluster = Cluster::builder().nodes(1).http_section(&section).start().await.unwrap();
     let client = Client::new(&cluster.nodes[0].http, &authority).unwrap();
     assert_eq!(client.served().await.unwrap(), first);
 
@@ -174,7 +174,7 @@ async fn a_certificate_is_replaced_under_pulls_and_no_request_fails() {
     println!("{total} pulls by {} clients under {REPLACEMENTS} certificates", CLIENTS * 2);
     // The connection of the push must have survived all replacements too.
     send(&mut sender, Method::GET, "/v2/", empty(), 200).await.unwrap();
-    let log = cluster.nodes[0].process().log_text();
+    let log = cluster.nodes[0].wait_log_count("serving the changed certificate", REPLACEMENTS).await;
     assert_eq!(log.matches("serving the changed certificate").count(), REPLACEMENTS, "{log}");
     assert!(!log.contains("failed to reload the TLS files"), "{log}");
 }

@@ -7,9 +7,7 @@ use flotilla_tests::{
     haproxy::Haproxy,
     http::{Client, Response, digest_of, empty, full},
     images::Layout,
-    missing,
     process::{output, run},
-    skip,
 };
 use http::Method;
 use std::{path::Path, process::Command, time::Duration};
@@ -154,15 +152,11 @@ async fn what_is_no_token_of_the_cluster_is_refused_with_a_challenge() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, haproxy, skopeo"]
 async fn clients_log_in_and_push_and_pull_through_a_balancer() {
-    let test = "clients_log_in_and_push_and_pull_through_a_balancer";
-    let lacking = missing(&["skopeo", "haproxy"]);
-    if !lacking.is_empty() {
-        return skip(test, &format!("{lacking:?} are not installed"));
-    }
     let dir = TempDir::new().unwrap();
     let cluster = cluster(dir.path()).await;
-    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap().expect("haproxy is installed");
+    let balancer = Haproxy::start(&cluster.addresses()).await.unwrap();
     let layout = Layout::image(&dir.path().join("image"), 7, &[100_000, 200_000, 300_000]).unwrap();
     let copy = |credentials: &[&str], from: &str, to: &str| {
         let mut command = Command::new("skopeo");
@@ -186,7 +180,7 @@ async fn clients_log_in_and_push_and_pull_through_a_balancer() {
     let refused = output(&mut copy(&[], &team, &back("refused")), LIMIT).await.unwrap();
     assert!(!refused.status.success(), "nobody pulls what is not public");
 
-    let Some(engine) = Dockerd::start(&format!("{test}: docker")).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     for (number, (cli, version)) in clis().iter().enumerate() {
         println!("{version}");
         let image = |repository: &str| format!("{}/{repository}:v1", balancer.listen);

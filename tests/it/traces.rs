@@ -114,7 +114,6 @@ async fn a_collector_that_refuses_is_reported() {
     cluster.nodes[0].environment.push(("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT".to_owned(), url));
     cluster.restart(0).await.unwrap();
     cluster.client().get("/v2/").await.unwrap();
-    wait_for("the warning", LIMIT, || async { cluster.nodes[0].log_text().contains("spans are lost").then_some(()) })
-        .await;
+    cluster.nodes[0].wait_log("spans are lost").await;
     assert_eq!(collector.seen()[0].uri().path(), "/v1/traces");
 }

@@ -17,8 +17,9 @@ fn marker_reads_max(began: Instant) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_large_push_is_one_multipart_upload_without_copy_or_read_back() {
-    let Some(store) = garage("a_large_push_is_one_multipart_upload_without_copy_or_read_back").await else { return };
+    let store = garage().await;
     let cluster = on_garage(&store).await.sections(NO_ARCHIVE).start().await.unwrap();
     let mib = layer_mib();
     let noise = Noise::new(5, mib << 20);
@@ -36,8 +37,9 @@ async fn a_large_push_is_one_multipart_upload_without_copy_or_read_back() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_small_blob_is_one_put() {
-    let Some(store) = garage("a_small_blob_is_one_put").await else { return };
+    let store = garage().await;
     let cluster = on_garage(&store).await.sections(NO_ARCHIVE).start().await.unwrap();
     let (began, before) = (Instant::now(), store.requests().await.unwrap());
     let bytes = vec![7; 100_000];

@@ -30,14 +30,14 @@ pub struct Azurite {
 }
 
 impl Azurite {
-    /// Starts it with an empty container; `None` if it is not installed (`FLOTILLA_AZURITE`).
+    /// Starts it with an empty container. `FLOTILLA_AZURITE` names its folder.
     ///
     /// # Panics
     /// If it does not start.
-    pub fn start() -> Option<Self> {
-        let main =
-            PathBuf::from(std::env::var_os("FLOTILLA_AZURITE")?).join("node_modules/azurite/dist/src/blob/main.js");
-        let (main, dir) = (main.is_file().then_some(main)?, tempfile::tempdir().expect("a folder"));
+    pub fn start() -> Self {
+        let home = std::env::var_os("FLOTILLA_AZURITE").expect("`tests/run.sh real` sets FLOTILLA_AZURITE");
+        let main = PathBuf::from(home).join("node_modules/azurite/dist/src/blob/main.js");
+        let dir = tempfile::tempdir().expect("a folder");
         let mut node = Command::new("node");
         node.arg(main).args(["--blobHost", "127.0.0.1", "--blobPort", "0", "--inMemoryPersistence"]);
         node.args(["--disableTelemetry", "--skipApiVersionCheck", "--silent"]).current_dir(dir.path());
@@ -47,7 +47,7 @@ impl Azurite {
         let address = lines.find_map(|line| Some(line.split_once("listens on http://")?.1.to_owned()));
         azurite.address = address.expect("Azurite starts");
         azurite.call("PUT", "?restype=container&", b"");
-        Some(azurite)
+        azurite
     }
 
     /// The settings of `storage.azure` for this container, if the service is at `address`.

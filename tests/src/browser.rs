@@ -3,9 +3,9 @@
 
 use crate::{
     http::{Client, full},
-    missing, ports,
+    ports,
     process::Process,
-    skip, wait_for,
+    wait_for,
 };
 use anyhow::Result;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -43,13 +43,8 @@ pub struct Browser {
 }
 
 impl Browser {
-    /// Starts it. Reports `test` as skipped and returns `None` if it, or one of the proxies of its tests, is not installed.
-    pub async fn start(test: &str, habit: Habit) -> Result<Option<Self>> {
-        let lacking = missing(&["chromium", "chromedriver", "nginx", "haproxy"]);
-        if !lacking.is_empty() {
-            skip(test, &format!("it needs {lacking:?}"));
-            return Ok(None);
-        }
+    /// Starts it.
+    pub async fn start(habit: Habit) -> Result<Self> {
         let (dir, port) = (TempDir::new()?, ports::free());
         let mut command = Command::new("chromedriver");
         command.arg(format!("--port={port}")).env("HOME", dir.path()).env("TMPDIR", dir.path()).process_group(0);
@@ -69,7 +64,7 @@ impl Browser {
         let mut browser = Self { habit, client, session: "/session".to_owned(), driver, _dir: dir };
         let session = browser.try_send("", json!({"capabilities": {"alwaysMatch": wanted}})).await?;
         browser.session = format!("/session/{}/", session["sessionId"].as_str().unwrap_or_default());
-        Ok(Some(browser))
+        Ok(browser)
     }
 
     async fn try_send(&self, command: &str, body: Value) -> Result<Value> {

@@ -1,5 +1,9 @@
 //! A cluster of `flotilla serve` processes on loopback ports.
 
+mod observe;
+
+pub use crate::programs::{next_version, operator, server};
+
 use crate::{
     garage::Garage,
     http::Client,
@@ -20,20 +24,6 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// Variable for servers whose status must have no problem. The disk of a test machine may be fuller than that of a healthy node.
 pub const FULLER_DISK: (&str, &str) = ("REGISTRY_HEALTH_DISKFREE", "1");
-
-/// The server binary: `FLOTILLA_BIN`, else the release build of this workspace.
-pub fn server() -> PathBuf {
-    std::env::var_os("FLOTILLA_BIN").map(PathBuf::from).unwrap_or_else(|| {
-        let target = std::env::var_os("CARGO_TARGET_DIR").map(PathBuf::from);
-        let target = target.unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../target"));
-        target.join("release/flotilla")
-    })
-}
-
-/// The `flotillactl` binary, in the same folder as the server binary.
-pub fn operator() -> PathBuf {
-    server().with_file_name("flotillactl")
-}
 
 /// Runs `flotillactl` on the node of a data directory; returns its output with any exit code.
 pub async fn operate(data: &Path, arguments: &[&str], limit: Duration) -> Result<Output> {

@@ -1,9 +1,8 @@
 //! A separate containerd instance: Debian's daemon with its own folders and sockets, controlled by `ctr`.
 
 use crate::{
-    is_root, missing,
     process::{Process, run},
-    skip, wait_for,
+    wait_for,
 };
 use anyhow::Result;
 use std::{path::Path, process::Command, time::Duration};
@@ -19,13 +18,8 @@ pub struct Containerd {
 }
 
 impl Containerd {
-    /// Starts a daemon. If this machine cannot run it, reports the reason and returns `None`.
-    pub async fn start(test: &str) -> Result<Option<Self>> {
-        let lacking = missing(&["containerd", "ctr"]);
-        if !lacking.is_empty() || !is_root() {
-            skip(test, &format!("it needs root and {lacking:?}"));
-            return Ok(None);
-        }
+    /// Starts a daemon.
+    pub async fn start() -> Result<Self> {
         let dir = TempDir::new()?;
         let config = dir.path().join("config.toml");
         std::fs::write(&config, configuration(dir.path()))?;
@@ -33,7 +27,7 @@ impl Containerd {
         let process = Process::start("containerd", command.arg("-c").arg(&config), &dir.path().join("log"))?;
         let daemon = Self { process, dir };
         wait_for("containerd", LIMIT, || async { daemon.ctr(&["version"]).await.ok() }).await;
-        Ok(Some(daemon))
+        Ok(daemon)
     }
 
     /// Runs `ctr` with these arguments and returns its standard output.

@@ -4,11 +4,10 @@
 
 use crate::{
     authority::Authority,
-    missing,
-    netns::{self, Network},
+    netns::Network,
     ports,
     process::{Process, run},
-    skip, wait_for,
+    wait_for,
 };
 use anyhow::Result;
 use std::{
@@ -111,12 +110,7 @@ fn groups() -> Vec<(String, Vec<String>)> {
 
 impl Directory {
     /// Starts OpenLDAP. It has `memberOf` without nested groups, and accepts an empty password for any user.
-    pub async fn open_ldap(test: &str) -> Result<Option<Self>> {
-        let lacking = missing(&["slapd", "slapadd", "ldapmodify"]);
-        if !lacking.is_empty() {
-            skip(test, &format!("it needs {lacking:?}"));
-            return Ok(None);
-        }
+    pub async fn open_ldap() -> Result<Self> {
         let (dir, authority) = (TempDir::new()?, Authority::new()?);
         let schemas =
             ["core", "cosine", "inetorgperson"].map(|name| format!("include /etc/ldap/schema/{name}.schema\n"));
@@ -137,7 +131,7 @@ impl Directory {
         run(tool("slapadd").args(["-q", "-f", "slapd.conf", "-l", "all.ldif"]).current_dir(&dir), LIMIT).await?;
         let (plain, secure) = (ports::address(), ports::address());
         let process = slapd(&dir, &plain, &secure).await?;
-        Ok(Some(Self { plain, secure, authority, process, dir, network: None }))
+        Ok(Self { plain, secure, authority, process, dir, network: None })
     }
 
     /// Starts OpenLDAP again after its process was killed.
@@ -170,22 +164,15 @@ impl Directory {
         }
     }
 
-    /// Starts Samba on a host of its own, because its ports are fixed. It only runs with `FLOTILLA_SAMBA`.
-    pub async fn active_directory(test: &str) -> Result<Option<Self>> {
-        let is_wanted = std::env::var_os("FLOTILLA_SAMBA").is_some() && missing(&["samba", "samba-tool"]).is_empty();
-        if let Some(why) =
-            netns::obstacle().or((!is_wanted).then(|| "it needs Samba, and runs only in `deep`".to_owned()))
-        {
-            skip(test, &why);
-            return Ok(None);
-        }
+    /// Starts Samba on a host of its own, because its ports are fixed.
+    pub async fn active_directory() -> Result<Self> {
         let (dir, network) = (TempDir::new()?, Network::new(1)?);
         let (host, runner, home) = (network.address(0), network.runner(0), dir.path().display());
         let authority = Authority::for_host(&host)?;
         fs::set_permissions(authority.file("tls.key"), fs::Permissions::from_mode(0o600))?;
         let on_host = |program: &str| {
             let mut command = Command::new(&runner[0]);
-            command.args(&runner[1..]).arg(crate::program(program).unwrap_or_default());
+            command.args(&runner[1..]).arg(crate::program(program));
             command
         };
         let options = [
@@ -232,12 +219,12 @@ impl Directory {
         let process = Process::start("samba", &mut command, &dir.path().join("out"))?;
         let (plain, secure) = (format!("{host}:389"), format!("{host}:636"));
         wait_for("samba", LIMIT, || async { TcpStream::connect(&secure).await.ok() }).await;
-        Ok(Some(Self { plain, secure, authority, process, dir, network: Some(network) }))
+        Ok(Self { plain, secure, authority, process, dir, network: Some(network) })
     }
 }
 
 fn tool(name: &str) -> Command {
-    Command::new(crate::program(name).unwrap_or_default())
+    Command::new(crate::program(name))
 }
 
 async fn slapd(dir: &TempDir, plain: &str, secure: &str) -> Result<Process> {

@@ -1,9 +1,8 @@
 //! A separate docker engine: Debian's dockerd with its own folders and socket, controlled by every docker CLI in `PATH`.
 
 use crate::{
-    is_root,
     process::{Process, run},
-    program, skip, wait_for,
+    program, wait_for,
 };
 use anyhow::{Context, Result};
 use std::{
@@ -40,34 +39,26 @@ pub fn clis() -> Vec<(PathBuf, String)> {
 }
 
 impl Dockerd {
-    /// Starts an engine. If this machine cannot run it, reports the reason and returns `None`.
-    pub async fn start(test: &str) -> Result<Option<Self>> {
-        Self::start_with(test, &[]).await
+    /// Starts an engine.
+    pub async fn start() -> Result<Self> {
+        Self::start_with(&[]).await
     }
 
     /// Starts an engine with further arguments.
-    pub async fn start_with(test: &str, arguments: &[&str]) -> Result<Option<Self>> {
-        Self::start_in(test, &[], arguments).await
+    pub async fn start_with(arguments: &[&str]) -> Result<Self> {
+        Self::start_in(&[], arguments).await
     }
 
     /// Starts an engine with further arguments. `runner` are words before its command, which run it in a network namespace.
-    pub async fn start_in(test: &str, runner: &[String], arguments: &[&str]) -> Result<Option<Self>> {
-        let Some(dockerd) = program("dockerd") else {
-            skip(test, "dockerd is not installed");
-            return Ok(None);
-        };
-        if !is_root() {
-            skip(test, "dockerd needs root");
-            return Ok(None);
-        }
+    pub async fn start_in(runner: &[String], arguments: &[&str]) -> Result<Self> {
+        let dockerd = program("dockerd");
         for driver in ["overlay2", "vfs"] {
             match Self::start_driver(runner, &dockerd, driver, arguments).await {
-                Ok(engine) => return Ok(Some(engine)),
+                Ok(engine) => return Ok(engine),
                 Err(error) => eprintln!("dockerd with {driver}: {error:#}"),
             }
         }
-        skip(test, "dockerd does not start on this machine");
-        Ok(None)
+        anyhow::bail!("dockerd does not start on this machine")
     }
 
     async fn start_driver(runner: &[String], dockerd: &Path, driver: &str, arguments: &[&str]) -> Result<Self> {

@@ -4,20 +4,23 @@ use crate::cluster::Node;
 use std::path::PathBuf;
 
 /// The library: `FLOTILLA_FAKETIME`, else from its place in Debian.
-pub fn library() -> Option<PathBuf> {
+///
+/// # Panics
+/// If it is not installed.
+pub fn library() -> PathBuf {
     let named = std::env::var_os("FLOTILLA_FAKETIME").map(PathBuf::from);
     let libraries = std::fs::read_dir("/usr/lib").into_iter().flatten().flatten();
     let found = libraries.map(|entry| entry.path().join("faketime/libfaketime.so.1"));
-    named.into_iter().chain(found).find(|file| file.is_file())
+    named.into_iter().chain(found).find(|file| file.is_file()).expect("libfaketime is installed")
 }
 
 /// The wall clock of one node.
 pub struct Clock(PathBuf);
 
 impl Clock {
-    /// Gives a clock of its own to a node that was not started yet; `None` if libfaketime is not installed.
-    pub fn of(node: &mut Node) -> Option<Self> {
-        let library = library()?;
+    /// Gives a clock of its own to a node that was not started yet.
+    pub fn of(node: &mut Node) -> Self {
+        let library = library();
         let clock = Self(node.data.with_extension("clock"));
         clock.set("+0");
         let variables = [
@@ -28,7 +31,7 @@ impl Clock {
             ("DONT_FAKE_MONOTONIC", "1".to_owned()),
         ];
         node.environment.extend(variables.map(|(name, value)| (name.to_owned(), value)));
-        Some(clock)
+        clock
     }
 
     /// Sets the difference to the real time, for example `+1d`, `-1h` or `+0`.

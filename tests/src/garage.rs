@@ -70,26 +70,15 @@ impl Requests {
     }
 }
 
-/// The Garage binary, from `FLOTILLA_GARAGE`.
-pub fn program() -> Option<PathBuf> {
-    std::env::var_os("FLOTILLA_GARAGE").map(PathBuf::from).filter(|file| file.is_file())
-}
-
 impl Garage {
-    /// Starts Garage; `None` if it is not installed.
-    pub async fn start() -> Result<Option<Self>> {
+    /// Starts Garage.
+    pub async fn start() -> Result<Self> {
         Self::start_at("warn").await
     }
 
     /// Like [`Garage::start`], with a level of its log. At `info`, it has a line for each request.
-    pub async fn start_at(level: &str) -> Result<Option<Self>> {
-        match program() {
-            Some(program) => Self::start_program(program, level).await.map(Some),
-            None => Ok(None),
-        }
-    }
-
-    async fn start_program(program: PathBuf, level: &str) -> Result<Self> {
+    pub async fn start_at(level: &str) -> Result<Self> {
+        let program = crate::tool("garage");
         let dir = TempDir::new()?;
         let (s3, rpc, admin) = (ports::address(), ports::address(), ports::address());
         let config = dir.path().join("garage.toml");

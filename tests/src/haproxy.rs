@@ -16,39 +16,38 @@ pub struct Haproxy {
 }
 
 impl Haproxy {
-    /// Starts it in front of `nodes` (`host:port`); `None` if HAProxy is not installed.
-    pub async fn start<S: AsRef<str>>(nodes: &[S]) -> Result<Option<Self>> {
+    /// Starts it in front of `nodes` (`host:port`).
+    pub async fn start<S: AsRef<str>>(nodes: &[S]) -> Result<Self> {
         Self::start_with(nodes, HTTP).await
     }
 
     /// Starts it in TCP mode, for nodes that terminate TLS themselves.
-    pub async fn start_tcp<S: AsRef<str>>(nodes: &[S]) -> Result<Option<Self>> {
+    pub async fn start_tcp<S: AsRef<str>>(nodes: &[S]) -> Result<Self> {
         Self::start_with(nodes, TCP).await
     }
 
     /// Starts it with `deploy/haproxy.cfg`. Only the addresses are replaced.
-    pub async fn start_shipped(nodes: &[Node]) -> Result<Option<Self>> {
+    pub async fn start_shipped(nodes: &[Node]) -> Result<Self> {
         let listen = ports::address();
         let configuration = shipped(&listen, nodes)?;
         Self::run(listen, &configuration).await
     }
 
-    async fn start_with<S: AsRef<str>>(nodes: &[S], mode: Mode) -> Result<Option<Self>> {
+    async fn start_with<S: AsRef<str>>(nodes: &[S], mode: Mode) -> Result<Self> {
         let listen = ports::address();
         let configuration = configuration(&listen, nodes, mode)?;
         Self::run(listen, &configuration).await
     }
 
-    async fn run(listen: String, configuration: &str) -> Result<Option<Self>> {
-        let Some(haproxy) = program("haproxy") else { return Ok(None) };
+    async fn run(listen: String, configuration: &str) -> Result<Self> {
         let dir = TempDir::new()?;
         let config = dir.path().join("haproxy.cfg");
         std::fs::write(&config, configuration)?;
-        let mut command = Command::new(haproxy);
+        let mut command = Command::new(program("haproxy"));
         command.arg("-db").arg("-f").arg(&config);
         let process = Process::start("haproxy", &mut command, &dir.path().join("haproxy.log")).context("haproxy")?;
         wait_for("haproxy", Duration::from_secs(10), || async { TcpStream::connect(&listen).await.ok() }).await;
-        Ok(Some(Self { listen, _process: process, _dir: dir }))
+        Ok(Self { listen, _process: process, _dir: dir })
     }
 }
 

@@ -1,6 +1,7 @@
 //! A small HTTP client (HTTP/1.1, or HTTP/2 on request) that sends exactly what a test specifies: one connection per request, no
 //! retries, no redirects.
 
+use crate::wait::{excerpt, saw};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode, header};
@@ -88,7 +89,9 @@ impl Client {
         let exchange = exchange(base, request.body(body)?);
         let result = tokio::time::timeout(self.limit, exchange).await;
         let result = result.with_context(|| format!("took longer than {:?}", self.limit)).and_then(|inner| inner);
-        let response = result.with_context(|| format!("{method} {base}{path}"))?;
+        let result = result.with_context(|| format!("{method} {base}{path}"));
+        let response = result.inspect_err(|error| saw(format_args!("{error:#}")))?;
+        saw(format_args!("{method} {base}{path}: {}\n{}", response.status, excerpt(&response.body)));
         crate::openapi::check(&method, path, response.status, &response.body);
         Ok(response)
     }

@@ -3,7 +3,6 @@
 use crate::{
     cache_dir,
     http::{Noise, OCI_MANIFEST, digest_of},
-    is_root, missing,
     process::run,
 };
 use anyhow::{Context, Result};
@@ -211,16 +210,11 @@ fn tar_header(name: &str, size: u64) -> [u8; 512] {
     header
 }
 
-/// A tar of a Debian root file system (over 100 MB), created once by debootstrap and cached; `Err` with the reason if there is
-/// none.
-pub async fn debian_rootfs() -> Result<std::result::Result<PathBuf, String>> {
+/// A tar of a Debian root file system (over 100 MB), created once by debootstrap and cached.
+pub async fn debian_rootfs() -> Result<PathBuf> {
     let tar = cache_dir().join("debian-rootfs.tar");
     if tar.is_file() {
-        return Ok(Ok(tar));
-    }
-    let lacking = missing(&["debootstrap", "tar"]);
-    if !lacking.is_empty() || !is_root() {
-        return Ok(Err(format!("a Debian root file system needs root and {lacking:?}")));
+        return Ok(tar);
     }
     let dir = tempfile::TempDir::new()?;
     let root = dir.path().join("root");
@@ -229,14 +223,12 @@ pub async fn debian_rootfs() -> Result<std::result::Result<PathBuf, String>> {
     if let Some(mirror) = debian_mirror() {
         command.arg(mirror);
     }
-    if let Err(error) = run(&mut command, LIMIT).await {
-        return Ok(Err(format!("debootstrap: {error:#}").lines().take(3).collect::<Vec<_>>().join(" ")));
-    }
+    run(&mut command, LIMIT).await?;
     let part = cache_dir().join(format!("debian-rootfs.{}", std::process::id()));
     // Keep the package archives: with them the layer exceeds 100 MB, however small the release is.
     run(Command::new("tar").arg("-C").arg(&root).args(["--numeric-owner", "-cf"]).arg(&part).arg("."), LIMIT).await?;
     std::fs::rename(&part, &tar).context("keep the root file system")?;
-    Ok(Ok(tar))
+    Ok(tar)
 }
 
 /// The Debian mirror configured for apt on this machine.

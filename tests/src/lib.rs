@@ -1,7 +1,7 @@
 //! Foundation of the integration tests: real processes of the release build, real stores, load balancers and docker engines.
 //!
-//! Everything started here is stopped when its value is dropped. A test that lacks a program or a permission calls [`skip`];
-//! `tests/run.sh` lists the skipped tests at the end.
+//! Everything started here is stopped when its value is dropped. A test that needs root or a foreign program says so with
+//! `#[ignore = "needs root, docker"]`, and fails without them. `tests/run.sh real` runs these tests.
 
 pub mod authority;
 pub mod azurite;
@@ -35,6 +35,7 @@ pub mod openid;
 pub mod ports;
 pub mod preload;
 pub mod process;
+pub mod programs;
 pub mod receiver;
 pub mod relay;
 pub mod replay;
@@ -45,49 +46,17 @@ mod spec_coverage;
 pub mod token_server;
 pub mod trivy;
 pub mod upstream;
+pub mod wait;
 pub mod wire;
 
-use std::{
-    future::Future,
-    io::Write,
-    path::PathBuf,
-    time::{Duration, Instant},
-};
+pub use programs::{program, tool};
+pub use wait::{in_time, is_timed, wait_for};
 
-/// Reports that a test (or a part of it) did not run, on standard output and in the file that `tests/run.sh` reads.
-pub fn skip(name: &str, why: &str) {
-    println!("SKIP {name}: {why}");
-    if let Some(path) = std::env::var_os("FLOTILLA_SKIP_FILE")
-        && let Ok(mut file) = std::fs::OpenOptions::new().append(true).create(true).open(path)
-    {
-        let _ = writeln!(file, "SKIP {name}: {why}");
-    }
-}
-
-/// Path of a program, searched in `PATH` and the folders of system programs.
-pub fn program(name: &str) -> Option<PathBuf> {
-    let path = std::env::var("PATH").unwrap_or_default();
-    path.split(':').chain(["/usr/sbin", "/sbin"]).map(|dir| PathBuf::from(dir).join(name)).find(|file| file.is_file())
-}
-
-/// The programs in `names` that are not installed.
-pub fn missing<'a>(names: &[&'a str]) -> Vec<&'a str> {
-    names.iter().copied().filter(|name| program(name).is_none()).collect()
-}
+use std::path::PathBuf;
 
 /// True if this process runs as root.
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
-}
-
-/// True if the test has the machine for itself, so that times mean something: `tests/run.sh timing` sets `FLOTILLA_TIMING`.
-pub fn is_timed() -> bool {
-    std::env::var_os("FLOTILLA_TIMING").is_some()
-}
-
-/// The time that a test allows for what must take at most `limit`. Beside other tests it allows five times as much.
-pub fn in_time(limit: Duration) -> Duration {
-    if is_timed() { limit } else { limit * 5 }
 }
 
 /// Size of large layers in MiB: `FLOTILLA_LAYER_MIB`, else 256.
@@ -102,22 +71,4 @@ pub fn cache_dir() -> PathBuf {
     });
     let _ = std::fs::create_dir_all(&dir);
     dir
-}
-
-/// Polls `condition` until it returns a value.
-///
-/// # Panics
-/// If `limit` passes first; the message names `what`.
-pub async fn wait_for<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> T
-where
-    F: Future<Output = Option<T>>,
-{
-    let start = Instant::now();
-    loop {
-        if let Some(value) = condition().await {
-            return value;
-        }
-        assert!(start.elapsed() < limit, "waited {limit:?} for {what}");
-        tokio::time::sleep(Duration::from_millis(25)).await;
-    }
 }

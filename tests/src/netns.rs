@@ -1,7 +1,6 @@
 //! Hosts with addresses of their own on this machine: network namespaces around a switch. This process can reach them too.
 //! Packets from one host to another can be lost.
 
-use crate::{is_root, missing};
 use anyhow::{Context, Result, ensure};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use std::{fs, os::fd::AsFd as _, path::Path, process::Command};
@@ -13,12 +12,6 @@ use tokio::{
 
 /// Folder with the names of all network namespaces.
 const NAMES: &str = "/run/netns";
-
-/// Reason for which there can be no such hosts on this machine, if there is one.
-pub fn obstacle() -> Option<String> {
-    let lacking = missing(&["ip", "iptables", "nsenter"]);
-    (!is_root() || !lacking.is_empty()).then(|| format!("needs root and {lacking:?}"))
-}
 
 /// Some hosts, numbered from 0. They are removed when this value is dropped.
 pub struct Network {

@@ -1,7 +1,7 @@
 //! nginx as a proxy, or as the server of other web pages.
 
 use crate::{process::Process, program, wait_for};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
@@ -34,7 +34,7 @@ impl Nginx {
     pub async fn run(port: u16, configuration: &str) -> Result<Self> {
         let dir = TempDir::new()?;
         std::fs::write(dir.path().join("nginx.conf"), configuration.replace("http {", "http { access_log off;"))?;
-        let mut command = Command::new(program("nginx").context("nginx is not installed")?);
+        let mut command = Command::new(program("nginx"));
         command.arg("-p").arg(dir.path()).args([
             "-c",
             "nginx.conf",

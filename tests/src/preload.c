@@ -68,7 +68,15 @@ int statx(int dir, const char *path, int flags, unsigned mask, struct statx *fou
     return result;
 }
 
+// A listing of the folder HOLD_FOLDER waits while the file HOLD_WHILE exists.
+static void hold(const char *path) {
+    const char *folder = getenv("HOLD_FOLDER");
+    if (!folder || strncmp(path, folder, strlen(folder)) != 0) return;
+    while (access(getenv("HOLD_WHILE"), F_OK) == 0) usleep(10000);
+}
+
 DIR *opendir(const char *path) {
+    hold(path);
     if (is_missing(path, 0)) return NULL;
     DIR *result = REAL(opendir)(path);
     remember(path, result == NULL);

@@ -31,6 +31,12 @@ impl Preload {
         self.set(node, "NFS_ROOT", root);
     }
 
+    /// Makes a node that was not started yet wait before it lists `folder`, while the file `flag` exists.
+    pub fn hold_listing(&self, node: &mut Node, folder: &Path, flag: &Path) {
+        self.set(node, "HOLD_FOLDER", folder);
+        self.set(node, "HOLD_WHILE", flag);
+    }
+
     /// Kills a node that was not started yet before it syncs, creates, renames or removes something for the `step`th time while
     /// `folder` exists.
     pub fn kill_at(&self, node: &mut Node, folder: &Path, step: usize) {

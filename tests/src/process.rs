@@ -1,5 +1,6 @@
 //! A child process with its log, signals and memory usage. Killed when dropped.
 
+use crate::wait::{excerpt, saw};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -143,5 +144,8 @@ pub async fn output(command: &mut Command, limit: Duration) -> Result<Output> {
     child.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     let running = child.output();
     let result = tokio::time::timeout(limit, running).await;
-    result.with_context(|| format!("{shown} took longer than {limit:?}"))?.with_context(|| shown)
+    let result = result.with_context(|| format!("took longer than {limit:?}")).and_then(|ended| Ok(ended?));
+    let output = result.context(shown.clone()).inspect_err(|error| saw(format_args!("{error:#}")))?;
+    saw(format_args!("{shown}: {}\n{}{}", output.status, excerpt(&output.stdout), excerpt(&output.stderr)));
+    Ok(output)
 }

@@ -1,5 +1,6 @@
 //! A TCP relay on loopback that delays or drops what it carries, like a long or a broken line.
 
+use crate::wait::{PATIENCE, saw, wait_for};
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
@@ -47,14 +48,18 @@ struct Traffic {
     bytes: u64,
     /// Values of `bytes` at which a connection breaks, the next one last.
     breaks: Vec<u64>,
+    /// Value of `bytes` at which the line becomes silent.
+    hold: Option<u64>,
 }
 
 impl Relay {
     /// Starts a relay to `to`.
     pub async fn start(to: &str) -> Result<Self> {
         let (listen, to) = (crate::ports::address(), to.parse::<SocketAddr>()?);
-        let (listener, (line, state), mut task) =
-            (TcpListener::bind(&listen).await?, watch::channel(Line::FAST), JoinSet::new());
+        let listener = TcpListener::bind(&listen).await?;
+        let line = watch::Sender::new(Line::FAST);
+        let state = line.clone();
+        let mut task = JoinSet::new();
         let traffic = Arc::<Mutex<Traffic>>::default();
         let counted = traffic.clone();
         task.spawn(async move {
@@ -89,6 +94,21 @@ impl Relay {
         self.traffic.lock().breaks.len()
     }
 
+    /// Makes the line [`Line::Silent`] after `distance` further bytes, so that a transfer cannot end before the test has acted.
+    pub fn hold_after(&self, distance: u64) {
+        let mut traffic = self.traffic.lock();
+        traffic.hold = Some(traffic.bytes + distance);
+    }
+
+    /// Waits until the line is silent.
+    pub async fn wait_held(&self) {
+        wait_for("the relay to hold a transfer", PATIENCE, || async {
+            saw(format_args!("{} bytes", self.bytes()));
+            (*self.line.borrow() == Line::Silent).then_some(())
+        })
+        .await;
+    }
+
     /// Changes the line, also for open connections.
     pub fn set(&self, line: Line) {
         self.line.send_replace(line);
@@ -98,7 +118,7 @@ impl Relay {
 async fn carry(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    mut line: watch::Receiver<Line>,
+    line: watch::Sender<Line>,
     traffic: &Mutex<Traffic>,
 ) -> Result<()> {
     let (sender, mut pieces) = mpsc::channel(PIECES_MAX);
@@ -113,15 +133,18 @@ async fn carry(
     };
     let write = async move {
         while let Some((sent, piece)) = pieces.recv().await {
-            let now = *line.wait_for(|line| *line != Line::Silent).await?;
+            let now = *line.subscribe().wait_for(|line| *line != Line::Silent).await?;
             if let Line::Takes(delay) = now {
                 sleep_until(sent + delay).await;
             }
             ensure!(now != Line::Cut, "the line is cut");
             {
-                let Traffic { bytes, breaks } = &mut *traffic.lock();
+                let Traffic { bytes, breaks, hold } = &mut *traffic.lock();
                 *bytes += piece.len() as u64;
                 ensure!(breaks.pop_if(|at| at <= bytes).is_none(), "the line breaks");
+                if hold.take_if(|at| at <= bytes).is_some() {
+                    line.send_replace(Line::Silent);
+                }
             }
             to.write_all(&piece).await?;
         }

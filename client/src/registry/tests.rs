@@ -1,5 +1,7 @@
-//! Tests of the client with Debian's docker-registry. They are skipped if it is not installed. `upstream` tests what it does not do.
+//! Tests of the client with Debian's docker-registry.  `upstream` tests what it does not do.
 
+#[path = "../../../tests/src/ports.rs"]
+mod ports;
 mod upstream;
 
 use super::*;
@@ -8,7 +10,6 @@ use bytes::Bytes;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use std::{
     fs,
-    net::TcpListener,
     path::PathBuf,
     process::{Child, Command, Stdio},
     time::Duration,
@@ -21,27 +22,23 @@ struct Server {
 }
 
 impl Server {
-    /// Starts an empty registry. Prints a note and returns `None` if docker-registry is not installed.
-    async fn start(name: &str) -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").port();
+    /// Starts an empty registry.
+    async fn start(name: &str) -> Self {
+        let address = ports::address();
         let directory = std::env::temp_dir().join(format!("flotilla-client-{}-{name}", std::process::id()));
         fs::create_dir_all(&directory).expect("a directory");
         let config = directory.join("config.yml");
         let root = directory.join("data");
         let text = format!(
-            "version: 0.1\nlog: {{level: error}}\nhttp: {{addr: '127.0.0.1:{port}'}}\n\
+            "version: 0.1\nlog: {{level: error}}\nhttp: {{addr: '{address}'}}\n\
              storage: {{filesystem: {{rootdirectory: '{}'}}, delete: {{enabled: true}}}}\n",
             root.display()
         );
         fs::write(&config, text).expect("written");
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&config).stdout(Stdio::null()).stderr(Stdio::null());
-        let Ok(child) = command.spawn() else {
-            eprintln!("skipped: docker-registry is not installed");
-            fs::remove_dir_all(&directory).expect("removed");
-            return None;
-        };
-        let server = Self { child, directory, url: format!("http://127.0.0.1:{port}") };
+        let child = command.spawn().expect("docker-registry is installed");
+        let server = Self { child, directory, url: format!("http://{address}") };
         let patient = crate::retry::Policy {
             attempts: 200,
             pause: Duration::from_millis(20),
@@ -49,7 +46,7 @@ impl Server {
         };
         let registry = server.registry();
         patient.run(|| registry.ping()).await.expect("docker-registry answers");
-        Some(server)
+        server
     }
 
     fn registry(&self) -> Registry {
@@ -70,8 +67,9 @@ fn repository(name: &str) -> RepositoryName {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn blobs_go_and_come_back_in_every_style() {
-    let Some(server) = Server::start("blobs").await else { return };
+    let server = Server::start("blobs").await;
     let (registry, here) = (server.registry(), repository("a/b"));
     let bytes = |fill: u8| Bytes::from(vec![fill; 300_000]);
     let docker = digest_of(&bytes(1));
@@ -95,8 +93,9 @@ async fn blobs_go_and_come_back_in_every_style() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn an_upload_can_be_driven_step_by_step() {
-    let Some(server) = Server::start("upload").await else { return };
+    let server = Server::start("upload").await;
     let (registry, here) = (Registry::spread(&[&server.url, &server.url]).expect("addresses"), repository("steps"));
     let mut upload = registry.start_upload(&here).await.expect("begun");
     registry.patch_upload(&mut upload, Some("0-4"), Bytes::from_static(b"hello").into()).await.expect("first");
@@ -112,8 +111,9 @@ async fn an_upload_can_be_driven_step_by_step() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn manifests_tags_and_the_catalog() {
-    let Some(server) = Server::start("manifests").await else { return };
+    let server = Server::start("manifests").await;
     let (registry, here) = (server.registry(), repository("library/app"));
     let config = Bytes::from_static(b"{}");
     let digest = digest_of(&config);
@@ -138,8 +138,9 @@ async fn manifests_tags_and_the_catalog() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn raw_requests_return_any_status() {
-    let Some(server) = Server::start("raw").await else { return };
+    let server = Server::start("raw").await;
     let registry = server.registry();
     let answer = registry.raw(Method::GET, "/v2/NOT/valid", &[], ()).await.expect("answered");
     assert_eq!(answer.status, StatusCode::NOT_FOUND);
@@ -147,8 +148,8 @@ async fn raw_requests_return_any_status() {
 
 #[tokio::test]
 async fn a_refused_connection_is_an_error_of_its_own() {
-    let port = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").port();
-    let registry = Registry::new(&format!("http://127.0.0.1:{port}")).expect("an address");
+    let address = ports::address();
+    let registry = Registry::new(&format!("http://{address}")).expect("an address");
     assert_eq!(registry.ping().await.expect_err("refused").kind(), "connect");
 }
 

@@ -29,11 +29,12 @@ const SEEDS: u64 = 60;
 const SEARCH_MAX: u64 = 300;
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn no_acknowledged_change_is_lost_whatever_fails() {
     if process::is_simulation() {
         return cluster::simulate();
     }
-    let Some(simulator) = Simulator::find() else { return };
+    let simulator = Simulator::find();
     if let Some(seed) = number("FLOTILLA_SIM_SEED") {
         let run = simulator.run(seed, None);
         println!("{}", run.output);
@@ -49,8 +50,9 @@ fn no_acknowledged_change_is_lost_whatever_fails() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn a_seed_always_gives_the_same_run() {
-    let Some(simulator) = Simulator::find() else { return };
+    let simulator = Simulator::find();
     for seed in 1..=3 {
         let [first, second] = [(); 2].map(|()| simulator.run(seed, None).output);
         let difference = first.lines().zip(second.lines()).find(|(first, second)| first != second);
@@ -59,8 +61,9 @@ fn a_seed_always_gives_the_same_run() {
 }
 
 #[test]
+#[ignore = "needs libfaketime"]
 fn planted_bugs_are_found() {
-    let Some(simulator) = Simulator::find() else { return };
+    let simulator = Simulator::find();
     for bug in Bug::ALL {
         let found = simulator.run_all(1..=SEARCH_MAX, Some(bug), 1);
         let Some((seed, failure)) = found.first_key_value() else { panic!("{SEARCH_MAX} seeds do not find {bug:?}") };

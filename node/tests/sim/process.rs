@@ -19,7 +19,7 @@ const TEST: &str = "no_acknowledged_change_is_lost_whatever_fails";
 /// Name of the planted bug; empty without one.
 const VARIABLE: &str = "FLOTILLA_SIM_BUG";
 /// Command that runs one simulation again.
-pub const COMMAND: &str = "cargo test --release --workspace --test sim no_acknowledged -- --nocapture";
+pub const COMMAND: &str = "cargo test --release --workspace --test sim no_acknowledged -- --ignored --nocapture";
 
 /// True if this process runs a simulation.
 pub fn is_simulation() -> bool {
@@ -53,21 +53,18 @@ pub struct Simulator {
 }
 
 impl Simulator {
-    /// Finds `libfaketime`: `FLOTILLA_FAKETIME`, or its place in Debian. Without it, no simulation runs.
-    pub fn find() -> Option<Self> {
+    /// Finds `libfaketime`: `FLOTILLA_FAKETIME`, or its place in Debian.
+    pub fn find() -> Self {
         let debian = PathBuf::from(format!("/usr/lib/{}-linux-gnu", env::consts::ARCH));
         let installed = || debian.join("faketime/libfaketime.so.1");
         let faketime: PathBuf = env::var_os("FLOTILLA_FAKETIME").map_or_else(installed, PathBuf::from);
-        if !faketime.is_file() {
-            println!("SKIP simulation: libfaketime is not installed");
-            return None;
-        }
+        assert!(faketime.is_file(), "libfaketime is not installed");
         // `disk` simulates the syncs. Real ones only cost time, and this library skips them.
         let (mut libraries, no_sync) = (faketime.into_os_string(), debian.join("libeatmydata.so.1"));
         if no_sync.is_file() {
             libraries.extend([":".as_ref(), no_sync.as_os_str()]);
         }
-        Some(Self { libraries })
+        Self { libraries }
     }
 
     /// Runs one simulation.
@@ -81,7 +78,7 @@ impl Simulator {
         let output = Command::new("prlimit")
             .arg(cpu_seconds)
             .arg(env::current_exe().unwrap())
-            .args(["--exact", TEST, "--nocapture", "--test-threads=1"])
+            .args(["--exact", TEST, "--ignored", "--nocapture", "--test-threads=1"])
             .env(VARIABLE, bug.map(|bug| format!("{bug:?}")).unwrap_or_default())
             .env("TMPDIR", files.path())
             .env("LD_PRELOAD", &self.libraries)

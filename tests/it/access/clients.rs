@@ -3,7 +3,6 @@
 use super::*;
 use crate::{
     auth_docs::{Book, Place},
-    faults::can,
     garage,
     logins::tool::{Account, Program, Tool},
     on_garage,
@@ -18,8 +17,6 @@ use flotilla_tests::{
     images::Layout,
 };
 use std::cell::{Cell, RefCell};
-
-const TEST: &str = "clients_do_exactly_what_the_rules_say_and_no_secret_is_left";
 
 struct Stage {
     issuer: Issuer,
@@ -160,18 +157,17 @@ impl Stage {
 }
 
 #[tokio::test]
+#[ignore = "needs root, curl, docker, garage, haproxy, jq, podman, skopeo"]
 async fn clients_do_exactly_what_the_rules_say_and_no_secret_is_left() {
-    if !can(TEST, &["docker", "dockerd", "podman", "skopeo", "haproxy", "curl", "jq", "tar"]) {
-        return;
-    }
-    let Some((garage, engine)) = garage(TEST).await.zip(Dockerd::start(TEST).await.unwrap()) else { return };
+    let garage = garage().await;
+    let engine = Dockerd::start().await.unwrap();
     let (book, issuer, authority) =
         (Book::chapter(&["auth.md", "workloads.md"], "access"), Issuer::start().await, Authority::new().unwrap());
     let sources = ["github", "gitlab"].map(|name| issuer.adopt(book.yaml(name)["auth"]["workloads"][0].clone()));
     let sections = format!("auth: {}\naudit: {{enabled: true}}\n", json!({ "workloads": sources }));
     let cluster =
         on_garage(&garage).await.http_section(&authority.section()).sections(&sections).start().await.unwrap();
-    let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap().unwrap();
+    let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap();
     let (registry, _trusted) = (balancer.listen.clone(), authority.trusted_for(&balancer.listen).unwrap());
     let place = Place::new();
     place.set("DOCKER_HOST", engine.host());

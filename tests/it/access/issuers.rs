@@ -27,8 +27,7 @@ async fn keys_rotate_and_a_silent_issuer_locks_out_no_known_key() {
     assert_eq!([status(node, &third).await, status(node, &second).await], [503, 200]);
     let said = wait_for("the problem", LIMIT, || problem(node)).await;
     assert!(said.contains("the keys of ci in auth.workloads") && said.contains("503"), "{said}");
-    let metrics = Client::new([node.ops.clone()]).get("/metrics").await.unwrap().body;
-    assert!(String::from_utf8_lossy(&metrics).contains(r#"flotilla_workload_keys_failing{source="ci"} 1"#));
+    node.wait_metric(r#"flotilla_workload_keys_failing{source="ci"}"#, |failing| failing == 1.0).await;
 
     cluster.nodes[0].kill();
     cluster.restart(0).await.unwrap();

@@ -104,8 +104,9 @@ async fn every_node_refuses_within_a_second_and_pulls_write_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_policy_keeps_nodes_with_an_open_configuration_closed() {
-    let Some(garage) = garage("a_policy_keeps_nodes_with_an_open_configuration_closed").await else { return };
+    let garage = garage().await;
     let mut cluster = on_garage(&garage).await.start().await.unwrap();
     let digest = cluster.client().push_image("pay/api", "v1", "one").await.unwrap();
     let refused = cluster.nodes[0].operate(&["robot", "create", "a", "--allow", "**:pull"], LIMIT).await.unwrap();
@@ -159,8 +160,9 @@ async fn a_policy_keeps_nodes_with_an_open_configuration_closed() {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_node_without_a_volume_keeps_all_and_a_restore_ends_the_logins() {
-    let Some(garage) = garage("a_node_without_a_volume_keeps_all_and_a_restore_ends_the_logins").await else { return };
+    let garage = garage().await;
     let (issuer, storage) = (Issuer::start().await, flotilla_tests::cluster::Storage::garage(&garage).await.unwrap());
     let mut cluster = issuer.cluster().nodes(1).storage(storage).start().await.unwrap();
     apply(&cluster.nodes[0], POLICY).await;

@@ -2,12 +2,13 @@
 
 use super::*;
 use crate::{garage, on_garage};
-use flotilla_tests::{bucket::Store, faketime::Clock, http::digest_of, skip};
+use flotilla_tests::{bucket::Store, faketime::Clock, http::digest_of};
 use http::Method;
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn lost_objects_of_the_archive_and_a_lost_marker_are_noticed() {
-    let Some(garage) = garage("lost_objects_of_the_archive_and_a_lost_marker_are_noticed").await else { return };
+    let garage = garage().await;
     let mut cluster = on_garage(&garage).await.nodes(1).sections(SYNC).start().await.unwrap();
     let (store, mut images) = (Store::of(&cluster.storage, None), Images::default());
     let keys = async |part: &str| -> Vec<String> {
@@ -74,10 +75,10 @@ async fn a_missing_blob_is_marked_so_that_the_next_push_heals_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs libfaketime"]
 async fn a_clock_that_is_a_year_ahead_spoils_no_restore() {
     let mut cluster = Cluster::builder().prepare().unwrap();
-    let clocks: Option<Vec<Clock>> = cluster.nodes.iter_mut().map(Clock::of).collect();
-    let Some(clocks) = clocks else { return skip("a_clock_that_is_a_year_ahead", "libfaketime is not installed") };
+    let clocks: Vec<Clock> = cluster.nodes.iter_mut().map(Clock::of).collect();
     start_all(&mut cluster);
     cluster.wait_ready().await;
     let (leader, mut images) = (cluster.leader().await, Images::default());
@@ -118,5 +119,5 @@ async fn a_killed_node_serves_from_a_store_that_takes_no_call() {
     std::fs::create_dir(calls.with_file_name("00000000")).unwrap();
     start_all(&mut cluster);
     images.check(&cluster.nodes).await;
-    assert!(cluster.nodes[0].log_text().contains("cannot find out if a copy of this node runs"));
+    cluster.nodes[0].wait_log("cannot find out if a copy of this node runs").await;
 }

@@ -60,16 +60,13 @@ async fn status(node: &Node) -> Option<Value> {
 
 /// Waits until a field of the status contains `text`; for the readiness, until it is `text`. Returns the field.
 async fn says(node: &Node, field: &str, text: &str) -> String {
-    let deadline = std::time::Instant::now() + LIMIT;
-    loop {
+    wait_for(&format!("{text:?} in the field {field}"), LIMIT, || async {
         let status = status(node).await.unwrap_or_default();
         let found = status[field].as_str().map_or_else(|| status[field].to_string(), str::to_owned);
-        if if field == "readiness" { found == text } else { found.contains(text) } {
-            return found;
-        }
-        assert!(std::time::Instant::now() < deadline, "{field} lacks {text:?}: {status}\n{}", node.log_text());
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
+        let is_said = if field == "readiness" { found == text } else { found.contains(text) };
+        is_said.then_some(found)
+    })
+    .await
 }
 
 /// Waits until the node names a problem with `text`, and checks the exit codes of `status`. Returns the problem.

@@ -24,10 +24,9 @@ async fn marker(store: &Store) -> Value {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn staging_never_takes_the_bucket_of_production_that_cannot_reach_it() {
-    let Some(garage) = garage("staging_never_takes_the_bucket_of_production_that_cannot_reach_it").await else {
-        return;
-    };
+    let garage = garage().await;
     let (direct, relay) = (Storage::garage(&garage).await.unwrap(), Relay::start(&garage.s3).await.unwrap());
     let mut relayed = direct.clone();
     if let Storage::S3 { endpoint, .. } = &mut relayed {

@@ -56,8 +56,9 @@ async fn whatever_a_client_accepts_it_gets_the_stored_bytes_and_type() {
 
 /// Entry 8.
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_redirect_is_followed_without_credentials_and_keeps_the_range() {
-    let Some(store) = garage("a_redirect_is_followed_without_credentials_and_keeps_the_range").await else { return };
+    let store = garage().await;
     let cluster = on_garage(&store).await.redirects().start().await.unwrap();
     let client = cluster.client();
     let mut noise = Noise::new(8, 300_000);

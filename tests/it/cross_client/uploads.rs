@@ -101,8 +101,9 @@ async fn what_head_promised_outlives_a_tight_collector() {
 
 /// Entry 4: containerd gives up if it gets no response header within 30 s, then repeats the PUT on any node.
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_slow_store_is_answered_in_time_and_the_repeated_put_gets_201() {
-    let Some(store) = garage("a_slow_store_is_answered_in_time_and_the_repeated_put_gets_201").await else { return };
+    let store = garage().await;
     let slow = SlowStore::start(&store.s3).await.unwrap();
     let mut storage = Storage::garage(&store).await.unwrap();
     let Storage::S3 { endpoint, .. } = &mut storage else { unreachable!("Garage is S3") };

@@ -1,9 +1,9 @@
 //! The objects that the Helm chart renders.
 
-use super::{DEPLOY, VERSION, kube};
+use super::{DEPLOY, VERSION};
 use anyhow::Result;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use flotilla_tests::{cluster::server, process::run, skip};
+use flotilla_tests::{cluster::server, process::run, tool};
 use serde::Deserialize as _;
 use serde_json::Value;
 use std::{fs, path::Path, process::Command, time::Duration};
@@ -33,10 +33,9 @@ fn pod(objects: &[Value]) -> &Value {
 }
 
 #[tokio::test]
+#[ignore = "needs kubernetes"]
 async fn config_check_accepts_what_the_chart_renders() {
-    let Some(helm) = kube::programs().map(|bin| bin.join("helm")) else {
-        return skip("chart", "helm is not installed");
-    };
+    let helm = tool("kubernetes").join("helm");
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().display();
     fs::write(dir.path().join("htpasswd"), "").unwrap();
@@ -86,10 +85,9 @@ config:
 }
 
 #[tokio::test]
+#[ignore = "needs kubernetes"]
 async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configuration() {
-    let Some(helm) = kube::programs().map(|bin| bin.join("helm")) else {
-        return skip("chart", "helm is not installed");
-    };
+    let helm = tool("kubernetes").join("helm");
     let dir = tempfile::tempdir().unwrap();
     for (values, reason) in [
         ("replicas: 3", "needs a bucket"),

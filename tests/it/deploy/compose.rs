@@ -1,8 +1,7 @@
 //! `deploy/compose`, in a network namespace, with images that are made of the programs of this machine.
 
-use super::{DEPLOY, IMAGE_PARTS, VERSION, package};
-use crate::faults::can;
-use flotilla_tests::{dockerd::Dockerd, garage, http::Client, netns::Network, process::run, skip, wait_for};
+use super::{DEPLOY, VERSION, package};
+use flotilla_tests::{dockerd::Dockerd, http::Client, netns::Network, process::run, tool, wait_for};
 use std::{
     process::Command,
     sync::atomic::{AtomicBool, Ordering},
@@ -26,14 +25,11 @@ healthy() {
 "#;
 
 #[tokio::test]
+#[ignore = "needs root, busybox, docker, docker-compose, garage, haproxy, htpasswd, ip, iptables, nc"]
 async fn all_nodes_are_made_anew_under_load_and_the_balancer_starts_without_one() {
-    let test = "all_nodes_are_made_anew_under_load_and_the_balancer_starts_without_one";
-    let Some(garage) = garage::program() else { return skip(test, "Garage is not installed") };
-    if !can(test, &[&IMAGE_PARTS[..], &["docker-compose", "haproxy", "ip", "iptables", "nsenter"]].concat()) {
-        return;
-    }
+    let garage = tool("garage");
     let (dir, network) = (tempfile::tempdir().unwrap(), Network::new(1).unwrap());
-    let Some(engine) = Dockerd::start_in(test, &network.runner(0), &[]).await.unwrap() else { return };
+    let engine = Dockerd::start_in(&network.runner(0), &[]).await.unwrap();
     let sh = async |script: &str| {
         let mut command = Command::new("bash");
         command.args(["-euc", &format!("{FUNCTIONS}{script}")]).current_dir(dir.path());

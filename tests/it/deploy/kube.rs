@@ -1,22 +1,16 @@
 //! A real Kubernetes with one machine (`tests/lib/kube-up.sh`), with our image and a MinIO.
 
-use super::{DEPLOY, IMAGE_PARTS, VERSION, package};
-use crate::faults::can;
+use super::{DEPLOY, VERSION, package};
 use anyhow::Result;
 use flotilla_tests::{
     process::{Process, run},
-    skip, wait_for,
+    tool, wait_for,
 };
 use std::{fs, path::PathBuf, process::Command, time::Duration};
 use tempfile::TempDir;
 
 pub const LIMIT: Duration = Duration::from_secs(420);
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/lib/kube-up.sh");
-
-/// Folder with Kubernetes and helm.
-pub fn programs() -> Option<PathBuf> {
-    std::env::var_os("FLOTILLA_KUBERNETES").map(PathBuf::from).filter(|bin| bin.join("helm").exists())
-}
 
 pub struct Kube {
     pub dir: TempDir,
@@ -25,27 +19,16 @@ pub struct Kube {
 }
 
 impl Kube {
-    pub async fn start(test: &str) -> Option<Self> {
-        Self::start_with(test, "").await
+    pub async fn start() -> Self {
+        Self::start_with("").await
     }
 
     /// With further flags of the kubelet.
-    pub async fn start_with(test: &str, flags: &str) -> Option<Self> {
-        let minio = std::env::var("FLOTILLA_MINIO").ok().filter(|file| fs::exists(file).unwrap());
-        let Some(minio) = minio.filter(|_| programs().is_some()) else {
-            skip(test, "Kubernetes or MinIO is not installed");
-            return None;
-        };
-        if !can(test, &[&IMAGE_PARTS[..], &["containerd", "iptables", "skopeo", "curl", "cc"]].concat()) {
-            return None;
-        }
+    pub async fn start_with(flags: &str) -> Self {
+        let minio = tool("minio").display().to_string();
         let dir = TempDir::new().unwrap();
         let mut kube = Self { image: package(dir.path(), "image").await, dir, store: None };
-        if let Err(error) = run(kube.script("up").env("KUBELET_FLAGS", flags), LIMIT).await {
-            eprintln!("{error:#}");
-            skip(test, "Kubernetes does not start on this machine");
-            return None;
-        }
+        run(kube.script("up").env("KUBELET_FLAGS", flags), LIMIT).await.expect("Kubernetes starts");
         run(kube.script("load").arg(&kube.image), LIMIT).await.unwrap();
         kube.store = Some(kube.spawn(
             "store",
@@ -58,11 +41,11 @@ impl Kube {
             "image: {{repository: flotilla, tag: {VERSION}}}\nenv: {{AWS_EC2_METADATA_DISABLED: true}}\nresources: {{requests: {{cpu: 10m}}}}"
         );
         fs::write(kube.dir.path().join("values.yml"), values).unwrap();
-        Some(kube)
+        kube
     }
 
     fn script(&self, action: &str) -> Command {
-        let path = format!("{}:{}", std::env::var("PATH").unwrap(), programs().unwrap().display());
+        let path = format!("{}:{}", std::env::var("PATH").unwrap(), tool("kubernetes").display());
         let mut command = Command::new("bash");
         command.args([SCRIPT, action]).arg(self.dir.path().join("kube")).current_dir(format!("{DEPLOY}/.."));
         command.env("PATH", path).env("WORK", self.dir.path()).env("HOME", self.dir.path());

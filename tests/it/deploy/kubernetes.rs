@@ -19,8 +19,8 @@ struct Release {
 }
 
 impl Release {
-    async fn install(test: &str, has_bucket: bool) -> Option<Self> {
-        let kube = Kube::start(test).await?;
+    async fn install(has_bucket: bool) -> Self {
+        let kube = Kube::start().await;
         let bucket = "--set 'envSecrets={keys}',config.storage.s3.bucket=images,config.storage.s3.regionendpoint=http://10.88.0.1:9000";
         kube.sh(&format!(
             "kubectl create secret generic keys --from-literal AWS_ACCESS_KEY_ID=testkey --from-literal AWS_SECRET_ACCESS_KEY=testsecret123
@@ -33,7 +33,7 @@ impl Release {
         kube.until(&format!("curl -sf -m 5 http://{address}/v2/")).await;
         let image = kube.image.display();
         kube.sh(&format!("skopeo --insecure-policy copy --dest-tls-verify=false docker-archive:{image} docker://{address}/team/app:v1")).await;
-        Some(Self { kube, address })
+        Self { kube, address }
     }
 
     /// Runs a pod from the pushed image.
@@ -113,8 +113,9 @@ impl Release {
 }
 
 #[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
-    let Some(release) = Release::install("a_pod_runs_from_a_pushed_image", true).await else { return };
+    let release = Release::install(true).await;
     let work = async {
         // A typo reaches no pod, not even one that starts afterwards.
         release.kube.attempt(&format!("{UPGRADE} --set config.cluster.deadaftr=1m")).await.unwrap_err();
@@ -127,8 +128,9 @@ async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn whole_upgrades_and_evictions_fail_no_request() {
-    let Some(release) = Release::install("whole_upgrades_and_evictions_fail_no_request", true).await else { return };
+    let release = Release::install(true).await;
     let secret = "kubectl get secret flotilla-cluster -o jsonpath={.data}";
     let certificates = release.kube.sh(secret).await;
     for writes in [false, true] {
@@ -145,8 +147,9 @@ async fn whole_upgrades_and_evictions_fail_no_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn whole_changes_of_the_replicas_need_no_command() {
-    let Some(release) = Release::install("whole_changes_of_the_replicas_need_no_command", true).await else { return };
+    let release = Release::install(true).await;
     let work = async {
         for replicas in [5, 3, 5] {
             release.kube.sh(&format!("{UPGRADE} --set replicas={replicas}")).await;
@@ -159,11 +162,9 @@ async fn whole_changes_of_the_replicas_need_no_command() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn whole_runbooks_for_a_lost_volume_and_a_lost_majority_work() {
-    let Some(release) = Release::install("whole_runbooks_for_a_lost_volume_and_a_lost_majority_work", true).await
-    else {
-        return;
-    };
+    let release = Release::install(true).await;
     release.under_load(true, release.follow("kubernetes")).await;
     release.is_healthy(3).await;
     release
@@ -177,10 +178,9 @@ async fn whole_runbooks_for_a_lost_volume_and_a_lost_majority_work() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn whole_single_node_keeps_its_images_on_its_volume() {
-    let Some(release) = Release::install("whole_single_node_keeps_its_images_on_its_volume", false).await else {
-        return;
-    };
+    let release = Release::install(false).await;
     release.evict(0).await;
     release.is_healthy(1).await;
     release.runs_a_pod().await;

@@ -15,8 +15,6 @@ use std::{
 };
 
 pub const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
-/// Programs that the image is made of.
-pub const IMAGE_PARTS: [&str; 4] = ["busybox", "htpasswd", "nc.openbsd", "strip"];
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// True if the tests that wait for minutes are to do so.

@@ -1,7 +1,6 @@
 //! The `.deb` and the tarball, installed outside of the checkout.
 
 use super::package;
-use crate::faults::can;
 use flotilla_tests::{
     dockerd::{Dockerd, clis},
     ports,
@@ -17,12 +16,9 @@ async fn sh(dir: &Path, script: &str) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs root, docker, dpkg, objdump, strip"]
 async fn both_packages_serve_a_docker_push_with_their_own_configuration() {
-    let test = "both_packages_serve_a_docker_push_with_their_own_configuration";
-    if !can(test, &["dpkg", "strip", "objdump"]) {
-        return;
-    }
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let engine = Dockerd::start().await.unwrap();
     let cli = clis().remove(0).0;
     let deb = "mkdir -p var/lib/dpkg && dpkg --root=$PWD --log=log --force-depends,script-chrootless --unpack";
     let tar = "mkdir -p usr/local && tar -C usr/local --strip-components=1 -xf";

@@ -7,6 +7,7 @@ use serde_json::json;
 use std::fs;
 
 #[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn a_kubelet_pulls_a_private_image_without_a_pull_secret() {
     let (book, plugins) = (Book::chapter(&["auth.md", "workloads.md"], "kubernetes"), tempfile::tempdir().unwrap());
     let (registry, settings) = ("10.96.0.50:5000", plugins.path().join("providers.yml"));
@@ -17,9 +18,7 @@ async fn a_kubelet_pulls_a_private_image_without_a_pull_secret() {
         settings.display(),
         plugins.path().display()
     );
-    let Some(kube) = Kube::start_with("a_kubelet_pulls_a_private_image_without_a_pull_secret", &flags).await else {
-        return;
-    };
+    let kube = Kube::start_with(&flags).await;
     let mut config = book.yaml("source");
     config["auth"]["workloads"][0]["issuer"] = json!("https://kubernetes.default.svc");
     for (name, text) in [("config", json!({ "config": config }).to_string()), ("roles", book.block("roles").to_owned())]

@@ -2,9 +2,9 @@
 
 use super::guide::{DEFAULT, Guide, NOTICES};
 use flotilla_tests::{
-    missing, ports,
+    ports,
     process::{Process, output, run},
-    skip, wait_for,
+    wait_for,
 };
 use std::{process::Command, time::Duration};
 
@@ -56,12 +56,8 @@ async fn a_node_alone_becomes_a_cluster_of_three() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, skopeo"]
 async fn images_of_registry_2_are_copied_to_a_new_root() {
-    let test = "images_of_registry_2_are_copied_to_a_new_root";
-    if !missing(&["docker-registry", "skopeo"]).is_empty() {
-        skip(test, "docker-registry or skopeo is not installed");
-        return;
-    }
     // The old registry, with the file and the variables of the new one.
     let mut old = Guide::new();
     let config = old.path("config.yml");

@@ -10,8 +10,9 @@ pub async fn inputs(run: &Run) {
     forged_lines(&mut cases);
     run.all(cases).await;
     pages_of_browsers(run).await;
-    let logs = run.cluster.nodes.iter().map(|node| node.log_text());
-    run.expect(logs.into_iter().all(|log| log.contains("/v2/team/app/manifests/none")), "no access log was written");
+    for node in &run.cluster.nodes {
+        node.wait_log("/v2/team/app/manifests/none").await;
+    }
 }
 
 /// CVE-2025-30086, CVE-2019-19029, CVE-2024-22261: parameters went on into queries of a database. Unknown ones do nothing.

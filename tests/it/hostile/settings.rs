@@ -54,8 +54,9 @@ async fn without_deletes_nothing_can_be_deleted() {
 
 /// Presigned redirects: of one key, for a short time, none for what is missing, and never in a log.
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_redirect_opens_one_blob_for_a_short_time() {
-    let Some(store) = garage("a_redirect_opens_one_blob_for_a_short_time").await else { return };
+    let store = garage().await;
     let storage = Storage::garage(&store).await.unwrap();
     let mut cluster = Cluster::builder().storage(storage).redirects().start().await.unwrap();
     let bytes = vec![b'r'; 100_000];

@@ -6,9 +6,8 @@ use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_tests::{
     http::empty,
     images::Layout,
-    missing,
+    in_time,
     process::run,
-    skip,
     upstream::{Behavior, Upstream},
     wait_for,
 };
@@ -36,9 +35,9 @@ async fn stored_blobs(cache: &Cache) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn a_transfer_that_breaks_off_continues_unnoticed() {
-    let test = "a_transfer_that_breaks_off_continues_unnoticed";
-    let Some(cache) = Cache::start(test, 3, "").await else { return };
+    let cache = Cache::start(3, "").await;
     let layout = image(&cache.upstream, "library/app", 163).await;
     cache.upstream.behave(Behavior { breaks_after: Some(1_000_000), ..Behavior::default() });
     pull(&cache.registry(), "library/app", "v1").await.unwrap();
@@ -48,9 +47,9 @@ async fn a_transfer_that_breaks_off_continues_unnoticed() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn a_range_is_served_while_the_blob_arrives_and_the_fetch_goes_on_without_clients() {
-    let test = "a_range_is_served_while_the_blob_arrives_and_the_fetch_goes_on_without_clients";
-    let Some(cache) = Cache::start(test, 3, "").await else { return };
+    let cache = Cache::start(3, "").await;
     let layout = image(&cache.upstream, "library/app", 173).await;
     // The whole layer takes ten seconds.
     cache.upstream.behave(Behavior { speed: Some(300_000), ..Behavior::default() });
@@ -63,9 +62,9 @@ async fn a_range_is_served_while_the_blob_arrives_and_the_fetch_goes_on_without_
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn wrong_bytes_never_arrive_completely_and_are_not_stored() {
-    let test = "wrong_bytes_never_arrive_completely_and_are_not_stored";
-    let Some(cache) = Cache::start(test, 3, "").await else { return };
+    let cache = Cache::start(3, "").await;
     let layout = image(&cache.upstream, "library/app", 164).await;
     cache.upstream.behave(Behavior { damages: true, speed: Some(1_000_000), ..Behavior::default() });
     let (name, clients): (RepositoryName, _) = ("library/app".parse().unwrap(), cache.registry());
@@ -93,12 +92,9 @@ async fn received(registry: &Registry, name: &RepositoryName, digest: &str) -> u
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy, ss"]
 async fn pulls_survive_kill_9_of_the_node_that_downloads() {
-    let test = "pulls_survive_kill_9_of_the_node_that_downloads";
-    if !missing(&["ss"]).is_empty() {
-        return skip(test, "ss is not installed");
-    }
-    let Some(mut cache) = Cache::start(test, 3, "").await else { return };
+    let mut cache = Cache::start(3, "").await;
     let Cache { upstream, cluster, .. } = &mut cache;
     image(upstream, "library/app", 165).await;
     upstream.behave(Behavior { speed: Some(500_000), ..Behavior::default() });
@@ -142,9 +138,9 @@ async fn receiver(address: &str, bytes: u64) -> Option<u32> {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn cached_images_are_pulled_while_the_upstream_refuses_or_is_away() {
-    let test = "cached_images_are_pulled_while_the_upstream_refuses_or_is_away";
-    let Some(cache) = Cache::start(test, 3, "").await else { return };
+    let cache = Cache::start(3, "").await;
     image(&cache.upstream, "library/app", 166).await;
     image(&cache.upstream, "library/other", 167).await;
     let clients = cache.registry();
@@ -162,10 +158,12 @@ async fn cached_images_are_pulled_while_the_upstream_refuses_or_is_away() {
     let refusal = error.downcast_ref::<Error>().and_then(Error::refusal).expect("a response");
     assert!([StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&refusal.status), "{error:#}");
     assert!(refusal.retry_after.is_some(), "{refusal:?}");
-    assert!((5..25).contains(&waited.as_secs()), "refused after {waited:?}");
+    assert!((Duration::from_secs(5)..in_time(Duration::from_secs(25))).contains(&waited), "refused after {waited:?}");
     let seen = cache.upstream.seen();
-    // One request for each repository.
-    assert!(refused.elapsed() < Duration::from_secs(WAIT) && seen.len() <= 2, "{seen:?}");
+    assert!(refused.elapsed() < in_time(Duration::from_secs(WAIT)), "{:?}", refused.elapsed());
+    // One request for each repository in each pause.
+    let pauses = 1 + refused.elapsed().as_secs() / WAIT;
+    assert!(seen.len() as u64 <= 2 * pauses, "{seen:?}");
     let status = cache.cluster.nodes[1].ask(&["proxy", "status"]).await;
     assert!(status.contains("accepts no more requests"), "{status}");
 
@@ -178,9 +176,9 @@ async fn cached_images_are_pulled_while_the_upstream_refuses_or_is_away() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn a_moved_tag_keeps_its_complete_image_for_outages_until_the_new_one_was_pulled() {
-    let test = "a_moved_tag_keeps_its_complete_image_for_outages_until_the_new_one_was_pulled";
-    let Some(cache) = Cache::start(test, 1, "").await else { return };
+    let cache = Cache::start(1, "").await;
     let (clients, client) = (cache.registry(), cache.cluster.client());
     let served = async |digest: &str, off: bool| {
         cache.upstream.behave(Behavior { off, ..Behavior::default() });
@@ -203,9 +201,9 @@ async fn a_moved_tag_keeps_its_complete_image_for_outages_until_the_new_one_was_
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn blobs_are_shared_without_head_and_missing_ones_are_asked_for_once() {
-    let test = "blobs_are_shared_without_head_and_missing_ones_are_asked_for_once";
-    let Some(cache) = Cache::start(test, 1, "").await else { return };
+    let cache = Cache::start(1, "").await;
     cache.upstream.behave(Behavior { refuses_head: true, ..Behavior::default() });
     for repository in ["library/one", "library/two"] {
         image(&cache.upstream, repository, 170).await;

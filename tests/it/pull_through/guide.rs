@@ -5,9 +5,7 @@ use flotilla_tests::{
     containerd::Containerd,
     dockerd::Dockerd,
     images::Layout,
-    is_root, missing,
-    netns::{Network, obstacle},
-    skip,
+    netns::Network,
     token_server::User,
     upstream::{Behavior, Upstream},
 };
@@ -17,15 +15,11 @@ use serde_json::{Value, json};
 const HUB: &str = "flotilla-example/nginx";
 
 #[tokio::test]
+#[ignore = "needs root, containerd, docker, docker-registry, htpasswd, ip, iptables, podman, skopeo"]
 async fn what_the_guide_to_the_cache_shows_works() {
-    let test = "what_the_guide_to_the_cache_shows_works";
-    let lacking = missing(&["htpasswd", "skopeo", "podman", "docker", "dockerd", "containerd", "ctr"]);
-    if let Some(why) = obstacle().or((!lacking.is_empty() || !is_root()).then(|| format!("it needs {lacking:?}"))) {
-        return skip(test, &why);
-    }
     let users = vec![User::new("ann", "secret").may(&format!("repository:{HUB}"), &["pull"])];
-    let Some(hub) = Upstream::start_private(test, users).await.unwrap() else { return };
-    let Some(ghcr) = Upstream::start(test).await.unwrap() else { return };
+    let hub = Upstream::start_private(users).await.unwrap();
+    let ghcr = Upstream::start().await.unwrap();
     let (book, place) = (Book::open(&["pull-through.md"]), Place::new());
     for (upstream, repository, tag, seed) in [(&hub, HUB, "1.29", 175), (&ghcr, "org/app", "v1", 176)] {
         let layout = Layout::image(&place.dir.path().join(tag), seed, &[400_000, 1_000]).unwrap();
@@ -49,12 +43,12 @@ async fn what_the_guide_to_the_cache_shows_works() {
     let mut network = Network::new(1).unwrap();
     let outside = network.isolate(0, &cache.address).unwrap();
     let clients = Clients { book: &book, place: &place, network: &network, here: &cache.address, outside: &outside };
-    clients.pull(test, false).await;
+    clients.pull(false).await;
     for upstream in [&hub, &ghcr] {
         upstream.seen();
         upstream.behave(Behavior { off: true, ..Behavior::default() });
     }
-    clients.pull(test, true).await;
+    clients.pull(true).await;
     assert!([&hub, &ghcr].iter().all(|upstream| upstream.seen().iter().all(|request| request.status == 0)));
     let push = "podman push --tls-verify=false --creds ann:secret ghcr.io/org/app:v1 registry.example.com/team/app:v1";
     place.sh(push).await.unwrap();
@@ -77,15 +71,15 @@ struct Clients<'a> {
 
 impl Clients<'_> {
     /// Pulls with all clients, which have no content before. In a CI job, the mirror is an argument of docker.
-    async fn pull(&self, test: &str, in_job: bool) {
-        self.docker(test, in_job).await;
+    async fn pull(&self, in_job: bool) {
+        self.docker(in_job).await;
         self.place.stands_for("https://registry.example.com", &format!("http://{}", self.here));
         self.place.stands_for("registry.example.com", self.here);
-        self.containerd(test).await;
+        self.containerd().await;
         self.podman().await;
     }
 
-    async fn docker(&self, test: &str, in_job: bool) {
+    async fn docker(&self, in_job: bool) {
         self.place.stands_for("https://registry.example.com", &format!("http://{}", self.outside));
         self.place.stands_for("registry.example.com", self.outside);
         // The cache has no TLS here.
@@ -97,7 +91,7 @@ impl Clients<'_> {
         let file = self.place.path("daemon.json");
         std::fs::write(&file, config.to_string()).unwrap();
         let arguments = if in_job { [mirror.as_str(), &insecure] } else { ["--config-file", &file] };
-        let engine = Dockerd::start_in(test, &self.network.runner(0), &arguments).await.unwrap().unwrap();
+        let engine = Dockerd::start_in(&self.network.runner(0), &arguments).await.unwrap();
         self.place.set("DOCKER_HOST", engine.host());
         self.place.sh(job["script"][0].as_str().unwrap()).await.unwrap();
         self.place.sh(&format!("docker rmi -f {HUB}:1.29")).await.unwrap();
@@ -105,9 +99,9 @@ impl Clients<'_> {
         engine.stop().await.unwrap();
     }
 
-    async fn containerd(&self, test: &str) {
+    async fn containerd(&self) {
         hosts(self.place, "_default", self.book.block("hosts-toml")).unwrap();
-        let daemon = Containerd::start(test).await.unwrap().unwrap();
+        let daemon = Containerd::start().await.unwrap();
         self.place.set("CONTAINERD_ADDRESS", &daemon.socket());
         self.place.sh(self.book.block("ctr")).await.unwrap();
         daemon.stop().await.unwrap();

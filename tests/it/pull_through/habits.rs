@@ -119,10 +119,7 @@ async fn containerd_uses_a_mirror_of_the_hub_and_finds_own_images_under_other_na
     client.get(&format!("{TAG}?ns=docker.io")).await.unwrap();
     client.get("/v2/team/app/manifests/v1?ns=localhost%3A5001").await.unwrap();
     assert!(text(&scene.get(&format!("{TAG}?ns=other.test")).await).contains("proxy.aliases"));
-    wait_for("a warning", LIMIT, || async {
-        scene.cache.nodes[0].log_text().contains("proxy.upstreams").then_some(())
-    })
-    .await;
+    scene.cache.nodes[0].wait_log("proxy.upstreams").await;
 }
 
 #[tokio::test]

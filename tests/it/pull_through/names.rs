@@ -17,23 +17,23 @@ use tempfile::TempDir;
 const PASSWORD: &str = "a-password-of-the-upstream";
 
 /// Starts an upstream with an image.
-async fn upstream(test: &str, users: Option<Vec<User>>, repository: &str, seed: u64) -> Option<(Upstream, Layout)> {
+async fn upstream(users: Option<Vec<User>>, repository: &str, seed: u64) -> (Upstream, Layout) {
     let started = match users {
-        Some(users) => Upstream::start_private(test, users).await,
-        None => Upstream::start(test).await,
+        Some(users) => Upstream::start_private(users).await,
+        None => Upstream::start().await,
     };
-    let (upstream, dir) = (started.unwrap()?, TempDir::new().unwrap());
+    let (upstream, dir) = (started.unwrap(), TempDir::new().unwrap());
     let layout = Layout::image(dir.path(), seed, &[20_000, 30_000]).unwrap();
     upstream.push(repository, "v1", &layout).await.unwrap();
-    Some((upstream, layout))
+    (upstream, layout)
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn one_image_of_an_upstream_has_several_names_and_is_fetched_once() {
-    let test = "one_image_of_an_upstream_has_several_names_and_is_fetched_once";
-    let Some((hub, _)) = upstream(test, None, "library/app", 168).await else { return };
-    let Some((other, _)) = upstream(test, None, "org/app", 169).await else { return };
-    let Some((stranger, _)) = upstream(test, None, "library/app", 170).await else { return };
+    let (hub, _) = upstream(None, "library/app", 168).await;
+    let (other, _) = upstream(None, "org/app", 169).await;
+    let (stranger, _) = upstream(None, "library/app", 170).await;
     let upstreams = [("docker.io", &hub), ("ghcr.test", &other)];
     let upstreams = upstreams.map(|(name, upstream)| format!("{{name: {name}, remoteurl: '{}'}}", upstream.url()));
     let keys = format!("  local: [team/**]\n  upstreams: [{}]\n", upstreams.join(", "));
@@ -73,10 +73,9 @@ async fn one_image_of_an_upstream_has_several_names_and_is_fetched_once() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn rules_hold_for_every_name_of_an_image() {
-    let Some((hub, layout)) = upstream("rules_hold_for_every_name_of_an_image", None, "library/app", 175).await else {
-        return;
-    };
+    let (hub, layout) = upstream(None, "library/app", 175).await;
     // The second rule has the short name, which rules never mean.
     let keys = format!(
         "  upstreams: [{{name: docker.io, remoteurl: '{}'}}]\naccess:\n  rules:\n    \
@@ -99,14 +98,14 @@ async fn rules_hold_for_every_name_of_an_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn credentials_only_go_to_their_upstream() {
-    let test = "credentials_only_go_to_their_upstream";
     let ann = User::new("ann", PASSWORD).may("repository:library/*", &["pull"]);
-    let Some((hub, _)) = upstream(test, Some(vec![ann]), "library/app", 171).await else { return };
+    let (hub, _) = upstream(Some(vec![ann]), "library/app", 171).await;
     // This one would accept the same password.
     let ann = User::new("ann", PASSWORD).may("repository:org/*", &["pull"]);
-    let Some((curious, _)) = upstream(test, Some(vec![ann]), "org/app", 174).await else { return };
-    let Some((other, _)) = upstream(test, None, "org/app", 172).await else { return };
+    let (curious, _) = upstream(Some(vec![ann]), "org/app", 174).await;
+    let (other, _) = upstream(None, "org/app", 172).await;
     hub.behave(Behavior { redirects: true, ..Behavior::default() });
     let keys = format!(
         "  username: ann\n  password: {PASSWORD}\n  upstreams: [{{name: ghcr.test, remoteurl: '{}'}}, \
@@ -136,9 +135,9 @@ async fn credentials_only_go_to_their_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_blob_that_the_cluster_has_is_shared_only_if_the_upstream_has_it_too() {
-    let test = "a_blob_that_the_cluster_has_is_shared_only_if_the_upstream_has_it_too";
-    let Some((hub, layout)) = upstream(test, None, "library/app", 173).await else { return };
+    let (hub, layout) = upstream(None, "library/app", 173).await;
     let cluster = Cluster::builder().sections(&section(&hub, "  local: [team/**]\n")).start().await.unwrap();
     let (clients, client) = (registry(&cluster.addresses()), cluster.client());
     let secret = digest_of(b"secret");
@@ -168,9 +167,9 @@ async fn a_blob_that_the_cluster_has_is_shared_only_if_the_upstream_has_it_too()
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_configuration_that_hides_local_repositories_is_refused() {
-    let test = "a_configuration_that_hides_local_repositories_is_refused";
-    let Some((hub, _)) = upstream(test, None, "library/app", 174).await else { return };
+    let (hub, _) = upstream(None, "library/app", 174).await;
     let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "local").await.unwrap();
     let node = &mut cluster.nodes[0];

@@ -19,10 +19,10 @@ const IMAGE: u64 = 2 << 20;
 const GC: &str = "gc:\n  unsafedelays: true\n  grace: 30s\n  promise: 2s\n  deletedelay: 1s\n  sweepdelay: 10s\n";
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn images_of_ten_times_the_size_pass_through() {
-    let test = "images_of_ten_times_the_size_pass_through";
     let keys = format!("  local: [team/**]\n  size: {}MiB\n{GC}", SIZE >> 20);
-    let Some(cache) = Cache::start(test, 3, &keys).await else { return };
+    let cache = Cache::start(3, &keys).await;
     let (clients, client, dir) = (cache.registry(), cache.cluster.client(), TempDir::new().unwrap());
     let pulled = Cell::new(Instant::now());
     let pull_popular = async || {

@@ -25,9 +25,9 @@ async fn timed(registry: &Registry, digest: &str) -> [Duration; 2] {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn a_large_layer_passes_through_at_the_speed_of_the_upstream() {
-    let test = "a_large_layer_passes_through_at_the_speed_of_the_upstream";
-    let Some(cache) = Cache::start(test, 3, "").await else { return };
+    let cache = Cache::start(3, "").await;
     let clients = cache.registry();
     let Cache { upstream, cluster, .. } = &cache;
     let leader = cluster.leader().await;
@@ -42,9 +42,9 @@ async fn a_large_layer_passes_through_at_the_speed_of_the_upstream() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry, haproxy"]
 async fn two_hundred_clients_of_a_new_layer_stay_under_200_mib() {
-    let test = "two_hundred_clients_of_a_new_layer_stay_under_200_mib";
-    let Some(mut cache) = Cache::start(test, 3, "").await else { return };
+    let mut cache = Cache::start(3, "").await;
     let clients = cache.registry();
     let Cache { upstream, cluster, .. } = &mut cache;
     let leader = cluster.leader().await;

@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::lifecycle::{Load, replace};
-use flotilla_tests::{cluster::server, haproxy::Haproxy, skip};
+use flotilla_tests::{cluster::server, haproxy::Haproxy};
 
 /// Folder with the source of a release, and its programs in `bin`.
 fn built(release: Release) -> PathBuf {
@@ -18,14 +18,12 @@ async fn filled(cluster: &mut Cluster, release: Release) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs garage, releases"]
 async fn each_release_is_upgraded_on_a_directory_and_on_s3() {
-    let garage = crate::garage("each_release_is_upgraded_on_a_directory_and_on_s3: S3").await;
+    let garage = crate::garage().await;
     for (release, nodes) in RELEASES.into_iter().flat_map(|release| [(release, 1), (release, 3)]) {
-        let mut clusters = vec![prepare(Cluster::builder(), nodes)];
-        if let Some(garage) = &garage {
-            clusters.push(crate::on_garage(garage).await.nodes(nodes).prepare().unwrap());
-        }
-        for mut cluster in clusters {
+        let on_s3 = crate::on_garage(&garage).await.nodes(nodes).prepare().unwrap();
+        for mut cluster in [prepare(Cluster::builder(), nodes), on_s3] {
             println!("{release} with {nodes} nodes on {:?}", cluster.storage);
             let upload = filled(&mut cluster, release).await;
             for node in &mut cluster.nodes {
@@ -39,6 +37,7 @@ async fn each_release_is_upgraded_on_a_directory_and_on_s3() {
 }
 
 #[tokio::test]
+#[ignore = "needs releases"]
 async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken_back() {
     let mut cluster = prepare(Cluster::builder(), 3);
     let upload = filled(&mut cluster, RELEASES[0]).await;
@@ -63,14 +62,13 @@ async fn a_rolling_update_from_format_1_stops_at_its_first_node_and_can_be_taken
 }
 
 #[tokio::test]
+#[ignore = "needs haproxy, releases"]
 async fn each_release_after_format_1_is_upgraded_node_by_node_under_load() {
     for &release in &RELEASES[1..] {
         println!("{release}");
         let mut cluster = prepare(Cluster::builder(), 3);
         let upload = filled(&mut cluster, release).await;
-        let Some(balancer) = Haproxy::start_shipped(&cluster.nodes).await.unwrap() else {
-            return skip("each_release_after_format_1_is_upgraded_node_by_node_under_load", "haproxy is not installed");
-        };
+        let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
         let load = Load::start(&balancer);
         for program in [server(), built(release).join("bin/flotilla"), server()] {
             for number in 0..3 {
@@ -83,6 +81,7 @@ async fn each_release_after_format_1_is_upgraded_node_by_node_under_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs releases"]
 async fn each_release_has_its_golden_files() {
     let writes = std::env::var_os("FLOTILLA_GOLDEN").is_some_and(|value| value == "write");
     for release in RELEASES {

@@ -1,7 +1,7 @@
 //! `flotillactl copy`, `export` and `import`.
 
 use super::*;
-use crate::{access::apply, faults::can};
+use crate::access::apply;
 use flotilla_tests::{dockerd::Dockerd, images::Layout};
 
 /// A shell in which the manual's registries are these.
@@ -61,18 +61,13 @@ async fn of_two_jobs_that_promote_at_once_one_wins_and_no_byte_moves() {
 }
 
 #[tokio::test]
+#[ignore = "needs root, cosign, docker, podman, skopeo"]
 async fn an_export_is_read_by_all_clients_and_comes_back_whole() {
-    let test = "travel::files::export";
-    if !can(test, &["docker", "dockerd", "podman", "skopeo", "tar"]) {
-        return;
-    }
     let (here, there) = tokio::join!(alone(), alone());
     let (host, other) = (&here.nodes[0].http, &there.nodes[0].http);
     let (place, book) = (shell(host, other), book());
-    let Some((cosign, engine)) = Cosign::new(test, place.dir.path()).await.zip(Dockerd::start(test).await.unwrap())
-    else {
-        return;
-    };
+    let cosign = Cosign::new(place.dir.path()).await;
+    let engine = Dockerd::start().await.unwrap();
     place.set("DOCKER_HOST", engine.host());
     let index = Layout::two_platforms(&place.dir.path().join("api"), 1).unwrap();
     let script = "docker import $(tar -cf root.tar password && echo root.tar) registry.example.com/prod/web:v1
@@ -129,10 +124,9 @@ async fn an_export_is_read_by_all_clients_and_comes_back_whole() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn unusual_names_lose_no_tag_and_change_no_image() {
-    let Some(debian) = Debian::start("").await.unwrap() else {
-        return skip("travel::files::unusual_names", "it needs docker-registry");
-    };
+    let debian = Debian::start("").await.unwrap();
     let rule = json!([{"name": "a", "to": format!("http://{}", debian.listen), "repositories": ["own"]}]);
     let cluster = with_rules(1, rule).start().await.unwrap();
     let (client, other, place) =

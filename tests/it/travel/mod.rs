@@ -11,7 +11,7 @@ use flotilla_tests::{
     ports,
     process::output,
     relay::{Line, Relay},
-    skip,
+    tool,
     upstream::Debian,
     wait_for,
 };
@@ -99,18 +99,15 @@ struct Cosign {
 }
 
 impl Cosign {
-    async fn new(test: &str, dir: &Path) -> Option<Self> {
-        let Some(program) = std::env::var_os("FLOTILLA_COSIGN").map(PathBuf::from).filter(|path| path.exists()) else {
-            skip(test, "cosign is not installed (FLOTILLA_COSIGN)");
-            return None;
-        };
+    async fn new(dir: &Path) -> Self {
+        let program = tool("cosign");
         let cosign = Self { program, dir: dir.to_owned() };
         for arguments in
             ["generate-key-pair", "signing-config create --out sc.json", "trusted-root create --out tr.json"]
         {
             cosign.run(arguments).await.unwrap();
         }
-        Some(cosign)
+        cosign
     }
 
     async fn run(&self, arguments: &str) -> Result<(), String> {

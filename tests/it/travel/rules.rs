@@ -48,8 +48,7 @@ async fn a_refused_repository_and_a_damaged_source_are_named_hold_up_nothing_and
     let page = String::from_utf8_lossy(&source.get("/ui/-/cluster").await.unwrap().body).into_owned();
     assert!(page.contains("Replication west") && page.contains("prod/full/app:v1"), "{page}");
     source.get("/api/v1/cluster").await.unwrap();
-    let metrics = Client::new([&node.ops]).get("/metrics").await.unwrap();
-    assert!(String::from_utf8_lossy(&metrics.body).contains("flotilla_replication_failing{rule=\"west\"} 2"));
+    node.wait_metric(r#"flotilla_replication_failing{rule="west"}"#, |tags| tags == 2.0).await;
     west.client().get("/v2/prod/broken/tags/list").await.unwrap();
 
     apply(&west.nodes[0], policy).await;
@@ -120,10 +119,9 @@ async fn without_deletes_and_overwrite_the_target_keeps_what_it_has() {
 }
 
 #[tokio::test]
+#[ignore = "needs docker-registry"]
 async fn a_restored_source_rolls_back_no_copy_without_a_person() {
-    let Some(debian) = Debian::start("").await.unwrap() else {
-        return skip("travel::rules::restored", "it needs docker-registry");
-    };
+    let debian = Debian::start("").await.unwrap();
     let west = alone().await;
     for host in [&west.nodes[0].http, &debian.listen] {
         let mut east = with_rules(1, to(host, json!({"deletes": true}))).start().await.unwrap();
@@ -188,10 +186,11 @@ async fn rules_that_overlap_come_to_rest() {
 }
 
 #[tokio::test]
+#[ignore = "needs cosign, docker-registry"]
 async fn a_mirror_gets_later_signatures_and_keeps_the_times_that_retention_needs() {
-    let (test, dir) = ("travel::rules::mirror", tempfile::tempdir().unwrap());
-    let Some(cosign) = Cosign::new(test, dir.path()).await else { return };
-    let Some(debian) = Debian::start("").await.unwrap() else { return skip(test, "it needs docker-registry") };
+    let dir = tempfile::tempdir().unwrap();
+    let cosign = Cosign::new(dir.path()).await;
+    let debian = Debian::start("").await.unwrap();
     let vendor = alone().await;
     for (host, has_times) in [(&vendor.nodes[0].http, true), (&debian.listen, false)] {
         let (source, mut digest) = (Client::new([host]), String::new());

@@ -5,15 +5,13 @@ use flotilla_tests::{haproxy::Haproxy, in_time};
 use std::time::Instant;
 
 #[tokio::test]
+#[ignore = "needs cosign, docker-registry, haproxy"]
 async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed_leaders() {
-    let (test, dir) = ("travel::sites::all_targets", tempfile::tempdir().unwrap());
-    let Some(cosign) = Cosign::new(test, dir.path()).await else { return };
+    let dir = tempfile::tempdir().unwrap();
+    let cosign = Cosign::new(dir.path()).await;
     let mut west = Cluster::builder().start().await.unwrap();
-    let Some((debian, balancer)) =
-        Debian::start("").await.unwrap().zip(Haproxy::start(&west.addresses()).await.unwrap())
-    else {
-        return skip(test, "it needs docker-registry and haproxy");
-    };
+    let debian = Debian::start("").await.unwrap();
+    let balancer = Haproxy::start(&west.addresses()).await.unwrap();
     let lines = [Relay::start(&balancer.listen).await.unwrap(), Relay::start(&debian.listen).await.unwrap()];
     let rule = |name, url| json!({"name": name, "to": url, "repositories": ["prod/**"], "deletes": true});
     let rules = json!([

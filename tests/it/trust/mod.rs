@@ -6,17 +6,16 @@ mod signatures;
 use crate::{
     access::apply,
     auth_docs::{Book, Place},
-    faults::can,
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{
     cluster::{Cluster, Node, operator},
     http::{Client, Response, digest_of, full},
-    ports, skip, wait_for,
+    ports, tool, wait_for,
 };
 use http::Method;
 use serde_json::{Value, json};
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
 const OPEN: &str = "rules: [{repositories: '**', users: $all, rights: [push, delete]}]";
@@ -29,12 +28,9 @@ struct Site {
 }
 
 impl Site {
-    /// `variable` names the real program that the test needs.
-    async fn start(test: &str, variable: &str, nodes: usize) -> Option<Self> {
-        let Some(program) = std::env::var_os(variable).map(PathBuf::from).filter(|path| path.exists()) else {
-            skip(test, &format!("its program is not installed ({variable})"));
-            return None;
-        };
+    /// `program` is the real program that the test needs.
+    async fn start(program: &str, nodes: usize) -> Self {
+        let program = tool(program);
         let cluster = Cluster::builder().nodes(nodes).sections("audit: {enabled: true}\n").start().await.unwrap();
         let (node, place) = (&cluster.nodes[0], Place::new());
         apply(node, OPEN).await;
@@ -59,7 +55,7 @@ impl Site {
             .encode(format!("ci:{}", serde_json::from_str::<Value>(&created).unwrap()["secret"].as_str().unwrap()));
         std::fs::write(place.path("docker/config.json"), json!({"auths": {&node.http: {"auth": login}}}).to_string())
             .unwrap();
-        Some(Self { cluster, place, book: Book::chapter(&["trust.md"], "trust") })
+        Self { cluster, place, book: Book::chapter(&["trust.md"], "trust") }
     }
 
     async fn apply(&self, keys: &str) -> String {

@@ -41,16 +41,11 @@ impl Site {
 }
 
 #[tokio::test]
+#[ignore = "needs root, containerd, docker, jq, runc, trivy"]
 async fn a_finding_blocks_new_pulls_on_all_nodes_and_no_restart() {
-    let test = "trust::scans::finding";
-    if !can(test, &["docker", "dockerd", "containerd", "runc", "jq"]) {
-        return;
-    }
-    let Some(mut site) = Site::start(test, "FLOTILLA_TRIVY", 3).await else { return };
-    let Some((engine, containerd)) = Dockerd::start(test).await.unwrap().zip(Containerd::start(test).await.unwrap())
-    else {
-        return;
-    };
+    let mut site = Site::start("trivy", 3).await;
+    let engine = Dockerd::start().await.unwrap();
+    let containerd = Containerd::start().await.unwrap();
     let (place, book, host) = (&site.place, &site.book, &site.cluster.nodes[0].http);
     place.set("DOCKER_HOST", engine.host());
     site.publish("2025-01-01T00:00:00Z", &[OPENSSL]).await;
@@ -104,8 +99,7 @@ async fn a_finding_blocks_new_pulls_on_all_nodes_and_no_restart() {
     assert_eq!(start().await.unwrap().trim(), "started");
     containerd.forget().await.unwrap();
     assert!(start().await.unwrap_err().to_string().contains("403"));
-    let is_logged = || async { node.log_text().contains(r#""event":"blocked""#).then_some(()) };
-    wait_for("the line of the audit log", LIMIT, is_logged).await;
+    node.wait_log(r#""event":"blocked""#).await;
 
     let digest =
         read(&site.cluster.client(), "/api/v1/images/prod/api:v1").await["digest"].as_str().unwrap().to_owned();
@@ -125,12 +119,9 @@ async fn a_finding_blocks_new_pulls_on_all_nodes_and_no_restart() {
 }
 
 #[tokio::test]
+#[ignore = "needs jq, trivy"]
 async fn a_scanner_that_hangs_or_dies_loses_no_work() {
-    let test = "trust::scans::hangs";
-    if !can(test, &["jq"]) {
-        return;
-    }
-    let Some(site) = Site::start(test, "FLOTILLA_TRIVY", 1).await else { return };
+    let site = Site::start("trivy", 1).await;
     let place = &site.place;
     site.publish("2025-01-01T00:00:00Z", &[OPENSSL]).await;
     place.sh(&format!("{}{ROOT} root openssl", site.book.block("robot"))).await.unwrap();

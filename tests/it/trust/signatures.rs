@@ -50,9 +50,9 @@ impl Site {
 }
 
 #[tokio::test]
+#[ignore = "needs cosign, openssl"]
 async fn only_a_signature_of_this_image_by_a_named_key_lets_it_pass() {
-    let test = "trust::signatures";
-    let Some(site) = Site::start(test, "FLOTILLA_COSIGN", 3).await.filter(|_| can(test, &["openssl"])) else { return };
+    let site = Site::start("cosign", 3).await;
     let (place, client) = (&site.place, site.cluster.client());
     let script = "cosign generate-key-pair; cosign generate-key-pair --output-key-prefix wrong; echo '{}' >predicate
         openssl genrsa -out rsa.pem 2048; openssl ecparam -name secp384r1 -genkey -noout -out p384.pem

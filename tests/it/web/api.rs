@@ -150,16 +150,15 @@ async fn deletes_do_what_their_question_says_and_are_audited() {
         r#""denied","outcome":"refused","status":401,"user":"bob""#,
         r#""login","outcome":"ok","status":303,"user":"kim","auth":"page""#,
     ] {
-        wait_for(line, LIMIT, || async { site.cluster.nodes[0].log_text().contains(line).then_some(()) }).await;
+        site.cluster.nodes[0].wait_log(line).await;
     }
     site.cluster.nodes[0].ask(&["verify"]).await;
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_list_remembers_platforms_and_does_not_wait_for_a_store_that_hangs() {
-    let Some(mut store) = garage("a_list_remembers_platforms_and_does_not_wait_for_a_store_that_hangs").await else {
-        return;
-    };
+    let mut store = garage().await;
     let site = Site::prepare(on_garage(&store).await.nodes(1), "").start().await;
     let platforms = || site.all("tags/app?order=name", 9, ("images", "platforms"));
     site.image("app", "a", "amd64", 1).await;
@@ -241,5 +240,5 @@ async fn the_page_is_off_if_only_a_token_server_knows_the_users() {
     let cluster =
         Cluster::builder().nodes(1).sections(&format!("auth: {{token: {{{token}}}}}\n")).start().await.unwrap();
     assert_eq!(page(&cluster.client(), "", "").await.0, 404);
-    wait_for("the reason", LIMIT, || async { cluster.nodes[0].log_text().find("the web page is off") }).await;
+    cluster.nodes[0].wait_log("the web page is off").await;
 }

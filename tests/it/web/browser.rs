@@ -8,7 +8,7 @@ use flotilla_tests::{
     haproxy::Haproxy,
     images::Layout,
     nginx::Nginx,
-    ports, skip,
+    ports, tool,
 };
 
 /// Directives of nginx that end TLS.
@@ -67,12 +67,12 @@ async fn tour(browser: &Browser, site: &Site, base: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root, chromium, docker, haproxy, nginx"]
 async fn an_image_is_found_deleted_and_put_back_in_every_way() {
-    let test = "an_image_is_found_deleted_and_put_back_in_every_way";
-    let Some(mut browser) = Browser::start(test, Habit::Mouse).await.unwrap() else { return };
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
+    let mut browser = Browser::start(Habit::Mouse).await.unwrap();
+    let engine = Dockerd::start().await.unwrap();
     let mut site = Site::of(3).await;
-    let balancer = Haproxy::start_shipped(&site.cluster.nodes).await.unwrap().unwrap();
+    let balancer = Haproxy::start_shipped(&site.cluster.nodes).await.unwrap();
     let (cli, image, dir) = (clis().remove(0).0, format!("{}/team/hello:v1", balancer.listen), site.dir.path());
     let tar = Layout::image(&dir.join("image"), 18, &[10_000]).unwrap().archive(&dir.join("files.tar")).await.unwrap();
     let import = ["import", "-c", r#"CMD ["/hello", "--loud"]"#, tar.to_str().unwrap(), &image];
@@ -88,7 +88,7 @@ async fn an_image_is_found_deleted_and_put_back_in_every_way() {
     let base = format!("http://{}", balancer.listen);
     tour(&browser, &site, &base).await;
     tour(&browser, &site, &base.replace("127.0.0.1", "registry.test")).await;
-    tour(&Browser::start(test, Habit::NoScript).await.unwrap().unwrap(), &site, &base).await;
+    tour(&Browser::start(Habit::NoScript).await.unwrap(), &site, &base).await;
     browser.habit = Habit::Keyboard;
     tour(&browser, &site, &base).await;
 
@@ -99,7 +99,7 @@ async fn an_image_is_found_deleted_and_put_back_in_every_way() {
     }
     (site.prefix, browser.habit) = ("/registry", Habit::Mouse);
     let (site, port, authority) = (site.start().await, ports::free(), Authority::new().unwrap());
-    let balancer = Haproxy::start_shipped(&site.cluster.nodes).await.unwrap().unwrap();
+    let balancer = Haproxy::start_shipped(&site.cluster.nodes).await.unwrap();
     let pass =
         format!("location /registry/ {{ proxy_pass http://{}; proxy_set_header Host $http_host; }}", balancer.listen);
     let _proxy = Nginx::start(port, &(tls(&authority) + &pass)).await.unwrap();
@@ -108,12 +108,10 @@ async fn an_image_is_found_deleted_and_put_back_in_every_way() {
 
 /// With `FLOTILLA_PICTURES`, it also writes a picture of each page to this folder.
 #[tokio::test]
+#[ignore = "needs axe-core, chromium"]
 async fn all_pages_are_accessible_light_and_dark_narrow_and_wide() {
-    let test = "all_pages_are_accessible_light_and_dark_narrow_and_wide";
-    let Some(axe) = std::env::var_os("FLOTILLA_AXE").and_then(|file| std::fs::read_to_string(file).ok()) else {
-        return skip(test, "axe-core is not installed (FLOTILLA_AXE)");
-    };
-    let Some(browser) = Browser::start(test, Habit::Mouse).await.unwrap() else { return };
+    let axe = std::fs::read_to_string(tool("axe")).unwrap();
+    let browser = Browser::start(Habit::Mouse).await.unwrap();
     let site =
         Site::prepare(Cluster::builder().http_section("  host: https://registry.example.com\n"), "").start().await;
     let digest = format!("?q={}", hostile::push_markup(&site).await["digest"].as_str().unwrap());

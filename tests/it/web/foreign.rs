@@ -111,10 +111,9 @@ impl Watched {
 }
 
 #[tokio::test]
+#[ignore = "needs chromium, haproxy, nginx"]
 async fn only_our_own_page_can_make_changes() {
-    let Some(browser) = Browser::start("only_our_own_page_can_make_changes", Habit::Mouse).await.unwrap() else {
-        return;
-    };
+    let browser = Browser::start(Habit::Mouse).await.unwrap();
     let (authority, mut node) = (Authority::new().unwrap(), Watched::start("", "").await);
     let (secure, host) = (tls(&authority), "proxy_set_header Host $http_host;");
     for (scheme, tls) in [("http", ""), ("https", &secure)] {
@@ -144,7 +143,7 @@ async fn only_our_own_page_can_make_changes() {
     let _shipped = Nginx::start_shipped(port, std::slice::from_ref(&node.address)).await.unwrap();
     node.delete_by_our_page(&browser, "deploy/nginx.conf", &format!("http://registry.test:{port}")).await;
     let direct = std::mem::replace(&mut node.site.cluster.nodes[0].http, node.address.clone());
-    let balancer = Haproxy::start_shipped(&node.site.cluster.nodes).await.unwrap().unwrap();
+    let balancer = Haproxy::start_shipped(&node.site.cluster.nodes).await.unwrap();
     node.site.cluster.nodes[0].http = direct;
     node.delete_by_our_page(
         &browser,

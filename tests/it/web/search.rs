@@ -53,9 +53,9 @@ async fn the_search_finds_what_people_paste_and_only_what_they_may_see() {
 }
 
 #[tokio::test]
+#[ignore = "needs chromium"]
 async fn a_long_list_is_counted_goes_back_and_selects_all() {
-    let test = "a_long_list_is_counted_goes_back_and_selects_all";
-    let Some(browser) = Browser::start(test, Habit::Mouse).await.unwrap() else { return };
+    let browser = Browser::start(Habit::Mouse).await.unwrap();
     let site = Site::of(1).await;
     let (name, base) = (site.crowd().await, format!("http://{}", site.cluster.nodes[0].http));
     browser::sign_in(&browser, &base).await;

@@ -1,7 +1,7 @@
 //! Signatures and attestations of the real cosign, in both of its forms.
 
 use super::*;
-use flotilla_tests::{ports, process::output, skip};
+use flotilla_tests::{ports, process::output, tool};
 use std::{path::Path, process::Command};
 
 const SBOM: &str = r#"{"spdxVersion":"SPDX-2.3","name":"app"}"#;
@@ -19,11 +19,9 @@ async fn cosign(program: &Path, dir: &Path, arguments: &str) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs cosign"]
 async fn signatures_are_marks_at_their_image_and_go_and_come_back_with_it() {
-    let test = "signatures_are_marks_at_their_image_and_go_and_come_back_with_it";
-    let Some(program) = std::env::var_os("FLOTILLA_COSIGN").map(PathBuf::from).filter(|path| path.exists()) else {
-        return skip(test, "cosign is not installed (FLOTILLA_COSIGN)");
-    };
+    let program = tool("cosign");
     let site = Site::of(1).await;
     let (node, client, dir) = (&site.cluster.nodes[0], site.cluster.client(), site.dir.path());
     let cosign = async |arguments: &str| cosign(&program, dir, arguments).await;

@@ -44,9 +44,8 @@ impl Site {
     }
 
     /// Gives each node a wall clock. No node was started yet. Returns false if libfaketime is not installed.
-    pub fn add_clocks(&mut self) -> bool {
-        self.clocks = self.cluster.nodes.iter_mut().filter_map(Clock::of).collect();
-        !self.clocks.is_empty()
+    pub fn add_clocks(&mut self) {
+        self.clocks = self.cluster.nodes.iter_mut().map(Clock::of).collect();
     }
 
     /// Runs each node on a host of `network`, whose addresses it already has. No node was started yet.

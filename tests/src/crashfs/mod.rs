@@ -8,7 +8,6 @@ pub mod serve;
 #[cfg(test)]
 mod tests;
 
-use crate::is_root;
 use anyhow::{Context, Result};
 use disk::{Disk, Trouble};
 use fuser::{BackgroundSession, MountOption};
@@ -22,11 +21,6 @@ use std::{
 
 /// Start of a mount's source. The id of the process that serves it follows.
 const SOURCE: &str = "flotilla-crashfs-";
-
-/// Reason for which no disk can be mounted on this machine, if there is one.
-pub fn obstacle() -> Option<&'static str> {
-    (!is_root() || !Path::new("/dev/fuse").exists()).then_some("needs root and /dev/fuse")
-}
 
 /// A mounted disk. It is unmounted when dropped; the processes that use it should have ended by then.
 pub struct CrashFs {

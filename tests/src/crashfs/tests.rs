@@ -1,9 +1,7 @@
 use super::{
     CrashFs,
     disk::{Disk, ROOT, Trouble},
-    obstacle,
 };
-use crate::skip;
 use fuser::{Errno, FileType};
 use rand::{SeedableRng, rngs::StdRng};
 use std::{
@@ -95,10 +93,8 @@ fn only_a_truncation_releases_reserved_space() {
 }
 
 #[test]
+#[ignore = "needs root, fuse"]
 fn programs_see_a_usual_file_system() {
-    if let Some(why) = obstacle() {
-        return skip("programs_see_a_usual_file_system", why);
-    }
     let dir = TempDir::new().unwrap();
     let mut disk = CrashFs::mount(dir.path()).unwrap();
     let path = |name: &str| dir.path().join(name);

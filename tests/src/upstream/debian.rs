@@ -21,14 +21,13 @@ pub struct Debian {
 }
 
 impl Debian {
-    /// Starts a registry with further sections in its configuration; `None` if it is not installed.
-    pub async fn start(sections: &str) -> Result<Option<Self>> {
+    /// Starts a registry with further sections in its configuration.
+    pub async fn start(sections: &str) -> Result<Self> {
         Self::start_on(None, sections).await
     }
 
     /// Like [`Self::start`], but with another storage than the directory.
-    pub async fn start_on(storage: Option<Storage>, sections: &str) -> Result<Option<Self>> {
-        let Some(program) = program("docker-registry") else { return Ok(None) };
+    pub async fn start_on(storage: Option<Storage>, sections: &str) -> Result<Self> {
         let (dir, listen) = (TempDir::new()?, ports::address());
         let config = dir.path().join("config.yml");
         let storage = storage.unwrap_or_else(|| Storage::Directory(dir.path().join("data")));
@@ -38,13 +37,13 @@ impl Debian {
             storage.yaml()
         );
         std::fs::write(&config, text)?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(program("docker-registry"));
         // Its S3 driver panics if this is set.
         command.env_remove("AWS_CA_BUNDLE");
         let process = Process::start("docker-registry", command.arg("serve").arg(&config), &dir.path().join("log"))?;
         let client = Client::new([listen.clone()]);
         wait_for("docker-registry", LIMIT, || async { client.get("/v2/").await.ok() }).await;
-        Ok(Some(Self { listen, _process: process, dir }))
+        Ok(Self { listen, _process: process, dir })
     }
 
     /// Runs its `garbage-collect`.

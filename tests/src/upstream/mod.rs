@@ -10,7 +10,7 @@ pub use front::{Behavior, Seen};
 use crate::{
     http::{Noise, OCI_MANIFEST, digest_of, manifest},
     images::Layout,
-    ports, skip,
+    ports,
     token_server::{Named, Signed, TokenServer, User},
 };
 use anyhow::{Context, Result};
@@ -35,22 +35,19 @@ pub struct Upstream {
 }
 
 impl Upstream {
-    /// Starts an upstream for everybody. If `docker-registry` is not installed, reports `test` as skipped and returns `None`.
-    pub async fn start(test: &str) -> Result<Option<Self>> {
-        Self::start_with(test, None).await
+    /// Starts an upstream for everybody.
+    pub async fn start() -> Result<Self> {
+        Self::start_with(None).await
     }
 
     /// Starts an upstream that demands tokens. Only `users` get them.
-    pub async fn start_private(test: &str, users: Vec<User>) -> Result<Option<Self>> {
+    pub async fn start_private(users: Vec<User>) -> Result<Self> {
         let tokens = TokenServer::start(Signed::Es256, Named::Libtrust, users).await?;
-        Self::start_with(test, Some(tokens)).await
+        Self::start_with(Some(tokens)).await
     }
 
-    async fn start_with(test: &str, tokens: Option<TokenServer>) -> Result<Option<Self>> {
-        let Some(process) = Debian::start("").await? else {
-            skip(test, "docker-registry is not installed");
-            return Ok(None);
-        };
+    async fn start_with(tokens: Option<TokenServer>) -> Result<Self> {
+        let process = Debian::start("").await?;
         let (listen, store) = (ports::address(), ports::address());
         let realm = tokens.as_ref().map(|tokens| format!("http://{}/token", tokens.listen));
         let front = Arc::new(Front::new(process.listen.clone(), store.clone(), realm)?);
@@ -59,7 +56,7 @@ impl Upstream {
             tasks.spawn(front.clone().serve(TcpListener::bind(address).await?, is_store));
         }
         let registry = Registry::new(&process.url())?;
-        Ok(Some(Self { listen, tokens, registry, front, _tasks: tasks, _process: process }))
+        Ok(Self { listen, tokens, registry, front, _tasks: tasks, _process: process })
     }
 
     /// Address for `proxy.remoteurl`.

@@ -34,13 +34,6 @@ fn azure(address: &str, more: &str) -> Cloud {
     open(&format!("azure: {{{}, accountkey: '{}', {more}}}", Azurite::settings(address), azurite::KEY))
 }
 
-fn azurite() -> Option<Azurite> {
-    Azurite::start().or_else(|| {
-        eprintln!("skipped: Azurite is not installed (FLOTILLA_AZURITE)");
-        None
-    })
-}
-
 /// A part of a request's method and target, the response that it gets, and whether the bucket performs it first.
 type Fault = (&'static str, Response<Bytes>, bool);
 
@@ -113,8 +106,9 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
 }
 
 #[tokio::test]
+#[ignore = "needs azurite"]
 async fn azurite_keeps_the_contract() {
-    let Some(azurite) = azurite() else { return };
+    let azurite = Azurite::start();
     let store = azure(&azurite.address, "rootdirectory: /a b/c/");
     contract::run(&store).await;
     store.try_requests(&contract::key()).await.unwrap();
@@ -134,8 +128,9 @@ async fn the_mock_of_google_keeps_the_contract() {
 }
 
 #[tokio::test]
+#[ignore = "needs azurite"]
 async fn the_tree_of_registry_2_in_azure_has_a_slash_in_front() {
-    let Some(azurite) = azurite() else { return };
+    let azurite = Azurite::start();
     let (store, key, own) = (azure(&azurite.address, ""), Key::old("repositories/a/link").unwrap(), contract::key());
     assert!(!store.holds_distribution_layout().await.unwrap());
     azurite.put(&format!("/{key}"), b"two");
@@ -160,28 +155,34 @@ async fn the_tree_of_registry_2_in_azure_has_a_slash_in_front() {
 }
 
 #[tokio::test]
-async fn a_missing_bucket_or_a_wrong_key_is_not_a_missing_object() {
+async fn a_missing_bucket_is_not_a_missing_object() {
     let server = Server::start().await;
-    let mut stores = vec![(server.gcs("other"), "storage.gcs.bucket")];
-    let azurite = azurite();
-    if let Some(Azurite { address, .. }) = &azurite {
-        let settings = Azurite::settings(address);
-        let other = settings.replace(azurite::CONTAINER, "other");
-        stores.push((open(&format!("azure: {{{other}, accountkey: '{}'}}", azurite::KEY)), "storage.azure.container"));
-        stores.push((open(&format!("azure: {{{settings}, accountkey: aHVzaA==}}")), "storage.azure.accountkey"));
-    }
-    for (store, advice) in stores {
-        let key = contract::key();
-        let texts = [
-            refusal(store.length(&key).await),
-            refusal(contract::get(&store, &key, 0..1).await),
-            refusal(store.read_marker().await),
-            refusal(store.list("a/", None).await),
-            refusal(write(&store, &key, 1).await),
-        ];
-        assert!(texts.iter().all(|text| text.contains(advice) && !text.contains("aHVzaA")), "{texts:#?}");
-        refusal(store.delete(vec![key]).await.remove(0).result);
-    }
+    assert_each_request_fails_with(server.gcs("other"), "storage.gcs.bucket").await;
+}
+
+#[tokio::test]
+#[ignore = "needs azurite"]
+async fn a_missing_container_or_a_wrong_key_is_not_a_missing_object() {
+    let azurite = Azurite::start();
+    let settings = Azurite::settings(&azurite.address);
+    let other = settings.replace(azurite::CONTAINER, "other");
+    let no_container = open(&format!("azure: {{{other}, accountkey: '{}'}}", azurite::KEY));
+    assert_each_request_fails_with(no_container, "storage.azure.container").await;
+    let wrong_key = open(&format!("azure: {{{settings}, accountkey: aHVzaA==}}"));
+    assert_each_request_fails_with(wrong_key, "storage.azure.accountkey").await;
+}
+
+async fn assert_each_request_fails_with(store: Cloud, advice: &str) {
+    let key = contract::key();
+    let texts = [
+        refusal(store.length(&key).await),
+        refusal(contract::get(&store, &key, 0..1).await),
+        refusal(store.read_marker().await),
+        refusal(store.list("a/", None).await),
+        refusal(write(&store, &key, 1).await),
+    ];
+    assert!(texts.iter().all(|text| text.contains(advice) && !text.contains("aHVzaA")), "{texts:#?}");
+    refusal(store.delete(vec![key]).await.remove(0).result);
 }
 
 #[tokio::test]

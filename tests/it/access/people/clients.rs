@@ -3,7 +3,6 @@
 use super::*;
 use crate::{
     auth_docs::Place,
-    faults::can,
     logins::tool::{Account, Program, Tool},
 };
 use flotilla_tests::{
@@ -54,9 +53,9 @@ async fn pull_often(registry: &str, ca: &str, secret: &str, dir: &Path) {
     assert_eq!(String::from_utf8_lossy(&printed.stderr), "200\n".repeat(500));
 }
 
-async fn story(test: &str, mut directory: Directory, example: &str) {
-    let Some(engine) = Dockerd::start(test).await.unwrap() else { return };
-    let Some(browser) = Browser::start(test, Habit::Mouse).await.unwrap() else { return };
+async fn story(mut directory: Directory, example: &str) {
+    let engine = Dockerd::start().await.unwrap();
+    let browser = Browser::start(Habit::Mouse).await.unwrap();
     let (book, authority, issuer, place) = (book(), Authority::new().unwrap(), Provider::issuer(), Place::new());
     std::fs::write(place.path("oidc-secret"), format!("{SECRET}\n")).unwrap();
     let oidc = json!({"issuer": issuer, "clientsecretfile": place.path("oidc-secret")});
@@ -66,10 +65,10 @@ async fn story(test: &str, mut directory: Directory, example: &str) {
         .http_section(&authority.section())
         .sections(&format!("auth: {auth}\naudit: {{enabled: true}}\n"));
     let cluster = cluster.start().await.unwrap();
-    let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap().unwrap();
+    let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap();
     let (registry, _trusted) = (&balancer.listen, authority.trusted_for(&balancer.listen).unwrap());
     let callback = format!("https://{registry}/ui/-/callback");
-    let Some(mut provider) = Provider::start(test, &issuer, &callback).await.unwrap() else { return };
+    let mut provider = Provider::start(&issuer, &callback).await.unwrap();
     apply(&cluster.nodes[0], book.block("policy")).await;
     place.set("DOCKER_HOST", engine.host());
     place.set("FLOTILLA_DATA", &cluster.nodes[1].data.display().to_string());
@@ -158,24 +157,16 @@ async fn story(test: &str, mut directory: Directory, example: &str) {
     engine.stop().await.unwrap();
 }
 
-const PROGRAMS: [&str; 7] = ["docker", "dockerd", "podman", "skopeo", "haproxy", "curl", "tar"];
-
 #[tokio::test]
+#[ignore = "needs root, chromium, curl, docker, haproxy, oidc-provider, podman, skopeo, slapd"]
 async fn clients_log_in_by_openldap_and_a_provider_and_outlast_both() {
-    let test = "people::clients::openldap";
-    if can(test, &PROGRAMS)
-        && let Some(directory) = Directory::open_ldap(test).await.unwrap()
-    {
-        story(test, directory, "openldap").await;
-    }
+    let directory = Directory::open_ldap().await.unwrap();
+    story(directory, "openldap").await;
 }
 
 #[tokio::test]
+#[ignore = "needs root, chromium, curl, docker, haproxy, oidc-provider, podman, samba, skopeo"]
 async fn clients_log_in_by_active_directory() {
-    let test = "people::clients::active_directory";
-    if can(test, &PROGRAMS)
-        && let Some(directory) = Directory::active_directory(test).await.unwrap()
-    {
-        story(test, directory, "active-directory").await;
-    }
+    let directory = Directory::active_directory().await.unwrap();
+    story(directory, "active-directory").await;
 }

@@ -38,8 +38,9 @@ async fn trial(node: &Node, user: &str) -> (Option<i32>, Value) {
 }
 
 #[tokio::test]
+#[ignore = "needs slapd"]
 async fn every_way_to_the_groups_finds_the_nested_ones_and_a_trial_names_the_step_that_fails() {
-    let Some(directory) = Directory::open_ldap("people::directory::groups").await.unwrap() else { return };
+    let directory = Directory::open_ldap().await.unwrap();
     let plain = format!("ldap://{}", directory.plain);
     let (pay, devs) = (json!(["ldap:pay-devs", "ldap:team-pay", "release"]), json!(["ldap:pay-devs", "release"]));
     let found = [
@@ -89,8 +90,9 @@ async fn every_way_to_the_groups_finds_the_nested_ones_and_a_trial_names_the_ste
 }
 
 #[tokio::test]
+#[ignore = "needs slapd"]
 async fn wrong_credentials_are_refused_alike_and_guesses_do_not_lock_an_account() {
-    let Some(directory) = Directory::open_ldap("people::directory::refusals").await.unwrap() else { return };
+    let directory = Directory::open_ldap().await.unwrap();
     let file = directory.authority.file("htpasswd");
     std::fs::write(&file, format!("root:{}\n", bcrypt::hash("in the file", 4).unwrap())).unwrap();
     let auth = json!({"ldap": open_ldap(&directory, json!({"attempts": 3})), "htpasswd": {"path": file}});
@@ -136,12 +138,13 @@ async fn wrong_credentials_are_refused_alike_and_guesses_do_not_lock_an_account(
     }
     assert!(began.elapsed() > Duration::from_millis((100 + 200 + 400 + 800) / 2), "guesses are delayed");
     let line = r#""outcome":"refused","status":401,"user":"ldap:u4""#;
-    wait_for("the audit line", LIMIT, || async { node.log_text().contains(line).then_some(()) }).await;
+    node.wait_log(line).await;
 }
 
 #[tokio::test]
+#[ignore = "needs slapd"]
 async fn logins_follow_the_directory_on_all_nodes() {
-    let Some(directory) = Directory::open_ldap("people::directory::follow").await.unwrap() else { return };
+    let directory = Directory::open_ldap().await.unwrap();
     let interval = Duration::from_secs(2);
     let mut cluster = start(3, json!({"ldap": open_ldap(&directory, json!({"interval": "2s"}))})).await;
     let nodes = &cluster.nodes;
@@ -186,8 +189,9 @@ async fn logins_follow_the_directory_on_all_nodes() {
 }
 
 #[tokio::test]
+#[ignore = "needs slapd"]
 async fn a_directory_that_hangs_delays_nobody_else_and_ends_logins_only_after_the_outage() {
-    let Some(mut directory) = Directory::open_ldap("people::directory::outage").await.unwrap() else { return };
+    let mut directory = Directory::open_ldap().await.unwrap();
     let file = directory.authority.file("htpasswd");
     std::fs::write(&file, format!("root:{}\n", bcrypt::hash("in the file", 4).unwrap())).unwrap();
     let ldap = |more| json!({"ldap": open_ldap(&directory, more), "htpasswd": {"path": file}});
@@ -211,10 +215,9 @@ async fn a_directory_that_hangs_delays_nobody_else_and_ends_logins_only_after_th
     get(node, &basic("root", "in the file"), "/v2/").await.expect(200).unwrap();
     drop(waiting);
 
+    other.wait_metric(r#"flotilla_login_source_failing{source="ldap"}"#, |failing| failing == 1.0).await;
     let status = other.operate(&["status"], LIMIT).await.unwrap();
     assert!(String::from_utf8_lossy(&status.stdout).contains("users of ldap may be unable to log in"), "{status:?}");
-    let metrics = Client::new([&other.ops]).get("/metrics").await.unwrap();
-    assert!(text(&metrics).contains("flotilla_login_source_failing{source=\"ldap\"} 1"));
     assert!(becomes(other, &short, 503).await.contains("has not answered for too long"));
     becomes(other, &own("ann"), 503).await;
     directory.process.kill();
@@ -223,9 +226,10 @@ async fn a_directory_that_hangs_delays_nobody_else_and_ends_logins_only_after_th
 }
 
 #[tokio::test]
+#[ignore = "needs slapd"]
 async fn neither_an_empty_server_nor_a_leader_without_the_settings_decides_about_logins() {
-    let Some(empty) = Directory::open_ldap("people::directory::empty").await.unwrap() else { return };
-    let directory = Directory::open_ldap("").await.unwrap().unwrap();
+    let empty = Directory::open_ldap().await.unwrap();
+    let directory = Directory::open_ldap().await.unwrap();
     let staff = format!("dn: ou=staff,{BASE}\nobjectClass: organizationalUnit\n\n");
     let [ann, bob] = ["ann", "bob"].map(|user| user_entry(user).replace("ou=people", "ou=staff"));
     empty.change(&staff).await.unwrap();
@@ -252,8 +256,9 @@ async fn neither_an_empty_server_nor_a_leader_without_the_settings_decides_about
 }
 
 #[tokio::test]
+#[ignore = "needs slapd"]
 async fn people_see_and_end_their_own_logins_and_only_those() {
-    let Some(directory) = Directory::open_ldap("people::directory::own").await.unwrap() else { return };
+    let directory = Directory::open_ldap().await.unwrap();
     let cluster = start(1, json!({"ldap": open_ldap(&directory, json!({}))})).await;
     let node = &cluster.nodes[0];
     let form = format!("user=ann&password={}", password("ann"));

@@ -7,21 +7,18 @@ use http::Method;
 use server::{Fault, Server};
 use tokio::task::JoinSet;
 
-/// Store at a real S3 service, if the environment configures one.
-fn real() -> Option<S3> {
+/// Store at a real S3 service, which the environment names.
+fn real() -> S3 {
     let value = |name: &str| std::env::var(name).ok();
-    let Some(endpoint) = value("FLOTILLA_TEST_S3_ENDPOINT") else {
-        eprintln!("skipped: FLOTILLA_TEST_S3_ENDPOINT is not set");
-        return None;
-    };
-    Some(open(config::S3 {
+    let endpoint = value("FLOTILLA_TEST_S3_ENDPOINT").expect("`tests/run.sh real` sets FLOTILLA_TEST_S3_ENDPOINT");
+    open(config::S3 {
         bucket: value("FLOTILLA_TEST_S3_BUCKET").expect("FLOTILLA_TEST_S3_BUCKET beside the endpoint"),
         region: value("AWS_REGION").unwrap_or_default(),
         region_endpoint: Some(endpoint),
         root_directory: format!("/contract-{}", uuid::Uuid::new_v4()),
         force_path_style: true,
         ..config::S3::default()
-    }))
+    })
 }
 
 fn open(config: config::S3) -> S3 {
@@ -41,8 +38,9 @@ async fn left_clean(store: &S3) {
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_real_service_keeps_the_contract() {
-    let Some(store) = real() else { return };
+    let store = real();
     contract::run(&store).await;
     left_clean(&store).await;
 }
@@ -215,8 +213,9 @@ async fn uploads_that_were_left_are_listed_and_aborted(store: &S3, count: usize)
 }
 
 #[tokio::test]
+#[ignore = "needs garage"]
 async fn a_real_service_lists_and_aborts_uploads() {
-    let Some(store) = real() else { return };
+    let store = real();
     uploads_that_were_left_are_listed_and_aborted(&store, 1_003).await;
     let hazards = store.hazards().await;
     assert!(hazards.as_ref().is_ok_and(Vec::is_empty), "{hazards:?}");

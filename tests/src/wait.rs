@@ -1,0 +1,84 @@
+//! Waits for a condition. A wait that fails prints what it last saw.
+
+use std::{
+    cell::RefCell,
+    collections::VecDeque,
+    fmt::Arguments,
+    time::{Duration, Instant},
+};
+
+/// Limit of a wait for something that must happen. It only ends a test that would hang, and says nothing about speed.
+pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Number of observations that a failed wait prints.
+const SEEN_MAX: usize = 6;
+/// Number of characters of each of them.
+const CHARACTERS_MAX: usize = 8_000;
+
+tokio::task_local! {
+    static SEEN: RefCell<VecDeque<String>>;
+}
+
+/// Records an observation for the [`wait_for`] whose condition is running, if there is one. The harness does this for each HTTP
+/// response and for the output of each command.
+pub fn saw(observation: Arguments<'_>) {
+    let _outside_of_a_wait = SEEN.try_with(|seen| {
+        let mut seen = seen.borrow_mut();
+        if seen.len() == SEEN_MAX {
+            seen.pop_front();
+        }
+        seen.push_back(format!("{:.CHARACTERS_MAX$}", observation.to_string()));
+    });
+}
+
+/// The beginning of a body or an output as text, for [`saw`].
+pub(crate) fn excerpt(bytes: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(CHARACTERS_MAX)])
+}
+
+/// Polls `condition` until it returns a value.
+///
+/// # Panics
+/// If `limit` passes first. The message names `what`, and has the observations of the last poll.
+pub async fn wait_for<T, F>(what: &str, limit: Duration, mut condition: impl FnMut() -> F) -> T
+where
+    F: Future<Output = Option<T>>,
+{
+    let start = Instant::now();
+    loop {
+        let poll = async { (condition().await, SEEN.with(RefCell::take)) };
+        let (value, seen) = SEEN.scope(RefCell::default(), poll).await;
+        if let Some(value) = value {
+            return value;
+        }
+        assert!(start.elapsed() < limit, "waited {limit:?} for {what}; last seen:\n{}", Vec::from(seen).join("\n"));
+        tokio::time::sleep(Duration::from_millis(25)).await;
+    }
+}
+
+/// True if the test has the machine for itself, so that times mean something: the stage `timing` of `tests/run.sh deep`.
+pub fn is_timed() -> bool {
+    std::env::var_os("FLOTILLA_TIMING").is_some()
+}
+
+/// The time that a test allows for what must take at most `limit`. The limit is exact only in the stage `timing`, so add the test
+/// to that profile in `tests/nextest.toml`. Beside other tests, this only detects a hang.
+pub fn in_time(limit: Duration) -> Duration {
+    if is_timed() { limit } else { limit + PATIENCE / 2 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::process::run;
+    use std::process::Command;
+
+    #[tokio::test]
+    #[should_panic(expected = "for the answer; last seen:\n\"expr\" \"40\" \"+\" \"1\": exit status: 0\n41")]
+    async fn a_failed_wait_prints_the_output_that_its_condition_got() {
+        wait_for("the answer", Duration::ZERO, || async {
+            let answer = run(Command::new("expr").args(["40", "+", "1"]), PATIENCE).await.unwrap();
+            (answer == "42\n").then_some(())
+        })
+        .await;
+    }
+}

@@ -99,10 +99,14 @@ without_skipped() {
 
 # run_tests TARGETS ARGUMENT...: `cargo nextest run`, whose output is kept for the summary. TARGETS is one flag of cargo.
 run_tests() {
-    local filter
+    local filter status
     filter=$(without_skipped "$1") || return 1
     cargo nextest run --config-file tests/nextest.toml --locked --release --workspace --run-ignored "$ignored" \
         --filterset "$filter" "$@" 2>&1 | tee -a "$scratch/tests"
+    status=$?
+    # 4 means that no test ran. That is no failure if FLOTILLA_MAY_SKIP has left out the whole stage.
+    if [ $status = 4 ] && [ "$filter" != 'all()' ] && [ -z "${wanted:-}" ]; then return $SKIPPED; fi
+    return $status
 }
 
 # The tests of the S3 driver find their Garage in the environment.
@@ -132,8 +136,12 @@ print(*(one.getsockname()[1] for one in held))')
 )
 
 stage_stores() {
-    local kind
-    for kind in $FLOTILLA_STORES; do keeps_contract "$kind" || return; done
+    local kind status=$SKIPPED
+    for kind in $FLOTILLA_STORES; do
+        keeps_contract "$kind"
+        case $? in 0) status=0 ;; "$SKIPPED") ;; *) return 1 ;; esac
+    done
+    return $status
 }
 
 # The fuzz targets are a workspace of their own, which no other stage compiles: see docs/fuzzing.md.

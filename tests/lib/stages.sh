@@ -176,8 +176,9 @@ stage_stress() {
     while :; do :; done &
     busy=$!
     trap 'kill "$busy"' EXIT
+    # Without --fail-fast, nextest's exit code is that of the last run alone.
     for _ in 1 2 3 4; do
-        ignored=all run_tests --test=it --lib --profile integration --test-threads 1 --stress-count 5 "$wanted" &
+        ignored=all run_tests --test=it --lib --profile integration --test-threads 1 --stress-count 5 --fail-fast "$wanted" &
         lanes+=($!)
     done
     for lane in "${lanes[@]}"; do wait "$lane" || status=1; done

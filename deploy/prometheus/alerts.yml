@@ -139,3 +139,9 @@ groups:
         annotations:
           summary: The keys of an issuer of identity tokens cannot be read, so its jobs and pods may be refused.
           runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/workloads.md#problems
+      - alert: FlotillaProblem
+        expr: max by (namespace, job, source, severity) (flotilla_problems) > 0
+        for: 10m
+        annotations:
+          summary: The registry reports a problem ({{ $labels.source }}). `flotillactl status` names it and the next step.
+          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#problems

@@ -173,3 +173,12 @@ tests:
       - expr: ALERTS{alertname="FlotillaQuotaNearlyFull", alertstate="firing"}
         eval_time: 1h
         exp_samples: [{labels: 'ALERTS{alertname="FlotillaQuotaNearlyFull", alertstate="firing", severity="warning", job="fires", path="pay"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_problems{job="fires", instance="a", source="store", severity="critical"}', values: 1+0x10}
+      - {series: 'flotilla_problems{job="fires", instance="b", source="store", severity="critical"}', values: 1+0x10}
+      - {series: 'flotilla_problems{job="nearly", source="workers", severity="warning"}', values: 0 1+0x9}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaProblem", alertstate="firing"}
+        eval_time: 10m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaProblem", alertstate="firing", severity="critical", job="fires", source="store"}', value: 1}]

@@ -11,6 +11,7 @@ use crate::{
 use anyhow::Context;
 use chain::{Chain, Shared, WriteLines};
 use flotilla_proto::audit::End;
+use parking_lot::Mutex;
 use prometheus_client::{metrics::counter::Counter, registry::Registry};
 use std::{
     io::{self, Write},
@@ -18,7 +19,7 @@ use std::{
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
-use tokio::task::spawn_blocking;
+use tokio::{task::spawn_blocking, time::Instant};
 use tracing::error;
 
 /// Longest wait of a request for room in the queue. Then its line is lost, because it would be worse if a full disk blocked the
@@ -26,6 +27,8 @@ use tracing::error;
 const ROOM_LIMIT: Duration = Duration::from_secs(1);
 /// Longest wait for the last lines when the process ends.
 const FLUSH_LIMIT: Duration = Duration::from_secs(5);
+/// Time for which a lost line is reported as a problem.
+const LOSS_REPORTED: Duration = Duration::from_secs(15 * 60);
 
 /// Writer of the audit log. Cheap to clone.
 #[derive(Clone)]
@@ -65,6 +68,20 @@ impl Audit {
     /// The last line that this process has written; `None` if there is none.
     pub fn end(&self) -> Option<End> {
         *self.chain.end.lock()
+    }
+
+    /// Returns a function that reports a problem if lines were lost recently.
+    pub(crate) fn watch_losses(&self) -> impl Fn() -> Option<String> + use<> {
+        let lost = self.lost.clone();
+        let last_change = Mutex::new((0, Instant::now()));
+        move || {
+            let (count, at) = &mut *last_change.lock();
+            if lost.get() > *count {
+                *count = lost.get();
+                *at = Instant::now();
+            }
+            (*count > 0 && at.elapsed() < LOSS_REPORTED).then(|| format!("the audit log has lost {count} of its lines"))
+        }
     }
 
     /// Queues a line.

@@ -27,6 +27,7 @@ pub mod ownership;
 #[cfg(test)]
 #[path = "../../tests/src/ports.rs"]
 mod ports;
+mod problems;
 pub mod proxy;
 pub mod raft;
 pub mod registry;

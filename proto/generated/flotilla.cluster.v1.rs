@@ -313,6 +313,20 @@ pub struct CompareResponse {
     /// True if `is_fit` is false only because this node is about to stop.
     #[prost(bool, tag = "24")]
     pub is_leaving: bool,
+    /// All problems of this node; `problem` is the text of the first. Versions up to 0.2.0 send only that.
+    #[prost(message, repeated, tag = "25")]
+    pub problems: ::prost::alloc::vec::Vec<Problem>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Problem {
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub is_critical: bool,
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub next_step: ::prost::alloc::string::String,
 }
 /// A leader asks this to confirm a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -138,4 +138,5 @@ async fn an_absent_store_and_its_outdated_archive_raise_alerts() {
     drop(way);
     prometheus.raises("ArchiveOutdated").await;
     prometheus.raises("StoreFails").await;
+    prometheus.finds("ALERTS{alertname='FlotillaProblem', source='store', severity='critical'}").await;
 }

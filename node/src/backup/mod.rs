@@ -21,7 +21,7 @@ pub use metrics::Metrics;
 pub use status::status;
 pub use worker::Archiver;
 
-use crate::{blobstore::BlobStore, config::Config, raft::RaftStore, workers::Supervisor};
+use crate::{blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, workers::Supervisor};
 use snapshots::{Expiry, Snapshots};
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -44,6 +44,9 @@ pub fn open(
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].
 pub fn run(archiver: &Arc<Archiver>, services: &mut JoinSet<()>, supervisor: &Supervisor) {
     services.spawn(archiver.clone().run());
+    // Weak, because Raft has the list of problems, and the archiver uses Raft.
+    let weak = Arc::downgrade(archiver);
+    supervisor.problems().register(kinds::ARCHIVE, move || weak.upgrade()?.problem());
     supervisor.run(Snapshots::new(archiver.clone()), SNAPSHOT_INTERVAL);
     let (shortest, longest) = EXPIRY_INTERVAL;
     supervisor.run(Expiry::new(archiver.clone()), (archiver.window / 8).clamp(shortest, longest));

@@ -43,6 +43,7 @@ pub(super) struct Deliveries {
 #[async_trait]
 impl Worker for Deliveries {
     const NAME: &'static str = "webhooks";
+    const IS_CONTINUOUS: bool = true;
 
     /// Runs until the endpoint has all events, or another node leads.
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {

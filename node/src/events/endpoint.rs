@@ -48,6 +48,8 @@ pub struct Endpoint {
 struct Failures {
     count: u32,
     last: Option<Instant>,
+    /// Cause of the last one.
+    reason: String,
 }
 
 impl Endpoint {
@@ -128,6 +130,15 @@ impl Endpoint {
         failure.is_none()
     }
 
+    /// The problem of an endpoint that keeps failing. It also ends when this node stops trying, because another one leads.
+    pub(super) fn problem(&self) -> Option<String> {
+        let config::Endpoint { name, threshold, backoff, timeout, .. } = &self.config;
+        let failures = self.failures();
+        let is_trying = failures.last?.elapsed() < backoff.saturating_add(*timeout).saturating_mul(3);
+        (is_trying && failures.count >= *threshold)
+            .then(|| format!("the webhook endpoint {name} accepts no events: {}", failures.reason))
+    }
+
     /// Time until the next attempt; `None` unless the endpoint has failed `threshold` times in a row.
     fn rest(&self) -> Option<Duration> {
         let failures = self.failures();
@@ -145,7 +156,8 @@ impl Endpoint {
             *failures = Failures::default();
             return;
         };
-        *failures = Failures { count: failures.count.saturating_add(1), last: Some(Instant::now()) };
+        *failures =
+            Failures { count: failures.count.saturating_add(1), last: Some(Instant::now()), reason: reason.to_owned() };
         if failures.count == threshold {
             warn!(
                 "notifications: endpoint {name} failed {threshold} times in a row: {reason}. Its events are kept and \

@@ -21,7 +21,7 @@ pub use pull_line::{Pulled, Requester};
 pub use pulls::Pulls;
 pub use start::open;
 
-use crate::{config::Notifications, metadata::MetadataStore, workers::Supervisor};
+use crate::{config::Notifications, metadata::MetadataStore, problems::kinds, workers::Supervisor};
 use anyhow::Context;
 use deliver::Deliveries;
 use endpoint::Endpoint;
@@ -102,6 +102,8 @@ impl Webhooks {
     /// Starts to send events.
     pub fn run(&self, supervisor: &Supervisor) {
         for endpoint in &self.endpoints {
+            let watched = endpoint.clone();
+            supervisor.problems().register(kinds::WEBHOOKS, move || watched.problem());
             let (setup, endpoint) = (self.setup.clone(), endpoint.clone());
             supervisor.run(Deliveries { setup, endpoint }, Deliveries::INTERVAL);
         }

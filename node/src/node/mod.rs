@@ -60,10 +60,7 @@ use open::Opened;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use sd_notify::NotifyState;
-use std::{
-    sync::{Arc, OnceLock, Weak},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tracing::{info, warn};
 
@@ -117,7 +114,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let node = Node {
         health: Health::new(&mut metrics),
         http_metrics: http::Metrics::new(&mut metrics),
-        supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics),
+        supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics).reporting_to(raft.problems().clone()),
         access: Arc::new(access.with_state(raft.clone())),
         blobs: opened.blobs.clone(),
         audit: opened.audit.clone(),
@@ -128,7 +125,6 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         raft,
         ownership,
         store_refusal: Arc::default(),
-        archiver: Arc::default(),
         registry,
         proxy,
         webhooks,
@@ -141,9 +137,11 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     metrics.register_collector(Box::new(operator::ScannerMetrics(node.registry.clone())));
     let fenced = Gauge::<i64>::default();
     metrics.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
+    let count_problems = problem::count(node.reporter(), &mut metrics);
     // These services run until this function returns.
     let mut services = node.serve_operators(opened.ops.take(), Arc::new(metrics))?;
-    node.report_problems(&opened);
+    node.register_problems(&opened);
+    services.spawn(count_problems);
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
         let fence = |reason: Option<String>| {
@@ -174,7 +172,6 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     node.start_workers(settings_of_gc, gc_metrics);
     node.supervisor.run(settings_of_events, settings::INTERVAL);
     if let Some(archiver) = &archiver {
-        node.archiver.get_or_init(|| Arc::downgrade(archiver));
         backup::run(archiver, &mut services, &node.supervisor);
     }
     let result = node.serve(accepting, archiver.as_deref()).await;
@@ -220,8 +217,6 @@ struct Node {
     ownership: Ownership,
     /// Set while the blob store refuses the trial write.
     store_refusal: Arc<Mutex<Option<String>>>,
-    /// Set when the archive runs. Weak, because Raft asks it for problems, and it uses Raft.
-    archiver: Arc<OnceLock<Weak<Archiver>>>,
     blobs: Arc<dyn BlobStore>,
     registry: Registry,
     access: Arc<Access>,

@@ -1,44 +1,71 @@
-//! The problem that a node reports about itself, in its own status and in that of the other nodes.
+//! Registers the problems of the node's parts, and counts all problems of the status for the metrics.
 
 use super::{Node, open::Opened};
-use crate::{files::Refusal, lifecycle::Readiness, trust};
+use crate::{lifecycle::Readiness, operator::Reporter, problems::kinds, trust};
+use prometheus_client::{
+    metrics::{family::Family, gauge::Gauge},
+    registry::Registry,
+};
+use std::time::Duration;
+
+/// Time between two updates of the metric.
+const COUNT_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Node {
-    /// Tells Raft how to find the reason why this node does not serve clients, or why their pushes are not safe.
-    pub(super) fn report_problems(&self, opened: &Opened) {
-        let (refusals, served) =
-            (opened.refusals.clone(), opened.ordered.as_ref().map(|ordered| ordered.served.clone()));
-        let (readiness, health) = (self.readiness.subscribe(), self.health.clone());
-        let (ownership, archiver) = (self.ownership.clone(), self.archiver.clone());
-        let (store_refusal, workloads) = (self.store_refusal.clone(), self.access.workloads().clone());
-        let (people, replication) = (self.access.people().clone(), self.replication.clone());
-        let (registry, raft) = (self.registry.clone(), self.raft.clone());
-        let scanner_problem = move || {
-            let view = registry.metadata().view().ok().filter(|_| raft.is_leader())?;
+    /// Registers the parts that have no function `run`, in which the others register themselves.
+    pub(super) fn register_problems(&self, opened: &Opened) {
+        let problems = self.raft.problems();
+        let readiness = self.readiness.subscribe();
+        problems.register(kinds::NODE, move || match &*readiness.borrow() {
+            Readiness::Ready => None,
+            Readiness::Starting(why) => Some(format!("the public port is not open yet: {why}")),
+            Readiness::Unready(why) => Some(format!("not ready: {why}")),
+            Readiness::Degraded => Some("no leader confirms reads, so only pulls by digest are served".to_owned()),
+        });
+        let health = self.health.clone();
+        problems.register(kinds::HEALTH, move || {
+            health.is_out().then(|| format!("health checks fail, so clients are refused: {}", health.kinds_out()))
+        });
+        let refusal = self.store_refusal.clone();
+        problems.register(kinds::STORE, move || refusal.lock().clone());
+        let ownership = self.ownership.clone();
+        problems.register(kinds::STORE, move || ownership.problems());
+        if let Some(served) = opened.ordered.as_ref().map(|ordered| ordered.served.clone()) {
+            problems.register(kinds::LETS_ENCRYPT, move || served.problem());
+        }
+        for refusal in opened.refusals.clone() {
+            problems.register(kinds::FILES, move || refusal.problem());
+        }
+        if let Some(audit) = &self.audit {
+            problems.register(kinds::AUDIT, audit.watch_losses());
+        }
+        let people = self.access.people().clone();
+        problems.register(kinds::LOGINS, move || people.problems());
+        let workloads = self.access.workloads().clone();
+        problems.register(kinds::WORKLOADS, move || workloads.problems());
+        let registry = self.registry.clone();
+        let raft = self.raft.clone();
+        problems.register(kinds::SCANNER, move || {
+            let view = if raft.is_leader() { registry.metadata().view().ok()? } else { return None };
             trust::problem(&view, &*registry.trust_rules(&view).ok()?)
-        };
-        self.raft.report_problems(Box::new(move || {
-            let unready = match &*readiness.borrow() {
-                Readiness::Ready => None,
-                Readiness::Starting(why) => Some(format!("the public port is not open yet: {why}")),
-                Readiness::Unready(why) => Some(format!("not ready: {why}")),
-                Readiness::Degraded => Some("no leader confirms reads, so only pulls by digest are served".to_owned()),
-            };
-            unready
-                .or_else(|| {
-                    health
-                        .is_out()
-                        .then(|| format!("health checks fail, so clients are refused: {}", health.kinds_out()))
-                })
-                .or_else(|| store_refusal.lock().clone())
-                .or_else(|| archiver.get()?.upgrade()?.problem())
-                .or_else(|| ownership.problem())
-                .or_else(|| served.as_ref()?.problem())
-                .or_else(|| refusals.iter().find_map(Refusal::problem))
-                .or_else(|| people.problem())
-                .or_else(|| workloads.problem())
-                .or_else(|| replication.problem())
-                .or_else(&scanner_problem)
-        }));
+        });
+    }
+}
+
+/// Registers the metric `flotilla_problems`, and returns the task that updates it.
+pub(super) fn count(reporter: Reporter, registry: &mut Registry) -> impl Future<Output = ()> + use<> {
+    let gauges = Family::<[(&str, &str); 2], Gauge>::default();
+    registry.register("flotilla_problems", "Problems that the status of this node shows", gauges.clone());
+    async move {
+        // Only the hash of the state can fail.
+        while let Ok(status) = reporter.status(false).await {
+            for kind in kinds::ALL {
+                let found =
+                    status.problems.iter().filter(|it| it.source == kind.source && it.severity == kind.severity);
+                let labels = [("source", kind.source), ("severity", kind.severity.as_str())];
+                gauges.get_or_create(&labels).set(i64::try_from(found.count()).unwrap_or(i64::MAX));
+            }
+            tokio::time::sleep(COUNT_INTERVAL).await;
+        }
     }
 }

@@ -2,42 +2,45 @@
 
 use crate::{
     clock,
+    problems::kinds,
     raft::{CLOCK_TOLERANCE_MS, RaftStore, SLOW},
 };
-use flotilla_proto::admin::{Member, Status};
-use std::{collections::BTreeSet, time::Duration};
+use flotilla_proto::admin::{Member, Problem, Status};
+use std::{cmp::Reverse, collections::BTreeSet, ops::Range, time::Duration};
 
 /// Seconds until the expiry of a certificate below which it is a problem.
 const CERTIFICATE_SECONDS_MIN: u64 = 30 * 24 * 3_600;
 
-/// All problems, the most important first. `obstacle` is the reason why the node cannot read or write, if there is one; `dead_after`
-/// is `cluster.deadafter`, and `disk_free` is `health.diskfree`.
+/// All problems, the most important first. `obstacle` is the reason why the node cannot read or write, if there is one, and
+/// `reports` are the problems of single nodes. `dead_after` is `cluster.deadafter`, and `disk_free` is `health.diskfree`.
 pub(super) fn problems(
     status: &Status,
     obstacle: Option<String>,
+    mut reports: Vec<Problem>,
     dead_after: Option<Duration>,
     disk_free: u64,
-) -> Vec<String> {
-    // The other problems are its consequences, or their advice needs a majority.
-    if let Some(obstacle) = obstacle {
-        return vec![obstacle];
-    }
+) -> Vec<Problem> {
     let now = clock::wall_ms() / 1_000;
-    let expired = certificate(status, now);
-    let expiring = certificate(status, now + CERTIFICATE_SECONDS_MIN).filter(|_| expired.is_none());
-    let (first, rest) = (
-        [expired, silent_voter(status, dead_after)],
-        [
-            wrong_clock(status),
-            silent_learner(status),
-            missing_voter(status),
-            full_disk(status, disk_free),
-            versions(status),
-            expiring,
-            upgrade(status),
-        ],
-    );
-    first.into_iter().flatten().chain(reported(status)).chain(rest.into_iter().flatten()).collect()
+    // Advice about the members needs a majority.
+    let has_leader = obstacle.is_none();
+    if let Some(obstacle) = &obstacle {
+        reports.retain(|report| !report.text.ends_with(obstacle));
+    }
+    let mut problems: Vec<Problem> = kinds::NODE.each(obstacle).collect();
+    problems.extend(kinds::EXPIRED.each(certificates(status, 0..now)));
+    if has_leader {
+        problems.extend(kinds::MEMBERS.each(silent_voters(status, dead_after)));
+    }
+    problems.extend(merged(status, reports));
+    problems.extend(kinds::CLOCK.each(wrong_clocks(status)));
+    if has_leader {
+        problems.extend(kinds::MEMBERS.each(silent_learners(status).chain(missing_voter(status))));
+    }
+    problems.extend(kinds::DISK.each(full_disks(status, disk_free)));
+    problems.extend(kinds::UPGRADE.each(versions(status)));
+    problems.extend(kinds::EXPIRING.each(certificates(status, now..now + CERTIFICATE_SECONDS_MIN)));
+    problems.extend(kinds::UPGRADE.each(upgrade(status)));
+    problems
 }
 
 /// Findings that keep no client from being served. `wall_ms` is the latest time in the metadata.
@@ -48,32 +51,39 @@ pub(super) fn notes(status: &Status, wall_ms: u64) -> Vec<String> {
         notes.extend(slow(*sync_ms).map(|ms| format!("the disk of node {id} is slow: it takes {ms} ms to sync")));
         notes.extend(slow(*round_trip_ms).map(|ms| format!("the network is slow: node {id} takes {ms} ms to answer")));
     }
-    if wrong_clock(status).is_none() && wall_ms > clock::wall_ms().saturating_add(CLOCK_TOLERANCE_MS) {
+    if wrong_clocks(status).next().is_none() && wall_ms > clock::wall_ms().saturating_add(CLOCK_TOLERANCE_MS) {
         let time = clock::rfc3339(wall_ms);
         notes.push(format!("a clock was ahead, or all are behind: until {time}, pushes are shown with this time"));
     }
     notes
 }
 
-/// Problems that the members report about themselves. Those of this node come first, and each is named once.
-fn reported(status: &Status) -> Vec<String> {
-    let mut members: Vec<&Member> = status.members.iter().collect();
-    members.sort_by_key(|member| Some(member.id) != status.node_id);
-    let mut seen = BTreeSet::new();
-    let text = |member: &Member| {
-        let problem = member.problem.clone().filter(|problem| seen.insert(problem.clone()))?;
-        let is_own = Some(member.id) == status.node_id;
-        Some(if is_own { problem } else { format!("node {} ({}): {problem}", member.id, member.address) })
-    };
-    members.into_iter().filter_map(text).collect()
+/// Names each reported problem once, with all nodes that have it. Within a severity, those of this node come first.
+fn merged(status: &Status, mut reports: Vec<Problem>) -> Vec<Problem> {
+    let other_node = |problem: &Problem| problem.nodes.first().copied().filter(|id| Some(*id) != status.node_id);
+    reports.sort_by_key(|report| (report.severity, other_node(report)));
+    let mut problems: Vec<Problem> = Vec::new();
+    for report in reports {
+        match problems.iter_mut().find(|problem| problem.text == report.text) {
+            Some(same) => same.nodes.extend(report.nodes),
+            None => problems.push(report),
+        }
+    }
+    for problem in &mut problems {
+        if let Some(Member { id, address, .. }) = status.members.iter().find(|it| Some(it.id) == other_node(problem)) {
+            problem.text = format!("node {id} ({address}): {}", problem.text);
+        }
+    }
+    problems
 }
 
-fn wrong_clock(status: &Status) -> Option<String> {
-    let clocks = status.members.iter().filter_map(|member| Some((member.clock_ahead_ms?, member)));
-    let (ahead, Member { id, address, .. }) = clocks.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
-    let (by, side) = (time((ahead.unsigned_abs() + 500) / 1_000), if ahead > 0 { "ahead of" } else { "behind" });
-    (ahead.unsigned_abs() > CLOCK_TOLERANCE_MS)
-        .then(|| format!("the clock of node {id} ({address}) is {by} {side} the others: correct it"))
+fn wrong_clocks(status: &Status) -> impl Iterator<Item = String> {
+    status.members.iter().filter_map(|Member { id, address, clock_ahead_ms, .. }| {
+        let ahead = clock_ahead_ms.filter(|ahead| ahead.unsigned_abs() > CLOCK_TOLERANCE_MS)?;
+        let by = time((ahead.unsigned_abs() + 500) / 1_000);
+        let side = if ahead > 0 { "ahead of" } else { "behind" };
+        Some(format!("the clock of node {id} ({address}) is {by} {side} the others: correct it"))
+    })
 }
 
 /// True if the member has not answered recently.
@@ -86,17 +96,19 @@ fn spare(status: &Status) -> Option<&Member> {
     status.members.iter().find(|member| !member.voter && !is_silent(member))
 }
 
-/// Silent voter or learner that has not answered for the longest time, and a sentence about it.
-fn silent(status: &Status, voter: bool) -> Option<(&Member, String)> {
-    let silent = status.members.iter().filter(|member| member.voter == voter && is_silent(member));
-    let member = silent.max_by_key(|member| member.silent_ms.unwrap_or(u64::MAX))?;
-    let since = member.silent_ms.map_or("yet".to_owned(), |silent| format!("for {}", time(silent / 1_000)));
-    Some((member, format!("node {} ({}) has not answered {since}: start it", member.id, member.address)))
+/// The silent voters or learners, each with a sentence about it. The one with the longest silence comes first.
+fn silent(status: &Status, voter: bool) -> impl Iterator<Item = (&Member, String)> {
+    let mut silent: Vec<&Member> =
+        status.members.iter().filter(|member| member.voter == voter && is_silent(member)).collect();
+    silent.sort_by_key(|member| Reverse(member.silent_ms.unwrap_or(u64::MAX)));
+    silent.into_iter().map(|member| {
+        let since = member.silent_ms.map_or("yet".to_owned(), |silent| format!("for {}", time(silent / 1_000)));
+        (member, format!("node {} ({}) has not answered {since}: start it", member.id, member.address))
+    })
 }
 
-fn silent_voter(status: &Status, dead_after: Option<Duration>) -> Option<String> {
-    let (member, text) = silent(status, true)?;
-    Some(match (spare(status), dead_after) {
+fn silent_voters(status: &Status, dead_after: Option<Duration>) -> impl Iterator<Item = String> {
+    silent(status, true).map(move |(member, text)| match (spare(status), dead_after) {
         (None, _) if status.voters_wanted > 3 => format!(
             "{text}; no other node can take its seat: add one, or lower the number (flotillactl cluster voters {}, or cluster.voters)",
             status.voters_wanted - 2
@@ -107,9 +119,9 @@ fn silent_voter(status: &Status, dead_after: Option<Duration>) -> Option<String>
     })
 }
 
-fn silent_learner(status: &Status) -> Option<String> {
-    let (member, text) = silent(status, false)?;
-    Some(format!("{text}, or remove it with flotillactl node remove {}", member.id))
+fn silent_learners(status: &Status) -> impl Iterator<Item = String> {
+    silent(status, false)
+        .map(|(member, text)| format!("{text}, or remove it with flotillactl node remove {}", member.id))
 }
 
 fn missing_voter(status: &Status) -> Option<String> {
@@ -121,21 +133,25 @@ fn missing_voter(status: &Status) -> Option<String> {
     (voters < wanted as usize).then(|| format!("{voters} of {wanted} voters: {}", next()))
 }
 
-fn full_disk(status: &Status, percent_min: u64) -> Option<String> {
+fn full_disks(status: &Status, percent_min: u64) -> impl Iterator<Item = String> {
     let free = |member: &Member| Some((member.disk_free? / (member.disk_size? / 100).max(1), member.id));
-    let (percent, id) = status.members.iter().filter_map(free).min()?;
-    (percent < percent_min).then(|| format!("node {id} has {percent} % of its disk free"))
+    let full: BTreeSet<_> =
+        status.members.iter().filter_map(free).filter(|(percent, _)| *percent < percent_min).collect();
+    full.into_iter().map(|(percent, id)| format!("node {id} has {percent} % of its disk free"))
 }
 
-/// Certificate for the cluster port that expires first, if it expires before `end`, in Unix seconds.
-fn certificate(status: &Status, end: u64) -> Option<String> {
-    let expiries = status.members.iter().filter_map(|member| Some((member.certificate_expiry?, member)));
-    let (expiry, Member { id, address, .. }) = expiries.min_by_key(|(expiry, _)| *expiry)?;
-    let expires = match expiry.checked_sub(clock::wall_ms() / 1_000) {
-        Some(left) => format!("expires in {}", time(left)),
-        None => "has expired, and other nodes refuse it".to_owned(),
-    };
-    (expiry < end).then(|| format!("the certificate of node {id} ({address}) {expires}: renew it"))
+/// Certificates for the cluster port that expire `within` these Unix seconds, the earliest first.
+fn certificates(status: &Status, within: Range<u64>) -> impl Iterator<Item = String> {
+    let expiries =
+        status.members.iter().filter_map(|member| Some((member.certificate_expiry?, member.id, &member.address)));
+    let expiries: BTreeSet<_> = expiries.filter(|(expiry, ..)| within.contains(expiry)).collect();
+    expiries.into_iter().map(|(expiry, id, address)| {
+        let expires = match expiry.checked_sub(clock::wall_ms() / 1_000) {
+            Some(left) => format!("expires in {}", time(left)),
+            None => "has expired, and other nodes refuse it".to_owned(),
+        };
+        format!("the certificate of node {id} ({address}) {expires}: renew it")
+    })
 }
 
 fn versions(status: &Status) -> Option<String> {
@@ -186,7 +202,13 @@ mod tests {
     }
 
     fn problem(status: &Status, obstacle: Option<String>, dead_after: Option<Duration>) -> Option<String> {
-        problems(status, obstacle, dead_after, 15).into_iter().next()
+        let report = |member: &Member| {
+            let mut report = kinds::NODE.problem(member.problem.clone()?);
+            report.nodes.push(member.id);
+            Some(report)
+        };
+        let reports = status.members.iter().filter_map(report).collect();
+        problems(status, obstacle, reports, dead_after, 15).into_iter().next().map(|problem| problem.text)
     }
 
     /// Problem of the healthy cluster after `change`.
@@ -239,7 +261,7 @@ mod tests {
         };
         assert_eq!(after(joining), "3 of 5 voters: node 4 becomes one when it has caught up");
         assert_eq!(after(|status| status.members[1].disk_free = Some(120)), "node 2 has 12 % of its disk free");
-        assert_eq!([51, 50].map(|percent| full_disk(&healthy(), percent).is_some()), [true, false]);
+        assert_eq!([51, 50].map(|percent| full_disks(&healthy(), percent).count()), [3, 0]);
         assert_eq!(
             after(|status| status.members[1].version = Some("0.2.0".to_owned())),
             "nodes run versions 0.1.0 and 0.2.0: complete the upgrade"

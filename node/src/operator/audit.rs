@@ -209,6 +209,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetTrash(_)
         | Ask::GetVerification(_)
         | Ask::GetBackup(_)
+        | Ask::GetWorkers(_)
         | Ask::GetProxy(_)
         | Ask::GetEvents(_)
         | Ask::ListRepositories(_)

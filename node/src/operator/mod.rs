@@ -55,7 +55,7 @@ use flotilla_proto::{
         adoption::{CommitAdoption, GetAdoption, RunAdoption},
         ask::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, Explain, FindAffected, GetAuditMarks, GetBackup,
-            GetCollection, GetEvents, GetProxy, GetStatus, GetTrash, GetVerification, Inspect, ListImages,
+            GetCollection, GetEvents, GetProxy, GetStatus, GetTrash, GetVerification, GetWorkers, Inspect, ListImages,
             ListRepositories, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection, SetVoters,
             TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
         },
@@ -186,6 +186,7 @@ impl Operators {
         let desk = self.desk.clone().for_request(from.request());
         match ask {
             Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.reporter.status(hash).await?),
+            Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),
             Ask::GetCollection(_) => reply::<GetCollection>(desk.collection()?),
             Ask::SetCollection(SetCollection { mode, reason }) => {

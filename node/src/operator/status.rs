@@ -3,10 +3,11 @@ use crate::{
     adopt, keeping,
     lifecycle::Readiness,
     metadata::MetadataStore as _,
+    problems::kinds,
     raft::{self, RaftStore},
 };
 use flotilla_proto::{
-    admin::{Member, StateHash, Status},
+    admin::{Member, Problem, Severity, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
 use std::{sync::Arc, time::Duration};
@@ -50,6 +51,12 @@ pub(crate) async fn status(
     let (mut answers, raft) = (store.answers().await, store.status());
     let committed = answers.values().filter_map(|(_, answer)| Some(answer.committed.as_ref()?.index));
     let committed = committed.fold(raft.committed_index, u64::max);
+    let reports = answers.iter().filter(|(_, (since, _))| *since < RaftStore::SILENT);
+    let mut reports: Vec<Problem> = reports.flat_map(|(id, (_, answer))| reported(*id, answer)).collect();
+    if answers.is_empty() {
+        // Raft has not started yet.
+        reports = store.problems().list();
+    }
     let members = raft.nodes.into_iter().map(|node| {
         let answer = answers.remove(&node.id);
         member(store.measured(node.id), node, answer, committed)
@@ -78,6 +85,7 @@ pub(crate) async fn status(
         voters_wanted: cluster.voters,
         feature_level,
         notes: Vec::new(),
+        problems: Vec::new(),
     };
     let rules = store.view().and_then(|view| keeping::Latest::default().of(&view)).unwrap_or_default();
     let retention = rules.obstacle(&cluster).map(str::to_owned);
@@ -87,23 +95,37 @@ pub(crate) async fn status(
     let uncommitted = adoption
         .filter(|adoption| adoption.owns_tree)
         .map(|_| "nothing of registry:2 is deleted from the store until flotillactl adopt commit".to_owned());
-    // After a recovery, an operator has to resume collection.
+    // After a recovery, and after the breaker has tripped, an operator has to resume collection.
     let is_recovered = cluster.store.is_some_and(|store| !store.earlier.is_empty());
-    let paused = cluster.gc.filter(|gc| is_recovered && gc.mode() != GcMode::On);
+    let paused = cluster.gc.filter(|gc| (is_recovered || gc.breaker) && gc.mode() != GcMode::On);
     let paused = paused.map(|gc| format!("garbage collection is paused: {}", gc.reason));
     let suspects = (cluster.suspects > 0).then(|| {
         let count = cluster.suspects;
         format!("{count} blobs are missing or damaged: the log names them, and `flotillactl why DIGEST` their images; push these again")
     });
-    let own = store.obstacle().or_else(|| store.problem().filter(|_| status.members.is_empty()));
-    let mut problems = advice::problems(&status, own, store.dead_after(), disk_free)
-        .into_iter()
-        .chain(suspects)
-        .chain(paused)
-        .chain(failed_pass);
-    status.problem = problems.next();
-    status.notes = problems.chain(retention).chain(uncommitted).chain(advice::notes(&status, cluster.wall)).collect();
+    status.problems = advice::problems(&status, store.obstacle(), reports, store.dead_after(), disk_free);
+    status.problems.extend(kinds::BLOBS.each(suspects));
+    status.problems.extend(kinds::COLLECTION.each(paused));
+    status.problems.extend(kinds::ADOPTION.each(failed_pass));
+    let mut texts = status.problems.iter().map(|problem| problem.text.clone());
+    status.problem = texts.next();
+    status.notes = texts.chain(retention).chain(uncommitted).chain(advice::notes(&status, cluster.wall)).collect();
     Ok(status)
+}
+
+/// The problems that `node` reports about itself.
+fn reported(node: u64, answer: &CompareResponse) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    for problem in &answer.problems {
+        let severity = if problem.is_critical { Severity::Critical } else { Severity::Warning };
+        problems.push(Problem::new(&problem.source, severity, problem.text.clone(), &problem.next_step));
+    }
+    if problems.is_empty() && !answer.problem.is_empty() {
+        // An older version.
+        problems.push(kinds::NODE.problem(answer.problem.clone()));
+    }
+    problems.iter_mut().for_each(|problem| problem.nodes.push(node));
+    problems
 }
 
 /// A member with its last answer, and the time since that arrived. `committed` is the highest index that is known to be committed.

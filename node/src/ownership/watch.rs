@@ -50,15 +50,19 @@ pub(super) struct Watched {
 }
 
 impl Ownership {
-    /// Problem of the store or its marker, or the process that asks for the store.
+    /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
+        self.problems().into_iter().next()
+    }
+
+    /// Problem of the store or its marker, and the process that asks for the store.
+    pub(crate) fn problems(&self) -> Vec<String> {
         let Watched { reading, trouble, caller, unanswered, .. } = &self.seen().watched;
         let hangs = reading.is_some_and(|since| since.elapsed() > HEDGE * 2);
         let caller = caller.as_ref().filter(|(_, at)| at.elapsed() < CALLED);
-        (hangs.then(|| away("it does not answer")))
-            .or_else(|| trouble.clone())
-            .or_else(|| caller.map(|(who, _)| asks(who)))
-            .or_else(|| unanswered.clone())
+        let failure =
+            if hangs { Some(away("it does not answer")) } else { trouble.clone().or_else(|| unanswered.clone()) };
+        failure.into_iter().chain(caller.map(|(who, _)| asks(who))).collect()
     }
 
     /// Runs while the node does, and never returns. `fence` gets a reason when another cluster owns the store, and `None` when the

@@ -14,8 +14,11 @@ use super::{
     storage::{identity::IdentityFile, state_machine::files},
     types::NodeInfo,
 };
-use crate::{config, files::Refusal};
-use flotilla_proto::wire::cluster as wire;
+use crate::{
+    config,
+    problems::{Problems, kinds},
+};
+use flotilla_proto::{admin, wire::cluster as wire};
 use futures_util::FutureExt as _;
 use std::{
     path::PathBuf,
@@ -104,8 +107,8 @@ pub struct Host {
     pub wait: Slot<Wait>,
     /// Reason why another node, which would restore the metadata, waits.
     pub peer_obstacle: Slot<String>,
-    /// Finds the problem that this node reports to the others, once it is set.
-    pub problem: OnceLock<Problem>,
+    /// Problems that this node reports to the others.
+    pub(crate) problems: Problems,
     /// Addresses in `cluster.peers` that do not answer, while this node looks for a cluster.
     pub silent_peers: Slot<String>,
     /// Reason for which the cluster has last refused to let this node join.
@@ -118,8 +121,6 @@ pub struct Host {
     pub unconverted: Slot<wire::Unconverted>,
     /// Reason for which this node has refused the last snapshot, and the index of its last entry.
     pub refused_snapshot: Slot<(String, u64)>,
-    /// Reason why changed files of `cluster.tls` are not in force.
-    pub tls_refusal: Refusal,
     /// Set once, after the identity is on disk.
     pub parts: SetOnce<Parts>,
 }
@@ -169,25 +170,26 @@ impl Host {
         waits.or_else(|| self.sources.origin.as_ref()?.obstacle().filter(|_| self.parts().is_none()))
     }
 
-    /// Reason why this node does not serve clients, or why their pushes are not safe.
-    pub fn problem(&self) -> Option<String> {
+    /// All problems of this node.
+    pub fn list_problems(&self) -> Vec<admin::Problem> {
         let applied = self.parts().map_or(0, |parts| parts.replica.state.applied_index());
         let refused =
             self.refused_snapshot.get().filter(|refused| applied < refused.1).map(|refused| refused.0.clone());
-        refused.or_else(|| self.problem.get()?()).or_else(|| self.tls_refusal.problem()).or_else(|| {
-            // The folder is made before Raft starts.
-            self.parts().filter(|_| self.may_have_lost.load(Ordering::Relaxed))?;
-            let folder = self.dir.join("damaged");
-            let has_lost = files::has_lost(&folder.join("state"));
-            self.may_have_lost.store(has_lost, Ordering::Relaxed);
-            has_lost.then(|| {
+        kinds::NODE.each(refused).chain(self.problems.list()).chain(kinds::HISTORY.each(self.lost_changes())).collect()
+    }
+
+    /// Warning while the folder `damaged` has changes that the cluster lacks.
+    fn lost_changes(&self) -> Option<String> {
+        // The folder is made before Raft starts.
+        self.parts().filter(|_| self.may_have_lost.load(Ordering::Relaxed))?;
+        let folder = self.dir.join("damaged");
+        let has_lost = files::has_lost(&folder.join("state"));
+        self.may_have_lost.store(has_lost, Ordering::Relaxed);
+        has_lost.then(|| {
                 format!(
                     "this node had another history than the majority, whose disks may have gone back in time: the last pushes \
                      before that may be missing. Push them again, then remove {}; see docs/damage.md",
-                    folder.display()
-                )
-            })
-        })
+                    folder.display() ) })
     }
 
     /// True if this node serves nothing until the blob store answers, a majority decides, or an operator does.

@@ -9,7 +9,11 @@ use super::{
     types::{DiskId, NodeInfo, log_id_to_wire, vote_to_wire},
 };
 use crate::clock::{self, millis};
-use flotilla_proto::{metadata::supported_level, wire::cluster as wire};
+use flotilla_proto::{
+    admin::{Problem, Severity},
+    metadata::supported_level,
+    wire::cluster as wire,
+};
 use openraft::{
     RaftLogReader as _, ServerState, async_runtime::watch::WatchReceiver as _, storage::RaftLogStorage as _,
 };
@@ -112,6 +116,7 @@ pub async fn answer(
     let (disk_free, disk_size) = parts.map(|parts| parts.replica.disk.space()).unwrap_or_default();
     let role = parts.map(|parts| parts.replica.raft.server_metrics().borrow_watched().state);
     let (works, is_leaving) = (parts.is_some_and(|parts| parts.replica.is_fit()), host.leaving.is_cancelled());
+    let problems = host.list_problems();
     Ok(wire::CompareResponse {
         vote: vote.as_ref().map(vote_to_wire),
         committed: committed.last.as_ref().map(log_id_to_wire),
@@ -135,9 +140,14 @@ pub async fn answer(
         has_same_entry: committed.has(request.fingerprint),
         last_log: log.get_log_state().await?.last_log_id.as_ref().map(log_id_to_wire),
         is_unchecked: !opened.is_checked.load(Ordering::Relaxed),
-        problem: host.problem().unwrap_or_default(),
+        problem: problems.first().map(|problem| problem.text.clone()).unwrap_or_default(),
+        problems: problems.into_iter().map(problem_to_wire).collect(),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),
     })
+}
+
+fn problem_to_wire(Problem { source, severity, text, next_step, .. }: Problem) -> wire::Problem {
+    wire::Problem { source, is_critical: severity == Severity::Critical, text, next_step }
 }

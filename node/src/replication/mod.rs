@@ -16,6 +16,7 @@ pub use report::{Metrics, describe, steer};
 use crate::{
     config::Config,
     metadata::MetadataStore,
+    problems::kinds,
     registry::Registry,
     workers::{Report, Supervisor, Worker},
 };
@@ -62,6 +63,8 @@ impl Replication {
 
     /// Starts the workers.
     pub fn run(&self, supervisor: &Supervisor) {
+        let this = self.clone();
+        supervisor.problems().register(kinds::REPLICATION, move || this.problems());
         for link in self.links.iter().cloned() {
             supervisor
                 .run(runner::Runner { link, metadata: self.metadata.clone(), leads: self.leads.clone() }, runner::TICK);
@@ -69,12 +72,20 @@ impl Replication {
         supervisor.run(Sweeper { replication: self.clone(), unknown: HashMap::new() }, Duration::from_secs(10));
     }
 
-    /// The problem for the status of the leader, while there is one.
+    /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
-        let view = self.metadata.view().ok().filter(|_| (self.leads)())?;
-        if view.cluster().ok()?.feature_level < REPLICATION_LEVEL {
+        self.problems().into_iter().next()
+    }
+
+    /// On the leader, one problem for each rule that fails.
+    fn problems(&self) -> Vec<String> {
+        if !(self.leads)() {
+            return Vec::new();
+        }
+        let Ok(view) = self.metadata.view() else { return Vec::new() };
+        if view.cluster().is_ok_and(|cluster| cluster.feature_level < REPLICATION_LEVEL) && !self.links.is_empty() {
             let next = "upgrade all nodes, then run flotillactl cluster upgrade";
-            return (!self.links.is_empty()).then(|| format!("replication.rules do not run yet: {next}"));
+            return vec![format!("replication.rules do not run yet: {next}")];
         }
         let problem = |rule: flotilla_proto::admin::replication::Rule| match self.has(&rule.name) {
             true => Some(format!("replication {}: {}", rule.name, rule.problem?)),
@@ -83,7 +94,7 @@ impl Replication {
                 rule.name
             )),
         };
-        describe(&view).ok()?.into_iter().find_map(problem)
+        describe(&view).unwrap_or_default().into_iter().filter_map(problem).collect()
     }
 
     fn has(&self, rule: &str) -> bool {

@@ -78,6 +78,7 @@ enum Found {
 #[async_trait]
 impl Worker for Runner {
     const NAME: &'static str = "replication";
+    const IS_CONTINUOUS: bool = true;
 
     /// Runs until another node leads.
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {

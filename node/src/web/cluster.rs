@@ -3,7 +3,7 @@
 use super::frame::command;
 use super::words::{ago, count, duration, number, size};
 use super::{Answer, Frame};
-use flotilla_proto::admin::{Collection, Delays, Status, replication::Rule};
+use flotilla_proto::admin::{Collection, Delays, Problem, Status, replication::Rule};
 use flotilla_proto::browse::Stamp;
 use maud::{Markup, html};
 use serde::Serialize;
@@ -18,6 +18,7 @@ const LAG_MAX: u64 = 2;
 pub struct Cluster {
     seen_by: Option<u64>,
     problem: Option<String>,
+    problems: Vec<Problem>,
     nodes: Vec<Node>,
     size: u64,
     blobs: u64,
@@ -91,6 +92,7 @@ impl Cluster {
         Self {
             seen_by: status.node_id,
             problem: status.problem,
+            problems: status.problems,
             nodes: nodes.collect(),
             size: status.blob_bytes,
             blobs: status.blobs,
@@ -139,7 +141,9 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
             div { h1 { "Cluster" } p.facts { (cluster.summary()) } }
             @if let Some(id) = cluster.seen_by { p.soft { "as node " (id) " sees it" } }
         }
-        @if let Some(problem) = &cluster.problem { p.note.warn { (problem) } }
+        @for problem in &cluster.problems {
+            p.note.warn { b { (problem.severity.as_str()) ": " } (problem.text) br; "Next: " (problem.next_step) }
+        }
         div.stack {
             div.three { @for member in &cluster.nodes { (node(member)) } }
             div.card.four {

@@ -585,11 +585,12 @@ components:
     Cluster:
       description: The cluster as one node knows it.
       type: object
-      required: [seen_by, problem, nodes, size, blobs, uploads, damaged_blobs, collection, pause_reason, freed_in_a_day, freed_limit, queues, replication]
+      required: [seen_by, problem, problems, nodes, size, blobs, uploads, damaged_blobs, collection, pause_reason, freed_in_a_day, freed_limit, queues, replication]
       properties:
         replication: {type: array, items: {$ref: '#/components/schemas/ReplicationRule'}}
         seen_by: {type: [integer, 'null'], description: 'Id of this node.'}
         problem: {type: [string, 'null'], description: 'The most important problem and its remedy.'}
+        problems: {type: array, items: {$ref: '#/components/schemas/Problem'}}
         nodes: {type: array, items: {$ref: '#/components/schemas/Node'}}
         size: {type: integer}
         blobs: {type: integer}
@@ -643,6 +644,16 @@ components:
         compared: {type: [string, 'null'], format: date-time}
         problem: {type: [string, 'null']}
         items: {type: array, items: {$ref: '#/components/schemas/ReplicationItem'}}
+    Problem:
+      description: A problem of a node or of the cluster.
+      type: object
+      required: [source, severity, text, next_step, nodes]
+      properties:
+        source: {type: string, description: 'The feature that reports it.'}
+        severity: {type: string, enum: [critical, warning]}
+        text: {type: string}
+        next_step: {type: string}
+        nodes: {type: array, items: {type: integer}, description: 'Ids of the nodes that report it about themselves.'}
     ReplicationItem:
       description: Something that is not as at the source.
       type: object

@@ -49,7 +49,14 @@ pub trait Worker: Send + 'static {
     const NAME: &'static str;
     /// Nodes that run it.
     const SCOPE: Scope = Scope::Leader;
+    /// True if a pass may last until it fails. It then counts as a success while it runs.
+    const IS_CONTINUOUS: bool = false;
 
     /// Takes one bounded step. Returns early, with the result so far, once `stop` is cancelled.
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report>;
+
+    /// True while failed items wait for their next attempt. A pass without an error is no success then.
+    fn awaits_retry(&self) -> bool {
+        false
+    }
 }

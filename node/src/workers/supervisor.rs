@@ -1,26 +1,43 @@
 use super::{Report, Scope, Worker, metrics::Metrics};
-use crate::lifecycle::Lifecycle;
+use crate::{
+    lifecycle::Lifecycle,
+    metadata,
+    problems::{Problems, Record},
+};
 use futures_util::FutureExt;
 use prometheus_client::registry::Registry;
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duration};
 use tracing::{Instrument, debug, info_span, warn};
 
 /// Time that a running pass has to end after the soft stop has begun. Then it is dropped, because the blob store may not respond.
 const STOP_LIMIT: Duration = Duration::from_secs(5);
+/// Time after which a continuous pass counts as a success.
+const STEADY: Duration = Duration::from_secs(30);
 /// Longest wait between passes of a worker that keeps failing.
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// Runs workers: adds jitter to their intervals, backs off after errors, catches panics, checks leadership and counts passes.
+/// Runs workers: adds jitter to their intervals, backs off after errors, catches panics, checks leadership and records results.
 pub struct Supervisor {
     lifecycle: Lifecycle,
     is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     metrics: Metrics,
+    problems: Problems,
 }
 
 impl Supervisor {
     /// `is_leader` returns true while workers of [`Scope::Leader`] should run on this node.
     pub fn new(lifecycle: Lifecycle, is_leader: Arc<dyn Fn() -> bool + Send + Sync>, registry: &mut Registry) -> Self {
-        Self { lifecycle, is_leader, metrics: Metrics::register(registry) }
+        Self { lifecycle, is_leader, metrics: Metrics::register(registry), problems: Problems::default() }
+    }
+
+    /// Records the results of workers in this list.
+    pub(crate) fn reporting_to(self, problems: Problems) -> Self {
+        Self { problems, ..self }
+    }
+
+    /// The list in which features register their problems.
+    pub(crate) fn problems(&self) -> &Problems {
+        &self.problems
     }
 
     /// Runs `worker` every `interval` until the soft stop begins.
@@ -28,13 +45,16 @@ impl Supervisor {
         let (lifecycle, is_leader, metrics) = (self.lifecycle.clone(), self.is_leader.clone(), self.metrics.clone());
         let stop = lifecycle.draining().clone();
         metrics.expect(W::NAME);
+        let record = self.problems.add_worker(W::NAME);
         self.lifecycle.spawn(async move {
             let mut wait = jittered(interval);
             while stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_some() {
                 if W::SCOPE == Scope::Leader && !is_leader() {
+                    record.stand_by();
                     wait = jittered(interval);
                     continue;
                 }
+                record.begin();
                 let span = info_span!("worker_pass", worker.name = W::NAME);
                 let pass = AssertUnwindSafe(worker.pass(&stop)).catch_unwind().instrument(span.clone());
                 let late = async {
@@ -44,10 +64,15 @@ impl Supervisor {
                 let ended = tokio::select! {
                     ended = pass => ended,
                     () = late => return,
+                    never = succeed_while_running(&record), if W::IS_CONTINUOUS => match never {},
                 };
+                record.end();
                 let (result, next) = match ended {
                     Ok(Ok(Report { done, more })) => {
                         metrics.done.get_or_create(&[("worker", W::NAME)]).inc_by(done);
+                        if !worker.awaits_retry() {
+                            record.succeed();
+                        }
                         if done > 0 {
                             debug!(parent: &span, done, "worker changed {done} items");
                         }
@@ -55,10 +80,12 @@ impl Supervisor {
                     }
                     Ok(Err(error)) => {
                         warn!(parent: &span, "worker pass failed: {error:#}");
+                        record.fail(format!("{error:#}"), !lacks_quorum(&error));
                         ("error", jittered((wait * 2).clamp(interval, BACKOFF_MAX.max(interval))))
                     }
                     Err(_) => {
                         tracing::error!(parent: &span, "worker pass panicked");
+                        record.fail("it panicked: see the log".to_owned(), true);
                         ("panic", BACKOFF_MAX)
                     }
                 };
@@ -67,6 +94,18 @@ impl Supervisor {
             }
         });
     }
+}
+
+async fn succeed_while_running(record: &Record) -> Infallible {
+    loop {
+        tokio::time::sleep(STEADY).await;
+        record.succeed();
+    }
+}
+
+/// True if the cause is a missing leader, which the status reports once for all workers.
+fn lacks_quorum(error: &anyhow::Error) -> bool {
+    error.chain().any(|cause| matches!(cause.downcast_ref(), Some(metadata::Error::NoQuorum(_))))
 }
 
 /// `interval` plus or minus a tenth, so that the nodes' workers do not all run at the same time.

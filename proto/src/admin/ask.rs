@@ -10,7 +10,7 @@ use super::keeping::{self, GetRetention, GetUsage, Rollback, UndoRun};
 use super::replication::{GetReplication, Replication, SteerReplication};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
-    Undeleted, Upgrade, Verification, Verify, Why,
+    Undeleted, Upgrade, Verification, Verify, Why, Workers,
 };
 use crate::browse::{Image, Images, Order, Repositories};
 use crate::trust::Affected;
@@ -101,6 +101,7 @@ asks! {
     SteerReplication => Replication,
     FindAffected => Affected,
     AcceptTag => String,
+    GetWorkers => Workers,
 }
 
 impl Ask {
@@ -139,6 +140,7 @@ impl Ask {
             | Self::GetTrash(_)
             | Self::GetVerification(_)
             | Self::GetBackup(_)
+            | Self::GetWorkers(_)
             | Self::GetProxy(_)
             | Self::GetEvents(_)
             | Self::ListRepositories(_)
@@ -355,6 +357,12 @@ pub struct UpgradeCluster {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct GetBackup {}
+
+/// Asks for the results of the node's background workers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct GetWorkers {}
 
 /// Asks for the state of the pull-through cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,3 +1,4 @@
+use super::Problem;
 use serde::{Deserialize, Serialize};
 
 /// State of a node and its cluster.
@@ -51,9 +52,12 @@ pub struct Status {
     /// Feature level of the cluster; 0 if it is unknown.
     #[serde(default)]
     pub feature_level: u32,
-    /// Findings that keep no client from being served, like slow disks.
+    /// The texts of all further problems, then findings that keep no client from being served, like slow disks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+    /// All problems of the cluster and its nodes, the most important first. Versions up to 0.2.0 do not send them.
+    #[serde(default)]
+    pub problems: Vec<Problem>,
 }
 
 /// A member of the cluster.

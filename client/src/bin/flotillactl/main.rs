@@ -38,6 +38,7 @@ mod trust;
 mod usage;
 mod verify;
 mod why;
+mod workers;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use connection::Node;
@@ -66,6 +67,7 @@ struct Arguments {
 #[derive(Subcommand)]
 enum Command {
     Status(status::Arguments),
+    Workers(workers::Arguments),
     /// List and delete repositories
     #[command(subcommand, aliases = ["repositories", "repo", "repos"])]
     Repository(repository::Repository),
@@ -149,6 +151,7 @@ async fn run() -> anyhow::Result<ExitCode> {
     let node = &node;
     match command {
         Command::Status(command) => return status::run(node, command).await,
+        Command::Workers(command) => workers::run(node, command).await?,
         Command::Repository(command) => repository::run(node, command).await?,
         Command::Tags(command) => lists::tags(node, command).await?,
         Command::Inspect(command) => inspect::run(node, command).await?,

@@ -28,15 +28,22 @@ pub(crate) async fn run(node: &Node, Arguments { hash, check }: Arguments) -> an
     Ok(if check && answer.problem.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// Prints a status: first the most important problem, then the node, and the members as a table.
+/// Prints a status: first the problems, then the node, and the members as a table.
 fn status(status: &Status) -> anyhow::Result<()> {
+    for problem in &status.problems {
+        line(&format!("problem: {}", problem.text))?;
+        line(&format!("  {} · {} · next: {}", problem.severity.as_str(), problem.source, problem.next_step))?;
+    }
     match &status.problem {
+        Some(_) if !status.problems.is_empty() => {}
+        // An older version, which has no list.
         Some(problem) => line(&format!("problem: {problem}"))?,
         None if status.feature_level > 0 => line("healthy")?,
         // An older version, which does not look for problems.
         None => {}
     }
-    lines("note: ", &status.notes)?;
+    // The notes begin with the further problems.
+    lines("note: ", status.notes.get(status.problems.len().saturating_sub(1)..).unwrap_or_default())?;
     let leader = status.leader.map_or_else(|| "unknown".to_owned(), |id| format!("node {id}"));
     let id = status.node_id.map_or_else(|| "without ID".to_owned(), |id| id.to_string());
     let cluster = status.cluster_id.as_deref().unwrap_or("none yet");

@@ -100,10 +100,18 @@ impl People {
         directory.into_iter().chain(self.provider().map(|provider| (provider.name(), provider.failure())))
     }
 
-    /// The problem for the status of the node, while there is one.
+    /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
-        let (name, failure) = self.failures().find_map(|(name, failure)| Some((name, failure?)))?;
-        Some(format!("users of {name} may be unable to log in (see flotillactl access test): {failure}"))
+        self.problems().into_iter().next()
+    }
+
+    /// One problem for each source that fails.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let failures = self.failures().filter_map(|(name, failure)| Some((name, failure?)));
+        let problem = |(name, failure)| {
+            format!("users of {name} may be unable to log in (see flotillactl access test): {failure}")
+        };
+        failures.map(problem).collect()
     }
 
     /// The OpenID provider, if there is one.

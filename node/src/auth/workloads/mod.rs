@@ -79,10 +79,18 @@ impl Workloads {
         self.0.iter().map(|source| (source.settings.name.as_str(), source.keys.failure()))
     }
 
-    /// The problem for the status of the node, while there is one.
+    /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
-        let (name, failure) = self.failures().find_map(|(name, failure)| Some((name, failure?)))?;
-        Some(format!("cannot read the keys of {name} in auth.workloads, so its jobs may be refused: {failure}"))
+        self.problems().into_iter().next()
+    }
+
+    /// One problem for each source that fails.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let failures = self.failures().filter_map(|(name, failure)| Some((name, failure?)));
+        let problem = |(name, failure)| {
+            format!("cannot read the keys of {name} in auth.workloads, so its jobs may be refused: {failure}")
+        };
+        failures.map(problem).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {

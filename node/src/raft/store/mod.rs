@@ -27,6 +27,7 @@ use crate::{
     files::tls,
     lifecycle::Lifecycle,
     metadata::{self, Command, MetadataStore, Outcome, RequestInfo, View},
+    problems::{Problems, kinds},
     telemetry::spans::step,
 };
 use async_trait::async_trait;
@@ -138,14 +139,13 @@ impl RaftStore {
             conflict: Default::default(),
             wait: Default::default(),
             peer_obstacle: Default::default(),
-            problem: Default::default(),
+            problems: Default::default(),
             silent_peers: Default::default(),
             refusal: Default::default(),
             is_restoring: Default::default(),
             may_have_lost: true.into(),
             unconverted: Default::default(),
             refused_snapshot: Default::default(),
-            tls_refusal: reloader.as_ref().map(|reloader| reloader.refusal()).unwrap_or_default(),
             parts: Default::default(),
         });
         let store = Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime) });
@@ -158,6 +158,8 @@ impl RaftStore {
             accept::listen(&host, cluster, tls).await?;
         }
         if let Some(reloader) = reloader {
+            let refusal = reloader.refusal();
+            host.problems.register(kinds::FILES, move || refusal.problem());
             host.spawn(reloader.run(host.stopping.clone()));
             let (peers, stopping) = (host.peers.clone(), host.stopping.clone());
             host.spawn(async move { _ = stopping.run_until_cancelled(peers.renew()).await });
@@ -216,9 +218,14 @@ impl RaftStore {
         self.host.conflict.store(Some(Arc::new(admission::diverged(index))));
     }
 
-    /// Sets the function that finds the problem of this node. The other nodes show it in their status.
+    /// Adds a function that finds a problem of this node. The other nodes show it in their status.
     pub fn report_problems(&self, problem: Problem) {
-        let _first_counts = self.host.problem.set(problem);
+        self.host.problems.register(kinds::NODE, problem);
+    }
+
+    /// The list in which the parts of this node register their problems.
+    pub(crate) fn problems(&self) -> &Problems {
+        &self.host.problems
     }
 
     /// Record of the blob store, if this node has metadata. It is known before Raft starts.

@@ -186,7 +186,7 @@ impl RaftStore {
 
     /// Reason why this node does not serve clients, or why their pushes are not safe.
     pub fn problem(&self) -> Option<String> {
-        self.host.problem()
+        self.host.list_problems().into_iter().next().map(|problem| problem.text)
     }
 
     /// Last answer of each member to a comparison, and the time since it arrived. Contains this node, too. Members that have not

@@ -94,6 +94,10 @@ impl Delete {
         let mut mine = Vec::new();
         for _ in 0..PAGES {
             let page = view.deleting(self.after.as_deref(), STEP)?;
+            if page.is_empty() && self.after.is_none() {
+                // Other nodes have deleted what failed here.
+                self.memory.failed.clear();
+            }
             let whole = page.len() == STEP;
             for key in page {
                 if mine.len() == STEP {
@@ -149,6 +153,10 @@ impl Delete {
 impl Worker for Delete {
     const NAME: &'static str = "gc_delete";
     const SCOPE: Scope = Scope::EveryNode;
+
+    fn awaits_retry(&self) -> bool {
+        !self.memory.failed.is_empty()
+    }
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let Some(share) = (self.setup.share)() else { return Ok(Report::default()) };

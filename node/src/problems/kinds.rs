@@ -1,0 +1,57 @@
+//! All kinds of problems. Their sources are the labels of the metric `flotilla_problems`.
+
+use super::Kind;
+use flotilla_proto::admin::Severity;
+
+/// Declares a constant for each row of source, severity and next step, and the list of all.
+macro_rules! kinds {
+    ($($name:ident = $source:literal, $severity:ident, $next_step:literal;)+) => {
+        $(pub(crate) const $name: Kind = Kind { source: $source, severity: Severity::$severity, next_step: $next_step };)+
+        pub(crate) const ALL: &[Kind] = &[$($name),+];
+    };
+}
+
+kinds! {
+    NODE = "node", Critical, "look up the message in docs/runbooks/README.md";
+    HEALTH = "health", Critical, "read /debug/health on the ops address of the node";
+    STORE = "store", Critical, "check the store, and the node's section `storage`; see docs/storage.md";
+    ARCHIVE = "archive", Critical, "delete no data directory, and run flotillactl backup status; see docs/backup.md";
+    HISTORY = "history", Critical, "follow docs/damage.md";
+    BLOBS = "blobs", Critical, "run flotillactl verify; see docs/monitoring.md";
+    EXPIRED = "certificates", Critical, "follow docs/runbooks/certificates.md";
+    LOGINS = "logins", Critical, "run flotillactl access test; see docs/people.md";
+    AUDIT = "audit", Critical, "check the disk or the reader of the audit log; see docs/audit.md";
+    EXPIRING = "certificates", Warning, "follow docs/runbooks/certificates.md";
+    LETS_ENCRYPT = "letsencrypt", Warning, "check the DNS names and port 443; see docs/lets-encrypt.md";
+    MEMBERS = "members", Warning, "if a machine is lost, follow docs/runbooks/replace-node.md";
+    CLOCK = "clock", Warning, "check the time service (NTP) of the machine";
+    DISK = "disk", Warning, "follow docs/runbooks/full-disk.md";
+    UPGRADE = "upgrade", Warning, "follow docs/runbooks/upgrade.md";
+    FILES = "files", Warning, "correct the file; the node reloads it by itself";
+    WORKLOADS = "workloads", Warning, "check that the node reaches the issuer; see docs/workloads.md";
+    REPLICATION = "replication", Warning, "run flotillactl replication status; see docs/replication.md";
+    WEBHOOKS = "webhooks", Warning, "check the receiver; see docs/events.md";
+    SCANNER = "scanner", Warning, "start a scanner; see docs/trust.md";
+    COLLECTION = "collection", Warning, "run flotillactl gc status; see docs/gc.md";
+    ADOPTION = "adoption", Warning, "run flotillactl adopt status; see docs/migrate-from-registry2.md";
+    WORKERS = "workers", Warning, "run flotillactl workers on the node, and remove the cause; the worker retries by itself";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    #[test]
+    fn the_manual_names_each_source_and_has_each_page() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let manual = std::fs::read_to_string(root.join("docs/monitoring.md")).unwrap();
+        for kind in ALL {
+            let row = manual.lines().find(|line| line.starts_with(&format!("| `{}`", kind.severity.as_str()))).unwrap();
+            assert!(row.contains(&format!("`{}`", kind.source)), "{kind:?}");
+            for page in kind.next_step.split(' ').filter(|word| word.starts_with("docs/")) {
+                assert!(root.join(page).exists(), "{page}");
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The list of a node's problems. Features register a function that finds theirs, and the supervisor records the results of
+//! workers (`workers`). Nodes send their lists to each other, and `operator::status` merges them.
+//!
+//! This module does not know the features. `kinds` has the severity and the next step of each kind of problem.
+
+pub(crate) mod kinds;
+mod workers;
+
+pub(crate) use workers::Record;
+
+use flotilla_proto::admin::{Problem, Severity, Workers};
+use parking_lot::Mutex;
+use std::sync::Arc;
+
+/// Largest number of problems that one registered function reports.
+const FOUND_MAX: usize = 64;
+/// Longest text of a problem, in characters.
+const TEXT_MAX: usize = 1_000;
+
+/// A kind of problem.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kind {
+    pub(crate) source: &'static str,
+    pub(crate) severity: Severity,
+    next_step: &'static str,
+}
+
+impl Kind {
+    /// A problem of this kind.
+    pub(crate) fn problem(self, text: String) -> Problem {
+        Problem::new(self.source, self.severity, shortened(text), self.next_step)
+    }
+
+    /// One problem of this kind for each text.
+    pub(crate) fn each(self, texts: impl IntoIterator<Item = String>) -> impl Iterator<Item = Problem> {
+        texts.into_iter().take(FOUND_MAX).map(move |text| self.problem(text))
+    }
+}
+
+fn shortened(mut text: String) -> String {
+    if let Some((end, _)) = text.char_indices().nth(TEXT_MAX) {
+        text.replace_range(end.., "…");
+    }
+    text
+}
+
+type Finder = Arc<dyn Fn() -> Vec<Problem> + Send + Sync>;
+
+/// The problems of a node. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Problems {
+    finders: Arc<Mutex<Vec<Finder>>>,
+    workers: Arc<Mutex<Vec<Record>>>,
+}
+
+impl Problems {
+    /// Adds a function that returns the texts of the current problems. It is called several times a second, and must not wait.
+    pub(crate) fn register<T>(&self, kind: Kind, find: impl Fn() -> T + Send + Sync + 'static)
+    where
+        T: IntoIterator<Item = String>,
+    {
+        self.finders.lock().push(Arc::new(move || kind.each(find()).collect()));
+    }
+
+    /// Adds a worker, and returns the record for its results.
+    pub(crate) fn add_worker(&self, name: &str) -> Record {
+        let record = Record::new(name);
+        self.workers.lock().push(record.clone());
+        record
+    }
+
+    /// The current problems: the critical ones first, then in the order of their registration.
+    pub(crate) fn list(&self) -> Vec<Problem> {
+        let finders = self.finders.lock().clone();
+        let mut problems: Vec<Problem> = finders.iter().flat_map(|find| find()).collect();
+        problems.extend(kinds::WORKERS.each(self.workers.lock().iter().filter_map(Record::problem)));
+        problems.sort_by_key(|problem| problem.severity);
+        problems
+    }
+
+    /// The results of all workers.
+    pub(crate) fn workers(&self) -> Workers {
+        let mut all = Workers::default();
+        all.workers.extend(self.workers.lock().iter().map(Record::results));
+        all.workers.sort_by(|left, right| left.name.cmp(&right.name));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_problems_are_listed_with_the_critical_ones_first() {
+        let problems = Problems::default();
+        problems.register(kinds::REPLICATION, || ["rule a".to_owned(), "rule b".to_owned()]);
+        problems.register(kinds::FILES, || None);
+        problems.register(kinds::STORE, || Some("away".to_owned()));
+        let texts: Vec<_> = problems.list().into_iter().map(|problem| problem.text).collect();
+        assert_eq!(texts, ["away", "rule a", "rule b"]);
+    }
+
+    #[test]
+    fn the_number_and_the_length_of_problems_are_limited() {
+        let problems = Problems::default();
+        problems.register(kinds::STORE, || std::iter::repeat("ä".repeat(5_000)));
+        let list = problems.list();
+        assert_eq!(list.len(), FOUND_MAX);
+        assert_eq!(list[0].text, "ä".repeat(TEXT_MAX) + "…");
+    }
+}

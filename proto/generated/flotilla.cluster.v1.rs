@@ -233,6 +233,9 @@ pub struct CompareRequest {
     /// Last entry that the caller knows to be committed.
     #[prost(message, optional, tag = "1")]
     pub fingerprint: ::core::option::Option<Fingerprint>,
+    /// One fingerprint of all settings of the caller that must be the same on all nodes.
+    #[prost(fixed64, tag = "2")]
+    pub settings: u64,
 }
 /// CRC-32 of a committed log entry without its secrets. Disks that went back in time can give one log id to two entries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -316,6 +319,25 @@ pub struct CompareResponse {
     /// All problems of this node; `problem` is the text of the first. Versions up to 0.2.0 send only that.
     #[prost(message, repeated, tag = "25")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
+    /// Absent in versions up to 0.2.0.
+    #[prost(message, optional, tag = "26")]
+    pub settings: ::core::option::Option<Settings>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Settings {
+    /// Time for which the node has run with them.
+    #[prost(uint64, tag = "1")]
+    pub uptime_ms: u64,
+    /// Empty if they are those of the caller.
+    #[prost(message, repeated, tag = "2")]
+    pub keys: ::prost::alloc::vec::Vec<Setting>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Setting {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "2")]
+    pub fingerprint: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {

@@ -46,11 +46,19 @@ impl Loader {
             value: value::yaml(&masked(key, &used.value)),
             source: used.from.map_or(Source::Default, |from| self.source(from)),
         };
-        let used = self.used.borrow();
-        let chosen = |key: &str| {
-            CHOICES.iter().all(|choice| !key.starts_with(choice) || self.get(choice.trim_end_matches('.')).is_some())
-        };
-        used.iter().filter(|(key, _)| chosen(key)).map(setting).collect()
+        self.used.borrow().iter().filter(|(key, _)| self.is_chosen(key)).map(setting).collect()
+    }
+
+    /// The recorded value of a key; null if the key has no effect.
+    pub(super) fn effective(&self, key: &str) -> Value {
+        match self.used.borrow().get(key) {
+            Some(used) if self.is_chosen(key) => used.value.clone(),
+            _ => Value::Null,
+        }
+    }
+
+    fn is_chosen(&self, key: &str) -> bool {
+        CHOICES.iter().all(|choice| !key.starts_with(choice) || self.get(choice.trim_end_matches('.')).is_some())
     }
 
     fn source(&self, path: &str) -> Source {

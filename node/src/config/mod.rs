@@ -16,6 +16,7 @@ mod network;
 mod overrides;
 mod permissions;
 mod sections;
+mod shared;
 mod signing;
 mod size;
 mod slips;
@@ -56,6 +57,8 @@ pub use sections::{
     web::Web,
     workloads::{ClaimTemplate, KeySource, Slot, WorkloadSource, is_safe_url},
 };
+pub use shared::Fingerprints;
+pub(crate) use shared::is_authentication;
 pub use signing::SigningAlgorithm;
 
 use std::path::PathBuf;
@@ -113,6 +116,8 @@ pub struct Config {
     pub cluster: Option<Cluster>,
     /// Directory of the Raft log, the state and the node's identity.
     pub data_dir: PathBuf,
+    /// Fingerprints of the settings that must be the same on all nodes.
+    pub fingerprints: Fingerprints,
 }
 
 impl Config {

@@ -14,6 +14,7 @@ mod names;
 mod nodes;
 mod rehearsal;
 mod replication;
+mod settings;
 pub mod socket;
 pub(crate) mod status;
 #[cfg(test)]

@@ -1,4 +1,7 @@
-use super::advice;
+use super::{
+    advice,
+    settings::{self, Settings},
+};
 use crate::{
     adopt, keeping,
     lifecycle::Readiness,
@@ -57,6 +60,8 @@ pub(crate) async fn status(
         // Raft has not started yet.
         reports = store.problems().list();
     }
+    let settings = raft.nodes.iter().filter_map(|node| settings_of(store, node, answers.get(&node.id)?));
+    let differences = settings::compare(&settings.collect::<Vec<_>>());
     let members = raft.nodes.into_iter().map(|node| {
         let answer = answers.remove(&node.id);
         member(store.measured(node.id), node, answer, committed)
@@ -104,13 +109,30 @@ pub(crate) async fn status(
         format!("{count} blobs are missing or damaged: the log names them, and `flotillactl why DIGEST` their images; push these again")
     });
     status.problems = advice::problems(&status, store.obstacle(), reports, store.dead_after(), disk_free);
+    status.problems.extend(differences.problems);
     status.problems.extend(kinds::BLOBS.each(suspects));
     status.problems.extend(kinds::COLLECTION.each(paused));
     status.problems.extend(kinds::ADOPTION.each(failed_pass));
     let mut texts = status.problems.iter().map(|problem| problem.text.clone());
     status.problem = texts.next();
-    status.notes = texts.chain(retention).chain(uncommitted).chain(advice::notes(&status, cluster.wall)).collect();
+    let notes = texts.chain(differences.notes).chain(retention).chain(uncommitted);
+    status.notes = notes.chain(advice::notes(&status, cluster.wall)).collect();
     Ok(status)
+}
+
+/// The settings of a member, unless it is silent or has an older version.
+fn settings_of(
+    store: &RaftStore,
+    node: &raft::Node,
+    (since, answer): &(Duration, CompareResponse),
+) -> Option<Settings> {
+    let settings = answer.settings.as_ref()?;
+    (*since < RaftStore::SILENT).then(|| Settings {
+        id: node.id,
+        address: node.address.clone(),
+        uptime: Duration::from_millis(settings.uptime_ms),
+        keys: store.fingerprints(settings),
+    })
 }
 
 /// The problems that `node` reports about itself.

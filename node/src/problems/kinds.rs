@@ -21,6 +21,9 @@ kinds! {
     EXPIRED = "certificates", Critical, "follow docs/runbooks/certificates.md";
     LOGINS = "logins", Critical, "run flotillactl access test; see docs/people.md";
     AUDIT = "audit", Critical, "check the disk or the reader of the audit log; see docs/audit.md";
+    AUTHENTICATION = "settings", Critical, "compare the output of flotilla config check on the nodes; see docs/members.md";
+    SETTINGS = "settings", Warning, "compare the output of flotilla config check on the nodes; see docs/members.md";
+    CACHE = "cache", Warning, "add the names to proxy.local, or run flotillactl repository delete; see docs/pull-through.md";
     EXPIRING = "certificates", Warning, "follow docs/runbooks/certificates.md";
     LETS_ENCRYPT = "letsencrypt", Warning, "check the DNS names and port 443; see docs/lets-encrypt.md";
     MEMBERS = "members", Warning, "if a machine is lost, follow docs/runbooks/replace-node.md";

@@ -5,6 +5,7 @@
 //! content is stored by the usual operations of the registry, and stays as long as it is used (`uses`, `eviction`).
 
 mod blobs;
+mod conflicts;
 mod downloads;
 mod error;
 mod eviction;
@@ -131,7 +132,7 @@ impl Proxy {
         let upstreams = config.upstreams.iter().map(open).collect::<anyhow::Result<_>>()?;
         let lifecycle = &parts.lifecycle;
         Ok(Self(Arc::new(Inner {
-            names: Names::new(&config),
+            names: Names::new(&config).keeping_pushed(parts.metadata.clone()),
             upstreams,
             spools: Spools::new(parts.folder.clone()),
             downloads: Downloads::default(),

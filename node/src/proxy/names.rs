@@ -1,4 +1,5 @@
-//! Decides whose image a name means: one of this registry, or one of an upstream. Only the configuration counts, never what exists.
+//! Decides whose image a name means: one of this registry, or one of an upstream. The configuration decides, with one exception:
+//! a plain name that already has pushed images stays local, so that a stranger's image never takes their place.
 //!
 //! Each image of an upstream has one repository here, which begins with the name of the upstream: `docker.io/library/nginx`. Clients
 //! also ask for it as `library/nginx`, if plain names belong to this upstream, or as `library/nginx?ns=docker.io`.
@@ -7,7 +8,7 @@ use super::guard::is_localhost;
 use crate::{
     auth::{Cache, Grant, matches},
     config,
-    metadata::{self, View},
+    metadata::{self, MetadataStore, View},
     registry::Upstreams,
 };
 use flotilla_proto::{metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire};
@@ -62,8 +63,18 @@ impl std::fmt::Debug for Image {
 }
 
 /// The configured names. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Names(Arc<Inner>);
+#[derive(Clone)]
+pub struct Names {
+    configured: Arc<Inner>,
+    /// Knows the pushed repositories, if they count.
+    metadata: Option<Arc<dyn MetadataStore>>,
+}
+
+impl std::fmt::Debug for Names {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.configured.fmt(f)
+    }
+}
 
 #[derive(Debug)]
 struct Inner {
@@ -92,17 +103,29 @@ impl Names {
         let names = config.upstreams.iter().map(|upstream| upstream.name.clone());
         // A repository name cannot contain the colon before a port.
         let upstreams = names.map(|name| (name.clone(), name.replace(':', "_"))).collect();
-        Self(Arc::new(Inner {
+        let configured = Arc::new(Inner {
             upstreams,
             default: config.default,
             local: config.local.clone(),
             aliases: config.aliases.clone(),
-        }))
+        });
+        Self { configured, metadata: None }
+    }
+
+    /// Keeps the plain names of pushed repositories local.
+    pub(super) fn keeping_pushed(self, metadata: Arc<dyn MetadataStore>) -> Self {
+        Self { metadata: Some(metadata), ..self }
+    }
+
+    fn is_pushed(&self, name: &RepositoryName) -> bool {
+        // If the state cannot be read, the request fails later.
+        let found = self.metadata.as_ref().and_then(|metadata| metadata.view().ok()?.repository(name).ok()?);
+        found.is_some_and(|repository| repository.manifests > 0 && !repository.cached)
     }
 
     /// Finds the owner of `name`. `ns` is the registry that the client names besides, as containerd does.
     pub fn find(&self, name: &RepositoryName, ns: Option<&str>) -> Place {
-        let Inner { upstreams, default, local, aliases } = &*self.0;
+        let Inner { upstreams, default, local, aliases } = &*self.configured;
         if let Some(ns) = ns.map(str::to_ascii_lowercase) {
             let named = |wanted: &str| upstreams.iter().position(|(name, _)| name == wanted);
             // docker asks a mirror for the same images, without `ns`.
@@ -123,7 +146,7 @@ impl Names {
             return self.image(at, rest, false);
         }
         match default {
-            Some(at) if !local.iter().any(|pattern| matches(pattern, name.as_str())) => {
+            Some(at) if !local.iter().any(|pattern| matches(pattern, name.as_str())) && !self.is_pushed(name) => {
                 self.image(*at, name.as_str(), true)
             }
             _ => Place::Here,
@@ -131,7 +154,7 @@ impl Names {
     }
 
     fn image(&self, upstream: usize, remote: &str, is_plain: bool) -> Place {
-        let (name, prefix) = &self.0.upstreams[upstream];
+        let (name, prefix) = &self.configured.upstreams[upstream];
         let library = if name == DOCKER_HUB && !remote.contains('/') { "library/" } else { "" };
         let remote = format!("{library}{remote}");
         // Too long with the prefix, or `docker.io` alone.
@@ -153,7 +176,7 @@ impl Names {
         upstream: usize,
         mut each: impl FnMut(wire::Repository),
     ) -> Result<(), metadata::Error> {
-        let (prefix, mut last) = (format!("{}/", self.0.upstreams[upstream].1), None::<String>);
+        let (prefix, mut last) = (format!("{}/", self.configured.upstreams[upstream].1), None::<String>);
         loop {
             let page = view.repository_records(&prefix, last.as_deref(), WORK_MAX)?;
             let Some(end) = page.last() else { return Ok(()) };
@@ -165,20 +188,21 @@ impl Names {
     /// Size of all cached images.
     pub(super) fn cached_bytes(&self, view: &View) -> Result<u64, metadata::Error> {
         let mut bytes = 0_u64;
-        for upstream in 0..self.0.upstreams.len() {
+        for upstream in 0..self.configured.upstreams.len() {
             self.each_cached(view, upstream, |repository| bytes = bytes.saturating_add(repository.bytes))?;
         }
         Ok(bytes)
     }
 
-    /// Some repositories with pushed images that clients could no longer reach, because their names belong to an upstream.
+    /// Some repositories with pushed images whose names the configuration gives to an upstream.
     pub fn hidden(&self, view: &View) -> Result<Vec<String>, metadata::Error> {
+        let configured = Self { metadata: None, ..self.clone() };
         let (mut hidden, mut last) = (Vec::new(), None::<String>);
         loop {
             let page = view.repository_records("", last.as_deref(), WORK_MAX)?;
             last = page.last().map(|repository| repository.name.clone());
             for repository in page.into_iter().filter(|repository| repository.manifests > 0 && !repository.cached) {
-                let place = repository.name.parse::<RepositoryName>().map(|name| self.find(&name, None));
+                let place = repository.name.parse::<RepositoryName>().map(|name| configured.find(&name, None));
                 if matches!(place, Ok(Place::Upstream(_) | Place::Unknown)) {
                     hidden.push(repository.name);
                 }
@@ -199,7 +223,7 @@ fn is_loopback(authority: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::{Command, MetadataStore as _, local::LocalStore};
+    use crate::metadata::{Command, local::LocalStore};
 
     fn names(text: &str) -> Names {
         let text = format!("storage: {{filesystem: }}\nproxy: {text}");

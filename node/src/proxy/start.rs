@@ -1,6 +1,9 @@
 //! Opens the pull-through cache and runs its workers.
 
-use super::{Eviction, Limits, Metrics, Names, Parts, Proxy, Tagging};
+use super::{
+    Eviction, Limits, Metrics, Names, Parts, Proxy, Tagging,
+    conflicts::{self, Conflicts},
+};
 use crate::{
     config::Config,
     lifecycle::Lifecycle,
@@ -9,7 +12,7 @@ use crate::{
     registry::{Registry, Upstreams},
     workers::Supervisor,
 };
-use anyhow::{Context, bail};
+use anyhow::Context;
 use flotilla_proto::metadata::CACHE_LEVEL;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
@@ -36,18 +39,12 @@ pub fn open(
     Ok(Some(proxy))
 }
 
-/// Fails if the configuration gives names of existing repositories to an upstream. Warns if the cluster cannot store cached images
-/// yet.
+/// Warns if the configuration gives names of existing repositories to an upstream, or if the cluster cannot store cached images
+/// yet. Fails only if the state cannot be read.
 pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
     let view = proxy.0.parts.metadata.view()?;
-    let hidden = proxy.names().hidden(&view)?;
-    if !hidden.is_empty() {
-        bail!(
-            "proxy: clients could no longer pull these repositories, because their names belong to an upstream: {}. \
-             Add them to `proxy.local`. If a name begins with the name of an upstream, delete the repository before \
-             you set `proxy`",
-            hidden.join(", ")
-        );
+    if let Some(problem) = conflicts::problem(&proxy.names().hidden(&view)?) {
+        tracing::warn!("proxy: {problem}");
     }
     if view.cluster()?.feature_level < CACHE_LEVEL {
         tracing::warn!("images are not cached until all nodes have this version: run flotillactl cluster upgrade then");
@@ -59,6 +56,7 @@ pub fn check(proxy: &Proxy) -> anyhow::Result<()> {
 pub fn run(proxy: Option<&Proxy>, metadata: Arc<dyn MetadataStore>, supervisor: &Supervisor) {
     supervisor.run(Eviction::new(metadata, proxy.map(|proxy| &proxy.0.config)), Eviction::INTERVAL);
     if let Some(proxy) = proxy {
+        Conflicts::run(proxy.clone(), supervisor);
         supervisor.run(Tagging(proxy.clone()), Tagging::INTERVAL);
         supervisor.run(Limits::new(proxy.clone()), Limits::INTERVAL);
     }

@@ -67,6 +67,10 @@ pub struct Host {
     pub dir: PathBuf,
     /// Section `cluster` of the configuration. `None` for a single node.
     pub cluster: Option<config::Cluster>,
+    /// Settings that must be the same on all nodes.
+    pub settings: config::Fingerprints,
+    /// Start of this node.
+    pub started: Instant,
     /// Identity of this data directory.
     pub identity: IdentityFile,
     /// Connections to other nodes.

@@ -142,10 +142,18 @@ pub async fn answer(
         is_unchecked: !opened.is_checked.load(Ordering::Relaxed),
         problem: problems.first().map(|problem| problem.text.clone()).unwrap_or_default(),
         problems: problems.into_iter().map(problem_to_wire).collect(),
+        settings: Some(settings(host, request.settings)),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),
     })
+}
+
+/// The settings of this node, for a caller with the fingerprint `theirs`.
+fn settings(host: &Host, theirs: u64) -> wire::Settings {
+    let all = host.settings.keys.iter().map(|(key, value)| wire::Setting { key: key.clone(), fingerprint: *value });
+    let keys = if theirs == host.settings.all { Vec::new() } else { all.collect() };
+    wire::Settings { uptime_ms: millis(host.started.elapsed()), keys }
 }
 
 fn problem_to_wire(Problem { source, severity, text, next_step, .. }: Problem) -> wire::Problem {

@@ -168,17 +168,19 @@ async fn a_blob_that_the_cluster_has_is_shared_only_if_the_upstream_has_it_too()
 
 #[tokio::test]
 #[ignore = "needs docker-registry"]
-async fn a_configuration_that_hides_local_repositories_is_refused() {
-    let (hub, _) = upstream(None, "library/app", 174).await;
+async fn an_upstream_does_not_take_the_place_of_a_pushed_repository() {
+    let (hub, _) = upstream(None, "team/app", 174).await;
     let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    cluster.client().push_image("team/app", "v1", "local").await.unwrap();
+    let digest = cluster.client().push_image("team/app", "v1", "local").await.unwrap();
     let node = &mut cluster.nodes[0];
     node.stop().await.unwrap();
     let before = fs::read_to_string(&node.config).unwrap();
     fs::write(&node.config, format!("{before}{}", section(&hub, ""))).unwrap();
-    node.start().unwrap();
-    let status = node.process().wait(LIMIT).await.unwrap();
-    assert!(!status.success() && node.log_text().contains("team/app"), "{status}: {}", node.log_text());
+    cluster.restart(0).await.unwrap();
+    let node = &cluster.nodes[0];
+    node.wait_log("their names belong to an upstream: team/app").await;
+    assert_eq!(node.client().get("/v2/team/app/manifests/v1").await.unwrap().header("docker-content-digest"), digest);
+    node.client().send(Method::POST, "/v2/team/app/blobs/uploads/").await.unwrap().expect(405).unwrap();
     fs::write(&node.config, format!("{before}{}", section(&hub, "  local: [team/**]\n"))).unwrap();
     cluster.restart(0).await.unwrap();
     cluster.client().get("/v2/team/app/manifests/v1").await.unwrap();

@@ -147,6 +147,8 @@ impl Config {
             notifications,
             cluster,
             data_dir,
+            // Last, because it needs the values that were read above.
+            fingerprints: loader.fingerprints(),
         }
     }
 }

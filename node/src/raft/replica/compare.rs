@@ -60,7 +60,10 @@ pub async fn ask_all(
     }
     // A log that cannot be read stops openraft.
     let committed = Committed::of(opened).await.ok();
-    let request = wire::CompareRequest { fingerprint: committed.as_ref().and_then(|ours| ours.fingerprint) };
+    let request = wire::CompareRequest {
+        fingerprint: committed.as_ref().and_then(|ours| ours.fingerprint),
+        settings: opened.settings,
+    };
     let answers =
         join_all(nodes.iter().map(|(id, info)| ask(&opened.me, peers, agreement, (*id, info), request))).await;
     let heard = nodes.keys().zip(answers).filter_map(|(id, answer)| {

@@ -43,6 +43,8 @@ pub struct Opened {
     pub membership: StoredMembership,
     /// Record of the blob store at the start, if the cluster has written its marker.
     pub store: Option<meta::Store>,
+    /// Fingerprint of the settings that must be the same on all nodes.
+    pub settings: u64,
     /// True once the archive has no objection to this log.
     pub is_checked: AtomicBool,
     /// True if the last process with this directory did not stop softly, or if the directory was copied while it ran.
@@ -87,7 +89,22 @@ impl Opened {
         let (membership, store) = read_ahead(&log, position, store).map_err(failed)?;
         let (dir, is_checked, callers) = (dir.to_owned(), AtomicBool::new(false), Mutex::default());
         let (was_running, has_seen_held) = (dir.join(RUNNING).exists(), AtomicBool::new(false));
-        Ok((Self { dir, me, log, state, membership, store, is_checked, was_running, has_seen_held, callers }, machine))
+        Ok((
+            Self {
+                dir,
+                me,
+                log,
+                state,
+                membership,
+                store,
+                settings: 0,
+                is_checked,
+                was_running,
+                has_seen_held,
+                callers,
+            },
+            machine,
+        ))
     }
 
     /// Records a call of another member.

@@ -31,7 +31,8 @@ pub(super) async fn start_replica(
         info: host.info(),
         log_seen,
     };
-    let (opened, machine) = Opened::open(&host.dir, me, &host.options).await?;
+    let (mut opened, machine) = Opened::open(&host.dir, me, &host.options).await?;
+    opened.settings = host.settings.all;
     let opened = Arc::new(opened);
     host.opened.store(Some(opened.clone()));
     host.spawn(addresses::seek(host.clone()));

@@ -119,6 +119,8 @@ impl RaftStore {
         let host = Arc::new(Host {
             dir,
             cluster: config.cluster.clone(),
+            settings: config.fingerprints.clone(),
+            started: Instant::now(),
             identity,
             peers: Arc::new(Peers::new(options.link.clone(), tls.clone(), handle.clone())),
             options,

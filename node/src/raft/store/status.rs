@@ -210,6 +210,14 @@ impl RaftStore {
         answers
     }
 
+    /// Fingerprints by key, from the settings in the answer of a member.
+    pub(crate) fn fingerprints(&self, settings: &wire::Settings) -> BTreeMap<String, u64> {
+        if settings.keys.is_empty() {
+            return self.host.settings.keys.clone();
+        }
+        settings.keys.iter().map(|setting| (setting.key.clone(), setting.fingerprint)).collect()
+    }
+
     /// True if the configuration has `cluster.voters`.
     pub fn has_declared_voters(&self) -> bool {
         self.host.cluster.as_ref().is_some_and(|cluster| cluster.voters.is_some())

@@ -1,0 +1,56 @@
+//! Reports pushed repositories whose names the configuration gives to an upstream. They were pushed before the upstream was added,
+//! or through a node that lacks it.
+
+use super::Proxy;
+use crate::{
+    problems::kinds,
+    workers::{Report, Scope, Supervisor, Worker},
+};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use tokio::{task::spawn_blocking, time::Instant};
+use tokio_util::sync::CancellationToken;
+
+/// Shortest time between two searches.
+const INTERVAL: Duration = Duration::from_secs(5);
+/// A search reads all repositories, so the pause after it is this many times as long as the search.
+const PAUSE_FACTOR: u32 = 200;
+
+pub(super) struct Conflicts {
+    proxy: Proxy,
+    found: Arc<Mutex<Vec<String>>>,
+    next: Instant,
+}
+
+impl Conflicts {
+    pub(super) fn run(proxy: Proxy, supervisor: &Supervisor) {
+        let found = Arc::<Mutex<Vec<String>>>::default();
+        supervisor.run(Self { proxy, found: found.clone(), next: Instant::now() }, INTERVAL);
+        supervisor.problems().register(kinds::CACHE, move || problem(&found.lock()));
+    }
+}
+
+/// The problem of these repositories, if there are any.
+pub(super) fn problem(names: &[String]) -> Option<String> {
+    (!names.is_empty()).then(|| {
+        format!("these repositories have pushed images, but their names belong to an upstream: {}", names.join(", "))
+    })
+}
+
+#[async_trait]
+impl Worker for Conflicts {
+    const NAME: &'static str = "proxy_conflicts";
+    const SCOPE: Scope = Scope::EveryNode;
+
+    async fn pass(&mut self, _: &CancellationToken) -> anyhow::Result<Report> {
+        let began = Instant::now();
+        if began >= self.next {
+            let proxy = self.proxy.clone();
+            let found = spawn_blocking(move || proxy.names().hidden(&proxy.0.parts.metadata.view()?)).await??;
+            *self.found.lock() = found;
+            self.next = began + began.elapsed() * PAUSE_FACTOR;
+        }
+        Ok(Report::default())
+    }
+}

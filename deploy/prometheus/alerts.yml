@@ -16,7 +16,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No node is ready, so pushes and pulls by tag fail.
+          summary: No node is ready, so pushes fail. Degraded nodes still serve pulls.
           runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/lost-quorum.md
       - alert: FlotillaStoreFails
         expr: >-

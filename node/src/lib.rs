@@ -23,6 +23,7 @@ mod marker;
 pub mod metadata;
 pub mod node;
 pub mod operator;
+mod outage;
 pub mod ownership;
 #[cfg(test)]
 #[path = "../../tests/src/ports.rs"]

@@ -103,7 +103,7 @@ pub enum Readiness {
     Starting(String),
     /// A barrier through the leader succeeded.
     Ready,
-    /// No node knows a leader: reads by digest are still served, writes wait.
+    /// The node serves only pulls: it has no leader, or has not reached the blob store since its start.
     Degraded,
     /// Not ready any more, for this reason (for example a soft stop, or a lost leader that other nodes still reach).
     Unready(String),

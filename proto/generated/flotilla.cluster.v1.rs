@@ -260,7 +260,7 @@ pub struct CompareResponse {
     /// True if the caller has recently answered this node's own calls.
     #[prost(bool, tag = "5")]
     pub reaches_you: bool,
-    /// True if this node can lead: its disk responds and has free space, and it is not about to stop.
+    /// True if this node can lead: its disk responds and has free space, it has the blob store, and it is not about to stop.
     #[prost(bool, tag = "6")]
     pub is_fit: bool,
     /// True if a leader has recently confirmed a read of this node.
@@ -313,7 +313,7 @@ pub struct CompareResponse {
     /// True if this node serves nothing until the blob store answers, a majority decides, or an operator does.
     #[prost(bool, tag = "23")]
     pub is_held: bool,
-    /// True if `is_fit` is false only because this node is about to stop.
+    /// True if `is_fit` is false only because this node is about to stop, or lacks the blob store.
     #[prost(bool, tag = "24")]
     pub is_leaving: bool,
     /// All problems of this node; `problem` is the text of the first. Versions up to 0.2.0 send only that.
@@ -322,6 +322,9 @@ pub struct CompareResponse {
     /// Absent in versions up to 0.2.0.
     #[prost(message, optional, tag = "26")]
     pub settings: ::core::option::Option<Settings>,
+    /// Absent in versions up to 0.2.0.
+    #[prost(message, optional, tag = "27")]
+    pub store: ::core::option::Option<StoreState>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {
@@ -466,6 +469,111 @@ pub mod change_nodes_response {
         #[prost(string, tag = "3")]
         Refused(::prost::alloc::string::String),
     }
+}
+/// Result of the last check of a node's blob store.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoreState {
+    #[prost(enumeration = "store_state::Sharing", tag = "1")]
+    pub sharing: i32,
+    #[prost(bool, tag = "2")]
+    pub fails: bool,
+    #[prost(bool, tag = "3")]
+    pub can_read: bool,
+    /// Also false if the check did not try to write.
+    #[prost(bool, tag = "4")]
+    pub can_write: bool,
+    /// Time since the start of the check.
+    #[prost(uint64, tag = "5")]
+    pub age_ms: u64,
+}
+/// Nested message and enum types in `StoreState`.
+pub mod store_state {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Sharing {
+        /// the node cannot write a proof, or its version knows none
+        Exempt = 0,
+        Unproven = 1,
+        /// it has the store of the cluster
+        Proven = 2,
+        /// it has another store than a proven node
+        Apart = 3,
+        /// no node is proven, and most others have another store
+        Outvoted = 4,
+    }
+    impl Sharing {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Exempt => "SHARING_EXEMPT",
+                Self::Unproven => "SHARING_UNPROVEN",
+                Self::Proven => "SHARING_PROVEN",
+                Self::Apart => "SHARING_APART",
+                Self::Outvoted => "SHARING_OUTVOTED",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "SHARING_EXEMPT" => Some(Self::Exempt),
+                "SHARING_UNPROVEN" => Some(Self::Unproven),
+                "SHARING_PROVEN" => Some(Self::Proven),
+                "SHARING_APART" => Some(Self::Apart),
+                "SHARING_OUTVOTED" => Some(Self::Outvoted),
+                _ => None,
+            }
+        }
+    }
+}
+/// Content of the leader's sign of life in the blob store.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Beacon {
+    /// The committed one.
+    #[prost(message, optional, tag = "1")]
+    pub membership: ::core::option::Option<StoredMembership>,
+    /// True if a voter has a version that writes no beacons.
+    #[prost(bool, tag = "2")]
+    pub has_old_voter: bool,
+    /// Absent if the state has no records about access, and false if it has only robots or logins.
+    #[prost(bool, optional, tag = "3")]
+    pub has_policy: ::core::option::Option<bool>,
+}
+/// Asks for about 1 MiB of the committed log entries after an index.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommittedRequest {
+    #[prost(uint64, tag = "1")]
+    pub after: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommittedResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<Entry>,
+}
+/// Asks if the blob store has the object that the caller has just written.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindProofRequest {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FindProofResponse {
+    #[prost(bool, tag = "1")]
+    pub is_found: bool,
+    #[prost(message, optional, tag = "2")]
+    pub store: ::core::option::Option<StoreState>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiscoverRequest {
@@ -1770,6 +1878,377 @@ pub mod forward_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "flotilla.cluster.v1.Forward";
     impl<T> tonic::server::NamedService for ForwardServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod outage_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct OutageClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl OutageClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> OutageClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> OutageClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            OutageClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        pub async fn committed(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommittedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommittedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/flotilla.cluster.v1.Outage/Committed",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("flotilla.cluster.v1.Outage", "Committed"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn find_proof(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FindProofRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindProofResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/flotilla.cluster.v1.Outage/FindProof",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("flotilla.cluster.v1.Outage", "FindProof"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod outage_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with OutageServer.
+    #[async_trait]
+    pub trait Outage: std::marker::Send + std::marker::Sync + 'static {
+        async fn committed(
+            &self,
+            request: tonic::Request<super::CommittedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommittedResponse>,
+            tonic::Status,
+        >;
+        async fn find_proof(
+            &self,
+            request: tonic::Request<super::FindProofRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FindProofResponse>,
+            tonic::Status,
+        >;
+    }
+    #[derive(Debug)]
+    pub struct OutageServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> OutageServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for OutageServer<T>
+    where
+        T: Outage,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/flotilla.cluster.v1.Outage/Committed" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommittedSvc<T: Outage>(pub Arc<T>);
+                    impl<T: Outage> tonic::server::UnaryService<super::CommittedRequest>
+                    for CommittedSvc<T> {
+                        type Response = super::CommittedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CommittedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Outage>::committed(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommittedSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/flotilla.cluster.v1.Outage/FindProof" => {
+                    #[allow(non_camel_case_types)]
+                    struct FindProofSvc<T: Outage>(pub Arc<T>);
+                    impl<T: Outage> tonic::server::UnaryService<super::FindProofRequest>
+                    for FindProofSvc<T> {
+                        type Response = super::FindProofResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::FindProofRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Outage>::find_proof(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FindProofSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for OutageServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "flotilla.cluster.v1.Outage";
+    impl<T> tonic::server::NamedService for OutageServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

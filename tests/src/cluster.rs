@@ -307,10 +307,16 @@ impl Node {
         self.process.as_mut().is_some_and(Process::is_running)
     }
 
-    /// True if `/readyz` reports ready.
+    /// True if `/readyz` answers 200, as it also does on a degraded node.
     pub async fn is_ready(&self) -> bool {
-        let answer = Client::new([self.ops.clone()]).get("/readyz").await;
-        answer.is_ok()
+        Client::new([&self.ops]).get("/readyz").await.is_ok()
+    }
+
+    /// Fails unless the node is ready, and not degraded.
+    async fn takes_writes(&self) -> Result<()> {
+        let answer = Client::new([&self.ops]).get("/readyz").await?;
+        anyhow::ensure!(answer.body.starts_with(b"ready"), "{:?}", answer.body);
+        Ok(())
     }
 
     /// A client of this node alone.
@@ -401,14 +407,14 @@ impl Cluster {
         Client::new(self.addresses())
     }
 
-    /// Waits until every running node is ready.
+    /// Waits until every running node is ready, and not degraded.
     pub async fn wait_ready(&mut self) {
         for node in &mut self.nodes {
             if node.process.is_none() {
                 continue;
             }
             let start = std::time::Instant::now();
-            while let Err(reason) = Client::new([node.ops.clone()]).get("/readyz").await {
+            while let Err(reason) = node.takes_writes().await {
                 let process = node.process();
                 assert!(process.is_running(), "a node ended: {}", process.log_tail());
                 assert!(start.elapsed() < Duration::from_secs(60), "not ready: {reason:#}\n{}", process.log_tail());

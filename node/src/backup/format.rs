@@ -8,7 +8,8 @@
 //! - `snapshot/<index>-<term>-<mono>-<time>-<random>/<number>-<part|last>-<sha256>-<random>`: a part of the state after entry
 //!   `index`. The snapshot only counts if its part `last` exists, which is written after all others.
 //!
-//! Small objects under `parent/` and `replaced/` link archives (`lineage`); `call/` and `answer/` are those of `ownership::call`.
+//! Small objects under `parent/` and `replaced/` link archives (`lineage`); `call/` and `answer/` are those of `ownership::call`,
+//! and `leader/` and `proof/` those of `outage`.
 //!
 //! The content of the others is a line with the version, then protobuf messages, each preceded by its length: `cluster.Entry` as in
 //! the log, or `cluster.SnapshotChunk` as sent to other nodes. Secrets are overwritten with zeros. A name is never written twice, so

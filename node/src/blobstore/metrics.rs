@@ -1,4 +1,5 @@
 use crate::telemetry::{Counts, Tally, spans::step};
+use parking_lot::Mutex;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeLabelValue},
@@ -10,6 +11,7 @@ use std::{
     fmt,
     future::Future,
     sync::{Arc, atomic::AtomicU64},
+    time::Duration,
 };
 use tokio::time::Instant;
 use tracing::{Instrument as _, field::Empty};
@@ -83,6 +85,9 @@ struct Retried {
 pub struct Metrics {
     operations: Arc<Operations>,
     retries: Family<Retried, Counter>,
+    failures: Counter,
+    /// Start of the first operation since the last answer of the store.
+    unanswered: Arc<Mutex<Option<Instant>>>,
     pub(super) written: Counter,
     pub(super) read: Counter,
     pub(super) buffered: Gauge<i64>,
@@ -160,6 +165,8 @@ impl Metrics {
         Self {
             operations: Arc::new(Operations::new(driver)),
             retries,
+            failures: Counter::default(),
+            unanswered: Arc::default(),
             written: Counter::default(),
             read: Counter::default(),
             buffered: Gauge::default(),
@@ -189,6 +196,9 @@ impl Metrics {
         work: impl Future<Output = Result<T, super::Error>>,
     ) -> Result<T, super::Error> {
         let started = Instant::now();
+        if operation != Operation::Presign {
+            self.unanswered.lock().get_or_insert(started);
+        }
         let name = || format!("store {operation:?}").to_lowercase();
         let span = step!("store", otel.name = name(), otel.kind = "client", otel.status_code = Empty);
         let result = work.instrument(span.clone()).await;
@@ -209,6 +219,22 @@ impl Metrics {
             Some(super::Error::Refused { .. }) => Outcome::Refused,
         };
         self.operations.record(operation, result, started.elapsed().as_secs_f64());
+        if !matches!(result, Outcome::Ok | Outcome::NotFound) {
+            self.failures.inc();
+        } else if operation != Operation::Presign {
+            *self.unanswered.lock() = None;
+        }
+    }
+
+    /// Number of operations that have failed.
+    pub(crate) fn failures(&self) -> u64 {
+        self.failures.get()
+    }
+
+    /// True if operations have waited for `limit` without a success of any. Each such wait is reported once, because its operations may
+    /// have been cancelled.
+    pub(crate) fn take_stall(&self, limit: Duration) -> bool {
+        self.unanswered.lock().take_if(|since| since.elapsed() >= limit).is_some()
     }
 
     /// Counts a retry.

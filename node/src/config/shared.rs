@@ -19,6 +19,7 @@ const SHARED: &[&str] = &[
     "cluster.autoupgrade",
     "cluster.deadafter",
     "cluster.forgetafter",
+    "cluster.stricttags",
     "cluster.voters",
     "events",
     "gc",

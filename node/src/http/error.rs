@@ -246,6 +246,22 @@ pub fn operators_task(error: &Error) -> Option<&'static str> {
     }
 }
 
+/// Message for a request that an outage prevents. It names no node: anybody may read it.
+fn outage(error: &Error) -> Option<&'static str> {
+    match error {
+        Error::Registry(error) if error.is_degraded_miss() => {
+            Some("the registry has no leader, and its last known state lacks this content; try again later")
+        }
+        Error::Registry(registry::Error::Metadata(metadata::Error::NoQuorum(_))) => {
+            Some("this request needs the leader of the registry, and none answers; try again later")
+        }
+        Error::Registry(registry::Error::Metadata(metadata::Error::HeldBack)) => {
+            Some("the registry takes no writes until this node has reached its storage; try again later")
+        }
+        _ => None,
+    }
+}
+
 /// Status and error code of a registry error.
 fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
     use registry::Error;
@@ -274,6 +290,7 @@ fn answer(error: &registry::Error) -> (StatusCode, ErrorCode) {
             metadata::Error::Unexpected(_) => (StatusCode::INTERNAL_SERVER_ERROR, ErrorCode::Unknown),
             // Another node may succeed, or this one later.
             metadata::Error::NoQuorum(_)
+            | metadata::Error::HeldBack
             | metadata::Error::Overloaded
             | metadata::Error::Refused(_)
             | metadata::Error::Storage(_)
@@ -317,7 +334,7 @@ pub fn message(error: &Error, status: StatusCode) -> String {
         ),
     };
     let internal = status.is_server_error() && !is_public;
-    match operators_task(error) {
+    match operators_task(error).or_else(|| outage(error)) {
         Some(text) => text.to_owned(),
         None if internal && status == StatusCode::SERVICE_UNAVAILABLE => {
             "the registry is temporarily unavailable; try again".to_owned()

@@ -103,7 +103,7 @@ pub(super) fn probe(path: &str, readiness: &watch::Receiver<Readiness>, health: 
                 text(StatusCode::SERVICE_UNAVAILABLE, &Error::Unhealthy(health.kinds_out()).to_string())
             }
             Readiness::Ready => text(StatusCode::OK, "ready"),
-            Readiness::Degraded => text(StatusCode::OK, "degraded: no leader; reads by digest only"),
+            Readiness::Degraded => text(StatusCode::OK, "degraded: pulls only"),
         }),
         _ => None,
     }

@@ -17,6 +17,7 @@ use crate::auth::{
     people::Freshness,
     token::{Resource, granted, own},
 };
+use crate::metadata;
 use http::{Method, Response, request::Parts};
 use serde::Serialize;
 use tracing::warn;
@@ -80,8 +81,8 @@ pub async fn answer(
     Ok(headers::json(serde_json::to_vec(&body).unwrap_or_default()))
 }
 
-/// Gives a workload or a person a login and its refresh token. If the cluster takes no more logins, a workload keeps its identity
-/// token. A person gets an error, because docker would store the password.
+/// Gives a workload or a person a login and its refresh token. If the cluster takes no more logins, or has no leader, a workload
+/// keeps its identity token. A person gets an error, because docker would store the password.
 async fn begin_login(front: &Front, caller: Caller, who: &Who) -> Result<(Caller, Option<String>), Error> {
     let Some(logins) = front.access().logins() else { return Ok((caller, None)) };
     let begun = match &caller {
@@ -96,6 +97,7 @@ async fn begin_login(front: &Front, caller: Caller, who: &Who) -> Result<(Caller
                 warn!("a workload gets no login, so its access ends with its identity token: {reason}");
                 return Ok((caller, None));
             }
+            Err(auth::Error::Metadata(metadata::Error::NoQuorum(_))) => return Ok((caller, None)),
             begun => begun?,
         },
         _ => return Ok((caller, None)),

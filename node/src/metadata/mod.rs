@@ -11,6 +11,7 @@
 
 pub mod inspect;
 pub mod local;
+pub(crate) mod overlay;
 pub mod query;
 pub mod state;
 
@@ -55,6 +56,19 @@ pub enum Error {
     /// The node is shutting down.
     #[error("the node is stopping")]
     Stopping,
+    /// The node is not known to share the leader's blob store; the change was not proposed.
+    #[error("this node takes no writes until it has reached the blob store of its cluster")]
+    HeldBack,
+}
+
+/// Terms on which a node serves pulls while no leader serves anywhere.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Degraded {
+    /// Age of its state.
+    pub age: Duration,
+    /// False if tags and lists still need a leader.
+    pub serves_tags: bool,
 }
 
 /// Replicated metadata store, as seen by one node.
@@ -87,6 +101,11 @@ pub trait MetadataStore: Send + Sync + 'static {
     /// Time since the start of the last successful barrier. [`MetadataStore::view`] contains every change acknowledged before
     /// that. `None` if no barrier has succeeded since the process started.
     fn fresh_age(&self) -> Option<Duration>;
+
+    /// Set while no leader serves anywhere, and [`MetadataStore::view`] has the newest state that this node can get.
+    fn degraded(&self) -> Option<Degraded> {
+        None
+    }
 
     /// True if a majority of the nodes recently had the same history as this node. Otherwise no objects may be deleted, because
     /// this node's state may be the wrong one.

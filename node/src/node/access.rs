@@ -62,14 +62,13 @@ impl Node {
     /// Starts the cluster's own token service and the workers for access. `page` is the issuer of the web page's logins.
     pub(super) fn run_access(&self, cluster_id: String, page: Option<Arc<Issuer>>) {
         let settings = own::Settings { life: self.config.access.token_life, ..own::Settings::new(cluster_id, SERVICE) };
-        let issuer = self.config.token.is_none().then(|| Arc::new(Issuer::new(self.raft.clone(), settings)));
+        let issuer = self.config.token.is_none().then(|| Arc::new(Issuer::new(self.outage.metadata(), settings)));
         if let Some(issuer) = issuer.clone() {
             self.access.add_issuer(issuer, self.config.access.tokens.is_some());
         }
-        let (access, has_page) = (self.access.clone(), page.is_some());
+        // Also while nobody needs tokens: a node without a leader could not create the first key.
         if let Some(issuer) = issuer.or(page) {
-            let keys = TokenKeys::new(issuer).only_while(move || has_page || access.issuer().is_some());
-            self.supervisor.run(keys, token_keys::INTERVAL);
+            self.supervisor.run(TokenKeys::new(issuer), token_keys::INTERVAL);
         }
         // Corrects the line about the configuration, which each start logs.
         self.access.policy();

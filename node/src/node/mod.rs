@@ -1,9 +1,9 @@
 //! The composition root: the only module that knows all others.
 //!
 //! Start: open files, blob store and ports → compare the disk with the other nodes and the archive → start Raft → pass a barrier
-//! through the leader → compare the store's marker with the
-//! metadata → wait until the state has the garbage collection (GC) delays → adopt the data of registry:2, if there is any → wait until the others reach this node
-//! and it has its seat → listen on the public port → ready.
+//! through the leader → compare the store's marker with the metadata → prove that the store is the leader's → wait until the state
+//! has the garbage collection (GC) delays → adopt the data of registry:2, if there is any → wait until the others reach this node
+//! and it has its seat → listen on the public port → ready. If an outage holds up these steps, the port opens earlier, for pulls.
 //!
 //! Stop: unready → give the seat to a learner → no new requests → hand over leadership → wait for running requests → archive the last changes → write a
 //! checkpoint → end.
@@ -35,6 +35,7 @@ use crate::{
     lifecycle::{Lifecycle, Readiness},
     metadata::MetadataStore,
     operator,
+    outage::Outage,
     ownership::{Ownership, establish},
     proxy::{self, Proxy},
     raft::{self, RaftStore, offline::Aside},
@@ -60,8 +61,11 @@ use open::Opened;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use sd_notify::NotifyState;
-use std::{sync::Arc, time::Duration};
-use tokio::{sync::watch, task::JoinHandle, time::Instant};
+use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
+use tokio::{
+    sync::watch,
+    task::{JoinHandle, JoinSet},
+};
 use tracing::{info, warn};
 
 /// Time between two passes of the worker that ends expired sessions.
@@ -96,6 +100,8 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         let raft = raft.clone();
         Arc::new(move || raft.is_leader())
     };
+    let outage =
+        Outage::new(&config, raft.clone(), opened.blobs.clone(), opened.blob_metrics.clone(), ownership.clone());
     let hot_metrics = hot::Metrics::register(&mut metrics);
     let hot = config
         .storage
@@ -103,7 +109,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         .is_bucket()
         .then(|| Hot::open(config.blob_cache, &config.data_dir, hot_metrics, &lifecycle));
     let registry = Registry::new(
-        raft.clone(),
+        outage.content(),
         opened.blobs.clone(),
         lifecycle.clone(),
         Settings { hot: hot.transpose().context("blobcache")?, ..Settings::of(&config, proxy::upstreams(&config)) },
@@ -115,7 +121,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         health: Health::new(&mut metrics),
         http_metrics: http::Metrics::new(&mut metrics),
         supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics).reporting_to(raft.problems().clone()),
-        access: Arc::new(access.with_state(raft.clone())),
+        access: Arc::new(access.with_state(outage.metadata())),
         blobs: opened.blobs.clone(),
         audit: opened.audit.clone(),
         access_log: opened.access_log.clone(),
@@ -124,6 +130,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         readiness: watch::Sender::new(Readiness::Starting("waiting for the cluster".into())),
         raft,
         ownership,
+        outage,
         store_refusal: Arc::default(),
         registry,
         proxy,
@@ -142,6 +149,8 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let mut services = node.serve_operators(opened.ops.take(), Arc::new(metrics))?;
     node.register_problems(&opened);
     services.spawn(count_problems);
+    services.spawn(node.outage.clone().run());
+    services.spawn(readiness::keep_reading(node.raft.clone()));
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
         let fence = |reason: Option<String>| {
@@ -151,32 +160,31 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         ownership.watch(&raft, &lifecycle, fence).await;
     });
 
-    let mut settings_of_gc = Replicated::new(node.raft.clone(), Delays::of(&node.config.gc));
-    let mut settings_of_events = Replicated::new(node.raft.clone(), EventSettings::of(&node.config));
-    let established = tokio::select! {
-        established = node.establish(&mut settings_of_gc, &mut settings_of_events) => established.map(Some),
+    let mut running = Running { services, accepting: None, archiver: None };
+    let result = tokio::select! {
+        failed = node.serve(opened, &mut running, gc_metrics, backup_metrics) => failed.map(drop),
         failure = node.raft.failed() => Err(failure.into()),
-        () = node.lifecycle.leaving().cancelled() => Ok(None),
+        () = node.lifecycle.leaving().cancelled() => Ok(()),
     };
-    let serve = |id| {
-        anyhow::Ok((backup::open(&node.config, &node.raft, &node.blobs, backup_metrics)?, node.accept(opened, id)?))
-    };
-    let (archiver, accepting) = match established.and_then(|id| id.map(serve).transpose()) {
-        Ok(Some(serving)) => serving,
-        ended => {
-            node.end().await;
-            return ended.map(drop);
-        }
-    };
-    node.say(Readiness::Ready);
-    node.start_workers(settings_of_gc, gc_metrics);
-    node.supervisor.run(settings_of_events, settings::INTERVAL);
-    if let Some(archiver) = &archiver {
-        backup::run(archiver, &mut services, &node.supervisor);
+    match running.accepting {
+        Some(accepting) if result.is_ok() => tokio::select! {
+            () = node.stop(accepting, running.archiver.as_deref()) => {}
+            // Pulls go on while the load balancer notices the stop.
+            never = node.keep_deciding() => match never {},
+        },
+        Some(_) => node.lifecycle.stop(),
+        None => node.end().await,
     }
-    let result = node.serve(accepting, archiver.as_deref()).await;
     node.close_logs().await;
     result
+}
+
+/// The parts that a node has started so far.
+struct Running {
+    services: JoinSet<()>,
+    /// Accepts clients at the public address.
+    accepting: Option<JoinHandle<()>>,
+    archiver: Option<Arc<Archiver>>,
 }
 
 /// Tells systemd how this node is, if its unit has `Type=notify`.
@@ -184,7 +192,7 @@ fn notify(readiness: &Readiness) {
     let status = match readiness {
         Readiness::Starting(why) => format!("starting: {why}"),
         Readiness::Ready => "ready".to_owned(),
-        Readiness::Degraded => "degraded: no leader".to_owned(),
+        Readiness::Degraded => "degraded: pulls only".to_owned(),
         Readiness::Unready(why) => format!("unready: {why}"),
     };
     let status = flotilla_client::text::visible(&status);
@@ -215,6 +223,7 @@ struct Node {
     readiness: watch::Sender<Readiness>,
     raft: Arc<RaftStore>,
     ownership: Ownership,
+    outage: Arc<Outage>,
     /// Set while the blob store refuses the trial write.
     store_refusal: Arc<Mutex<Option<String>>>,
     blobs: Arc<dyn BlobStore>,
@@ -236,7 +245,6 @@ impl Node {
         self.supervisor.run(settings_of_gc, settings::INTERVAL);
         self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
-        self.supervisor.run(self.last_pulls(), LastPulls::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
         proxy::run(self.proxy.as_ref(), metadata.clone(), &self.supervisor);
         if let Some(webhooks) = &self.webhooks {
@@ -251,7 +259,16 @@ impl Node {
         let (blobs, share) = (self.blobs.clone(), share_of(self.raft.clone()));
         gc::run(
             &self.supervisor,
-            &gc::Setup { metadata, blobs, rate, rehash, recount, scrub, share, metrics: gc_metrics },
+            &gc::Setup {
+                metadata: self.outage.content(),
+                blobs,
+                rate,
+                rehash,
+                recount,
+                scrub,
+                share,
+                metrics: gc_metrics,
+            },
         );
     }
 
@@ -269,7 +286,16 @@ impl Node {
         Some(AuditMarks::new(self.raft.clone(), self.audit.clone()?, self.raft.status().name))
     }
 
+    /// True until the public port is open.
+    fn is_starting(&self) -> bool {
+        matches!(*self.readiness.borrow(), Readiness::Starting(_))
+    }
+
     fn say(&self, readiness: Readiness) {
+        // The remaining steps of the start do not take a node out of service.
+        if matches!(readiness, Readiness::Starting(_)) && !self.is_starting() {
+            return;
+        }
         self.readiness.send_if_modified(|now| {
             let changed = *now != readiness;
             if changed {
@@ -281,40 +307,38 @@ impl Node {
         });
     }
 
-    /// Updates the readiness until the soft stop begins, then stops the node step by step.
-    async fn serve(&self, accepting: JoinHandle<()>, archiver: Option<&Archiver>) -> anyhow::Result<()> {
-        tokio::select! {
-            failure = self.raft.failed() => {
-                self.lifecycle.stop();
-                return Err(failure.into());
+    /// Runs the start, and then updates the readiness. Returns only if the start fails.
+    async fn serve(
+        &self,
+        opened: Opened,
+        running: &mut Running,
+        gc_metrics: gc::Metrics,
+        backup_metrics: backup::Metrics,
+    ) -> anyhow::Result<Infallible> {
+        let mut settings_of_gc = Replicated::new(self.raft.clone(), Delays::of(&self.config.gc));
+        let mut settings_of_events = Replicated::new(self.raft.clone(), EventSettings::of(&self.config));
+        {
+            let mut establish = pin!(self.establish(&mut settings_of_gc, &mut settings_of_events));
+            let (cluster_id, is_early) = tokio::select! {
+                cluster_id = &mut establish => (cluster_id?, false),
+                cluster_id = self.can_serve_pulls() => (cluster_id, true),
+            };
+            running.accepting = Some(self.accept(opened, cluster_id)?);
+            if is_early {
+                self.say(Readiness::Degraded);
+                tokio::select! {
+                    established = establish => established?,
+                    never = self.watch_readiness(false) => match never {},
+                };
             }
-            () = self.watch() => {}
-            () = self.lifecycle.leaving().cancelled() => {}
         }
-        self.stop(accepting, archiver).await;
-        Ok(())
-    }
-
-    async fn watch(&self) {
-        let read = async {
-            loop {
-                tokio::time::sleep(readiness::INTERVAL).await;
-                if readiness::is_due(&self.raft.health()) {
-                    // Checks that this node can serve requests. `health` contains the result.
-                    let _ = self.raft.barrier(Instant::now() + readiness::STALE).await;
-                }
-            }
-        };
-        let decide = async {
-            loop {
-                tokio::time::sleep(readiness::INTERVAL).await;
-                if let Some(reason) = self.raft.fence() {
-                    self.say(Readiness::Unready(reason));
-                } else if let Some(readiness) = readiness::decide(&self.raft.health()) {
-                    self.say(readiness);
-                }
-            }
-        };
-        tokio::join!(read, decide);
+        running.archiver = backup::open(&self.config, &self.raft, &self.blobs, backup_metrics)?;
+        self.say(Readiness::Ready);
+        self.start_workers(settings_of_gc, gc_metrics);
+        self.supervisor.run(settings_of_events, settings::INTERVAL);
+        if let Some(archiver) = &running.archiver {
+            backup::run(archiver, &mut running.services, &self.supervisor);
+        }
+        Ok(self.watch_readiness(true).await)
     }
 }

@@ -25,6 +25,7 @@ use tracing::info;
 /// Files, stores and ports of a node.
 pub(super) struct Opened {
     pub(super) blobs: Arc<dyn BlobStore>,
+    pub(super) blob_metrics: blobstore::Metrics,
     pub(super) checks: health::Checks,
     pub(super) access_log: AccessLog,
     pub(super) audit: Option<Audit>,
@@ -60,8 +61,10 @@ impl Opened {
         raft::make_dir(&config.data_dir).with_context(|| format!("cannot create {}", config.data_dir.display()))?;
         let spill = config.data_dir.join("spill");
         fs::create_dir_all(&spill).with_context(|| format!("cannot create {}", spill.display()))?;
-        let metrics = blobstore::Metrics::register(registry, config.storage.driver.metrics_name());
-        let blobs = blobstore::open(&config.storage, lifecycle.clone(), metrics, spill).await.context("blob store")?;
+        let blob_metrics = blobstore::Metrics::register(registry, config.storage.driver.metrics_name());
+        let blobs = blobstore::open(&config.storage, lifecycle.clone(), blob_metrics.clone(), spill)
+            .await
+            .context("blob store")?;
         info!("storing blobs in {}, and metadata in {}", blobs.describe(), config.data_dir.display());
         if config.backup.is_none() {
             volume::warn_if_temporary(config, &blobs.describe());
@@ -93,6 +96,6 @@ impl Opened {
         let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, registry));
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
-        Ok((Self { blobs, checks, access_log, audit, ops, public, tls, ordered, refusals }, access))
+        Ok((Self { blobs, blob_metrics, checks, access_log, audit, ops, public, tls, ordered, refusals }, access))
     }
 }

@@ -8,9 +8,8 @@ use crate::{
     acme,
     http::{self, connection::server},
     lifecycle::Lifecycle,
-    metadata::MetadataStore,
     operator::{self, Operators},
-    workers::gc::verify::Verifier,
+    workers::{gc::verify::Verifier, pulls::LastPulls},
 };
 use anyhow::Context;
 use flotilla_client::admin::SOCKET;
@@ -45,7 +44,7 @@ impl Node {
             let serve = move |request| pages.clone().handle(request);
             services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
         }
-        let verifier = Verifier::new(self.raft.clone(), self.blobs.clone(), self.lifecycle.clone());
+        let verifier = Verifier::new(self.outage.content(), self.blobs.clone(), self.lifecycle.clone());
         let (proxy, audit) = (self.proxy.clone(), self.audit.clone());
         let operators = Operators::new(
             self.reporter(),
@@ -65,7 +64,7 @@ impl Node {
     /// Starts to accept clients at the public address.
     pub(super) fn accept(&self, opened: Opened, cluster_id: String) -> anyhow::Result<JoinHandle<()>> {
         let Opened { checks, public, mut tls, ordered, .. } = opened;
-        let metadata: Arc<dyn MetadataStore> = self.raft.clone();
+        let metadata = self.outage.metadata();
         if let Some(Ordered { wanted, served, metrics }) = ordered {
             let mut follower = acme::Follower::new(metadata.clone(), wanted.clone(), served, metrics);
             follower.follow().context("http.tls.letsencrypt")?;
@@ -73,6 +72,8 @@ impl Node {
             self.supervisor.run(acme::Orders::new(metadata.clone(), wanted), acme::INTERVAL);
             tls = tls.map(|tls| tls.answering(acme::Challenges(metadata.clone())));
         }
+        // Retention must also learn of pulls during an outage.
+        self.supervisor.run(self.last_pulls(), LastPulls::INTERVAL);
         self.health.run(checks, &self.lifecycle);
         let web = self.web(&cluster_id);
         self.run_access(cluster_id, web.logins.as_ref().map(|logins| logins.issuer()));

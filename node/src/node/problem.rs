@@ -16,11 +16,19 @@ impl Node {
     pub(super) fn register_problems(&self, opened: &Opened) {
         let problems = self.raft.problems();
         let readiness = self.readiness.subscribe();
+        let outage = self.outage.clone();
         problems.register(kinds::NODE, move || match &*readiness.borrow() {
             Readiness::Ready => None,
             Readiness::Starting(why) => Some(format!("the public port is not open yet: {why}")),
             Readiness::Unready(why) => Some(format!("not ready: {why}")),
-            Readiness::Degraded => Some("no leader confirms reads, so only pulls by digest are served".to_owned()),
+            Readiness::Degraded => Some(format!("only pulls are served: {}", outage.cause())),
+        });
+        let readiness = self.readiness.subscribe();
+        let outage = self.outage.clone();
+        problems.register(kinds::NODE, move || {
+            // Later, the readiness has this reason.
+            let Readiness::Starting(_) = *readiness.borrow() else { return None };
+            Some(format!("no pulls are served: {}", outage.objection()?))
         });
         let health = self.health.clone();
         problems.register(kinds::HEALTH, move || {

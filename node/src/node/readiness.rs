@@ -1,37 +1,105 @@
-//! Decides if load balancers should send requests to this node, that is, if it will probably serve the next ones.
+//! Decides if load balancers should send requests to this node.
 //!
-//! A node is ready if it recently read through the leader. A node that cannot read becomes unready if others can, or if it may be
-//! cut off from all of them. If the others run but cannot read either, or have stopped, becoming unready would not help: the node
-//! keeps serving reads by digest.
+//! A node is ready if it recently read through the leader, unless other nodes serve better. Without a leader, `outage` decides.
 
-use crate::{lifecycle::Readiness, raft::Health};
-use std::time::Duration;
+use super::Node;
+use crate::{
+    adopt,
+    lifecycle::Readiness,
+    metadata::MetadataStore as _,
+    outage::{FRESH, QUIET, Verdict},
+    raft::{Health, RaftStore},
+};
+use std::{convert::Infallible, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// Time between two decisions.
 pub(super) const INTERVAL: Duration = Duration::from_millis(250);
 
-/// A node is ready while its last read is younger than this.
-const FRESH: Duration = Duration::from_millis(1200);
-
 /// A node cannot read if its last read is at least this old. An election takes less time.
 pub(super) const STALE: Duration = Duration::from_secs(2);
 
-/// True if the next read is due.
-pub(super) fn is_due(health: &Health) -> bool {
-    health.unread_for >= FRESH / 2
+/// Reads through the leader whenever clients have not done so recently. Never returns.
+pub(super) async fn keep_reading(raft: Arc<RaftStore>) {
+    loop {
+        sleep(INTERVAL).await;
+        if raft.fresh_age().is_none_or(|age| age >= FRESH / 2) {
+            // `fresh_age` has the result.
+            let _ = raft.barrier(Instant::now() + STALE).await;
+        }
+    }
+}
+
+impl Node {
+    /// Returns the id of the cluster when an outage holds up the start, but the node can serve pulls.
+    pub(super) async fn can_serve_pulls(&self) -> String {
+        let began = Instant::now();
+        loop {
+            sleep(INTERVAL).await;
+            let verdict = self.outage.decide().await;
+            // The other nodes need a moment to show that their store works.
+            let awaits_store = self.outage.has_leader() && self.outage.lacks_store() && began.elapsed() >= QUIET * 2;
+            if (verdict == Verdict::Serve || awaits_store)
+                && self.next_readiness(verdict).is_some_and(|readiness| readiness.is_ready())
+                && self.has_adopted().unwrap_or(false)
+                && let Some(store) = self.raft.store_record()
+            {
+                return store.cluster_id;
+            }
+        }
+    }
+
+    /// False while images of registry:2 may still be missing.
+    fn has_adopted(&self) -> anyhow::Result<bool> {
+        let view = self.registry.metadata().view()?;
+        Ok(match adopt::status(&view)? {
+            Some(adoption) => adoption.done > 0,
+            None => !self.config.adopt || view.cluster()?.repositories > 0,
+        })
+    }
+
+    /// Updates the readiness of a node whose public port is open. Until it `has_started`, it is at best degraded.
+    pub(super) async fn watch_readiness(&self, has_started: bool) -> Infallible {
+        loop {
+            match self.next_readiness(self.outage.decide().await) {
+                Some(Readiness::Ready) if !has_started || self.outage.awaited_proof().is_some() => {
+                    self.say(Readiness::Degraded);
+                }
+                Some(readiness) => self.say(readiness),
+                None => {}
+            }
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// Renews the decision to serve without a leader, and leaves the readiness as it is.
+    pub(super) async fn keep_deciding(&self) -> Infallible {
+        loop {
+            self.outage.decide().await;
+            sleep(INTERVAL).await;
+        }
+    }
+
+    fn next_readiness(&self, verdict: Verdict) -> Option<Readiness> {
+        if let Some(reason) = self.raft.fence().or_else(|| self.outage.worse_store().map(str::to_owned)) {
+            return Some(Readiness::Unready(reason));
+        }
+        decide(&Health { unread_for: self.raft.fresh_age().unwrap_or(Duration::MAX), ..self.raft.health() }, verdict)
+    }
 }
 
 /// New readiness; `None`: unchanged.
-pub(super) fn decide(health: &Health) -> Option<Readiness> {
+fn decide(health: &Health, verdict: Verdict) -> Option<Readiness> {
     let unready = |reason: &str| Some(Readiness::Unready(reason.to_owned()));
     match health {
         Health { others_serve: true, is_cut_off: true, .. } => unready("no other node reaches this one"),
         Health { others_serve: true, stalled_for, .. } if *stalled_for >= STALE => unready("the disk does not answer"),
         Health { unread_for, .. } if *unread_for < FRESH => Some(Readiness::Ready),
         Health { unread_for, .. } if *unread_for < STALE => None,
-        Health { others_serve: true, .. } => unready("cannot reach the leader, but other nodes can"),
-        Health { hears_nobody: true, .. } => unready("no majority: no other node answers"),
-        _ => Some(Readiness::Degraded),
+        _ => match verdict {
+            Verdict::StepAside(reason) => unready(reason),
+            Verdict::Serve | Verdict::Wait => Some(Readiness::Degraded),
+        },
     }
 }
 
@@ -40,18 +108,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_steps_aside_only_for_others_that_serve_or_when_it_may_be_alone() {
-        let well = Health { others_serve: true, ..Health::default() };
-        let unread = |seconds: u64, health: Health| Health { unread_for: Duration::from_secs(seconds), ..health };
-        assert_eq!(decide(&well), Some(Readiness::Ready));
-        assert_eq!(decide(&Health::default()), Some(Readiness::Ready), "alone");
-        let election = Health { unread_for: Duration::from_millis(1500), ..well };
-        assert_eq!(decide(&election), None, "an election does not make a node unready");
-        assert_eq!(decide(&unread(4, Health::default())), Some(Readiness::Degraded), "the others have stopped");
-        let hung = Health { stalled_for: Duration::from_secs(3), ..well };
-        let silent = Health { hears_nobody: true, ..Health::default() };
-        for health in [unread(4, well), unread(4, silent), hung, Health { is_cut_off: true, ..well }] {
-            assert!(!decide(&health).expect("decided").is_ready(), "{health:?}");
+    fn the_verdict_counts_once_an_election_would_have_ended() {
+        let unread = |ms| Health { unread_for: Duration::from_millis(ms), ..Health::default() };
+        let aside = Verdict::StepAside("why");
+        assert_eq!(decide(&unread(0), aside), Some(Readiness::Ready));
+        assert_eq!(decide(&unread(1_500), aside), None);
+        assert_eq!(decide(&unread(4_000), aside), Some(Readiness::Unready("why".to_owned())));
+        assert_eq!(decide(&unread(4_000), Verdict::Wait), Some(Readiness::Degraded));
+        assert_eq!(decide(&unread(9_000), Verdict::Serve), Some(Readiness::Degraded));
+    }
+
+    #[test]
+    fn a_node_that_reads_leaves_only_if_others_serve_better() {
+        let well = Health::default();
+        for ailing in [Health { is_cut_off: true, ..well }, Health { stalled_for: STALE, ..well }] {
+            assert_eq!(decide(&ailing, Verdict::Wait), Some(Readiness::Ready));
+            assert!(!decide(&Health { others_serve: true, ..ailing }, Verdict::Wait).unwrap().is_ready());
         }
     }
 }

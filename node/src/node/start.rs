@@ -72,17 +72,25 @@ impl Node {
         self.ownership
             .establish(&*self.raft, &leads, &cluster_id, (is_new_store(&self.config), self.config.adopt), &say)
             .await?;
+        while let Some(reason) = self.outage.awaited_proof() {
+            self.say(Readiness::Starting(reason.into()));
+            tokio::time::sleep(POLL).await;
+        }
         self.await_level().await?;
         self.say(Readiness::Starting("waiting for the event settings".into()));
         settings_of_events.settle(&leads, self.lifecycle.draining()).await?;
         self.say(Readiness::Starting("waiting for the garbage collection delays".into()));
         settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
+        self.outage.allow_writes();
         self.adopt().await?;
         if let Some(proxy) = &self.proxy {
             proxy::check(proxy)?;
         }
         self.try_store().await?;
-        while let Some(reason) = self.unsettled().await {
+        // A node that already serves pulls needs its workers now.
+        while self.is_starting()
+            && let Some(reason) = self.unsettled().await
+        {
             self.say(Readiness::Starting(reason));
             tokio::time::sleep(POLL).await;
         }

@@ -62,7 +62,6 @@ impl Node {
     pub(super) async fn end(&self) {
         self.lifecycle.stop();
         self.raft.shutdown().await;
-        self.close_logs().await;
     }
 
     /// Writes the last lines of the access log and the audit log, and the last events about pulls.

@@ -17,7 +17,7 @@ impl Node {
             ui: web.ui && !is_external,
             api: web.api,
             browser: Browser::new(self.registry.clone()),
-            logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(self.raft.clone(), cluster_id)),
+            logins: (web.ui && htpasswd.is_some()).then(|| Logins::new(self.outage.metadata(), cluster_id)),
             observers: web.observers.clone(),
             desk: Desk::new(self.registry.clone()),
             status: Box::new(move || {

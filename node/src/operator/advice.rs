@@ -69,10 +69,10 @@ fn merged(status: &Status, mut reports: Vec<Problem>) -> Vec<Problem> {
             None => problems.push(report),
         }
     }
-    for problem in &mut problems {
-        if let Some(Member { id, address, .. }) = status.members.iter().find(|it| Some(it.id) == other_node(problem)) {
-            problem.text = format!("node {id} ({address}): {}", problem.text);
-        }
+    for problem in problems.iter_mut().filter(|problem| other_node(problem).is_some()) {
+        let members = status.members.iter().filter(|member| problem.nodes.contains(&member.id));
+        let names: Vec<_> = members.map(|member| format!("node {} ({})", member.id, member.address)).collect();
+        problem.text = format!("{}: {}", names.join(", "), problem.text);
     }
     problems
 }

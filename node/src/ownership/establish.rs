@@ -117,7 +117,7 @@ impl Ownership {
         };
         let away = |verb: &str, error: anyhow::Error| {
             format!(
-                "cannot {verb} the marker flotilla.json of {place}, will retry; no image is served until then: {error:#}"
+                "cannot {verb} the marker flotilla.json of {place}, will retry; nothing can be pushed until then: {error:#}"
             )
         };
         // The marker that this cluster may replace.

@@ -17,7 +17,8 @@ mod watch;
 pub(crate) use decisions::{ensure_silent, while_answering};
 #[cfg(test)]
 pub(crate) use origin::SILENCE;
-pub(crate) use standing::testimony;
+pub(crate) use rules::Found;
+pub(crate) use standing::{look, place_of, testimony};
 pub(crate) use watch::NOTICE;
 
 use crate::{

@@ -24,7 +24,7 @@ use tracing::warn;
 #[async_trait]
 impl Witness for Ownership {
     async fn consult(&self, store: &wire::Store) -> Result<Option<Testimony>, Objection> {
-        let away = |error: anyhow::Error| Objection::Wait(away(&error));
+        let away = |error: anyhow::Error| Objection::Away(away(&error));
         let position = Position::find(self.blobs(), store).await.map_err(away)?;
         match (position.standing, position.advice(self.blobs(), store)) {
             (Standing::WrongStore, Some(advice)) => Err(Objection::Fail(advice)),
@@ -52,11 +52,11 @@ impl Witness for Ownership {
 }
 
 fn away(error: &anyhow::Error) -> String {
-    format!("cannot compare the metadata with the blob store, so no image is served until it answers: {error:#}")
+    format!("cannot compare the metadata with the blob store, so nothing can be pushed until it answers: {error:#}")
 }
 
 /// Place of the archive of the cluster with the record `store`.
-pub(super) fn place_of(store: &wire::Store) -> Place {
+pub(crate) fn place_of(store: &wire::Store) -> Place {
     Place { cluster_id: store.cluster_id.clone(), incarnation: store.incarnation.clone() }
 }
 
@@ -75,7 +75,7 @@ pub(crate) async fn testimony(blobs: &Arc<dyn BlobStore>, place: Place) -> anyho
 }
 
 /// Reads the marker, and compares it with the record `store`.
-pub(super) async fn look(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<(Found, Option<Marker>)> {
+pub(crate) async fn look(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<(Found, Option<Marker>)> {
     let Some(marker) = Marker::read_intact(blobs).await? else { return Ok((Found::Missing, None)) };
     let found = if marker == store.clone().into() {
         Found::Ours

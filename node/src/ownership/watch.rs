@@ -49,7 +49,24 @@ pub(super) struct Watched {
     caller: Option<(String, Instant)>,
 }
 
+impl Watched {
+    fn failure(&self) -> Option<String> {
+        let hangs = self.reading.is_some_and(|since| since.elapsed() > HEDGE * 2);
+        if hangs { Some(away("it does not answer")) } else { self.trouble.clone() }
+    }
+}
+
 impl Ownership {
+    /// True while the marker is missing, or cannot be read.
+    pub(crate) fn is_troubled(&self) -> bool {
+        self.seen().watched.failure().is_some()
+    }
+
+    /// True once the marker was that of this cluster.
+    pub(crate) fn has_owned(&self) -> bool {
+        self.seen().watched.has_owned
+    }
+
     /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
         self.problems().into_iter().next()
@@ -57,11 +74,10 @@ impl Ownership {
 
     /// Problem of the store or its marker, and the process that asks for the store.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let Watched { reading, trouble, caller, unanswered, .. } = &self.seen().watched;
-        let hangs = reading.is_some_and(|since| since.elapsed() > HEDGE * 2);
+        let watched = &self.seen().watched;
+        let Watched { caller, unanswered, .. } = watched;
         let caller = caller.as_ref().filter(|(_, at)| at.elapsed() < CALLED);
-        let failure =
-            if hangs { Some(away("it does not answer")) } else { trouble.clone().or_else(|| unanswered.clone()) };
+        let failure = watched.failure().or_else(|| unanswered.clone());
         failure.into_iter().chain(caller.map(|(who, _)| asks(who))).collect()
     }
 
@@ -96,7 +112,7 @@ impl Ownership {
         };
         let answer = async {
             // Before Raft starts, the node may call to find out if it is a copy. And nothing is written to a wrong store.
-            while raft.cluster_id().is_none() || !self.seen().watched.has_owned {
+            while raft.cluster_id().is_none() || !self.has_owned() {
                 sleep(POLL).await;
             }
             line.answer(self.0.is_directory, is_relieved, called, failed).await;

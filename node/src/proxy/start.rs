@@ -28,7 +28,7 @@ pub fn open(
     let Some(section) = config.proxy.clone() else { return Ok(None) };
     let parts = Parts {
         registry: registry.clone(),
-        metadata: raft.clone(),
+        metadata: registry.metadata().clone(),
         nodes: raft.clone(),
         lifecycle: lifecycle.clone(),
         folder: config.data_dir.join("spill"),

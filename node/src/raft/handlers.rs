@@ -24,3 +24,6 @@ pub type Content = BoxStream<'static, io::Result<Bytes>>;
 
 /// Handler for the requests of other nodes.
 pub type Handler = Arc<dyn Fn(Request<()>) -> BoxFuture<'static, Response<Content>> + Send + Sync>;
+
+/// Handler that tells if the blob store has the proof of another node, by its id.
+pub(crate) type ProofFinder = Arc<dyn Fn(u64) -> BoxFuture<'static, anyhow::Result<bool>> + Send + Sync>;

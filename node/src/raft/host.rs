@@ -3,18 +3,26 @@
 
 use super::{
     error::{self, Error, Failure},
-    handlers::{Answerer, Handler},
+    handlers::{Answerer, Handler, ProofFinder},
     members,
     metrics::Metrics,
     net::{names, peers::Peers},
     offline::{Aside, Origin},
     options::Options,
-    replica::{Replica, barrier::Barrier, opened::Opened, propose::Proposer, witness::Witness},
+    replica::{
+        Replica,
+        barrier::Barrier,
+        compare::Agreement,
+        opened::{Opened, Soundness},
+        propose::Proposer,
+        witness::Witness,
+    },
     slot::Slot,
     storage::{identity::IdentityFile, state_machine::files},
     types::NodeInfo,
 };
 use crate::{
+    clock::millis,
     config,
     problems::{Problems, kinds},
 };
@@ -52,12 +60,14 @@ pub struct Wait {
     pub reason: String,
     /// True if the node starts as soon as enough others do.
     pub is_for_others: bool,
+    /// Knowledge about the disk, which decides if the node may serve pulls meanwhile.
+    pub soundness: Soundness,
 }
 
 impl Wait {
     /// A wait that the start of other nodes does not end.
     pub fn because(reason: String) -> Self {
-        Self { reason, is_for_others: false }
+        Self { reason, is_for_others: false, soundness: Soundness::Doubted }
     }
 }
 
@@ -99,6 +109,12 @@ pub struct Host {
     pub operators: OnceLock<Answerer>,
     /// Handler for transfers to other nodes, once it is set.
     pub transfers: OnceLock<Handler>,
+    /// Handler for the proofs of other nodes, once it is set.
+    pub proofs: OnceLock<ProofFinder>,
+    /// Start and result of the last check of the blob store.
+    pub store_state: Slot<(Instant, wire::StoreState)>,
+    /// Latest answers of the other members, until `parts` is set.
+    pub early_agreement: Agreement,
     /// The log and the state, while they are open. Other nodes compare their history with them even before `parts` is set.
     pub opened: Slot<Opened>,
     /// Damage to this disk, while the node waits for the other nodes to have a leader before it starts over.
@@ -196,9 +212,17 @@ impl Host {
                     folder.display() ) })
     }
 
-    /// True if this node serves nothing until the blob store answers, a majority decides, or an operator does.
+    /// True if this node does not vote until the blob store answers, a majority decides, or an operator does.
     pub fn is_held(&self) -> bool {
         self.conflict.get().is_some() || self.wait.get().is_some_and(|wait| !wait.is_for_others)
+    }
+
+    /// Result of the last check of the blob store, for other nodes.
+    pub fn store_state(&self) -> wire::StoreState {
+        match self.store_state.get().as_deref() {
+            Some((checked, state)) => wire::StoreState { age_ms: millis(checked.elapsed()), ..*state },
+            None => wire::StoreState { sharing: wire::store_state::Sharing::Unproven.into(), ..Default::default() },
+        }
     }
 
     /// Name of the cluster.

@@ -46,9 +46,11 @@ pub use net::link::{Accepted, Connection, Link, Users};
 pub use net::tls::check as check_tls;
 pub use options::Options;
 pub use replica::archive::{Archived, StateCopy};
+pub(crate) use replica::opened::Soundness;
 pub use status::{Node, Status};
 pub use storage::dir::make_dir;
 pub use storage::log::tail::Loss;
+pub(crate) use store::Members;
 pub use store::{Health, Measured, RaftStore, Vitals};
 pub use threads::Threads;
 

@@ -115,7 +115,9 @@ pub async fn answer(
     let position = opened.state.position()?;
     let (disk_free, disk_size) = parts.map(|parts| parts.replica.disk.space()).unwrap_or_default();
     let role = parts.map(|parts| parts.replica.raft.server_metrics().borrow_watched().state);
-    let (works, is_leaving) = (parts.is_some_and(|parts| parts.replica.is_fit()), host.leaving.is_cancelled());
+    let works = parts.is_some_and(|parts| parts.replica.is_fit());
+    let lacks_store = parts.is_some_and(|parts| parts.replica.lacks_store.load(Ordering::Relaxed));
+    let is_leaving = host.leaving.is_cancelled() || lacks_store;
     let problems = host.list_problems();
     Ok(wire::CompareResponse {
         vote: vote.as_ref().map(vote_to_wire),
@@ -143,6 +145,7 @@ pub async fn answer(
         problem: problems.first().map(|problem| problem.text.clone()).unwrap_or_default(),
         problems: problems.into_iter().map(problem_to_wire).collect(),
         settings: Some(settings(host, request.settings)),
+        store: Some(host.store_state()),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),

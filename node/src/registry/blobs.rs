@@ -1,6 +1,6 @@
 //! Reading and unlinking blobs.
 
-use super::{Error, Inner, Registry, Served, blocks::Check};
+use super::{Error, Inner, Registry, Served, blocks::Check, read::Read};
 use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
@@ -51,13 +51,12 @@ impl Registry {
         let name = grant.repository();
         let find = |view: &View, age| {
             let Some(repository) = view.repository(name)? else { return Ok(None) };
-            let Some(blob) = view.blob(repository.id, &digest)? else { return Ok(None) };
+            let Some(blob) = view.blob(repository.id, &digest)?.filter(|blob| !blob.suspect) else { return Ok(None) };
             Ok(Some((blob, view.link_must_renew(repository.id, &digest, age)?)))
         };
-        let found = self.find(find).await?;
-        let found = found.filter(|found| !found.value.0.suspect).ok_or(Error::BlobUnknown(digest))?;
+        let found = self.find(Read::Immutable, find).await?.ok_or(Error::BlobUnknown(digest))?;
         let (blob, must_renew) = found.value;
-        if must_renew {
+        if must_renew && !self.is_degraded() {
             self.touch_link(name, digest).await?;
         }
         let blob = Blob { digest, size: blob.size, segments: Vec::new() };
@@ -81,7 +80,7 @@ impl Registry {
             Some(blob) => Ok(Some((view.segments(&blob.segment_list, blob.segments)?, blob))),
             None => Ok(None),
         };
-        let found = self.find(find).await?.ok_or(Error::BlobUnknown(digest))?;
+        let found = self.find(Read::Immutable, find).await?.ok_or(Error::BlobUnknown(digest))?;
         let (segments, blob) = found.value;
         if blob.suspect {
             return Err(Error::BlobDamaged(digest));

@@ -73,6 +73,9 @@ impl Browser {
     /// too old.
     pub async fn refresh(&self) -> Result<Option<Duration>, Error> {
         let (metadata, settings) = (&self.registry.0.metadata, self.registry.settings());
+        if let Some(degraded) = metadata.degraded() {
+            return Ok(Some(degraded.age));
+        }
         match (metadata.barrier(Instant::now() + settings.degraded_patience).await, metadata.fresh_age()) {
             (Ok(()), _) => Ok(None),
             (Err(metadata::Error::NoQuorum(_)), Some(age)) if age < settings.degraded_age => Ok(Some(age)),

@@ -29,7 +29,8 @@ impl Registry {
 
     /// True if any repository has an intact blob with this digest. Clients must not be told.
     pub async fn has_anywhere(&self, _: &Grant<Cache>, digest: Digest) -> Result<bool, Error> {
-        Ok(self.view().await?.blob_anywhere(&digest)?.is_some_and(|blob| !blob.suspect))
+        // Without a leader, it could not be linked.
+        Ok(!self.is_degraded() && self.view().await?.blob_anywhere(&digest)?.is_some_and(|blob| !blob.suspect))
     }
 
     /// Links a blob that another repository has. The upstream must have confirmed that it has this blob, too: otherwise a manifest

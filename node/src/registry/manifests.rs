@@ -1,6 +1,6 @@
 //! Reading, putting and deleting manifests. Their bytes are stored in the metadata, exactly as received.
 
-use super::{Deleted, Error, Registry, Served, guards::Effect, uploads::new_id};
+use super::{Deleted, Error, Registry, Served, guards::Effect, read::Read, uploads::new_id};
 use crate::{
     auth::{Delete, Grant, Pull, Push},
     metadata::{self, View, query::RepositoryId},
@@ -90,8 +90,7 @@ impl LayerUrls {
 }
 
 impl Registry {
-    /// A manifest without its bytes. Reads by tag are linearizable; reads by digest also work without a leader. A manifest that
-    /// needs a damaged blob counts as absent, so that clients push both again.
+    /// A manifest without its bytes. A manifest that needs a damaged blob counts as absent, so that clients push both again.
     pub async fn stat_manifest(&self, grant: &Grant<Pull>, reference: &Reference) -> Result<Served<Manifest>, Error> {
         let intact = |view: &View, repository: RepositoryId, manifest: Manifest| {
             let damaged = view.needs_suspect(repository, &manifest.digest)?;
@@ -117,12 +116,11 @@ impl Registry {
         then: impl Fn(&View, RepositoryId, Manifest) -> Result<Option<T>, metadata::Error> + Send + Sync,
     ) -> Result<Served<T>, Error> {
         let unknown = || Error::ManifestUnknown(reference.clone());
-        let find = |view: &View, age: Duration, digest: Option<Digest>| -> Result<Option<Lookup<T>>, metadata::Error> {
+        let find = |view: &View, age: Duration| -> Result<Option<Lookup<T>>, metadata::Error> {
             let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
-            let digest = match (digest, reference) {
-                (Some(digest), _) => Some(digest),
-                (None, Reference::Tag(tag)) => view.tag(repository.id, tag)?.map(|tag| tag.digest),
-                (None, Reference::Digest(digest)) => Some(*digest),
+            let digest = match reference {
+                Reference::Tag(tag) => view.tag(repository.id, tag)?.map(|tag| tag.digest),
+                Reference::Digest(digest) => Some(*digest),
             };
             let Some(digest) = digest else { return Ok(None) };
             let Some(record) = view.manifest(repository.id, &digest)? else { return Ok(None) };
@@ -131,19 +129,15 @@ impl Registry {
             let value = then(view, repository.id, manifest)?;
             Ok(value.map(|value| Lookup { value, digest, must_renew }))
         };
-        let found = match reference {
-            Reference::Digest(digest) => {
-                self.find(|view, age| find(view, age, Some(*digest))).await?.ok_or_else(unknown)?
-            }
-            Reference::Tag(_) => {
-                let value = find(&self.view().await?, Duration::ZERO, None)?.ok_or_else(unknown)?;
-                Served { value, degraded: None }
-            }
+        let read = match reference {
+            Reference::Digest(_) => Read::Immutable,
+            Reference::Tag(_) => Read::mutable(grant),
         };
+        let found = self.find(read, find).await?.ok_or_else(unknown)?;
         let Served { value: Lookup { value, digest, must_renew }, degraded } = found;
-        // Renewing the lease needs a leader. Without one, a full read (`GET`) succeeds anyway. An existence check (`HEAD`) fails,
-        // because the client may rely on it and not push the manifest again. Full disks have the same effect as a missing leader.
-        if must_renew && (promises || degraded.is_none()) {
+        // Renewing the lease needs the leader. On a node that is cut off, a `GET` succeeds anyway. An existence check (`HEAD`) fails,
+        // because the client may rely on it and not push the manifest again. Full disks have the same effect.
+        if must_renew && !self.is_degraded() && (promises || degraded.is_none()) {
             match self.touch_manifest(grant.repository(), digest, reference).await {
                 Err(Error::Metadata(metadata::Error::Full)) if !promises => {}
                 renewed => renewed?,

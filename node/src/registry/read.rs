@@ -1,9 +1,18 @@
-//! Consistency of reads. Reads are linearizable, except reads by digest: without a leader, they are answered from local state.
+//! Consistency of reads. With a leader, all are linearizable. Without one, pulls are answered from the newest state that the node
+//! has (`docs/adr/0008`).
 
 use super::{Error, Inner, Registry};
-use crate::metadata::{self, View};
+use crate::{
+    auth::{Grant, Pull},
+    metadata::{self, View},
+};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+
+/// Time between two looks of a waiting read at the node's decision to serve without a leader.
+const POLL: Duration = Duration::from_millis(100);
+/// Reason of the error for content that a state without a leader lacks.
+const MISS: &str = "the last known state lacks the content";
 
 /// A value that was read, and how old it may be.
 #[derive(Clone, Debug)]
@@ -14,6 +23,24 @@ pub struct Served<T> {
     pub degraded: Option<Duration>,
 }
 
+/// Kind of a read, which decides how old its state may be.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Read {
+    /// Content by its digest. It cannot change, so a recent state will do, even if a leader serves elsewhere.
+    Immutable,
+    /// A tag or a list, for a client. The newest state will do if no leader serves anywhere.
+    Mutable,
+    /// A tag or a list that the node itself acts on, for example to replicate it.
+    Strict,
+}
+
+impl Read {
+    /// The read of a tag or a list with this permission.
+    pub(super) fn mutable(grant: &Grant<Pull>) -> Self {
+        if grant.is_for_client() { Self::Mutable } else { Self::Strict }
+    }
+}
+
 impl Registry {
     /// A view that contains every change that any node acknowledged before the call.
     pub(super) async fn view(&self) -> Result<View, Error> {
@@ -21,29 +48,76 @@ impl Registry {
         Ok(self.0.metadata.view()?)
     }
 
-    /// Looks up immutable content by its digest. Without a leader, the local state is used if it is recent enough and has the
-    /// content. Content that the local state lacks may still exist: the call then waits for a leader instead of reporting it as
-    /// absent. `find` receives the age of the state.
+    /// Looks up something for a pull. `find` receives the age of the state. What a state without a leader lacks may still exist, so
+    /// the call then fails instead of returning `None`.
     pub(super) async fn find<T>(
         &self,
+        read: Read,
         find: impl Fn(&View, Duration) -> Result<Option<T>, metadata::Error> + Send + Sync,
     ) -> Result<Option<Served<T>>, Error> {
         let Inner { metadata, settings, .. } = &*self.0;
         let began = Instant::now();
+        let look = |degraded: Option<Duration>| -> Result<_, Error> {
+            Ok(find(&metadata.view()?, degraded.unwrap_or_default())?.map(|value| Served { value, degraded }))
+        };
         match metadata.barrier(began + settings.degraded_patience).await {
-            Ok(()) => {
-                let found = find(&metadata.view()?, Duration::ZERO)?;
-                return Ok(found.map(|value| Served { value, degraded: None }));
-            }
+            Ok(()) => return look(None),
             Err(metadata::Error::NoQuorum(_)) => {}
             Err(error) => return Err(error.into()),
         }
-        if let Some(age) = metadata.fresh_age().filter(|age| *age < settings.degraded_age)
-            && let Some(value) = find(&metadata.view()?, age)?
+        if read == Read::Immutable
+            && let Some(age) = metadata.fresh_age().filter(|age| *age < settings.degraded_age)
+            && let Some(found) = look(Some(age))?
         {
-            return Ok(Some(Served { value, degraded: Some(age) }));
+            return Ok(Some(found));
         }
-        metadata.barrier(began + settings.patience).await?;
-        Ok(find(&metadata.view()?, Duration::ZERO)?.map(|value| Served { value, degraded: None }))
+        // Boxed, so that the futures of all other requests stay small.
+        match Box::pin(self.await_state(read, began + settings.patience)).await? {
+            None => look(None),
+            degraded => look(degraded)?.map(Some).ok_or_else(|| no_leader(MISS)),
+        }
     }
+
+    /// Waits for a leader, or until the node serves without one. In that case, returns the age of its state.
+    async fn await_state(&self, read: Read, deadline: Instant) -> Result<Option<Duration>, Error> {
+        let metadata = &self.0.metadata;
+        let policy = || metadata.view()?.cluster().map(|cluster| cluster.access.map(|access| access.policy_version));
+        let checked_by = policy()?;
+        let decided = async {
+            loop {
+                match metadata.degraded() {
+                    Some(degraded) => return degraded,
+                    None => sleep(POLL).await,
+                }
+            }
+        };
+        let degraded = tokio::select! {
+            biased;
+            degraded = decided => degraded,
+            passed = metadata.barrier(deadline) => return Ok(passed.map(|()| None)?),
+        };
+        if read == Read::Strict || read == Read::Mutable && !degraded.serves_tags {
+            return Err(no_leader("tags and lists need a leader"));
+        }
+        if policy()? != checked_by {
+            return Err(no_leader("the node has found a newer policy while the request waited"));
+        }
+        Ok(Some(degraded.age))
+    }
+
+    /// True if the node serves without a leader. Leases need no renewal then, because replicated time stands still.
+    pub(super) fn is_degraded(&self) -> bool {
+        self.0.metadata.degraded().is_some()
+    }
+}
+
+impl Error {
+    /// True if a pull has failed only because the state without a leader lacks the content.
+    pub(crate) fn is_degraded_miss(&self) -> bool {
+        matches!(self, Self::Metadata(metadata::Error::NoQuorum(reason)) if reason == MISS)
+    }
+}
+
+fn no_leader(reason: &str) -> Error {
+    metadata::Error::NoQuorum(reason.to_owned()).into()
 }

@@ -1,7 +1,7 @@
 //! Lists the referrers of a manifest in digest order: manifests that name it as their `subject`, and manifests that a client
 //! listed under the fallback tag (referrers tag schema).
 
-use super::{Error, Registry};
+use super::{Error, Registry, Served, read::Read};
 use crate::auth::{Grant, Pull};
 use crate::metadata::View;
 use crate::metadata::query::RepositoryId;
@@ -71,8 +71,23 @@ impl Registry {
         after: Option<Digest>,
         limit: usize,
     ) -> Result<Referrers, Error> {
-        let view = self.view().await?;
-        let Some(repository) = view.repository(grant.repository())? else { return Ok(Referrers::default()) };
+        Ok(self.served_referrers(grant, subject, artifact_type, after, limit).await?.value)
+    }
+
+    /// Like [`Registry::referrers`], with the age of the state.
+    pub(crate) async fn served_referrers(
+        &self,
+        grant: &Grant<Pull>,
+        subject: &Digest,
+        artifact_type: Option<&str>,
+        after: Option<Digest>,
+        limit: usize,
+    ) -> Result<Served<Referrers>, Error> {
+        let find =
+            |view: &View, _| Ok(view.repository(grant.repository())?.map(|repository| (view.clone(), repository)));
+        let Some(Served { value: (view, repository), degraded }) = self.find(Read::mutable(grant), find).await? else {
+            return Ok(Served { value: Referrers::default(), degraded: None });
+        };
         let mut walk = Walk { view: &view, repository: repository.id, subject, after, listed: BTreeSet::new() };
         walk.listed = walk.fallback()?;
         let mut found = Referrers::default();
@@ -82,7 +97,7 @@ impl Registry {
             for digest in digests {
                 if examined >= EXAMINED_MAX || bytes > EXAMINED_BYTES_MAX {
                     found.next_after = walk.after;
-                    return Ok(found);
+                    return Ok(Served { value: found, degraded });
                 }
                 // The index under the fallback tag may list manifests that were never pushed (sparse index) or that name another
                 // subject.
@@ -102,14 +117,14 @@ impl Registry {
                 let cost = cost(&referrer);
                 if found.page.len() >= limit || page_bytes + cost > PAGE_BYTES_MAX && !found.page.is_empty() {
                     found.next_after = walk.after;
-                    return Ok(found);
+                    return Ok(Served { value: found, degraded });
                 }
                 walk.after = Some(digest);
                 page_bytes += cost;
                 found.page.push(referrer);
             }
         }
-        Ok(found)
+        Ok(Served { value: found, degraded })
     }
 }
 

@@ -1,7 +1,7 @@
 use super::manifests::{CONDITION_ATTEMPTS, expectation};
-use super::{Condition, Error, Page, Registry, guards::Effect, uploads::new_id};
+use super::{Condition, Error, Page, Registry, Served, guards::Effect, read::Read, uploads::new_id};
 use crate::auth::{Delete, Grant, Pull, Push};
-use crate::metadata;
+use crate::metadata::{self, View};
 use flotilla_proto::metadata::changes::{DeleteTagOutcome, PutOutcome};
 use flotilla_proto::oci::{Digest, Reference, Tag};
 use flotilla_proto::wire::metadata as wire;
@@ -9,11 +9,23 @@ use flotilla_proto::wire::metadata as wire;
 impl Registry {
     /// At most `limit` tags of a repository after `last`.
     pub async fn tags(&self, grant: &Grant<Pull>, last: Option<&str>, limit: usize) -> Result<Page, Error> {
+        Ok(self.served_tags(grant, last, limit).await?.value)
+    }
+
+    /// Like [`Registry::tags`], with the age of the state.
+    pub(crate) async fn served_tags(
+        &self,
+        grant: &Grant<Pull>,
+        last: Option<&str>,
+        limit: usize,
+    ) -> Result<Served<Page>, Error> {
         let name = grant.repository();
-        let view = self.view().await?;
-        let repository = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?;
-        let tags = view.tags(repository.id, last, limit + 1)?;
-        Ok(Page::cut(tags.iter().map(ToString::to_string).collect(), limit))
+        let find = |view: &View, _| {
+            let Some(repository) = view.repository(name)? else { return Ok(None) };
+            let tags = view.tags(repository.id, last, limit + 1)?;
+            Ok(Some(Page::cut(tags.iter().map(ToString::to_string).collect(), limit)))
+        };
+        self.find(Read::mutable(grant), find).await?.ok_or_else(|| Error::NameUnknown(name.clone()))
     }
 
     /// Time at which a tag was set, in Unix milliseconds, if it still has this digest. Call it after a read of the tag.

@@ -42,3 +42,18 @@ async fn keys_rotate_and_a_silent_issuer_locks_out_no_known_key() {
     assert_eq!(status(node, &second).await, 200);
     wait_for("the end of the problem", LIMIT, || async { problem(node).await.is_none().then_some(()) }).await;
 }
+
+#[tokio::test]
+async fn a_job_logs_in_without_a_leader() {
+    let issuer = Issuer::start().await;
+    let mut cluster = issuer.cluster().start().await.unwrap();
+    apply(&cluster.nodes[0], POLICY).await;
+    let job = basic("ci", &issuer.signer.sign(&github("pay", "main")));
+    let earlier = login(&cluster.nodes[0], &job).await;
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
+    let node = &cluster.nodes[0];
+    let later = login(node, &job).await;
+    assert!(later["refresh_token"].is_null(), "no login can be stored");
+    get(node, &format!("Bearer {}", later["token"].as_str().unwrap()), "/v2/").await.expect(200).unwrap();
+    refresh(&node.client(), &earlier).await.expect(200).unwrap();
+}

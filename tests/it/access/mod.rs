@@ -74,7 +74,7 @@ fn basic(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
-async fn get(node: &Node, authorization: &str, path: &str) -> Response {
+pub async fn get(node: &Node, authorization: &str, path: &str) -> Response {
     let fields = [("authorization", authorization)];
     node.client()
         .send_body(Method::GET, path, &fields[..usize::from(!authorization.is_empty())], empty())
@@ -117,7 +117,7 @@ pub async fn apply(node: &Node, policy: impl AsRef<[u8]>) -> String {
 }
 
 /// Creates a robot for `pay`, and returns its credentials.
-async fn robot(node: &Node, name: &str) -> String {
+pub async fn robot(node: &Node, name: &str) -> String {
     let created = ask_json(node, &["robot", "create", name, "--allow", "pay/**:pull,push"]).await;
     basic(created["name"].as_str().unwrap(), created["secret"].as_str().unwrap())
 }

@@ -2,9 +2,12 @@
 //! and a command that brings every acknowledged push back.
 
 mod archive;
+mod lost_store;
 mod members;
+mod no_leader;
 mod old_disks;
 mod pace;
+mod problems;
 mod second_process;
 
 use crate::clients::check_tag;

@@ -33,7 +33,7 @@ async fn machines_that_all_go_back_to_snapshots_take_the_rest_from_the_archive()
         std::fs::create_dir(&marker).unwrap();
         cluster.nodes.iter_mut().for_each(start_from_image);
         for node in &cluster.nodes {
-            problem(node, "no image is served until it answers").await;
+            problem(node, "nothing can be pushed until it answers").await;
         }
         std::fs::remove_dir(&marker).and_then(|()| std::fs::rename(&good, &marker)).unwrap();
         images.check(&cluster.nodes).await;

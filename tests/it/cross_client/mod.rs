@@ -27,7 +27,7 @@ async fn run(cluster: &Cluster, name: &'static str, steps: Vec<Step>, material: 
 
 /// Entry 10 for a minority of the nodes; the rest is in `linearizable.rs`.
 #[tokio::test]
-async fn a_minority_refuses_writes_with_a_time_to_retry_and_serves_blobs_by_digest() {
+async fn a_minority_refuses_writes_with_a_time_to_retry_and_serves_pulls() {
     let mut cluster = Cluster::builder().start().await.unwrap();
     let client = cluster.client();
     let manifest = client.push_image("team/app", "v1", "first").await.unwrap();
@@ -47,7 +47,12 @@ async fn a_minority_refuses_writes_with_a_time_to_retry_and_serves_blobs_by_dige
     assert!(!refused.header("retry-after").is_empty(), "{refused:?}");
     let blob = client.get(&format!("/v2/team/app/blobs/{}", digest_of(&layer))).await.unwrap();
     assert_eq!(blob.body, layer);
-    let read = client.send(Method::GET, "/v2/team/app/manifests/v1").await.unwrap().expect(503).unwrap();
+    let tagged = wait_for("a pull by tag", Duration::from_secs(45), || async {
+        client.get("/v2/team/app/manifests/v1").await.ok()
+    })
+    .await;
+    assert!(tagged.body == body && !tagged.header("flotilla-degraded-read").is_empty(), "{tagged:?}");
+    let read = client.send(Method::GET, path).await.unwrap().expect(503).unwrap();
     assert!(!read.header("retry-after").is_empty(), "{read:?}");
 
     for number in (0..3).filter(|number| *number != alone) {

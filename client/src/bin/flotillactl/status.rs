@@ -32,7 +32,9 @@ pub(crate) async fn run(node: &Node, Arguments { hash, check }: Arguments) -> an
 fn status(status: &Status) -> anyhow::Result<()> {
     for problem in &status.problems {
         line(&format!("problem: {}", problem.text))?;
-        line(&format!("  {} · {} · next: {}", problem.severity.as_str(), problem.source, problem.next_step))?;
+        let mut facts = vec![problem.severity.as_str().to_owned(), problem.source.clone()];
+        facts.extend(problem.nodes.iter().map(|id| format!("node {id}")));
+        line(&format!("  {} · next: {}", facts.join(" · "), problem.next_step))?;
     }
     match &status.problem {
         Some(_) if !status.problems.is_empty() => {}

@@ -38,6 +38,9 @@ section! {
         /// `flotillactl cluster upgrade` does this, and you can go back to the old version until then. A new cluster always uses
         /// all features
         auto_upgrade: bool = "cluster.autoupgrade", "false";
+        /// without a leader, answer requests for tags and lists with 503. By default, they are answered from the
+        /// [last known state](outages.md#pulls-without-a-leader)
+        strict_tags: bool = "cluster.stricttags", "false";
         /// PEM file with this node's certificate chain. [`flotillactl pki`](auth.md#certificates-of-the-cluster-port) creates it;
         /// the files of this section are reloaded when they change
         "cluster.tls.certificate";

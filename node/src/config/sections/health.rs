@@ -22,8 +22,8 @@ pub struct Health {
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// check that the marker object in the store can be read. A failure is shown at `/debug/health` (status 503) and in the
-    /// metrics. The node still serves requests: manifests and tags do not need the store, and all nodes would fail at the
-    /// same time
+    /// metrics. Whatever this key says, a node [leaves the load balancer](outages.md#a-node-without-the-store) if the store fails
+    /// for it but works for another
     key("health.storagedriver.enabled", "true");
     /// time between two checks
     key("health.storagedriver.interval", "10s");

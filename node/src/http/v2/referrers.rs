@@ -1,5 +1,5 @@
 use super::tags::page_size;
-use super::{Context, mark_stale};
+use super::{Context, mark_degraded, mark_stale};
 use crate::http::query::{Query, escape};
 use crate::http::{body::Body, error::Error, headers};
 use crate::registry::Referrer;
@@ -39,13 +39,19 @@ pub async fn list(request: &Context<'_>, name: &RepositoryName, subject: Digest)
     let last = query.get("last").filter(|last| !last.is_empty());
     let after = last.map(|last| last.parse::<Digest>()).transpose()?;
     let filter = query.get("artifactType").filter(|filter| !filter.is_empty());
+    let mut degraded = None;
     let (found, is_stale) = match request.cached() {
         _ if limit == 0 => Default::default(),
         Some((proxy, image)) => {
             let found = proxy.referrers(&grant, image, &subject, filter.as_deref(), after, limit).await;
             found.map_err(|error| Error::Upstream(error, ErrorCode::NameUnknown))?
         }
-        None => (request.front.registry().referrers(&grant, &subject, filter.as_deref(), after, limit).await?, false),
+        None => {
+            let served =
+                request.front.registry().served_referrers(&grant, &subject, filter.as_deref(), after, limit).await?;
+            degraded = served.degraded;
+            (served.value, false)
+        }
     };
     let manifests = found.page.iter().map(descriptor).collect();
     let index = Index { schema_version: 2, media_type: "application/vnd.oci.image.index.v1+json", manifests };
@@ -63,6 +69,7 @@ pub async fn list(request: &Context<'_>, name: &RepositoryName, subject: Digest)
         fields.insert(header::LINK, headers::value(next));
     }
     mark_stale(&mut response, is_stale);
+    mark_degraded(&mut response, degraded);
     Ok(response)
 }
 

@@ -1,4 +1,4 @@
-use super::{Context, mark_stale};
+use super::{Context, mark_degraded, mark_stale};
 use crate::http::{body::Body, error::Error, headers, query::Query};
 use crate::registry::Page;
 use flotilla_proto::oci::{ErrorCode, RepositoryName};
@@ -25,17 +25,23 @@ struct Catalog<'a> {
 pub async fn list(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let (limit, last) = page(request, TAGS_PAGE, request.front.registry().settings().tags_page)?;
+    let mut degraded = None;
     let (name, page, is_stale) = match request.cached() {
         Some((proxy, image)) => {
             let found = proxy.tags(&grant, image, last.as_deref(), limit).await;
             let (page, is_stale) = found.map_err(|error| Error::Upstream(error, ErrorCode::NameUnknown))?;
             (image.name(), page, is_stale)
         }
-        None => (name, request.front.registry().tags(&grant, last.as_deref(), limit).await?, false),
+        None => {
+            let served = request.front.registry().served_tags(&grant, last.as_deref(), limit).await?;
+            degraded = served.degraded;
+            (name, served.value, false)
+        }
     };
     let body = Tags { name: name.as_str(), tags: &page.names };
     let mut response = respond(&body, &page, limit, &request.origin.path(&format!("/v2/{name}/tags/list")));
     mark_stale(&mut response, is_stale);
+    mark_degraded(&mut response, degraded);
     Ok(response)
 }
 

@@ -7,7 +7,9 @@ use super::{
     tls::Tls,
 };
 use crate::raft::types::{DiskId, NodeInfo};
-use flotilla_proto::wire::cluster::{forward_client::ForwardClient, join_client::JoinClient, raft_client::RaftClient};
+use flotilla_proto::wire::cluster::{
+    forward_client::ForwardClient, join_client::JoinClient, outage_client::OutageClient, raft_client::RaftClient,
+};
 use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
@@ -253,6 +255,12 @@ impl Peers {
     pub fn forward(&self, node: &NodeInfo, seal: &Seal) -> Result<ForwardClient<Sealed>, Status> {
         let client = ForwardClient::with_interceptor(self.channel(&node.address, Lane::Forward)?, seal.clone());
         Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Client of the Outage service of a member.
+    pub fn outage(&self, address: &str, seal: &Seal) -> Result<OutageClient<Sealed>, Status> {
+        let client = OutageClient::with_interceptor(self.channel(address, Lane::Forward)?, seal.clone());
+        Ok(client.max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     /// Client of the Join service at `address`.

@@ -1,6 +1,7 @@
 //! Services of the cluster port. Every call of a member names its sender and its receiver. Calls for another node, from another
 //! cluster, or with the old id of a wiped or removed node are refused before they reach openraft.
 
+mod outage;
 mod snapshot;
 
 use crate::raft::{
@@ -20,6 +21,7 @@ use flotilla_proto::wire::cluster::{
     forward_server::{Forward, ForwardServer},
     join_server::{Join, JoinServer},
     operator_server::OperatorServer,
+    outage_server::OutageServer,
     raft_server::{Raft, RaftServer},
 };
 use futures_util::{
@@ -51,6 +53,7 @@ pub struct Port {
     raft: RaftServer<Peer>,
     forward: ForwardServer<Peer>,
     join: JoinServer<Peer>,
+    outage: OutageServer<Peer>,
     operator: OperatorServer<Peer>,
 }
 
@@ -63,6 +66,7 @@ impl Port {
             raft: raft.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX),
             forward: forward.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX),
             join: JoinServer::new(Peer(host.clone())),
+            outage: OutageServer::new(Peer(host.clone())).max_encoding_message_size(MESSAGE_BYTES_MAX),
             operator: OperatorServer::new(Peer(host.clone())).max_encoding_message_size(MESSAGE_BYTES_MAX),
         }
     }
@@ -82,6 +86,7 @@ impl Service<http::Request<Body>> for Port {
             Some(<RaftServer<Peer> as NamedService>::NAME) => self.raft.call(request),
             Some(<ForwardServer<Peer> as NamedService>::NAME) => self.forward.call(request),
             Some(<JoinServer<Peer> as NamedService>::NAME) => self.join.call(request),
+            Some(<OutageServer<Peer> as NamedService>::NAME) => self.outage.call(request),
             Some(<OperatorServer<Peer> as NamedService>::NAME) => self.operator.call(request),
             Some(_) | None => Box::pin(ready(Ok(Status::unimplemented("no such service").into_http()))),
         }

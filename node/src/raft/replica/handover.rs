@@ -1,9 +1,9 @@
-//! Hands leadership to another node: when this node stops, when its disk hangs or is full, and when no other node can reach it
-//! although its heartbeats arrive.
+//! Hands leadership to another node: when this node stops, when its disk hangs or is full, when it lacks the blob store, and
+//! when no other node can reach it although its heartbeats arrive.
 
 use super::{Replica, compare::INTERVAL};
 use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _};
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
 /// Time for which the old leader waits for a new one.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,6 +47,7 @@ fn ails(replica: &Replica) -> Option<&'static str> {
         () if replica.disk.is_full() => Some("its disk is full"),
         () if !replica.is_fit() => Some("its disk does not respond"),
         () if replica.agreement.is_cut_off() => Some("no other node can reach it"),
+        () if replica.lacks_store.load(Ordering::Relaxed) => Some("it lacks the blob store that other nodes have"),
         () => None,
     }
 }

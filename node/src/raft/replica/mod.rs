@@ -42,7 +42,7 @@ use propose::LargeTurn;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -85,6 +85,8 @@ pub struct Replica {
     pub archived: Archived,
     /// Disk that contains the data directory.
     pub disk: Arc<Disk>,
+    /// True while this node lacks the blob store that other nodes have.
+    pub lacks_store: AtomicBool,
     /// Cancelled when the node stops.
     pub stopping: CancellationToken,
     started: Instant,
@@ -139,6 +141,7 @@ impl Replica {
             large_turn: LargeTurn::default(),
             archived: Archived::default(),
             disk,
+            lacks_store: AtomicBool::new(false),
             stopping,
             started,
             heard_ms,

@@ -10,11 +10,15 @@ use crate::raft::{
         state_machine::{self, StateHandle, StateMachine, files},
         tables::Position,
     },
+    threads::Threads,
     types::{LogId, Proposal, StoredMembership, entry_from_wire},
 };
 use flotilla_proto::{
     metadata::supported_level,
-    wire::metadata::{self as meta, command::Kind},
+    wire::{
+        cluster as wire,
+        metadata::{self as meta, command::Kind},
+    },
 };
 use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
 use parking_lot::Mutex;
@@ -28,6 +32,17 @@ use std::{
 
 /// File that exists in the data directory while Raft runs.
 const RUNNING: &str = "running";
+
+/// Result of the comparisons of a disk with the archive and the other members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Soundness {
+    /// Nothing speaks against it, but the blob store has not answered yet.
+    Unchecked,
+    /// It has the history of the cluster, or an earlier part of it.
+    Sound,
+    /// It may have another history, be a copy, or belong to a cluster that has lost the store.
+    Doubted,
+}
 
 /// The open log and state of a node. As soon as they are open, the node answers comparisons, but it does not vote yet.
 pub struct Opened {
@@ -47,6 +62,8 @@ pub struct Opened {
     pub settings: u64,
     /// True once the archive has no objection to this log.
     pub is_checked: AtomicBool,
+    /// Result of the checks at the start, so far.
+    pub soundness: Mutex<Soundness>,
     /// True if the last process with this directory did not stop softly, or if the directory was copied while it ran.
     pub was_running: bool,
     /// True once this node or another member has waited for an operator.
@@ -98,6 +115,7 @@ impl Opened {
                 membership,
                 store,
                 settings: 0,
+                soundness: Mutex::new(Soundness::Unchecked),
                 is_checked,
                 was_running,
                 has_seen_held,
@@ -105,6 +123,13 @@ impl Opened {
             },
             machine,
         ))
+    }
+
+    /// About 1 MiB of the committed entries after an index. If they were purged, later ones.
+    pub async fn committed_after(&self, after: u64, threads: Threads) -> io::Result<Vec<wire::Entry>> {
+        let mut log = self.log.clone();
+        let committed = log.read_committed().await?.map_or(0, |id| id.index);
+        threads.block(move || log.page(after.saturating_add(1), committed + 1)).await.map_err(io::Error::other)?
     }
 
     /// Records a call of another member.

@@ -39,6 +39,8 @@ pub trait Witness: Debug + Send + Sync {
 /// Reason why a node must not start Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
+    /// The store does not answer. The node waits.
+    Away(String),
     /// It may pass, or an operator may decide. The node waits.
     Wait(String),
     /// The configuration is wrong. The node ends.

@@ -15,7 +15,7 @@ use crate::raft::{
     replica::{
         compare::{self, Agreement, DIVERGED, Heard},
         old_disk::first_vote,
-        opened::Opened,
+        opened::{Opened, Soundness},
         step::{Log, Role, Step, step},
         witness::{self, Failure, Finding, Objection, Testimony, Unread},
     },
@@ -57,7 +57,12 @@ pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, E
     let mut heard = check.ask(SILENT_WAIT).await;
     while let Some(wait) = check.round(&heard).await? {
         if host.wait.get().is_none_or(|before| *before != wait) && !wait.is_for_others {
-            tracing::error!("this node serves nothing: {}", wait.reason);
+            let state = if wait.soundness == Soundness::Doubted { "serves nothing" } else { "does not vote" };
+            tracing::error!("this node {state}: {}", wait.reason);
+        }
+        // A store that stops answering changes no earlier finding.
+        if wait.soundness != Soundness::Unchecked {
+            *opened.soundness.lock() = wait.soundness;
         }
         opened.has_seen_held.fetch_or(!wait.is_for_others, Ordering::Relaxed);
         host.wait.store(Some(Arc::new(wait)));
@@ -65,6 +70,7 @@ pub async fn pass(host: &Arc<Host>, opened: &Arc<Opened>) -> Result<Agreement, E
         heard = check.ask(Duration::ZERO).await;
     }
     check.adopt(&heard).await.map_err(unreadable)?;
+    *opened.soundness.lock() = Soundness::Sound;
     if host.sources.witness.is_some() {
         opened.set_running(true);
     }
@@ -92,7 +98,7 @@ enum Consulted {
     /// The log has another entry than the archive at this index, or before.
     Differs(u64),
     /// The node must wait.
-    Objects(String),
+    Objects(Wait),
 }
 
 impl Check<'_> {
@@ -164,7 +170,7 @@ impl Check<'_> {
         }
         let (archive, after) = match self.consult(heard).await? {
             Consulted::Agrees => return Ok(None),
-            Consulted::Objects(reason) => return Ok(Some(Wait::because(reason))),
+            Consulted::Objects(wait) => return Ok(Some(wait)),
             Consulted::Differs(index) => {
                 let right = heard.iter().find(|(id, heard)| !heard.answer.is_unchecked && self.agreement.differs(**id));
                 let outvoted = |(id, _)| {
@@ -198,7 +204,11 @@ impl Check<'_> {
                         |(id, heard)| format!("node {id} does not vote: {}", heard.answer.problem),
                     )
                 };
-                Ok(Some(Wait { reason: lacking.unwrap_or_else(behind), is_for_others: true }))
+                Ok(Some(Wait {
+                    reason: lacking.unwrap_or_else(behind),
+                    is_for_others: true,
+                    soundness: Soundness::Sound,
+                }))
             }
         }
     }
@@ -238,8 +248,12 @@ impl Check<'_> {
         }
         let (witness, opened) = (self.host.sources.witness.clone(), self.opened.clone());
         if self.consulted.is_none() {
-            let reason = "comparing the metadata with the blob store; nothing is served until the store answers";
-            self.host.wait.store(Some(Arc::new(Wait { reason: reason.to_owned(), is_for_others: true })));
+            let reason = "comparing the metadata with the blob store; nothing can be pushed until the store answers";
+            self.host.wait.store(Some(Arc::new(Wait {
+                reason: reason.to_owned(),
+                is_for_others: true,
+                soundness: Soundness::Unchecked,
+            })));
         }
         // Otherwise a member that runs would answer the call.
         let have_all_moved = self.old_address().is_some() && heard.values().all(|heard| heard.answer.role.is_empty());
@@ -247,7 +261,8 @@ impl Check<'_> {
             let (Some(witness), Some(store)) = (witness, &opened.store) else { return Ok(Consulted::Agrees) };
             let archive = match witness.consult(store).await {
                 Ok(archive) => archive,
-                Err(Objection::Wait(reason)) => return Ok(Consulted::Objects(reason)),
+                Err(Objection::Wait(reason)) => return Ok(Consulted::Objects(Wait::because(reason))),
+                Err(Objection::Away(reason)) => return Ok(Consulted::Objects(store_is_away(reason))),
                 Err(Objection::Fail(reason)) => return Err(Error::WrongStore(reason)),
             };
             let Some(archive) = archive else { return Ok(Consulted::Agrees) };
@@ -261,7 +276,8 @@ impl Check<'_> {
             // A copy of a cluster that still runs was made while it ran, or is behind it.
             let may_be_copy = opened.was_running || !matches!(consulted, Consulted::Agrees);
             if may_be_copy && (have_all_moved || opened.membership.nodes().count() == 1) {
-                return Ok(witness.ensure_alone(store).await.map_or_else(Consulted::Objects, |()| consulted));
+                let alone = witness.ensure_alone(store).await.map_err(Wait::because);
+                return Ok(alone.map_or_else(Consulted::Objects, |()| consulted));
             }
             Ok(consulted)
         };
@@ -285,9 +301,9 @@ impl Check<'_> {
                 tracing::warn!("the disks are older than the archive: took the log entries {first} to {last} from it");
                 Ok(None)
             }
-            Err(reason) => {
-                self.consulted = Some((Instant::now(), Consulted::Objects(reason.clone())));
-                Ok(Some(Wait::because(reason)))
+            Err(wait) => {
+                self.consulted = Some((Instant::now(), Consulted::Objects(wait.clone())));
+                Ok(Some(wait))
             }
         }
     }
@@ -342,15 +358,19 @@ pub fn diverged(index: u64) -> String {
 }
 
 /// Reason to wait after a failure, or the error that ends the node.
-fn obstacle(failure: Failure) -> Result<String, Error> {
+fn obstacle(failure: Failure) -> Result<Wait, Error> {
     match failure {
         Failure::Local(error) => Err(error),
-        Failure::Archive(Unread::Away(reason)) => Ok(reason),
-        Failure::Archive(Unread::Lacks { reason, .. }) => Ok(format!(
+        Failure::Archive(Unread::Away(reason)) => Ok(store_is_away(reason)),
+        Failure::Archive(Unread::Lacks { reason, .. }) => Ok(Wait::because(format!(
             "the disks are older than the archive, and cannot be completed from it ({reason}): run `flotillactl store yield` on \
              every node to restore the archive; see docs/backup.md"
-        )),
+        ))),
     }
+}
+
+fn store_is_away(reason: String) -> Wait {
+    Wait { soundness: Soundness::Unchecked, ..Wait::because(reason) }
 }
 
 fn unreadable(error: io::Error) -> Error {

@@ -112,14 +112,14 @@ async fn objection(host: &Host, old: &Old) -> Result<Option<String>, Error> {
                  folder `backup` out of the blob store"
                     .to_owned()
             })),
-            Err(Objection::Wait(reason)) => Ok(Some(reason)),
+            Err(Objection::Wait(reason) | Objection::Away(reason)) => Ok(Some(reason)),
             Err(Objection::Fail(reason)) => Err(Error::WrongStore(reason)),
         }
 }
 
 /// Logs the reason why this node does not serve, and shows it in the status.
 fn say(host: &Host, reason: String) {
-    let wait = Wait { reason, is_for_others: true };
+    let wait = Wait { is_for_others: true, ..Wait::because(reason) };
     if host.wait.get().is_none_or(|before| *before != wait) {
         tracing::warn!("{}", wait.reason);
         host.wait.store(Some(Arc::new(wait)));

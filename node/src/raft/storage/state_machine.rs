@@ -147,6 +147,14 @@ impl StateHandle {
         }
     }
 
+    /// A view of the current state, with the index of its last entry.
+    pub(crate) fn indexed_view(&self) -> io::Result<(u64, metadata::View)> {
+        let database = self.shared.database();
+        let txn = database.begin_read()?;
+        let index = Position::load(&txn)?.applied.map_or(0, |id| id.index);
+        Ok((index, metadata::View::new(Arc::new(ReadTables::new(database.clone(), &txn)?))))
+    }
+
     /// Position of the state in the log.
     pub(crate) fn position(&self) -> io::Result<Position> {
         Position::load(&self.shared.database().begin_read()?)

@@ -2,9 +2,11 @@
 
 mod archive;
 mod members;
+mod outage;
 mod status;
 mod transfer;
 
+pub(crate) use outage::Members;
 pub use status::{Measured, Vitals};
 
 use super::{
@@ -135,6 +137,9 @@ impl RaftStore {
             turn: Default::default(),
             operators: Default::default(),
             transfers: Default::default(),
+            proofs: Default::default(),
+            store_state: Default::default(),
+            early_agreement: Default::default(),
             opened: Default::default(),
             damage: Default::default(),
             fence: Default::default(),

@@ -84,6 +84,7 @@ impl Cluster {
 
     pub fn config(&self, node: usize) -> config::Config {
         let cluster = config::Cluster {
+            strict_tags: false,
             voters: None,
             forget_after: None,
             name: "test".into(),

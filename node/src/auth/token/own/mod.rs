@@ -1,8 +1,8 @@
 //! Tokens of this cluster's own service. Every node can sign and verify them, because the keys are replicated through the Raft
 //! log.
 //!
-//! Only replicated time decides if a token has expired, so wall clocks do not matter (reasons: `docs/adr/0006`). The wall clock
-//! times in a token are for people. `form` defines the format of a token; this file manages the keys.
+//! Replicated time decides if a token has expired, so wall clocks do not matter (reasons: `docs/adr/0006`). They count only
+//! without a leader, when replicated time stands still. `form` defines the format of a token; this file manages the keys.
 
 mod form;
 #[cfg(test)]
@@ -29,6 +29,8 @@ pub const LIFE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Time for which a token stays valid after the expiry that its client was told: replicated time moves in steps of up to 5 s, and
 /// nodes lag slightly behind each other.
 const SLACK: Duration = Duration::from_secs(10);
+/// The same by the wall clock, which may differ between nodes.
+const CLOCK_SLACK: Duration = Duration::from_secs(300);
 /// Time for which a replaced key is kept. It is longer than the longest life of a token, so that it does not depend on the lives
 /// that other nodes are configured with.
 const KEEP: Duration = Duration::from_secs(24 * 3600 + 600);
@@ -171,7 +173,8 @@ impl Issuer {
         if payload.aud != self.settings.service {
             return Err(TokenError::Audience);
         }
-        if known.mono >= payload.flt_exp {
+        let is_overdue = || clock::wall_ms() / 1_000 >= payload.exp.saturating_add(CLOCK_SLACK.as_secs());
+        if known.mono >= payload.flt_exp || self.metadata.degraded().is_some() && is_overdue() {
             return Err(TokenError::Expired);
         }
         Ok(Claims { subject: payload.sub.map(Into::into), access: payload.access, proof: payload.flt_for })
@@ -221,7 +224,8 @@ impl Issuer {
     /// brings it to this node.
     async fn ask(&self, parts: &Parts<'_>) -> Result<Arc<Known>, TokenError> {
         let known = self.look().map_err(unavailable)?;
-        if known.keys.iter().any(|key| key.made(parts)) {
+        // Without a leader the key will not come. The refusal makes the client ask for a new token.
+        if known.keys.iter().any(|key| key.made(parts)) || self.metadata.degraded().is_some() {
             return Ok(known);
         }
         let _place = self.asking.try_acquire().map_err(|_| TokenError::Unavailable)?;

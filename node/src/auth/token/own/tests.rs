@@ -117,8 +117,25 @@ impl MetadataStore for Lagging {
     }
 }
 
+#[tokio::test]
+async fn a_degraded_node_ends_tokens_by_its_clock_and_refuses_unknown_keys() {
+    let store = Arc::new(LocalStore::new());
+    let fresh = token_of(&issuer(&store)).await;
+    let key = issuer(&store).known().unwrap();
+    let old =
+        key.signing().unwrap().sign(&Payload { exp: clock::wall_ms() / 1_000 - 301, flt_exp: u64::MAX, ..payload() });
+    issuer(&store).verify(&old).await.unwrap();
+
+    let degraded =
+        Issuer::new(Arc::new(Alone(store, Some(metadata::Degraded { age: DAY, serves_tags: true }))), settings());
+    degraded.verify(&fresh).await.unwrap();
+    assert!(matches!(degraded.verify(&old).await, Err(TokenError::Expired)));
+    let foreign = token_of(&issuer(&Arc::default())).await;
+    assert!(matches!(degraded.verify(&foreign).await, Err(TokenError::UnknownKey)));
+}
+
 /// A node that finds no leader.
-struct Alone(Arc<LocalStore>);
+struct Alone(Arc<LocalStore>, Option<metadata::Degraded>);
 
 #[async_trait]
 impl MetadataStore for Alone {
@@ -133,6 +150,10 @@ impl MetadataStore for Alone {
 
     async fn barrier(&self, _deadline: Instant) -> Result<(), MetadataError> {
         std::future::pending().await
+    }
+
+    fn degraded(&self) -> Option<metadata::Degraded> {
+        self.1
     }
 
     fn fresh_age(&self) -> Option<Duration> {
@@ -151,7 +172,7 @@ impl MetadataStore for Alone {
 #[tokio::test]
 async fn invented_keys_do_not_take_all_places_while_there_is_no_leader() {
     let invented = token_of(&issuer(&Arc::new(LocalStore::new()))).await;
-    let alone = Issuer::new(Arc::new(Alone(Arc::new(LocalStore::new()))), settings());
+    let alone = Issuer::new(Arc::new(Alone(Arc::new(LocalStore::new()), None)), settings());
     let mut asked: FuturesUnordered<_> = (0..ASKING_MAX + 9).map(|_| alone.verify(&invented)).collect();
     for _ in 0..9 {
         assert_eq!(asked.next().await, Some(Err(TokenError::Unavailable)));

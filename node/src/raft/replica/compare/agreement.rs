@@ -123,7 +123,7 @@ impl Agreement {
     }
 
     /// Records the answers of a round.
-    pub(super) fn note(&self, heard: &BTreeMap<u64, Heard>) {
+    pub(in crate::raft) fn note(&self, heard: &BTreeMap<u64, Heard>) {
         let now = Instant::now();
         self.heard.lock().extend(heard.iter().map(|(id, heard)| (*id, (now, heard.answer.clone()))));
         let lately = self.lately();

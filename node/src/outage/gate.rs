@@ -1,0 +1,96 @@
+//! The metadata store as requests see it. While the node serves without a leader, views have the newest state, and barriers and
+//! proposals fail at once.
+
+use super::Outage;
+use crate::metadata::{Command, Degraded, Error, MetadataStore, Outcome, RequestInfo, View};
+use async_trait::async_trait;
+use std::{sync::Arc, time::Duration};
+use tokio::time::{Instant, timeout_at};
+
+/// Time for which a decision to serve counts.
+const PERMIT_LIFE: Duration = Duration::from_secs(2);
+/// Longest wait of a write for the rest of the start, after the leader has returned.
+const START_WAIT: Duration = Duration::from_secs(3);
+
+struct Gate {
+    outage: Arc<Outage>,
+    /// True if the changes depend on the objects in the store.
+    needs_store: bool,
+}
+
+impl Outage {
+    /// The metadata for access rules, logins and certificates.
+    pub(crate) fn metadata(self: &Arc<Self>) -> Arc<dyn MetadataStore> {
+        Arc::new(Gate { outage: self.clone(), needs_store: false })
+    }
+
+    /// The metadata for images and their collection. Changes are also refused unless this node shares the leader's store.
+    pub(crate) fn content(self: &Arc<Self>) -> Arc<dyn MetadataStore> {
+        Arc::new(Gate { outage: self.clone(), needs_store: true })
+    }
+
+    pub(super) fn view(&self) -> Result<View, Error> {
+        let Some((index, newest)) = self.newest.read().clone() else { return self.raft.view() };
+        if index >= self.raft.applied_index() { Ok(newest) } else { self.raft.view() }
+    }
+}
+
+impl Gate {
+    fn ensure_leader(&self) -> Result<(), Error> {
+        match self.degraded() {
+            Some(_) => Err(Error::NoQuorum("the cluster has no leader".to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    async fn ensure_store(&self, deadline: Instant) -> Result<(), Error> {
+        let writable = &self.outage.writable;
+        if !writable.initialized() && !self.outage.lacks_store() {
+            _ = timeout_at(deadline.min(Instant::now() + START_WAIT), writable.wait()).await;
+        }
+        if writable.initialized() && !self.outage.has_other_store() { Ok(()) } else { Err(Error::HeldBack) }
+    }
+}
+
+#[async_trait]
+impl MetadataStore for Gate {
+    async fn propose_for(
+        &self,
+        request: Option<RequestInfo>,
+        command: Command,
+        deadline: Instant,
+    ) -> Result<Outcome, Error> {
+        self.ensure_leader()?;
+        // Pulls make these changes, which only keep content.
+        let keeps = matches!(command, Command::TouchLinks(_) | Command::TouchManifest(_) | Command::UseManifests(_));
+        if self.needs_store && !keeps {
+            self.ensure_store(deadline).await?;
+        }
+        self.outage.raft.propose_for(request, command, deadline).await
+    }
+
+    async fn barrier(&self, deadline: Instant) -> Result<(), Error> {
+        self.ensure_leader()?;
+        self.outage.raft.barrier(deadline).await
+    }
+
+    fn degraded(&self) -> Option<Degraded> {
+        let outage = &self.outage;
+        let permit = (*outage.permit.read())?;
+        let elapsed = permit.given.elapsed();
+        let holds = elapsed < PERMIT_LIFE && permit.applied == outage.raft.applied_index() && !outage.has_leader();
+        holds.then(|| Degraded { age: permit.age + elapsed, serves_tags: !outage.has_strict_tags })
+    }
+
+    fn fresh_age(&self) -> Option<Duration> {
+        self.outage.raft.fresh_age()
+    }
+
+    fn is_agreed(&self) -> bool {
+        self.outage.raft.is_agreed() && self.degraded().is_none() && !self.outage.has_other_store()
+    }
+
+    fn view(&self) -> Result<View, Error> {
+        self.outage.view()
+    }
+}

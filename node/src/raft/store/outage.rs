@@ -1,0 +1,175 @@
+//! Reads and calls that work without a leader, and before Raft has started. The module `outage` uses them.
+
+use super::RaftStore;
+use crate::{
+    metadata::{self, View},
+    raft::{
+        error::not_yet,
+        handlers::ProofFinder,
+        net::peers::Sealed,
+        quorum,
+        replica::{
+            compare::{self, Agreement, LATELY},
+            opened::{Opened, Soundness},
+        },
+        types::{StoredMembership, stored_membership_from_wire, stored_membership_to_wire},
+    },
+};
+use anyhow::Context as _;
+use flotilla_proto::wire::cluster::{self as wire, outage_client::OutageClient};
+use openraft::async_runtime::watch::WatchReceiver as _;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::Instant;
+
+/// The other members, as a node with metadata knows them now.
+pub(crate) struct Members {
+    /// Id of this node.
+    pub(crate) me: u64,
+    /// Recent answers of those with the same history, each with its age.
+    pub(crate) answers: BTreeMap<u64, (Duration, wire::CompareResponse)>,
+    membership: Arc<StoredMembership>,
+}
+
+impl Members {
+    /// Ids of the other members.
+    pub(crate) fn others(&self) -> impl Iterator<Item = u64> {
+        self.membership.nodes().map(|(id, _)| *id).filter(|id| *id != self.me)
+    }
+
+    pub(crate) fn is_voter(&self, node: u64) -> bool {
+        self.membership.voter_ids().any(|id| id == node)
+    }
+
+    /// True if this node and those that answer are a majority.
+    pub(crate) fn majority_answers(&self) -> bool {
+        quorum::has_quorum(self.membership.membership(), |id| self.is_present(id))
+    }
+
+    /// True if the members that do not answer are a majority.
+    pub(crate) fn majority_is_silent(&self) -> bool {
+        quorum::has_quorum(self.membership.membership(), |id| !self.is_present(id))
+    }
+
+    /// True if a leader has confirmed a read of another member within this time.
+    pub(crate) fn another_has_read(&self, within: Duration) -> bool {
+        self.answers.values().any(|(age, answer)| answer.serves && *age + LATELY <= within)
+    }
+
+    /// True if this node was removed before the committed membership `later`.
+    pub(crate) fn was_removed_in(&self, later: &wire::StoredMembership) -> bool {
+        stored_membership_from_wire(later).is_ok_and(|later| quorum::was_removed(&later, self.me))
+    }
+
+    fn is_present(&self, node: u64) -> bool {
+        node == self.me || self.answers.contains_key(&node)
+    }
+}
+
+impl RaftStore {
+    /// Asks the other members once, unless Raft runs and does that by itself.
+    pub(crate) async fn ask_members(&self) {
+        let (None, Some(opened)) = (self.host.parts(), self.host.opened.get()) else { return };
+        let agreement = self.agreement();
+        let others = compare::others(&opened.me, &opened.membership);
+        let heard = compare::ask_all(&opened, &self.host.peers, agreement, &others).await;
+        if let Ok(position) = opened.state.position() {
+            agreement.weigh(&opened.me, &opened.membership, &position.history, &heard);
+            agreement.note(&heard);
+        }
+    }
+
+    /// `None` until the metadata is open.
+    pub(crate) fn members(&self) -> Option<Members> {
+        let opened = self.host.opened.get()?;
+        let membership = self.membership(&opened);
+        let agreement = self.agreement();
+        let same = membership.nodes().map(|(id, _)| *id).filter(|id| !agreement.differs(*id));
+        let answers = same.filter_map(|id| Some((id, agreement.last(id).filter(|(age, _)| *age < LATELY)?))).collect();
+        Some(Members { me: opened.me.node_id, answers, membership })
+    }
+
+    /// The committed membership, and true if a voter has a version that writes no beacons.
+    pub(crate) fn committed_members(&self) -> Option<(wire::StoredMembership, bool)> {
+        let members =
+            self.host.parts()?.replica.raft.server_metrics().borrow_watched().committed_membership_config.clone();
+        let is_old = |id: u64| self.agreement().last(id).is_some_and(|(_, answer)| answer.store.is_none());
+        Some((stored_membership_to_wire(&members), members.voter_ids().any(is_old)))
+    }
+
+    /// Result of the comparisons of this disk with the archive and the other members.
+    pub(crate) fn soundness(&self) -> Soundness {
+        let agreement = self.agreement();
+        match self.host.opened.get() {
+            Some(opened) if self.fence().or_else(|| agreement.dispute()).or_else(|| agreement.expelled()).is_none() => {
+                *opened.soundness.lock()
+            }
+            _ => Soundness::Doubted,
+        }
+    }
+
+    /// Index of the last entry in the state.
+    pub(crate) fn applied_index(&self) -> u64 {
+        self.host.opened.get().map_or(0, |opened| opened.state.applied_index())
+    }
+
+    /// A view of the state, with the index of its last entry.
+    pub(crate) fn indexed_view(&self) -> Result<(u64, View), metadata::Error> {
+        let view = self.host.opened.get().ok_or_else(not_yet)?.state.indexed_view();
+        view.map_err(|error| metadata::Error::Storage(Arc::new(error)))
+    }
+
+    /// About 1 MiB of the committed entries after an index, from the log of a member, which may be this node. If they were purged,
+    /// later ones. They contain secrets.
+    pub(crate) async fn committed_of(&self, node: u64, after: u64) -> anyhow::Result<Vec<wire::Entry>> {
+        let opened = self.host.opened.get().ok_or_else(not_yet)?;
+        if node == opened.me.node_id {
+            return Ok(opened.committed_after(after, self.host.options.threads).await?);
+        }
+        Ok(self.outage_client(node)?.committed(wire::CommittedRequest { after }).await?.into_inner().entries)
+    }
+
+    /// Asks another member if its blob store has the proof `id`.
+    pub(crate) async fn find_proof(&self, node: u64, id: u64) -> anyhow::Result<wire::FindProofResponse> {
+        Ok(self.outage_client(node)?.find_proof(wire::FindProofRequest { id }).await?.into_inner())
+    }
+
+    /// Sets the handler for the same question of other members.
+    pub(crate) fn serve_proofs(&self, find: ProofFinder) {
+        let _first_counts = self.host.proofs.set(find);
+    }
+
+    /// Sets what this node tells the others about its blob store. `checked` is the start of the check.
+    pub(crate) fn report_store(&self, checked: Instant, state: wire::StoreState) {
+        self.host.store_state.store(Some(Arc::new((checked, state))));
+    }
+
+    /// While this is true, the node hands over leadership, and no leader hands over to it.
+    pub(crate) fn set_lacks_store(&self, lacks: bool) {
+        if let Some(parts) = self.host.parts() {
+            parts.replica.lacks_store.store(lacks, Ordering::Relaxed);
+        }
+    }
+
+    fn agreement(&self) -> &Agreement {
+        self.host.parts().map_or(&self.host.early_agreement, |parts| &parts.replica.agreement)
+    }
+
+    fn membership(&self, opened: &Opened) -> Arc<StoredMembership> {
+        match self.host.parts() {
+            Some(parts) => parts.replica.raft.server_metrics().borrow_watched().membership_config.clone(),
+            None => Arc::new(opened.membership.clone()),
+        }
+    }
+
+    fn outage_client(&self, node: u64) -> anyhow::Result<OutageClient<Sealed>> {
+        let opened = self.host.opened.get().ok_or_else(not_yet)?;
+        let membership = self.membership(&opened);
+        let info = membership.membership().get_node(&node).context("the node is not a member")?;
+        let address = self.host.peers.locate(node, &info.address);
+        Ok(self.host.peers.outage(&address, &opened.me.seal(node, info)?)?)
+    }
+}

@@ -1,5 +1,6 @@
 //! The contents of `deploy`: packages, the compose file and the Helm chart.
 
+mod balancers;
 mod chart;
 mod compose;
 mod kube;

@@ -51,6 +51,7 @@ mod nodes;
 mod old_disks;
 mod operator;
 mod operators;
+mod outage_table;
 mod plain_http;
 mod pull_through;
 mod reach;

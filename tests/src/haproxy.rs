@@ -1,7 +1,7 @@
 //! HAProxy in front of several nodes: round robin without sticky sessions. Health checks use `/readyz`, or a TCP connection if
 //! the nodes terminate TLS.
 
-use crate::{cluster::Node, ports, process::Process, program, wait_for};
+use crate::{authority::Authority, cluster::Node, ports, process::Process, program, wait_for};
 use anyhow::{Context, Result, ensure};
 use std::{fmt::Write, path::Path, process::Command, time::Duration};
 use tempfile::TempDir;
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 pub struct Haproxy {
     /// `host:port` it listens on.
     pub listen: String,
-    _process: Process,
+    process: Process,
     _dir: TempDir,
 }
 
@@ -33,6 +33,23 @@ impl Haproxy {
         Self::run(listen, &configuration).await
     }
 
+    /// The same, but it terminates TLS as the comment in that file describes.
+    pub async fn start_shipped_with_tls(nodes: &[Node], authority: &Authority) -> Result<Self> {
+        let certificate = std::fs::read(authority.file("tls.crt"))?;
+        let key = std::fs::read(authority.file("tls.key"))?;
+        let bundle = authority.file("haproxy.pem");
+        std::fs::write(&bundle, [certificate, key].concat())?;
+        let listen = ports::address();
+        let configuration = shipped(&format!("{listen} ssl crt {bundle} alpn h2,http/1.1"), nodes)?;
+        Self::run(listen, &configuration).await
+    }
+
+    /// True if the node with this index gets new requests. HAProxy starts with all nodes, and logs each change.
+    pub fn uses(&self, number: usize) -> bool {
+        let log = self.process.log_text();
+        log.rsplit_once(&format!("/node{number} is ")).is_none_or(|(_, state)| state.starts_with("UP"))
+    }
+
     async fn start_with<S: AsRef<str>>(nodes: &[S], mode: Mode) -> Result<Self> {
         let listen = ports::address();
         let configuration = configuration(&listen, nodes, mode)?;
@@ -47,7 +64,7 @@ impl Haproxy {
         command.arg("-db").arg("-f").arg(&config);
         let process = Process::start("haproxy", &mut command, &dir.path().join("haproxy.log")).context("haproxy")?;
         wait_for("haproxy", Duration::from_secs(10), || async { TcpStream::connect(&listen).await.ok() }).await;
-        Ok(Self { listen, _process: process, _dir: dir })
+        Ok(Self { listen, process, _dir: dir })
     }
 }
 

@@ -3,7 +3,13 @@
 
 use anyhow::{Context, Result, ensure};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-use std::{fs, os::fd::AsFd as _, path::Path, process::Command};
+use std::{
+    fs,
+    os::fd::AsFd as _,
+    path::Path,
+    process::Command,
+    time::{Duration, UNIX_EPOCH},
+};
 use tempfile::TempDir;
 use tokio::{
     net::{TcpListener, TcpStream},
@@ -12,10 +18,14 @@ use tokio::{
 
 /// Folder with the names of all network namespaces.
 const NAMES: &str = "/run/netns";
+/// Life of the hosts' certificate, unless a test sets another one: a hundred years.
+pub const LONG_LIFE: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Some hosts, numbered from 0. They are removed when this value is dropped.
 pub struct Network {
     hosts: usize,
+    authority: CertifiedIssuer<'static, KeyPair>,
+    key: KeyPair,
     certificates: TempDir,
     relays: JoinSet<()>,
 }
@@ -24,8 +34,12 @@ impl Network {
     /// Creates the hosts.
     pub fn new(hosts: usize) -> Result<Self> {
         remove_abandoned();
+        let mut authority = CertificateParams::new(Vec::new())?;
+        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
+        let key = KeyPair::generate()?;
         // Exists from here on, so that an error removes what was created.
-        let network = Self { hosts, certificates: TempDir::new()?, relays: JoinSet::new() };
+        let network = Self { hosts, authority, key, certificates: TempDir::new()?, relays: JoinSet::new() };
         let owner = std::process::id();
         let (me, subnet) = (prefix(owner), subnet(owner));
         run_all(&[
@@ -71,12 +85,28 @@ impl Network {
     pub fn lose(&self, from: usize, to: usize, share: f64) -> Result<()> {
         let from = self.address(from);
         let rule = format!("-s {from} -m statistic --mode random --probability {share} -j DROP");
-        run(&format!("{} iptables -w -A INPUT {rule}", self.runner(to).join(" ")))
+        self.iptables(to, &format!("-A INPUT {rule}"))
+    }
+
+    /// Loses all packets from a host to a server (`address:port`).
+    pub fn block(&self, from: usize, server: &str) -> Result<()> {
+        let (address, port) = server.split_once(':').context("the server has a port")?;
+        self.iptables(from, &format!("-A OUTPUT -p tcp -d {address} --dport {port} -j DROP"))
+    }
+
+    /// Loses all packets from and to a host.
+    pub fn unplug(&self, host: usize) -> Result<()> {
+        self.iptables(host, "-A OUTPUT -o eth0 -j DROP")?;
+        self.iptables(host, "-A INPUT -i eth0 -j DROP")
     }
 
     /// Ends all losses.
     pub fn heal(&self) -> Result<()> {
-        (0..self.hosts).try_for_each(|host| run(&format!("{} iptables -w -F INPUT", self.runner(host).join(" "))))
+        (0..self.hosts).try_for_each(|host| self.iptables(host, "-F"))
+    }
+
+    fn iptables(&self, host: usize, arguments: &str) -> Result<()> {
+        run(&format!("{} iptables -w {arguments}", self.runner(host).join(" ")))
     }
 
     /// Lets the hosts connect to a server on a loopback address. Returns the address that they must use.
@@ -116,21 +146,24 @@ impl Network {
         Ok(address)
     }
 
-    /// Creates an authority and a certificate for all hosts. Returns the lines of the `cluster` section that use them.
+    /// Creates a certificate for all hosts. Returns the lines of the `cluster` section that use it.
     pub fn section(&self) -> Result<String> {
-        let mut authority = CertificateParams::new(Vec::new())?;
-        authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?;
-        let key = KeyPair::generate()?;
-        let certificate = CertificateParams::new(self.addresses())?.signed_by(&key, &authority)?;
+        fs::write(self.certificates.path().join("ca"), self.authority.pem())?;
+        fs::write(self.certificates.path().join("key"), self.key.serialize_pem())?;
+        self.certify_for(LONG_LIFE)?;
         let mut section = "  tls:\n".to_owned();
-        let files = [("ca", authority.pem()), ("certificate", certificate.pem()), ("key", key.serialize_pem())];
-        for (name, text) in files {
-            let path = self.certificates.path().join(name);
-            fs::write(&path, text)?;
-            section += &format!("    {name}: {}\n", path.display());
+        for name in ["ca", "certificate", "key"] {
+            section += &format!("    {name}: {}\n", self.certificates.path().join(name).display());
         }
         Ok(section)
+    }
+
+    /// Replaces the certificate of the hosts by one that expires after `life`.
+    pub fn certify_for(&self, life: Duration) -> Result<()> {
+        let mut parameters = CertificateParams::new(self.addresses())?;
+        parameters.not_after = (UNIX_EPOCH + UNIX_EPOCH.elapsed()? + life).into();
+        let certificate = parameters.signed_by(&self.key, &self.authority)?;
+        Ok(fs::write(self.certificates.path().join("certificate"), certificate.pem())?)
     }
 }
 

@@ -50,6 +50,15 @@ impl Release {
         assert!(self.kube.sh(&script).await.contains("registry flotilla v"));
     }
 
+    /// Waits until the Service gives a degraded answer for the tag, and runs a pod from it.
+    async fn serves_degraded_pulls(&self) {
+        let address = &self.address;
+        self.kube
+            .until(&format!("REGISTRY={address}; curl -sfI -m 5 {MANIFEST}/v1 | grep -i '^flotilla-degraded-read'"))
+            .await;
+        self.runs_a_pod().await;
+    }
+
     /// Waits until the status has no problem, and this number of members that all vote.
     async fn is_healthy(&self, members: usize) {
         self.kube.sh(ROLLOUT).await;
@@ -172,9 +181,24 @@ async fn whole_runbooks_for_a_lost_volume_and_a_lost_majority_work() {
         .sh("kubectl delete pvc data-flotilla-{1,2} --wait=false; kubectl delete pod flotilla-{1,2} --grace-period=1")
         .await;
     release.kube.until("kubectl exec flotilla-1 -- flotillactl status | grep '^problem: no majority'").await;
+    release.serves_degraded_pulls().await;
     release.follow("kubernetes-quorum").await;
     release.is_healthy(3).await;
     release.runs_a_pod().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
+async fn whole_lone_pod_serves_pulls_also_after_a_restart() {
+    let release = Release::install(true).await;
+    release.is_healthy(3).await;
+    release.kube.sh("kubectl scale statefulset/flotilla --replicas=1").await;
+    release.kube.sh("kubectl wait pod/flotilla-{1,2} --for=delete --timeout=120s").await;
+    release.serves_degraded_pulls().await;
+    release.kube.sh("kubectl delete pod flotilla-0").await;
+    release.serves_degraded_pulls().await;
+    release.kube.sh("kubectl scale statefulset/flotilla --replicas=3").await;
+    release.is_healthy(3).await;
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ metadata:
 spec:
   replicas: {{ ternary $replicas 0 (empty .Values.recover.pod) }}
   serviceName: {{ include "flotilla.name" . }}-peers
-  # No node is ready before a majority runs.
+  # No node of a new cluster is ready before a majority runs. In an outage, any pod must be able to start alone.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "flotilla.selector" . | nindent 6 }}
@@ -52,6 +52,7 @@ spec:
           # The public port is closed while a node waits.
           startupProbe: {httpGet: {path: /livez, port: ops}, periodSeconds: 2, failureThreshold: 300}
           livenessProbe: {httpGet: {path: /livez, port: ops}, timeoutSeconds: 5, failureThreshold: 6}
+          # A degraded node answers 200, so that the Service serves pulls without a majority.
           readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
           # Services and ingresses need a moment to notice that a pod stops.
           lifecycle: {preStop: {exec: {command: [sleep, "3"]}}}

@@ -90,6 +90,15 @@ impl Row {
     }
 }
 
+/// Waits until two nodes resolve the tag in the same way, and returns that way.
+pub async fn settled_reads(site: &Site, [first, second]: [usize; 2]) -> Reads {
+    wait_for("two nodes that resolve the tag", PATIENCE, || async {
+        let reads = resolve_tag(site, first).await?;
+        (resolve_tag(site, second).await? == reads).then_some(reads)
+    })
+    .await
+}
+
 /// Waits until the balancer uses exactly these nodes, and each of them resolves the tag in one of these ways.
 async fn wait_in_service(site: &Site, nodes: &[usize], accepted: &[Reads]) {
     wait_for(&format!("{accepted:?} reads on the nodes {nodes:?}"), PATIENCE, || async {

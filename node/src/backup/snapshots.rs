@@ -169,6 +169,8 @@ impl Expiry {
         if old.is_empty() && abandoned.is_empty() {
             return Ok(false);
         }
+        // A leader that has lost its majority deletes nothing.
+        raft.catch_up().await?;
         anyhow::ensure!(raft.is_agreed(), "no majority has confirmed this node's state recently");
         ensure_ours(&**raft, &**store).await?;
         for upload in &abandoned {

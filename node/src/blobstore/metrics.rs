@@ -86,6 +86,8 @@ pub struct Metrics {
     operations: Arc<Operations>,
     retries: Family<Retried, Counter>,
     failures: Counter,
+    /// Time at which the store last said that it is full.
+    full: Arc<Mutex<Option<Instant>>>,
     /// Start of the first operation since the last answer of the store.
     unanswered: Arc<Mutex<Option<Instant>>>,
     pub(super) written: Counter,
@@ -166,6 +168,7 @@ impl Metrics {
             operations: Arc::new(Operations::new(driver)),
             retries,
             failures: Counter::default(),
+            full: Arc::default(),
             unanswered: Arc::default(),
             written: Counter::default(),
             read: Counter::default(),
@@ -219,11 +222,19 @@ impl Metrics {
             Some(super::Error::Refused { .. }) => Outcome::Refused,
         };
         self.operations.record(operation, result, started.elapsed().as_secs_f64());
+        if result == Outcome::Full {
+            *self.full.lock() = Some(Instant::now());
+        }
         if !matches!(result, Outcome::Ok | Outcome::NotFound) {
             self.failures.inc();
         } else if operation != Operation::Presign {
             *self.unanswered.lock() = None;
         }
+    }
+
+    /// True if the store has said within this time that it is full.
+    pub(crate) fn was_full_within(&self, time: Duration) -> bool {
+        self.full.lock().is_some_and(|at| at.elapsed() < time)
     }
 
     /// Number of operations that have failed.

@@ -29,6 +29,7 @@ const SHARED: &[&str] = &[
     "proxy",
     "replication",
     "storage.delete",
+    "storage.maintenance",
     "validation",
 ];
 /// Names of keys whose values may differ between machines. Only their presence counts.

@@ -115,7 +115,10 @@ pub(crate) async fn status(
     status.problems.extend(kinds::ADOPTION.each(failed_pass));
     let mut texts = status.problems.iter().map(|problem| problem.text.clone());
     status.problem = texts.next();
-    let notes = texts.chain(differences.notes).chain(retention).chain(uncommitted);
+    let unshown = (status.members.is_empty() && store.store_record().is_some()).then(|| {
+        "this node has its metadata, but shows its ID, members and content only when it votes again".to_owned()
+    });
+    let notes = texts.chain(unshown).chain(differences.notes).chain(retention).chain(uncommitted);
     status.notes = notes.chain(advice::notes(&status, cluster.wall)).collect();
     Ok(status)
 }

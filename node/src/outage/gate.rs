@@ -1,15 +1,18 @@
 //! The metadata store as requests see it. While the node serves without a leader, views have the newest state, and barriers and
 //! proposals fail at once.
 
-use super::Outage;
+use super::{Outage, POLL};
 use crate::metadata::{Command, Degraded, Error, MetadataStore, Outcome, RequestInfo, View};
 use async_trait::async_trait;
-use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, timeout_at};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
 
 /// Time for which a decision to serve counts.
 const PERMIT_LIFE: Duration = Duration::from_secs(2);
-/// Longest wait of a write for the rest of the start, after the leader has returned.
+/// Longest wait of a write for the rest of the start, after the leader has returned, or for a proof.
 const START_WAIT: Duration = Duration::from_secs(3);
 
 struct Gate {
@@ -43,12 +46,26 @@ impl Gate {
         }
     }
 
-    async fn ensure_store(&self, deadline: Instant) -> Result<(), Error> {
-        let writable = &self.outage.writable;
-        if !writable.initialized() && !self.outage.lacks_store() {
-            _ = timeout_at(deadline.min(Instant::now() + START_WAIT), writable.wait()).await;
+    async fn ensure_store(&self, command: &Command, deadline: Instant) -> Result<(), Error> {
+        let outage = &self.outage;
+        // A node that could not write its proof may delete images, but records nothing about objects.
+        let needs_proof = matches!(
+            command,
+            Command::RecordChunk(_) | Command::CommitBlob(_) | Command::MarkSuspect(_) | Command::ClearSuspect(_)
+        );
+        outage.wants_proof.fetch_or(needs_proof, Ordering::Relaxed);
+        let deadline = deadline.min(Instant::now() + START_WAIT);
+        loop {
+            let is_writable = outage.is_writable.load(Ordering::Relaxed);
+            if is_writable && (outage.is_proven() || !needs_proof && !outage.has_other_store()) {
+                return Ok(());
+            }
+            let is_hopeless = if is_writable { outage.has_other_store() } else { outage.lacks_store() };
+            if is_hopeless || Instant::now() >= deadline {
+                return Err(Error::HeldBack);
+            }
+            sleep(POLL).await;
         }
-        if writable.initialized() && !self.outage.has_other_store() { Ok(()) } else { Err(Error::HeldBack) }
     }
 }
 
@@ -64,7 +81,7 @@ impl MetadataStore for Gate {
         // Pulls make these changes, which only keep content.
         let keeps = matches!(command, Command::TouchLinks(_) | Command::TouchManifest(_) | Command::UseManifests(_));
         if self.needs_store && !keeps {
-            self.ensure_store(deadline).await?;
+            self.ensure_store(&command, deadline).await?;
         }
         self.outage.raft.propose_for(request, command, deadline).await
     }

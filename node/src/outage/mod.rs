@@ -27,11 +27,14 @@ use crate::{
 };
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::{Mutex, RwLock};
-use std::{sync::Arc, time::Duration};
-use tokio::{
-    sync::SetOnce,
-    time::{Instant, sleep},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
+use tokio::time::{Instant, sleep};
 
 /// A node follows a leader while its last confirmed read is younger than this.
 pub(crate) const FRESH: Duration = Duration::from_millis(1200);
@@ -57,8 +60,10 @@ pub(crate) struct Outage {
     /// A state that is newer than that of Raft, with the index of its last entry.
     newest: RwLock<Option<(u64, View)>>,
     store: Mutex<stores::Condition>,
+    /// Set after a push, and when another node seems to have another store.
+    wants_proof: Arc<AtomicBool>,
     /// Set when the start has come far enough for writes.
-    writable: SetOnce<()>,
+    is_writable: AtomicBool,
 }
 
 /// Permission to serve without a leader.
@@ -94,7 +99,8 @@ impl Outage {
             permit: RwLock::default(),
             newest: RwLock::default(),
             store: Mutex::default(),
-            writable: SetOnce::new(),
+            wants_proof: Arc::default(),
+            is_writable: AtomicBool::new(false),
         })
     }
 
@@ -114,7 +120,7 @@ impl Outage {
 
     /// Lets clients write from now on.
     pub(crate) fn allow_writes(&self) {
-        let _first_counts = self.writable.set(());
+        self.is_writable.store(true, Ordering::Relaxed);
     }
 
     /// Reason why a node with a sound disk serves no pulls without a leader.

@@ -1,5 +1,5 @@
 //! Compares the blob store of this node with those of the others. A check reads the marker and writes a `proof`. It runs at the
-//! start, for each new leader, and while requests of any node fail. So a healthy cluster sends no requests for it.
+//! start, for each new leader, after pushes, and while requests of any node fail. So an idle cluster sends no requests for it.
 
 mod proof;
 
@@ -11,11 +11,15 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::wire::cluster::{StoreState, store_state::Sharing};
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Pause between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
+/// Shortest time between two proofs of a node that takes pushes. Its endpoint may have begun to lead to a replica.
+const PROVE_AGAIN: Duration = Duration::from_secs(10);
+/// Time for which a store counts as full after it has said so. It may still take objects as small as a proof.
+const FULL: Duration = Duration::from_secs(60);
 /// Time without an answer to any request after which the store is checked.
 const STALLED: Duration = Duration::from_secs(2);
 /// Limits of the wait for one request. It grows while checks fail, because the store may only be slow.
@@ -99,11 +103,21 @@ impl Outage {
         is_worse.then_some("the blob store fails for this node, but works for others")
     }
 
+    pub(super) fn is_proven(&self) -> bool {
+        self.store.lock().sharing == Sharing::Proven
+    }
+
     pub(super) fn has_other_store(&self) -> bool {
         is_other(self.store.lock().sharing)
     }
 
     pub(super) fn store_problem(&self) -> Option<String> {
+        if self.requests.was_full_within(FULL) {
+            return Some(
+                "the blob store is full, and has refused a write in the last minute: see docs/runbooks/full-bucket.md"
+                    .to_owned(),
+            );
+        }
         // The watch of the marker reports the same failure.
         let failure = self.store.lock().failure.clone().filter(|it| it.count > 1 && !self.ownership.is_troubled())?;
         Some(format!("cannot {} the blob store: {}", if failure.can_read { "write to" } else { "read" }, failure.cause))
@@ -114,7 +128,12 @@ impl Outage {
         self.serve_proofs(store);
         let mut limit = WAIT_MIN;
         let mut failed_requests = self.requests.failures();
+        let mut renewed = Instant::now();
         loop {
+            if renewed.elapsed() >= PROVE_AGAIN && self.wants_proof.swap(false, Ordering::Relaxed) {
+                renewed = Instant::now();
+                self.store.lock().term = None;
+            }
             let has_failed = self.requests.take_stall(STALLED) || self.requests.failures() > failed_requests;
             let Some(members) = self.raft.members().filter(|members| self.is_check_due(members, has_failed)) else {
                 sleep(POLL).await;
@@ -180,8 +199,8 @@ impl Outage {
         limit: Duration,
     ) -> anyhow::Result<bool> {
         let term = Some(self.raft.status().term);
-        if self.is_read_only || members.others().next().is_none() {
-            condition.sharing = if self.is_read_only { Sharing::Exempt } else { Sharing::Proven };
+        if members.others().next().is_none() {
+            condition.sharing = Sharing::Proven;
             condition.term = term;
             return Ok(false);
         }
@@ -191,6 +210,10 @@ impl Outage {
             let is_refused = matches!(error.downcast_ref(), Some(Error::Full { .. } | Error::Refused { .. }));
             if is_refused && condition.sharing == Sharing::Unproven {
                 condition.sharing = Sharing::Exempt;
+            }
+            if is_refused && self.is_read_only {
+                condition.term = term;
+                return Ok(false);
             }
             return Err(error);
         }

@@ -4,7 +4,7 @@ use super::{
     Outage, POLL, Permit, Store,
     beacon::has_policy,
     newest::Newest,
-    rules::{self, Facts, QUIET, Reading, Verdict},
+    rules::{self, Facts, QUIET, Reading, VALID, Verdict},
 };
 use crate::{
     backup::read,
@@ -17,6 +17,7 @@ use crate::{
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::wire::cluster::Beacon;
+use futures_util::future::{join, try_join};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::debug;
@@ -35,7 +36,50 @@ pub(super) struct Evidence {
     alone_since: Instant,
     /// The last reading of the store, and its start.
     reading: Option<(Reading, Instant)>,
-    has_caught_up: bool,
+    /// Time since which the beacon is known to be the same.
+    beacon_since: Instant,
+    /// The field of the beacon.
+    has_policy: Option<bool>,
+    /// True if the beacon has a later membership. This node cannot count the voters then.
+    has_old_members: bool,
+    caught_up: Option<CaughtUp>,
+    /// True if the store shows changes that this node cannot get.
+    is_behind: bool,
+}
+
+/// A complete read of the newer entries.
+#[derive(Clone, Copy)]
+struct CaughtUp {
+    began: Instant,
+    has_store: bool,
+}
+
+impl Evidence {
+    fn new(began: Instant) -> Self {
+        Self {
+            began,
+            alone_since: began,
+            reading: None,
+            beacon_since: began,
+            has_policy: None,
+            has_old_members: false,
+            caught_up: None,
+            is_behind: false,
+        }
+    }
+
+    /// Latest time at which a leader may have shown itself.
+    fn last_sign(&self) -> Instant {
+        self.alone_since.max(self.beacon_since)
+    }
+
+    fn has_store(&self) -> bool {
+        self.reading.is_some_and(|(_, began)| began.elapsed() < VALID)
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.caught_up.is_some_and(|last| last.began > self.last_sign() && (last.has_store || !self.has_store()))
+    }
 }
 
 impl Outage {
@@ -63,9 +107,11 @@ impl Outage {
             disk,
             others_serve,
             alone_for: evidence.alone_since.elapsed(),
-            majority_is_silent: members.is_none_or(|members| members.majority_is_silent()),
-            reading: evidence.reading.map(|(reading, began)| (reading, began.elapsed())),
-            has_caught_up: evidence.has_caught_up,
+            majority_is_silent: evidence.has_old_members || members.is_none_or(|members| members.majority_is_silent()),
+            reading: evidence
+                .reading
+                .map(|(reading, began)| (Reading { is_ahead: evidence.is_behind, ..reading }, began.elapsed())),
+            has_caught_up: evidence.has_caught_up(),
         })
     }
 
@@ -89,30 +135,20 @@ impl Outage {
                 continue;
             }
             let began = Instant::now();
-            *self.evidence.lock() = Some(Evidence { began, alone_since: began, reading: None, has_caught_up: false });
-            let search = Search { outage: self, store, began, seen: None, newest: None, warned: Throttle::default() };
+            *self.evidence.lock() = Some(Evidence::new(began));
+            let search = Search { outage: self, store };
             let led = async {
                 while !self.has_read_since(began) {
                     sleep(POLL).await;
                 }
             };
             tokio::select! {
-                () = search.run() => {}
+                _ = join(search.watch_beacon(), search.keep_up()) => {}
                 () = led => {}
             }
             *self.newest.write() = None;
         }
     }
-}
-
-/// The search for a leader, and for the newest state, during one outage.
-struct Search<'a> {
-    outage: &'a Outage,
-    store: &'a Store,
-    began: Instant,
-    seen: Option<Seen>,
-    newest: Option<Newest>,
-    warned: Throttle,
 }
 
 /// The beacons in the store.
@@ -125,79 +161,123 @@ struct Seen {
     has_changed: bool,
 }
 
+/// The search for a leader, and for the newest state, during one outage. The two run side by side, so that a slow archive does not
+/// let the reading expire.
+struct Search<'a> {
+    outage: &'a Outage,
+    store: &'a Store,
+}
+
 impl Search<'_> {
+    /// `None` while the disk must not be used.
+    fn members(&self) -> Option<Members> {
+        if self.outage.raft.soundness() == Soundness::Doubted { None } else { self.outage.raft.members() }
+    }
+
+    fn note(&self, change: impl FnOnce(&mut Evidence)) {
+        if let Some(evidence) = &mut *self.outage.evidence.lock() {
+            change(evidence);
+        }
+    }
+
     /// Never returns.
-    async fn run(mut self) {
+    async fn watch_beacon(&self) {
+        let mut seen = None;
         loop {
-            match self.outage.raft.members().filter(|_| self.outage.raft.soundness() != Soundness::Doubted) {
-                Some(members) => self.round(&members).await,
-                None => self.forget_newest(),
+            if let Some(members) = self.members()
+                && let Err(error) = self.read_store(&members, &mut seen).await
+            {
+                debug!("cannot look for a leader in the store: {error:#}");
             }
             sleep(PAUSE).await;
         }
     }
 
-    async fn round(&mut self, members: &Members) {
-        let began = Instant::now();
-        let read = timeout(READING_MAX, self.read_store(members)).await.context("it does not answer").flatten();
-        let mut reading = read.inspect_err(|error| debug!("cannot look for a leader in the store: {error:#}")).ok();
-        // Not while a leader serves: its changes would fill the memory.
-        let is_due = match reading {
-            Some(reading) => reading.unchanged_for >= QUIET / 2,
-            None => self.began.elapsed() >= QUIET / 2 && !members.another_has_read(Duration::MAX),
-        };
-        if self.newest.as_ref().is_some_and(|newest| newest.index < self.outage.raft.applied_index()) {
-            self.forget_newest();
-        }
-        let mut has_caught_up = false;
-        if is_due {
-            match self.catch_up(members, reading.is_some()).await {
-                Ok(()) => has_caught_up = true,
-                Err(error) if matches!(error.downcast_ref(), Some(read::Error::Store(_))) => return,
-                Err(error) => {
-                    self.warned.warn(|| format!("cannot catch up without a leader: {error:#}"));
-                    reading = reading.map(|reading| Reading { is_ahead: true, ..reading });
-                }
-            }
-        }
-        if let Some(evidence) = &mut *self.outage.evidence.lock() {
-            evidence.has_caught_up = has_caught_up;
-            evidence.reading = reading.map(|reading| (reading, began)).or(evidence.reading);
-        }
-    }
-
     /// Reads the marker and the beacon.
-    async fn read_store(&mut self, members: &Members) -> anyhow::Result<Reading> {
+    async fn read_store(&self, members: &Members, seen: &mut Option<Seen>) -> anyhow::Result<()> {
         ensure!(!self.outage.has_other_store(), "it is not the store of the other nodes");
         let began = Instant::now();
-        let ((marker, _), listed) =
-            tokio::try_join!(look(&*self.store.blobs, &self.store.record), self.store.beacons())?;
+        let both = try_join(look(&*self.store.blobs, &self.store.record), self.store.beacons());
+        let ((marker, _), listed) = timeout(READING_MAX, both).await??;
         if marker == Found::Foreign {
-            return Ok(Reading { is_foreign: true, ..Reading::default() });
+            self.note(|evidence| evidence.reading = Some((Reading { is_foreign: true, ..Reading::default() }, began)));
+            return Ok(());
         }
         ensure!(marker == Found::Ours, "its marker is missing or outdated");
-        let seen = match self.seen.take() {
+        let latest = match seen.take() {
             Some(seen) if seen.listed == listed => seen,
             before => Seen { listed, beacon: None, since: Instant::now(), has_changed: before.is_some() },
         };
-        let seen = self.seen.insert(seen);
+        let seen = seen.insert(latest);
         if let (None, Some(newest)) = (&seen.beacon, seen.listed.first()) {
-            seen.beacon = Some(self.store.read_beacon(newest).await?);
+            seen.beacon = Some(timeout(READING_MAX, self.store.read_beacon(newest)).await??);
         }
-        let membership = seen.beacon.as_ref().and_then(|beacon| beacon.membership.as_ref());
-        Ok(Reading {
+        let beacon = seen.beacon.as_ref();
+        let membership = beacon.and_then(|beacon| beacon.membership.as_ref());
+        let reading = Reading {
             is_removed: membership.is_some_and(|membership| members.was_removed_in(membership)),
-            has_beacons: seen.beacon.as_ref().is_some_and(|beacon| !beacon.has_old_voter),
+            has_beacons: beacon.is_some_and(|beacon| !beacon.has_old_voter),
             has_changed: seen.has_changed,
             unchanged_for: began.saturating_duration_since(seen.since),
             ..Reading::default()
-        })
+        };
+        self.note(|evidence| {
+            evidence.reading = Some((reading, began));
+            evidence.beacon_since = seen.since;
+            evidence.has_policy = beacon.and_then(|beacon| beacon.has_policy);
+            evidence.has_old_members = membership.is_some_and(|membership| members.are_older_than(membership));
+        });
+        Ok(())
     }
 
-    /// Reads the newer entries of all sources, and gives the resulting state to the gates.
-    async fn catch_up(&mut self, members: &Members, has_store: bool) -> anyhow::Result<()> {
+    /// Never returns.
+    async fn keep_up(&self) {
+        let warned = Throttle::default();
+        let mut newest = None::<Newest>;
+        loop {
+            sleep(PAUSE * 2).await;
+            let members = self.members();
+            if members.is_none()
+                || newest.as_ref().is_some_and(|newest| newest.index < self.outage.raft.applied_index())
+            {
+                // An open view keeps the state file from reusing its pages.
+                newest = None;
+                *self.outage.newest.write() = None;
+                self.note(|evidence| evidence.caught_up = None);
+            }
+            let evidence = *self.outage.evidence.lock();
+            let (Some(members), Some(evidence)) = (members, evidence) else { continue };
+            // Not while a leader serves: its changes would fill the memory.
+            if evidence.last_sign().elapsed() < QUIET / 2 {
+                continue;
+            }
+            let attempt = CaughtUp { began: Instant::now(), has_store: evidence.has_store() };
+            let result = self.catch_up(&mut newest, &members, attempt.has_store, evidence.has_policy).await;
+            if let Err(error) = &result {
+                warned.warn(|| format!("cannot catch up without a leader: {error:#}"));
+                if matches!(error.downcast_ref(), Some(read::Error::Store(_))) {
+                    continue;
+                }
+            }
+            self.note(|evidence| {
+                evidence.caught_up = result.is_ok().then_some(attempt);
+                if attempt.has_store {
+                    evidence.is_behind = result.is_err();
+                }
+            });
+        }
+    }
+
+    /// Reads the newer entries of all sources, and gives the resulting state to the gates. `policy` is the field of the beacon.
+    async fn catch_up(
+        &self,
+        newest: &mut Option<Newest>,
+        members: &Members,
+        has_store: bool,
+        policy: Option<bool>,
+    ) -> anyhow::Result<()> {
         let raft = &self.outage.raft;
-        let newest = match &mut self.newest {
+        let newest = match newest {
             Some(newest) => newest,
             none => none.insert(Newest::of(raft)?),
         };
@@ -210,22 +290,12 @@ impl Search<'_> {
         archived?;
         let view = newest.view().context("a log entry could not be applied")?;
         // Without an archive, only the beacon keeps a node that has missed the first policy from being open.
-        let needed = self.seen.as_ref().and_then(|seen| seen.beacon.as_ref()?.has_policy);
-        ensure!(has_policy(&view)? >= needed, "the cluster has a policy that this node lacks");
+        ensure!(has_policy(&view)? >= policy, "the cluster has a policy that this node lacks");
         *self.outage.newest.write() = Some((newest.index, view));
         if newest.index > before {
             // Requests use the policy that they have read for up to 50 ms.
             sleep(POLL).await;
         }
         Ok(())
-    }
-
-    /// An open view keeps the state file from reusing its pages.
-    fn forget_newest(&mut self) {
-        self.newest = None;
-        *self.outage.newest.write() = None;
-        if let Some(evidence) = &mut *self.outage.evidence.lock() {
-            evidence.has_caught_up = false;
-        }
     }
 }

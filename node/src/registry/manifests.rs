@@ -8,7 +8,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::metadata::changes::{DeleteManifestOutcome, PutOutcome, TouchManifestOutcome};
 use flotilla_proto::metadata::{REPLICATION_LEVEL, TAGS_DELETED_MAX};
-use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag};
+use flotilla_proto::oci::{self, Algorithm, Digest, Reference, RepositoryName, Tag, cosign};
 use flotilla_proto::wire::metadata as wire;
 use regex_lite::Regex;
 use std::{collections::BTreeSet, time::Duration};
@@ -133,7 +133,12 @@ impl Registry {
             Reference::Digest(_) => Read::Immutable,
             Reference::Tag(_) => Read::mutable(grant),
         };
-        let found = self.find(read, find).await?.ok_or_else(unknown)?;
+        let found = match self.find(read, find).await {
+            // Podman and CRI-O ask for the signature of an image, and give up their pull after a 503.
+            Err(error) if error.is_degraded_miss() && self.has_subject(grant.repository(), reference)? => None,
+            found => found?,
+        };
+        let found = found.ok_or_else(unknown)?;
         let Served { value: Lookup { value, digest, must_renew }, degraded } = found;
         // Renewing the lease needs the leader. On a node that is cut off, a `GET` succeeds anyway. An existence check (`HEAD`) fails,
         // because the client may rely on it and not push the manifest again. Full disks have the same effect.
@@ -144,6 +149,16 @@ impl Registry {
             }
         }
         Ok(Served { value, degraded })
+    }
+
+    /// True for a tag of cosign whose image the repository has.
+    fn has_subject(&self, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
+        let Reference::Tag(tag) = reference else { return Ok(false) };
+        let view = self.0.metadata.view()?;
+        let Some((repository, image)) = view.repository(name)?.zip(cosign::subject(tag.as_str())) else {
+            return Ok(false);
+        };
+        Ok(view.manifest(repository.id, &image)?.is_some())
     }
 
     /// Renews the lease of an unreferenced manifest, because the client may rely on its existence.

@@ -1,7 +1,7 @@
 //! Nodes whose store fails, or is not that of the others.
 
 use super::{
-    Images, archived, directory, healthy, kill_all,
+    Images, LIMIT, archived, directory, healthy, kill_all,
     no_leader::{degraded, refused},
     replace, says, set, start_all,
 };
@@ -12,21 +12,48 @@ use flotilla_tests::{
     wait_for,
 };
 use http::Method;
-use std::time::Duration;
+use std::{os::unix::fs::symlink, path::PathBuf, time::Duration};
 
 const ROOT: &str = "REGISTRY_STORAGE_FILESYSTEM_ROOTDIRECTORY";
 const UPLOADS: &str = "/v2/team/app/blobs/uploads/";
 const TAG: &str = "/v2/team/app/manifests/v0";
+
+/// A copy of the store that has only its marker so far.
+fn early_copy(cluster: &Cluster) -> PathBuf {
+    let copy = cluster.dir().join("copy");
+    std::fs::create_dir(&copy).unwrap();
+    std::fs::copy(directory(cluster).join("flotilla.json"), copy.join("flotilla.json")).unwrap();
+    copy
+}
+
+#[tokio::test]
+async fn a_copy_is_found_under_a_running_node_and_under_a_read_only_one() {
+    let mut cluster = Cluster::builder().start().await.unwrap();
+    let link = cluster.dir().join("link");
+    symlink(directory(&cluster), &link).unwrap();
+    set(&mut cluster.nodes[0], ROOT, link.to_str().unwrap());
+    cluster.restart(0).await.unwrap();
+    let next = link.with_extension("next");
+    symlink(early_copy(&cluster), &next).and_then(|()| std::fs::rename(&next, &link)).unwrap();
+    let node = &mut cluster.nodes[0];
+    // It is only refused if a check has come first.
+    _ = node.client().push_image("team/app", "lost", "lost").await;
+    says(node, "problems", "does not share the blob store").await;
+    refused(node, Method::POST, UPLOADS, "until this node has reached its storage").await;
+
+    set(node, "REGISTRY_STORAGE_MAINTENANCE_READONLY_ENABLED", "true");
+    node.start().unwrap();
+    says(node, "problems", "does not share the blob store").await;
+    assert!(!node.is_ready().await);
+    says(&cluster.nodes[1], "notes", "storage.maintenance.readonly.enabled").await;
+}
 
 #[tokio::test]
 async fn a_rolling_change_to_a_copy_of_the_store_takes_no_push_and_a_full_stop_moves_it() {
     let mut cluster = Cluster::builder().start().await.unwrap();
     let mut images = Images::default();
     images.push(&cluster.client(), 1).await;
-    let copy = cluster.dir().join("copy");
-    std::fs::create_dir(&copy).unwrap();
-    // The marker is all that tells a copy from a wrong store.
-    std::fs::copy(directory(&cluster).join("flotilla.json"), copy.join("flotilla.json")).unwrap();
+    let copy = early_copy(&cluster);
     for number in 0..3 {
         images.push(&cluster.nodes[2].client(), 1).await;
         let node = &mut cluster.nodes[number];
@@ -108,6 +135,11 @@ async fn a_node_without_the_bucket_leaves_unless_all_have_lost_it() {
     }
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     says(&cluster.nodes[0], "readiness", "unready: no majority answers, and neither does the blob store").await;
+
+    // Each request takes 2 s.
+    ways[0].set(Line::Takes(Duration::from_secs(1)));
+    says(&cluster.nodes[0], "readiness", "degraded").await;
+    wait_for("a pull with a slow store", LIMIT, || async { cluster.nodes[0].client().get(TAG).await.ok() }).await;
 
     cluster.nodes[1..].iter_mut().for_each(|node| node.start().unwrap());
     ways.iter().for_each(|way| way.set(Line::FAST));

@@ -1,6 +1,6 @@
 //! Pulls without a leader.
 
-use super::{LIMIT, archived, healthy, kill_all, ready, says, set, start_all};
+use super::{archived, healthy, kill_all, ready, says, set, start_all};
 use crate::access::{apply, get, robot};
 use flotilla_tests::{
     cluster::{Cluster, Node},
@@ -71,6 +71,8 @@ async fn the_survivor_serves_pulls_and_the_cache_also_after_a_restart() {
         for path in ["/v2/team/app/manifests/v2", "/v2/team/none/tags/list", &blob("team/app", "two")] {
             refused(node, Method::GET, path, "has no leader").await;
         }
+        let signature = format!("/v2/team/app/manifests/{}.sig", digest.replace(':', "-"));
+        node.client().send(Method::GET, &signature).await.unwrap().expect(404).unwrap();
         refused(node, Method::POST, "/v2/team/app/blobs/uploads/", "needs the leader").await;
         refused(node, Method::DELETE, TAG, "needs the leader").await;
     }
@@ -188,5 +190,5 @@ async fn a_node_that_is_cut_off_serves_tags_only_while_no_majority_does() {
     // The leader does not miss a node that it has removed.
     cluster.nodes[first].ask(&["node", "remove", &cluster.nodes[alone].cluster]).await;
     says(&cluster.nodes[alone], "problems", "was removed").await;
-    wait_for("the node to stay aside", LIMIT, has_left).await;
+    assert!(!cluster.nodes[alone].is_ready().await);
 }

@@ -10,7 +10,10 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::wire::cluster::{StoreState, store_state::Sharing};
 use futures_util::{FutureExt as _, future::join_all};
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time for which a node asks again about one object. In a new cluster, the leader has to decide first.
@@ -28,9 +31,14 @@ struct Opinion {
 /// New standing of a node that had `before`.
 fn judge(before: Sharing, leads: bool, opinions: &[Opinion]) -> Sharing {
     let with = |sharing| opinions.iter().filter(move |opinion| opinion.store.sharing() == sharing);
-    let witnesses = with(Sharing::Proven).filter(|opinion| opinion.is_leader || before != Sharing::Proven);
-    if let Some((_, is_found)) = witnesses.filter_map(|opinion| Some((opinion.is_leader, opinion.is_found?))).max() {
-        return if is_found { Sharing::Proven } else { Sharing::Apart };
+    // Most proven nodes are right, and in a tie the leader is.
+    let witnesses = with(Sharing::Proven).filter_map(|opinion| Some((opinion.is_found?, opinion.is_leader)));
+    let witnesses = witnesses.chain((before == Sharing::Proven).then_some((true, leads)));
+    let weight = |side| -> u32 {
+        witnesses.clone().filter(|(is_found, _)| *is_found == side).map(|(_, is_leader)| 2 + u32::from(is_leader)).sum()
+    };
+    if weight(true) != weight(false) {
+        return if weight(true) > weight(false) { Sharing::Proven } else { Sharing::Apart };
     }
     if matches!(before, Sharing::Proven | Sharing::Apart) {
         return before;
@@ -53,11 +61,14 @@ impl Outage {
     /// Answers the questions of other nodes about their objects.
     pub(super) fn serve_proofs(&self, store: &Store) {
         let store = store.clone();
+        let wants_proof = self.wants_proof.clone();
         self.raft.serve_proofs(Arc::new(move |id| {
+            let wants_proof = wants_proof.clone();
             let store = store.clone();
             async move {
                 let is_found = store.blobs.length(&store.proof_key(id)?).await?.is_some();
                 if !is_found {
+                    wants_proof.store(true, Ordering::Relaxed);
                     // An unmounted directory says nothing about the store of another node.
                     store.ensure_marked().await?;
                 }
@@ -165,8 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn of_two_proven_stores_that_of_the_leader_stays() {
-        assert_eq!(judge(Proven, false, &[leader(Proven, false), voter(Proven, true)]), Apart);
+    fn of_two_proven_stores_that_of_most_nodes_stays_and_in_a_tie_that_of_the_leader() {
+        assert_eq!(judge(Proven, false, &[leader(Proven, false), voter(Proven, true)]), Proven);
+        assert_eq!(judge(Proven, true, &[voter(Proven, false), voter(Proven, false)]), Apart);
+        assert_eq!(judge(Proven, false, &[leader(Proven, false)]), Apart);
         assert_eq!(judge(Proven, true, &[voter(Proven, false)]), Proven);
         assert_eq!(judge(Proven, false, &[leader(Unproven, false)]), Proven);
     }

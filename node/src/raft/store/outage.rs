@@ -64,6 +64,11 @@ impl Members {
         stored_membership_from_wire(later).is_ok_and(|later| quorum::was_removed(&later, self.me))
     }
 
+    /// True if the membership has changed since the one that this node knows.
+    pub(crate) fn are_older_than(&self, other: &wire::StoredMembership) -> bool {
+        self.membership.log_id().map(|id| id.index) < other.log_id.map(|id| id.index)
+    }
+
     fn is_present(&self, node: u64) -> bool {
         node == self.me || self.answers.contains_key(&node)
     }

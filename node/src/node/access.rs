@@ -14,16 +14,18 @@ use crate::{
     files::Refusal,
     lifecycle::Lifecycle,
     workers::{
-        people,
+        Worker as _, people,
         robot_uses::{self, RobotUses},
         token_keys::{self, TokenKeys},
     },
 };
 use anyhow::Context;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 /// Service name in the tokens that the cluster issues.
 const SERVICE: &str = "flotilla";
+/// Longest wait of the start for the first key.
+const KEY_WAIT: Duration = Duration::from_secs(2);
 
 /// Opens the files with users and with token keys, and watches them until the node drains. Also returns their refusals.
 pub(super) fn open(config: &Config, lifecycle: &Lifecycle) -> anyhow::Result<(Access, Vec<Refusal>)> {
@@ -59,6 +61,16 @@ fn tokens(config: &TokenAuth, keys: External) -> Tokens {
 }
 
 impl Node {
+    /// Creates the first key for tokens, also if nobody needs one yet: a node without a leader could not do that.
+    pub(super) async fn create_token_key(&self, cluster_id: &str) {
+        if self.config.token.is_none() && self.raft.is_leader() {
+            let mut keys =
+                TokenKeys::new(Arc::new(Issuer::new(self.raft.clone(), own::Settings::new(cluster_id, SERVICE))));
+            // The worker tries again, and reports a failure.
+            _ = tokio::time::timeout(KEY_WAIT, keys.pass(self.lifecycle.draining())).await;
+        }
+    }
+
     /// Starts the cluster's own token service and the workers for access. `page` is the issuer of the web page's logins.
     pub(super) fn run_access(&self, cluster_id: String, page: Option<Arc<Issuer>>) {
         let settings = own::Settings { life: self.config.access.token_life, ..own::Settings::new(cluster_id, SERVICE) };
@@ -66,7 +78,6 @@ impl Node {
         if let Some(issuer) = issuer.clone() {
             self.access.add_issuer(issuer, self.config.access.tokens.is_some());
         }
-        // Also while nobody needs tokens: a node without a leader could not create the first key.
         if let Some(issuer) = issuer.or(page) {
             self.supervisor.run(TokenKeys::new(issuer), token_keys::INTERVAL);
         }

@@ -77,6 +77,7 @@ impl Node {
             tokio::time::sleep(POLL).await;
         }
         self.await_level().await?;
+        self.create_token_key(&cluster_id).await;
         self.say(Readiness::Starting("waiting for the event settings".into()));
         settings_of_events.settle(&leads, self.lifecycle.draining()).await?;
         self.say(Readiness::Starting("waiting for the garbage collection delays".into()));

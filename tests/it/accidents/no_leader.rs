@@ -90,9 +90,7 @@ async fn a_node_that_was_behind_serves_the_tags_and_the_policy_of_the_archive() 
     let mut cluster = Cluster::builder().start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "one").await.unwrap();
     cluster.client().push_image("pay/api", "v1", "secret").await.unwrap();
-    let leader = &cluster.nodes[cluster.leader().await];
-    leader.wait_log("created a new key").await;
-    // After this read, the node has the key.
+    // After this read, the node has the key for tokens, which the archive lacks.
     cluster.nodes[2].client().get(TAG).await.unwrap();
     cluster.nodes[2].stop().await.unwrap();
     let node = &cluster.nodes[0];

@@ -328,6 +328,8 @@ impl Node {
                 self.say(Readiness::Degraded);
                 tokio::select! {
                     established = establish => established?,
+                    // The node would go on with empty metadata, which has no policy.
+                    damage = self.found_damage() => anyhow::bail!("{damage}: the next start joins as a new node"),
                     never = self.watch_readiness(false) => match never {},
                 };
             }

@@ -98,6 +98,16 @@ impl Node {
         Ok(cluster_id)
     }
 
+    /// Waits until the start finds that the disk is damaged, or has another history.
+    pub(super) async fn found_damage(&self) -> String {
+        loop {
+            match self.raft.damage() {
+                Some(damage) => return damage,
+                None => tokio::time::sleep(readiness::INTERVAL).await,
+            }
+        }
+    }
+
     /// Reason why no other node may be stopped yet.
     async fn unsettled(&self) -> Option<String> {
         if let Some(reason) = self.raft.fence().or_else(|| self.raft.unsettled()) {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 const TAG: &str = "/v2/team/app/manifests/v1";
 const DEGRADED: &str = "flotilla-degraded-read";
 const DIGEST: &str = "docker-content-digest";
-const POLICY: &str = "rules: [{repositories: ['team/**'], users: [anonymous], rights: [pull, push]}]";
+const POLICY: &str = "rules: [{repositories: ['team/**'], users: ['$all'], rights: [pull, push]}]";
 
 /// Waits until a load balancer would get a degraded answer from the node.
 pub(super) async fn degraded(node: &Node, path: &str) -> Response {

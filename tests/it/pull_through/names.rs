@@ -1,6 +1,6 @@
 //! Names and permissions: which upstream is asked, and that no content or password goes where it does not belong.
 
-use super::{LIMIT, pull, registry, section};
+use super::{pull, registry, section};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_tests::{

@@ -58,7 +58,6 @@ pub use sections::{
     workloads::{ClaimTemplate, KeySource, Slot, WorkloadSource, is_safe_url},
 };
 pub use shared::Fingerprints;
-pub(crate) use shared::is_authentication;
 pub use signing::SigningAlgorithm;
 
 use std::path::PathBuf;

@@ -43,9 +43,11 @@ pub struct Fingerprints {
     pub(crate) all: u64,
 }
 
-/// True if `key` decides who gets in.
-pub(crate) fn is_authentication(key: &str) -> bool {
-    is_in(AUTHENTICATION, key)
+impl Fingerprints {
+    /// True if `key` decides who gets in.
+    pub(crate) fn is_authentication(key: &str) -> bool {
+        is_in(AUTHENTICATION, key)
+    }
 }
 
 fn is_in(sections: &[&str], key: &str) -> bool {
@@ -57,7 +59,7 @@ impl Loader {
     pub(super) fn fingerprints(&self) -> Fingerprints {
         let honoured = key::all().filter(|key| matches!(key.rule, Rule::Honoured)).map(|key| key.path);
         let mut keys = BTreeMap::new();
-        for path in honoured.filter(|path| is_authentication(path) || is_in(SHARED, path)) {
+        for path in honoured.filter(|path| Fingerprints::is_authentication(path) || is_in(SHARED, path)) {
             let name = path.rsplit('.').next().unwrap_or(path);
             keys.insert(path.to_owned(), fingerprint(&normal(name, masked(path, &self.effective(path)))));
         }

@@ -35,7 +35,7 @@ pub(super) fn compare(nodes: &[Settings]) -> Differences {
         let [mut authentication, mut lasting, mut recent] = [const { Vec::new() }; 3];
         for (key, value) in &node.keys {
             let Some((_, since)) = usual(nodes, key).filter(|(usual, _)| usual != value) else { continue };
-            if config::is_authentication(key) {
+            if config::Fingerprints::is_authentication(key) {
                 authentication.push(key.as_str());
             } else if since.min(node.uptime) >= ROLLOUT {
                 lasting.push(key);

@@ -195,7 +195,7 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
     }
     until_dry_run_says(&cluster, last, "all nodes support level 5").await;
     let (code, said) = upgrade(&cluster, last, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 5"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("uses feature level 6"), "{code:?}: {said}");
 
     let rate = load.end().await;
     assert!(!is_timed() || rate >= 180, "the clients fell more than a tenth behind their pace");
@@ -224,7 +224,7 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     replace(&mut cluster, 1, next.clone()).await;
     until_dry_run_says(&cluster, 1, "all nodes support level 5").await;
     let (code, said) = upgrade(&cluster, 1, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 5"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("uses feature level 6"), "{code:?}: {said}");
 
     // From now on, the old version refuses to start. The attempt must not lose any data.
     cluster.nodes[1].stop().await.unwrap();
@@ -245,7 +245,7 @@ async fn with_autoupgrade_the_last_new_node_upgrades_the_cluster() {
     let builder = Cluster::builder().nodes(1).cluster_section("  autoupgrade: true\n");
     let mut cluster = builder.start().await.unwrap();
     replace(&mut cluster, 0, next).await;
-    until_dry_run_says(&cluster, 0, "uses feature level 5").await;
+    until_dry_run_says(&cluster, 0, "uses feature level 6").await;
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ pub mod keeping;
 mod problems;
 mod proxy;
 pub mod replication;
+pub mod running;
 mod status;
 mod upgrade;
 mod verification;

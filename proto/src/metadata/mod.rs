@@ -35,7 +35,7 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
 /// it. Each level needs a sentence in [`IMPROVEMENTS`].
-pub const FEATURE_LEVEL: u32 = 4;
+pub const FEATURE_LEVEL: u32 = 5;
 
 /// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
 #[doc(hidden)]
@@ -70,6 +70,9 @@ pub const IMPROVEMENTS: &[&str] = &[
      immutable tags, retention and quotas, and the history of tags and the last pull of images are recorded; \
      the data of registry:2 can be adopted; users of LDAP and OpenID Connect get logins; rules of \
      replication run; images can be scanned, and the policy can have rules of trust",
+    "whatever is removed goes to the trash for `undo`, also untagged images and repositories, and the breaker counts it \
+     there; reported images that run are kept; retention can remove untagged images; images that are kept only for a rollback \
+     do not count for a quota; a name of registry:2 can be adopted again",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -107,6 +110,9 @@ pub const REPLICATION_LEVEL: u32 = 4;
 
 /// Feature level from which `HearScanner` and `RecordScan` may be proposed.
 pub const TRUST_LEVEL: u32 = 4;
+
+/// Feature level from which every removal passes the trash, and running images may be reported.
+pub const REMOVAL_LEVEL: u32 = 5;
 
 /// Time for which a new manifest is listed as an arrival for scanners, in milliseconds of replicated time.
 pub const ARRIVAL_MS: u64 = 10 * 60 * 1_000;

@@ -7,11 +7,7 @@ mod forecast;
 pub use fate::Fate;
 
 use crate::metadata::{Error, View, state::paths};
-use flotilla_proto::{
-    oci::{Digest, cosign},
-    pattern::matches,
-    wire::metadata as wire,
-};
+use flotilla_proto::{oci::content, pattern::matches, wire::metadata as wire};
 use parking_lot::RwLock;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -61,8 +57,7 @@ fn matches_any(patterns: &[String], name: &str) -> bool {
 /// True if a rule names the tag. None names those of cosign, or a list of referrers (`sha256-<hex>`): a second signature moves
 /// them, and they are no builds for `last` to count.
 fn names(set: &wire::TagSet, tag: &str) -> bool {
-    let lists_referrers = || tag.starts_with("sha256-") && tag.replacen('-', ":", 1).parse::<Digest>().is_ok();
-    is_among(tag, &set.tags, &set.except) && cosign::subject(tag).is_none() && !lists_referrers()
+    is_among(tag, &set.tags, &set.except) && content::subject(tag).is_none()
 }
 
 impl Rules {

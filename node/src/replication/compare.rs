@@ -1,10 +1,11 @@
 //! Comparisons: they only read, and name what needs a look.
 
 use super::{
-    link::{Link, Pair, fallback_subject, is_current},
+    link::{Link, Pair, is_current},
     local::{self, failed},
 };
 use flotilla_client::transfer::{Error, Route};
+use flotilla_proto::oci::content::referrers_subject;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::{BTreeSet, HashSet};
@@ -50,7 +51,7 @@ impl Link {
         }
         let (source, target) = if self.rule.is_push { (here, there) } else { (there, here) };
         let [source, target] = [source, target].map(|tags| BTreeSet::from_iter(tags.into_iter().flatten()));
-        let is_surplus = |tag: &&Tag| self.has_tag(tag.as_str()) && fallback_subject(tag.as_str()).is_none();
+        let is_surplus = |tag: &&Tag| self.has_tag(tag.as_str()) && referrers_subject(tag.as_str()).is_none();
         let surplus = target.difference(&source).filter(is_surplus).cloned().collect();
         // Without the API, a new referrer shows as a new fallback tag.
         let probe = flotilla_client::registry::digest_of(b"");

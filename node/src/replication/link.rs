@@ -7,7 +7,10 @@ use flotilla_client::{
     transfer::{Copier, Error, Head, Remote, Route, Source, Tagging, Target},
 };
 use flotilla_proto::{
-    oci::{Digest, Reference, RepositoryName, Tag, cosign},
+    oci::{
+        Digest, Reference, RepositoryName, Tag,
+        content::{referrers_subject, subject},
+    },
     wire::metadata as wire,
 };
 
@@ -41,15 +44,6 @@ pub(super) enum Outcome {
     Held(&'static str),
     /// This difference stays.
     Reported(&'static str),
-}
-
-/// The image that a tag of cosign or a fallback tag belongs to.
-pub(super) fn subject(tag: &str) -> Option<Digest> {
-    cosign::subject(tag).or_else(|| fallback_subject(tag))
-}
-
-pub(super) fn fallback_subject(tag: &str) -> Option<Digest> {
-    tag.replacen('-', ":", 1).parse().ok()
 }
 
 /// True if the target's tag is as it should be. A push of the same digest renews the time.
@@ -107,7 +101,7 @@ impl Link {
 
     /// True for a fallback tag at a target without the referrers API. Its index there is written as the referrers arrive.
     async fn is_kept_by_copies(&self, pair: &Pair, tag: &Tag) -> Result<bool, Error> {
-        match fallback_subject(tag.as_str()).filter(|_| self.rule.is_push) {
+        match referrers_subject(tag.as_str()).filter(|_| self.rule.is_push) {
             Some(subject) => Ok(!self.remote.lists_referrers(&pair.there, subject).await?),
             None => Ok(false),
         }
@@ -135,7 +129,7 @@ impl Link {
             self.copier.copy(route, subject, None).await?;
         }
         // Some tools tag an image with its own digest.
-        if fallback_subject(tag.as_str()) != Some(head.digest) && self.is_kept_by_copies(pair, tag).await? {
+        if referrers_subject(tag.as_str()) != Some(head.digest) && self.is_kept_by_copies(pair, tag).await? {
             return Ok(Outcome::Done);
         }
         let present = route.target.resolve(route.to, &reference).await?;

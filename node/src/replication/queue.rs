@@ -1,6 +1,6 @@
 //! The tasks of one rule, as its leader has them in memory: their order, their pauses, and the changes that are not stored yet.
 
-use super::link::subject;
+use flotilla_proto::oci::content::subject;
 use flotilla_proto::wire::metadata::{self as wire, TaskState};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,7 +3,7 @@
 use super::{
     Leads,
     compare::Differences,
-    link::{Link, Outcome, SURPLUS, subject},
+    link::{Link, Outcome, SURPLUS},
     local,
     queue::{Key, Queue, TASKS_MAX, is_deletion},
 };
@@ -15,6 +15,7 @@ use crate::{
 use anyhow::ensure;
 use async_trait::async_trait;
 use flotilla_client::transfer::Error;
+use flotilla_proto::oci::content::subject;
 use flotilla_proto::{
     metadata::{HOUR_MS, REPLICATION_LEVEL, WORK_MAX},
     oci::{Digest, Reference},

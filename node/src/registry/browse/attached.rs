@@ -1,10 +1,14 @@
 //! Signatures, attestations and other artifacts that belong to an image: its referrers, and what cosign attaches by tags.
 
-use super::documents::{Manifests, cut, kind};
+use super::documents::{Manifests, cut};
 use super::{Error, NAMED_MAX};
 use crate::metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::Attached;
-use flotilla_proto::oci::{Digest, cosign};
+use flotilla_proto::oci::{
+    Digest,
+    content::{self, Kind},
+    cosign,
+};
 use std::collections::BTreeSet;
 
 /// Artifact types and digests of some of the manifests that are attached to `subject`.
@@ -24,7 +28,7 @@ pub(super) fn describe(manifests: &mut Manifests<'_>, artifact_type: &str, diges
     let manifest = manifests.read(Some(digest))?;
     let bundle = manifest.as_ref().filter(|_| is_bundle(artifact_type));
     Ok(Attached {
-        kind: bundle.map_or(kind(artifact_type), |bundle| bundle.kind()).to_owned(),
+        kind: bundle.map_or(Kind::of_type(artifact_type).as_str(), |bundle| bundle.kind()).to_owned(),
         artifact_type: cut(artifact_type, 100),
         digest: digest.to_string(),
         sbom: manifest.and_then(|manifest| manifest.sbom()).map(|layer| layer.to_string()),
@@ -36,14 +40,16 @@ pub(super) fn kinds(manifests: &mut Manifests<'_>, subject: &Digest) -> Result<V
     let ((view, id), mut kinds) = (manifests.source(), BTreeSet::new());
     for (artifact_type, digest) in attached_to(view, id, subject)? {
         let bundle = manifests.read(is_bundle(&artifact_type).then_some(digest))?;
-        kinds.insert(bundle.map_or(kind(&artifact_type), |bundle| bundle.kind()));
+        kinds.insert(bundle.map_or(Kind::of_type(&artifact_type).as_str(), |bundle| bundle.kind()));
     }
     Ok(kinds.into_iter().map(str::to_owned).collect())
 }
 
-/// True if the tag is one of cosign, and the repository has its image.
+/// True if the tag attaches something to an image that the repository has. Some tools tag an image with its own digest.
 pub(super) fn belongs_to_image(view: &View, id: RepositoryId, tag: &str) -> bool {
-    cosign::subject(tag).is_some_and(|image| matches!(view.manifest(id, &image), Ok(Some(_))))
+    let Some(image) = content::subject(tag) else { return false };
+    let target = tag.parse().ok().and_then(|tag| view.tag(id, &tag).ok()?);
+    target.is_some_and(|target| target.digest != image) && matches!(view.manifest(id, &image), Ok(Some(_)))
 }
 
 /// True if only the manifest tells a signature from an attestation.

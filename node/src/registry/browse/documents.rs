@@ -3,7 +3,7 @@
 
 use super::Error;
 use crate::metadata::{View, query::RepositoryId};
-use flotilla_proto::oci::Digest;
+use flotilla_proto::oci::{Digest, content::Kind};
 use serde::{
     Deserialize, Deserializer,
     de::{self, IgnoredAny, MapAccess, SeqAccess, Visitor},
@@ -100,6 +100,8 @@ impl<'de, T: Deserialize<'de> + Default, const N: usize> Visitor<'de> for FirstV
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Manifest {
+    #[serde(skip)]
+    kind: Kind,
     artifact_type: Text,
     pub(super) config: Option<Descriptor>,
     pub(super) layers: First<Descriptor, 10_000>,
@@ -197,29 +199,17 @@ impl Manifest {
     }
 
     pub(super) fn kind(&self) -> &'static str {
-        // Bundles of Sigstore have one artifact type, whatever they state.
-        let mut annotations = self.annotations.keys.iter().zip(&self.annotations.items);
-        if let Some((_, predicate)) = annotations.find(|(key, _)| *key == "dev.sigstore.bundle.predicateType") {
-            return match kind(&predicate.0) {
-                _ if predicate.0.contains("/cosign/sign/") => "signature",
-                kind @ ("SBOM" | "provenance") => kind,
-                _ => "attestation",
-            };
-        }
-        // Signatures and attestations often have the config of an image.
-        match (kind(self.artifact_type()), self.layers.items.first().map(|layer| kind(&layer.media_type.0))) {
-            ("image", Some(kind @ ("signature" | "attestation" | "SBOM"))) | (kind, _) => kind,
-        }
+        self.kind.as_str()
     }
 
     /// The layer with an SBOM, which may be inside an attestation.
     pub(super) fn sbom(&self) -> Option<Digest> {
         let is_sbom = |layer: &&Descriptor| {
             let predicate = layer.annotations.as_ref().and_then(|about| about.predicate.as_ref());
-            kind(&predicate.unwrap_or(&layer.media_type).0) == "SBOM"
+            Kind::of_type(&predicate.unwrap_or(&layer.media_type).0) == Kind::Sbom
         };
         let layers = &self.layers.items;
-        layers.iter().find(is_sbom).or(layers.first().filter(|_| self.kind() == "SBOM"))?.digest()
+        layers.iter().find(is_sbom).or(layers.first().filter(|_| self.kind == Kind::Sbom))?.digest()
     }
 
     /// Manifests of an index that clients run.
@@ -236,21 +226,6 @@ impl Manifest {
     pub(super) fn size(&self) -> u64 {
         self.parts().iter().chain(&self.config).fold(0, |sum, part| sum.saturating_add(part.size))
     }
-}
-
-/// Usual name for content of a media type or artifact type.
-pub(super) fn kind(artifact_type: &str) -> &'static str {
-    const KINDS: [(&str, &[&str]); 7] = [
-        ("image", &["vnd.oci.image.", "vnd.docker."]),
-        ("chart", &["helm"]),
-        ("build cache", &["buildkit.cache"]),
-        ("SBOM", &["spdx", "cyclonedx", "sbom"]),
-        ("provenance", &["provenance", "slsa"]),
-        ("attestation", &["in-toto", "dsse"]),
-        ("signature", &["signature", "sigstore", "cosign"]),
-    ];
-    let known = KINDS.iter().find(|(_, words)| words.iter().any(|word| artifact_type.contains(word)));
-    known.map_or("artifact", |(kind, _)| kind)
 }
 
 /// Reads the manifests of a repository for one page.
@@ -275,7 +250,7 @@ impl<'a> Manifests<'a> {
         let Some(digest) = digest.filter(|_| self.bytes < BYTES_MAX) else { return Ok(None) };
         let Some(body) = self.view.manifest_body(self.id, &digest)? else { return Ok(None) };
         self.bytes += body.len();
-        Ok(serde_json::from_slice(&body).ok())
+        Ok(serde_json::from_slice(&body).ok().map(|manifest| Manifest { kind: Kind::of(&body), ..manifest }))
     }
 
     /// The first of these platforms that the repository has. A cache has only those that were pulled.

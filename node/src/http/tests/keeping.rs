@@ -235,7 +235,7 @@ async fn a_mistake_in_the_file_removes_nothing() {
         (rule("tags: '*', last: 3, except: [1.10]"), "is no name"),
         ("immutable: {repositories: '**', tags: 'v*'}".to_owned(), "expected a list"),
         ("quotas: [{namespace: 'pay/**', bytes: 1GiB}]".to_owned(), "`namespace` is no path"),
-        ("quotas: [{namespace: pay, bytes: 1GB}]".to_owned(), "`bytes` is no size"),
+        ("quotas: [{namespace: pay, bytes: 1G}]".to_owned(), "`bytes` is no size"),
         ("quotas: [{namespace: pay, bytes: 1}, {namespace: pay, bytes: 2}]".to_owned(), "has two quotas"),
         ("ignorepulls: [$all]".to_owned(), "is no name"),
         ("undo: 400d".to_owned(), "more than a year"),

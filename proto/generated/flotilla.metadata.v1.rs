@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 90, 91, 100, 101"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -176,6 +176,14 @@ pub mod command {
         RemoveTags(super::RemoveTags),
         #[prost(message, tag = "81")]
         UndoRun(super::UndoRun),
+        #[prost(message, tag = "82")]
+        RemoveImages(super::RemoveImages),
+        #[prost(message, tag = "83")]
+        TrashRepository(super::TrashRepository),
+        #[prost(message, tag = "84")]
+        UndeleteRepository(super::UndeleteRepository),
+        #[prost(message, tag = "85")]
+        ReportRunning(super::ReportRunning),
         #[prost(message, tag = "90")]
         Adopt(super::Adopt),
         #[prost(message, tag = "91")]
@@ -426,6 +434,9 @@ pub struct Guard {
     /// of `Keeping`: a repository is only deleted if it has no tag that was written later
     #[prost(uint64, optional, tag = "4")]
     pub tag_writes: ::core::option::Option<u64>,
+    /// present targets of the tags of a push that are build caches; needs feature level 5
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub build_caches: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagExpectation {
@@ -510,6 +521,7 @@ pub struct PurgeTrash {
     pub limit: u32,
 }
 /// Releases the name immediately. The content of the repository is removed later. A new repository with this name starts empty.
+/// Without a repository of this name, those in the trash are removed.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteRepository {
     #[prost(string, tag = "1")]
@@ -702,6 +714,56 @@ pub struct UndoRun {
     pub run: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub after: ::prost::bytes::Bytes,
+}
+/// Like `RemoveTags`, for images without a tag. Skips those that something keeps.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveImages {
+    #[prost(uint64, tag = "1")]
+    pub policy_version: u64,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub digests: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// Like `DeleteRepository`, but the content stays for `Keeping.undo_ms`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TrashRepository {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub guard: ::core::option::Option<Guard>,
+}
+/// Restores the repository of this name that was deleted last, as `new_name`. The count is 0 if that name is taken.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndeleteRepository {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub new_name: ::prost::alloc::string::String,
+}
+/// Changes the report of a source by at most 1,000 references. The count is 0 if `version` is not that of its record, or 0 for a
+/// new one. Without `by`, an operator forgets the source: its record goes with its last reference.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReportRunning {
+    #[prost(string, tag = "1")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(string, optional, tag = "3")]
+    pub by: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "4")]
+    pub silence_ms: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub added: ::prost::alloc::vec::Vec<RunningImage>,
+    #[prost(message, repeated, tag = "6")]
+    pub removed: ::prost::alloc::vec::Vec<RunningImage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunningImage {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub reference: ::prost::alloc::string::String,
 }
 /// Stores the progress of a rule and changes of its tasks (max. 1,000), and raises its version. The count is 0 if `version` is not
 /// that of the record, or 0 for a new one. Without `progress`, it removes up to 1,000 tasks, and after the last one the record.
@@ -1306,6 +1368,9 @@ pub struct Keeping {
     /// number of the newest run
     #[prost(uint64, tag = "8")]
     pub runs: u64,
+    /// the breaker does not count what retention removes
+    #[prost(bool, tag = "9")]
+    pub confirmed: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Access {
@@ -1340,6 +1405,14 @@ pub struct Policy {
     pub admitted: u64,
     #[prost(message, optional, tag = "8")]
     pub trust: ::core::option::Option<TrustRules>,
+    /// From feature level 5 on:
+    ///
+    /// see `Keeping.confirmed`
+    #[prost(bool, tag = "9")]
+    pub confirmed: bool,
+    /// the rules of retention are unchanged since this version
+    #[prost(uint64, tag = "10")]
+    pub retention_version: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeepRules {
@@ -1365,7 +1438,7 @@ pub struct TagSet {
     #[prost(string, repeated, tag = "3")]
     pub except: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// A field that is 0 keeps nothing.
+/// A field that is 0 keeps nothing, but without `untagged_ms` (feature level 5), the rule names no untagged images.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RetentionRule {
     #[prost(message, optional, tag = "1")]
@@ -1376,6 +1449,8 @@ pub struct RetentionRule {
     pub pushed_ms: u64,
     #[prost(uint64, tag = "4")]
     pub pulled_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub untagged_ms: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Quota {
@@ -1526,6 +1601,14 @@ pub struct Gc {
     /// the breaker does not count lists that were condemned before this time
     #[prost(uint64, tag = "6")]
     pub admitted_mono: u64,
+    /// From feature level 5 on:
+    ///
+    /// nor untagged images that were due at this time
+    #[prost(uint64, tag = "7")]
+    pub resumed_mono: u64,
+    /// version of the policy whose retention has tripped the breaker; resuming confirms it
+    #[prost(uint64, tag = "8")]
+    pub tripped_policy: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GcDelays {
@@ -1604,6 +1687,19 @@ pub struct Repository {
     /// `Keeping.tag_writes` after the last one in this repository
     #[prost(uint64, tag = "12")]
     pub tag_write: u64,
+    /// it is `draining`, but nothing is removed yet
+    #[prost(message, optional, tag = "13")]
+    pub trashed: ::core::option::Option<TrashedRepository>,
+    /// the breaker has counted it
+    #[prost(bool, tag = "14")]
+    pub admitted: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrashedRepository {
+    #[prost(uint64, tag = "1")]
+    pub until_mono: u64,
+    #[prost(uint64, tag = "2")]
+    pub at_wall: u64,
 }
 /// Counters of a path, key (path). A blob counts in a repository while a manifest that is not `uncounted` references it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1617,6 +1713,11 @@ pub struct Usage {
     /// its last recorded pull; 0 if there is none
     #[prost(uint64, tag = "3")]
     pub pulled_wall: u64,
+    /// like `bytes` and `own_bytes`, for links that are `loose`
+    #[prost(uint64, tag = "4")]
+    pub loose_bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub own_loose_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
@@ -1706,12 +1807,15 @@ pub struct Link {
     /// references of manifests that are `uncounted`
     #[prost(uint64, tag = "3")]
     pub uncounted: u64,
-    /// no lease ends earlier: retention has moved a manifest with this blob to the trash
+    /// no lease ends earlier: a manifest with this blob is in the trash
     #[prost(uint64, tag = "4")]
     pub held_mono: u64,
-    /// it has left the usage by a removal that the operator confirmed
+    /// it has left the usage by a removal that was confirmed, or that the breaker has counted
     #[prost(bool, tag = "5")]
     pub admitted: bool,
+    /// it was uploaded under a policy with limits, and no manifest has referenced it since
+    #[prost(bool, tag = "6")]
+    pub loose: bool,
 }
 /// This record is rewritten often, for example with each change of its tags. So data that can be large is only in the body.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1746,9 +1850,12 @@ pub struct Manifest {
     /// retention does not move it to the trash earlier: a tag has left it, or its index is in the trash
     #[prost(uint64, tag = "17")]
     pub needed_mono: u64,
-    /// it only waits for its review after a delete, and is not part of the usage
+    /// it only waits for its review after a delete, or for a rollback, and is not part of the usage
     #[prost(bool, tag = "18")]
     pub uncounted: bool,
+    /// time at which it has lost its last tag or a holder; unlike `waits`, no request moves it
+    #[prost(uint64, optional, tag = "19")]
+    pub alone_mono: ::core::option::Option<u64>,
     /// A manifest without tags is in at most one queue. If it is in none, an index or its subject holds it.
     #[prost(oneof = "manifest::Waits", tags = "10, 11, 12")]
     pub waits: ::core::option::Option<manifest::Waits>,
@@ -1784,6 +1891,9 @@ pub struct Trashed {
     /// deleted it
     #[prost(message, optional, tag = "5")]
     pub by: ::core::option::Option<Actor>,
+    /// of retention, if that removed it as an untagged image; otherwise 0
+    #[prost(uint64, tag = "6")]
+    pub run: u64,
 }
 /// A deleted tag, key (repository, tag).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1829,10 +1939,10 @@ pub struct Tag {
     /// `Keeping.tag_writes` when it was set
     #[prost(uint64, tag = "6")]
     pub order: u64,
-    /// it was restored after retention had removed it, and stays while this policy is in force
+    /// it was restored under this version of the policy, and stays until its retention changes
     #[prost(uint64, tag = "7")]
     pub spared_version: u64,
-    /// `at_wall` and `at_mono` are from its home site, so `order` says nothing about its age
+    /// `at_wall` is from its home site or from registry:2, so `order` says nothing about its age
     #[prost(bool, tag = "8")]
     pub copied: bool,
 }
@@ -1862,6 +1972,29 @@ pub struct Run {
     /// number of its tags that `UndoRun` has restored
     #[prost(uint64, tag = "8")]
     pub restored: u64,
+    /// number of its images that had no tag
+    #[prost(uint64, tag = "9")]
+    pub untagged: u64,
+    #[prost(uint64, tag = "10")]
+    pub restored_untagged: u64,
+}
+/// A cluster or host that reports the images that it runs, key (name).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunningSource {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// the account that reports
+    #[prost(string, tag = "2")]
+    pub by: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub references: u64,
+    #[prost(uint64, tag = "4")]
+    pub heard_mono: u64,
+    #[prost(uint64, tag = "5")]
+    pub heard_wall: u64,
+    /// it is a problem after this time without a report
+    #[prost(uint64, tag = "6")]
+    pub silence_ms: u64,
 }
 /// A change of the registry's content, key (number of the event).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2072,7 +2205,7 @@ pub struct CondemnedList {
     #[prost(bytes = "bytes", tag = "4")]
     pub digest: ::prost::bytes::Bytes,
 }
-/// Bytes of condemned lists that were moved to `Deleting`, for each of the last 24 hours of replicated time.
+/// Bytes that the breaker has counted, for each of the last 24 hours of replicated time.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Breaker {
     #[prost(message, repeated, tag = "1")]
@@ -2517,6 +2650,8 @@ pub enum EventKind {
     /// never in the state: each node has a queue for its own pulls
     PullManifest = 10,
     PullBlob = 11,
+    /// with all its content, for which there are no events
+    UndeleteRepository = 12,
 }
 impl EventKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2537,6 +2672,7 @@ impl EventKind {
             Self::RecoverCluster => "EVENT_KIND_RECOVER_CLUSTER",
             Self::PullManifest => "EVENT_KIND_PULL_MANIFEST",
             Self::PullBlob => "EVENT_KIND_PULL_BLOB",
+            Self::UndeleteRepository => "EVENT_KIND_UNDELETE_REPOSITORY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2554,6 +2690,7 @@ impl EventKind {
             "EVENT_KIND_RECOVER_CLUSTER" => Some(Self::RecoverCluster),
             "EVENT_KIND_PULL_MANIFEST" => Some(Self::PullManifest),
             "EVENT_KIND_PULL_BLOB" => Some(Self::PullBlob),
+            "EVENT_KIND_UNDELETE_REPOSITORY" => Some(Self::UndeleteRepository),
             _ => None,
         }
     }

@@ -34,7 +34,7 @@ pub struct Place {
 }
 
 /// Unix milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Time(pub u64);
 
 impl Serialize for Time {
@@ -197,6 +197,8 @@ pub struct Image {
     pub indexes: Vec<Named>,
     pub subject: Option<Named>,
     pub pulled: Option<Time>,
+    #[serde(default)]
+    pub runs: Vec<String>,
     pub kept: Option<Kept>,
     #[serde(default)]
     pub history: Vec<Former>,
@@ -278,5 +280,7 @@ pub struct Doomed {
     pub selected_tags: Vec<String>,
     pub other_tags: Vec<String>,
     pub other_tag_count: u64,
+    #[serde(default)]
+    pub runs: Vec<String>,
     pub indexes: Vec<Named>,
 }

@@ -121,7 +121,7 @@ impl Adopter {
                 version: rules.guarded_version(),
                 free,
                 quotas: rules.quotas_of(name),
-                tag_writes: None,
+                ..Default::default()
             });
             let (link, at_wall, repository) = (link.clone(), *at_wall, name.to_owned());
             encoded.push(wire::AdoptItem { link, at_wall, repository, guard, blobs, change: Some(change) });

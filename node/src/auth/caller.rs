@@ -91,13 +91,18 @@ impl Caller {
         }
     }
 
+    /// True for a robot that has no other right than `scan`.
+    pub(crate) fn only_scans(&self) -> bool {
+        !self.allowed().is_empty() && self.allowed().iter().all(|entry| entry.rights == [Right::Scan])
+    }
+
     /// False if no rule can give this right to the caller. Only people create robots: a secret or a token must not buy another
     /// secret that outlasts it.
     pub(super) fn may_have(&self, right: Right) -> bool {
         match right {
             Right::Pull | Right::Push | Right::Delete => true,
             Right::Manage => matches!(self, Self::User(_)) || matches!(self, Self::Person(person) if !person.is_kept),
-            Right::Scan => !matches!(self, Self::Anonymous | Self::Guest(_)),
+            Right::Scan | Right::Report => !matches!(self, Self::Anonymous | Self::Guest(_)),
         }
     }
 

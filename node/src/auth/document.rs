@@ -26,7 +26,7 @@ const EXPANDED_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
 /// Maximum number of mistakes that are named.
 const MISTAKES_MAX: usize = 200;
 const RULE: &str = "write `- {repositories: [\"team/**\"], users: [ann], rights: [pull, push]}`";
-const RIGHTS: [&str; 5] = ["pull", "push", "delete", "manage", "scan"];
+const RIGHTS: [&str; 6] = ["pull", "push", "delete", "manage", "scan", "report"];
 
 /// A document without mistakes.
 #[derive(Debug, Default, PartialEq)]
@@ -271,16 +271,23 @@ impl Reader {
         if scans && users.iter().any(|user| user.starts_with('$')) {
             self.note(place, "who has `scan` decides what is blocked", "give it to a robot, or to users by name");
         }
+        let reports = rights.iter().any(|right| right == Right::Report.as_str());
+        if reports && users.iter().any(|user| user == ANYONE) {
+            self.note(place, "anonymous clients cannot report running images", "give `report` to a robot, or to users");
+        }
         let is_limited = fields.contains_key("tags") || fields.contains_key("except");
         let (tags, except) = if is_limited { self.tags(place, rule) } else { Default::default() };
         let limits = |right: &String| matches!(Right::named(right), Some(Right::Push | Right::Delete));
         if is_limited
-            && (!rights.iter().any(limits) || scans || rights.iter().any(|right| right == Right::Manage.as_str()))
+            && (!rights.iter().any(limits)
+                || scans
+                || reports
+                || rights.iter().any(|right| right == Right::Manage.as_str()))
         {
             self.note(
                 place,
                 "`tags` only limits `push` and `delete`",
-                "give `pull`, `manage` and `scan` by a rule without `tags`",
+                "give `pull`, `manage`, `scan` and `report` by a rule without `tags`",
             );
         }
         wire::PolicyRule { repositories, users, rights, tags, except }

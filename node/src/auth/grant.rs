@@ -19,6 +19,7 @@ impl Right {
             Self::Delete => &[Self::Delete],
             Self::Manage => &[Self::Manage],
             Self::Scan => &[Self::Scan],
+            Self::Report => &[Self::Report],
         }
     }
 }

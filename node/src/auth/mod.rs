@@ -7,6 +7,7 @@
 mod access;
 mod caller;
 mod challenge;
+mod confirmation;
 mod delay;
 mod document;
 mod grant;

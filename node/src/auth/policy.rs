@@ -150,8 +150,12 @@ impl Policy {
 
     /// The repositories that the caller may scan; `None` if there are none. No token gives this right.
     pub fn scanned_by(&self, caller: &Caller) -> Option<Scope> {
-        let patterns =
-            (caller.may_have(Right::Scan) && caller.claims().is_none()).then(|| self.patterns(caller, Right::Scan));
+        self.scope_of(caller, Right::Scan)
+    }
+
+    /// The repositories on which the caller has a right that no token gives; `None` if there are none.
+    pub(crate) fn scope_of(&self, caller: &Caller, right: Right) -> Option<Scope> {
+        let patterns = (caller.may_have(right) && caller.claims().is_none()).then(|| self.patterns(caller, right));
         patterns.filter(|patterns| !patterns.is_empty()).map(Scope::of)
     }
 

@@ -85,7 +85,7 @@ impl Allowed {
             Some(Right::Manage) => {
                 Err(Error::Invalid("a robot cannot have `manage`: only people create robots".to_owned()))
             }
-            right => right.ok_or_else(|| wrong("has other rights than pull, push, delete and scan")),
+            right => right.ok_or_else(|| wrong("has other rights than pull, push, delete, scan and report")),
         };
         let rights: BTreeSet<Right> = rights.split(',').map(right).collect::<Result<_, _>>()?;
         Ok(Self { pattern: pattern.to_owned(), rights: rights.into_iter().collect() })
@@ -119,7 +119,7 @@ impl Manager {
     /// The caller's permission; `None` if it manages no repository.
     pub fn of(policy: &Policy, caller: &Caller) -> Option<Self> {
         let name = caller.name().filter(|_| policy.manages(caller))?.to_owned();
-        let rights = Right::ALL.into_iter().chain([Right::Manage, Right::Scan]);
+        let rights = Right::ALL.into_iter().chain([Right::Manage, Right::Scan, Right::Report]);
         Some(Self { user: Some((name, rights.map(|right| (right, policy.patterns(caller, right))).collect())) })
     }
 

@@ -67,9 +67,10 @@ pub(super) struct Reason<'a> {
     pub(super) group: Option<&'a str>,
 }
 
-/// True if `rights` include `right`. Each right includes pulls: the responses to pushes and deletes would reveal the content anyway.
+/// True if `rights` include `right`. All but `report` include pulls: the responses to pushes and deletes would reveal the
+/// content anyway.
 pub(super) fn include(rights: &[Right], right: Right) -> bool {
-    rights.contains(&right) || right == Right::Pull && !rights.is_empty()
+    rights.contains(&right) || right == Right::Pull && rights.iter().any(|own| *own != Right::Report)
 }
 
 fn subjects<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<Subject> {

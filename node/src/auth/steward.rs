@@ -2,6 +2,7 @@
 
 use super::{
     Access, Caller, Person, Policy, Right,
+    confirmation::{confirm, succeed, weigh},
     document::{self, Document},
     pattern::Template,
     records::{Error, Records},
@@ -9,10 +10,9 @@ use super::{
     workloads::Workload,
 };
 use crate::{clock, keeping, metadata};
-use flotilla_client::words::{count, duration};
+use flotilla_client::words::duration;
 use flotilla_proto::{
     admin::access::{self, CheckAccess, Mistake, Plan, Verdict},
-    admin::keeping::Removals,
     browse::Time,
     metadata::HOUR_MS,
     oci::RepositoryName,
@@ -64,17 +64,8 @@ impl Steward<'_> {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
         let Some(record) = record else { return Ok(plan) };
-        let removals = plan.removals.as_ref();
-        if let Some(Removals { tags, all_tags, .. }) = removals.filter(|it| it.needs_number && removes != Some(it.tags))
-        {
-            return Err(Error::Conflict(format!(
-                "this would remove {tags} of {}, so nothing was changed: read the list of `flotillactl policy plan`, and \
-                 apply with the number that it prints",
-                count(*all_tags, "tag")
-            )));
-        }
-        let admitted = removals.map(|removals| removals.tags).filter(|tags| removes == Some(*tags)).unwrap_or(0);
-        let policy = Some(wire::Policy { applied_wall: clock::wall_ms(), admitted, ..record });
+        let policy =
+            Some(wire::Policy { applied_wall: clock::wall_ms(), ..confirm(record, plan.removals.as_ref(), removes)? });
         match self.records.change(wire::SetPolicy { policy }).await? {
             0 => Err(late()),
             _ => Ok(Plan { version: replaces + 1, ..plan }),
@@ -83,7 +74,8 @@ impl Steward<'_> {
 
     /// The plan, and the next version if there is to be one.
     async fn prepare(&self, text: &str) -> Result<(Plan, Option<wire::Policy>), Error> {
-        let wire::Policy { version, text: present, groups, rules, keep, trust, .. } = self.present().await?;
+        let in_force = self.present().await?;
+        let wire::Policy { version, text: present, groups, rules, keep, trust, .. } = in_force.clone();
         let mut plan = Plan { version, ..Plan::default() };
         let document = match Document::read(text) {
             Ok(document) => document,
@@ -107,9 +99,11 @@ impl Steward<'_> {
                 fix: format!("take over what changed (flotillactl policy get), then write `version: {version}`"),
             });
         }
-        let record = document.record(text, version + 1);
+        let mut record = document.record(text, version + 1);
+        let cluster = self.records.metadata.view()?.cluster()?;
+        plan.mistakes.extend(succeed(&mut record, &in_force, &cluster));
         let has_same_text = record.text.lines().skip(1).eq(present.lines().skip(1));
-        plan.is_new = outdated.is_none() && !(is_same && has_same_text);
+        plan.is_new = plan.mistakes.is_empty() && outdated.is_none() && !(is_same && has_same_text);
         if plan.mistakes.is_empty() {
             self.forecast(&record, &mut plan).await?;
         }
@@ -126,7 +120,7 @@ impl Steward<'_> {
         };
         let forecast = tokio::task::spawn_blocking(move || rules.forecast(&view)).await;
         let (removals, warnings) = forecast.map_err(|error| metadata::Error::Unexpected(error.to_string()))??;
-        plan.removals = removals;
+        plan.removals = removals.map(|removals| weigh(removals, next));
         plan.warnings.extend(warnings);
         plan.warnings.truncate(WARNINGS_MAX);
         Ok(())
@@ -143,7 +137,10 @@ impl Steward<'_> {
             warnings.push("the policy does not apply to the tokens of auth.token".to_owned());
         }
         for (number, rule) in (1..).zip(&document.keep.retention) {
-            let short = [rule.pushed_ms, rule.pulled_ms].into_iter().filter(|ms| (60_000..HOUR_MS).contains(ms)).min();
+            let short = [rule.pushed_ms, rule.pulled_ms, rule.untagged_ms]
+                .into_iter()
+                .filter(|ms| (60_000..HOUR_MS).contains(ms))
+                .min();
             warnings.extend(
                 short.map(|ms| format!("retention rule {number} has only {}: `m` means minutes", duration(ms))),
             );
@@ -189,8 +186,9 @@ impl Steward<'_> {
     /// Decides as for a request of the caller to `repository`.
     pub async fn check(&self, asked: CheckAccess, repository: &RepositoryName) -> Result<Verdict, Error> {
         let right = Right::named(&asked.action);
-        let right =
-            right.ok_or_else(|| Error::Invalid("the action must be pull, push, delete, manage or scan".to_owned()))?;
+        let right = right.ok_or_else(|| {
+            Error::Invalid("the action must be pull, push, delete, manage, scan or report".to_owned())
+        })?;
         let (caller, notes) = self.caller(asked).await?;
         let policy: Policy = self.access.policy();
         let (entry, reason) =

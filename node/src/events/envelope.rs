@@ -109,7 +109,7 @@ pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
         EventKind::DeleteManifest | EventKind::DeleteTag | EventKind::DeleteBlob | EventKind::DeleteRepository => {
             ("delete", "")
         }
-        EventKind::RecoverCluster => return None,
+        EventKind::RecoverCluster | EventKind::UndeleteRepository => return None,
     })
 }
 

@@ -89,6 +89,9 @@ pub enum Error {
     /// A rule of trust blocks the image, as this sentence says.
     #[error("{0}")]
     Untrusted(String),
+    /// The manifest is in the trash, and can be restored as this sentence says.
+    #[error("manifest not found: {0}")]
+    InTrash(String),
     /// The caller may scan no repository.
     #[error("only callers with the right `scan` get work and post results, with their password and not with a token")]
     NoScanner,
@@ -175,6 +178,7 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         Error::TagParameter => (StatusCode::BAD_REQUEST, ErrorCode::TagInvalid),
         Error::PageSize => (StatusCode::BAD_REQUEST, ErrorCode::PaginationNumberInvalid),
         Error::Untrusted(_) => (StatusCode::FORBIDDEN, ErrorCode::Untrusted),
+        Error::InTrash(_) => (StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown),
         Error::ForeignPage => (StatusCode::FORBIDDEN, ErrorCode::Denied),
         Error::TooManyScopes | Error::Parameter(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),
         Error::RangeNotSatisfiable { .. } => (StatusCode::RANGE_NOT_SATISFIABLE, ErrorCode::RangeInvalid),

@@ -1,39 +1,55 @@
-//! The verdict of the rules on the tags of one repository.
+//! The verdict of the rules on the tags and untagged images of one repository.
 
 use super::{Rules, names};
-use crate::clock;
-use crate::metadata::{Error, View, query::Repository};
-use flotilla_client::words::{count, duration};
-use flotilla_proto::browse::{Kept, Time};
-use flotilla_proto::{oci::Digest, wire::metadata as wire};
-use std::{cmp::Reverse, collections::BTreeMap};
+use crate::metadata::query::{Repository, RepositoryId};
+use crate::metadata::state::holds::{Hold, Holds, is_by_adoption};
+use crate::metadata::{Error, View};
+use flotilla_proto::{metadata::REMOVAL_LEVEL, oci::Digest, wire::metadata as wire};
+use std::{cmp::Reverse, ops::RangeInclusive};
 use wire::manifest::Waits;
 
-/// Number of tags that are read at a time.
+/// Number of tags or manifests that are read at a time.
 const PAGE: usize = 1_000;
 
-/// A tag that rules of retention name, and that is not immutable.
+/// A tag that rules of retention name and that is not immutable, or an untagged image that they name.
 #[derive(Clone, Debug)]
 pub struct Fate {
-    /// The tag, as a command names it.
+    /// The tag, as a command names it. For an untagged image, the name is empty.
     pub tag: wire::DueTag,
     /// Its target.
     pub digest: Digest,
     /// Number of the rule that keeps it longest by time, or else of the first that names it.
     pub rule: usize,
-    /// Replicated time until which `pushed` or `pulled` keep it.
+    /// Replicated time until which `pushed`, `pulled` or `untagged` keep it.
     pub until_mono: u64,
-    /// True if that time comes from `pulled`.
-    by_pull: bool,
-    /// Number and `last` of a rule that keeps it as one of the last.
-    among_last: Option<(usize, u64)>,
-    /// True if it was restored under this version of the policy.
-    is_spared: bool,
+    /// True if a pull would move that time.
+    pub(super) by_pull: bool,
+    /// Replicated time of the last recorded pull.
+    pub(super) pulled: Option<u64>,
+    pub(super) among_last: Option<Rank>,
+    /// True if it was restored under these rules.
+    pub(super) is_spared: bool,
+    /// What keeps it, whatever the rules say.
+    pub(super) hold: Option<Hold>,
+}
+
+/// A rule that keeps a tag as one of the last.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Rank {
+    pub(super) rule: usize,
+    pub(super) last: u64,
+    /// True if the tag only may be one of them, because its push time is not exact.
+    pub(super) is_doubtful: bool,
 }
 
 impl Fate {
     /// True if only time keeps the tag, or nothing.
     pub fn expires(&self) -> bool {
+        self.is_outranked() && self.hold.is_none()
+    }
+
+    /// Like [`Fate::expires`], as far as the rules decide.
+    pub(super) fn is_outranked(&self) -> bool {
         self.among_last.is_none() && !self.is_spared
     }
 
@@ -42,25 +58,77 @@ impl Fate {
         self.expires() && self.until_mono <= mono
     }
 
-    fn describe(&self, mono: u64) -> Kept {
-        let (rule, left) = (self.rule, self.until_mono.saturating_sub(mono));
-        let by_time = format!("retention rule {rule} keeps it for another {}", duration(left));
-        let reason = match self.among_last {
-            _ if self.is_spared => "retention had removed it; it stays until the policy changes".to_owned(),
-            Some((last, n)) if left > 0 => {
-                format!("{by_time}, and rule {last} while it is among the last {}", count(n, "tag"))
-            }
-            Some((last, n)) => format!("retention rule {last} keeps it while it is among the last {}", count(n, "tag")),
-            None if left == 0 => format!("retention rule {rule} does not keep it any longer"),
-            None if self.by_pull => format!("{by_time}, or longer if it is pulled"),
-            None => by_time,
-        };
-        let until = self.expires().then(|| Time(clock::wall_ms().saturating_add(left)));
-        Kept { immutable: false, until, reason }
+    pub(crate) fn is_untagged(&self) -> bool {
+        self.tag.name.is_empty()
+    }
+}
+
+/// A tag that a rule names.
+struct Named {
+    name: String,
+    record: wire::Tag,
+    /// Unix milliseconds within which it was pushed.
+    pushed: RangeInclusive<u64>,
+    among_last: Option<Rank>,
+}
+
+/// registry:2 writes the links of a manifest and of its tag together. If their times are apart, the tree was probably copied, and
+/// neither says more than the other.
+fn push_time(view: &View, id: RepositoryId, tag: &wire::Tag) -> Result<RangeInclusive<u64>, Error> {
+    let adopted = Digest::from_bytes(&tag.digest).filter(|_| is_by_adoption(tag.by.as_ref()));
+    let manifest = adopted.map(|digest| view.manifest(id, &digest)).transpose()?.flatten();
+    let linked = manifest.filter(|it| is_by_adoption(it.by.as_ref())).map_or(tag.at_wall, |it| it.created_wall);
+    Ok(linked.min(tag.at_wall)..=linked.max(tag.at_wall))
+}
+
+/// Marks the tags that a rule keeps by `last`. `own` are those that it names, the newest first.
+fn rank(own: Vec<&mut Named>, rule: usize, last: u64) {
+    let Some(lowest) = usize::try_from(last).unwrap_or(usize::MAX).checked_sub(1) else { return };
+    let mut earliest: Vec<u64> = own.iter().map(|tag| *tag.pushed.start()).collect();
+    earliest.sort_unstable_by_key(|wall| Reverse(*wall));
+    // At least `last` tags were pushed at this time or later.
+    let certain = earliest.get(lowest).copied().unwrap_or(0);
+    for (place, tag) in own.into_iter().enumerate() {
+        if place <= lowest || is_by_adoption(tag.record.by.as_ref()) && *tag.pushed.end() >= certain {
+            tag.among_last.get_or_insert(Rank { rule, last, is_doubtful: place > lowest });
+        }
     }
 }
 
 impl Rules {
+    pub(super) fn holds<'a>(
+        &self,
+        view: &'a View,
+        cluster: &'a wire::Cluster,
+        (name, repository): (&'a str, &'a Repository),
+    ) -> Holds<'a> {
+        Holds::new(view.tables(), cluster, repository.id.as_bytes(), name).under(&self.retention, self.applied_mono)
+    }
+
+    /// The tags of a repository that rules name, the newest first.
+    fn named(&self, view: &View, repository: &str, id: RepositoryId) -> Result<Vec<Named>, Error> {
+        let rules = self.retention_of(repository);
+        let mut named = Vec::new();
+        let mut after = String::new();
+        loop {
+            let page = view.tag_records(id, &after, PAGE)?;
+            let Some((last, _)) = page.last() else { break };
+            after = last.clone();
+            for (name, record) in page.into_iter().filter(|(tag, _)| rules.iter().any(|(.., set)| names(set, tag))) {
+                named.push(Named { pushed: push_time(view, id, &record)?, name, record, among_last: None });
+            }
+        }
+        // Only the tags from before the upgrade have no `order`. Those from another registry arrive in any order.
+        let has_copies = named.iter().any(|tag| tag.record.copied);
+        named.sort_by_key(|Named { record, .. }| {
+            Reverse((has_copies.then_some(record.at_wall), record.order, record.at_wall))
+        });
+        for (number, rule, set) in rules {
+            rank(named.iter_mut().filter(|tag| names(set, &tag.name)).collect(), number, rule.last);
+        }
+        Ok(named)
+    }
+
     /// The fates of those tags of a repository that are `wanted`, the newest first. Reads all its tags if a rule names it.
     pub fn fates(
         &self,
@@ -68,66 +136,65 @@ impl Rules {
         (name, repository): (&str, &Repository),
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Fate>, Error> {
-        let (rules, id) = (self.retention_of(name), repository.id);
-        let Some(keeping) = view.cluster()?.keeping.filter(|_| !rules.is_empty() && !repository.cached) else {
+        let rules = self.retention_of(name);
+        let cluster = view.cluster()?;
+        let Some(keeping) = cluster.keeping.as_ref().filter(|_| !rules.is_empty() && !repository.cached) else {
             return Ok(Vec::new());
         };
-        let (mut named, mut after) = (Vec::new(), String::new());
-        loop {
-            let page = view.tag_records(id, &after, PAGE)?;
-            let Some((last, _)) = page.last() else { break };
-            after = last.clone();
-            named.extend(page.into_iter().filter(|(tag, _)| rules.iter().any(|(.., set)| names(set, tag))));
-        }
-        // Only the tags from before the upgrade have no `order`. Copies from another site arrive in any order.
-        let has_copies = named.iter().any(|(_, record)| record.copied);
-        named.sort_by_key(|(_, record)| Reverse((has_copies.then_some(record.at_wall), record.order, record.at_wall)));
-        let (mut fates, mut newer) = (Vec::new(), vec![0; rules.len()]);
-        for (tag, record) in named {
-            let (mut naming, mut among_last) = (Vec::new(), None);
-            for ((number, rule, _), newer) in rules.iter().zip(&mut newer).filter(|((.., set), _)| names(set, &tag)) {
-                among_last = among_last.or((*newer < rule.last).then_some((*number, rule.last)));
-                *newer += 1;
-                naming.push((*number, *rule));
-            }
+        let holds = self.holds(view, &cluster, (name, repository));
+        let mut fates = Vec::new();
+        for Named { name: tag, record, among_last, .. } in self.named(view, name, repository.id)? {
             let is_wanted = wanted(&tag) && self.immutable(name, &tag).is_none();
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));
-            let Some(manifest) = view.manifest(id, &digest)?.filter(is_pushed) else { continue };
-            let (pushed, recorded) = (record.at_mono.max(keeping.since_mono), view.last_pull(id, &manifest)?);
-            let pulled = recorded.map_or(0, |recorded| self.pulled_at_most(recorded)).max(pushed);
-            let ends = naming.iter().flat_map(|(number, rule)| {
+            let Some(manifest) = view.manifest(repository.id, &digest)?.filter(is_pushed) else { continue };
+            let pushed = record.at_mono.max(keeping.since_mono).max(holds.committed(record.by.as_ref()).unwrap_or(0));
+            let pulled = holds.last_pull(&manifest)?;
+            let used = pulled.map_or(0, |recorded| holds.pulled_at_most(recorded)).max(pushed);
+            let ends = rules.iter().filter(|(.., set)| names(set, &tag)).flat_map(|(number, rule, _)| {
                 let end = |since: u64, ms: u64| if ms > 0 { since.saturating_add(ms) } else { 0 };
                 [
                     (end(pushed, rule.pushed_ms), Reverse(*number), false),
-                    (end(pulled, rule.pulled_ms), Reverse(*number), true),
+                    (end(used, rule.pulled_ms), Reverse(*number), true),
                 ]
             });
             let Some((until_mono, Reverse(rule), by_pull)) = ends.max() else { continue };
-            let tag = wire::DueTag { name: tag, order: record.order, pulled_mono: recorded.unwrap_or(0) };
-            let is_spared = record.spared_version == self.version;
-            fates.push(Fate { tag, digest, rule, until_mono, by_pull, among_last, is_spared });
+            let hold = holds.of(&record.digest, &manifest, Some(&tag))?;
+            let tag = wire::DueTag { name: tag, order: record.order, pulled_mono: pulled.unwrap_or(0) };
+            let is_spared = record.spared_version >= self.retention_version;
+            fates.push(Fate { tag, digest, rule, until_mono, by_pull, pulled, among_last, is_spared, hold });
         }
         Ok(fates)
     }
 
-    /// For those of `tags` that a rule names, the rule and how long they stay.
-    pub fn kept(
-        &self,
-        view: &View,
-        (name, repository): (&str, &Repository),
-        tags: &[&str],
-    ) -> Result<BTreeMap<String, Kept>, Error> {
-        let (mut kept, rules, mono) = (BTreeMap::new(), self.retention_of(name), view.mono()?);
-        if tags.iter().any(|tag| rules.iter().any(|(.., set)| names(set, tag))) {
-            let fates = self.fates(view, (name, repository), &|tag| tags.contains(&tag))?;
-            kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(mono))));
+    /// The fates of all tags, and then of the untagged images. Reads all manifests of the repository if a rule has `untagged`.
+    pub(crate) fn all_fates(&self, view: &View, (name, repository): (&str, &Repository)) -> Result<Vec<Fate>, Error> {
+        let mut fates = self.fates(view, (name, repository), &|_| true)?;
+        let cluster = view.cluster()?;
+        let holds = self.holds(view, &cluster, (name, repository));
+        let Some(rule) = holds.untagged_rule().filter(|_| cluster.feature_level >= REMOVAL_LEVEL) else {
+            return Ok(fates);
+        };
+        let mut after = None;
+        loop {
+            let page = view.manifests(repository.id, after.as_ref(), PAGE)?;
+            let Some(last) = page.last() else { return Ok(fates) };
+            after = Some(*last);
+            for digest in page {
+                let Some(manifest) = view.untagged_image(repository.id, &digest)? else { continue };
+                let hold = holds.of(&digest.to_bytes(), &manifest, None)?;
+                fates.push(Fate {
+                    tag: wire::DueTag::default(),
+                    digest,
+                    rule,
+                    until_mono: hold.as_ref().map_or(0, Hold::until),
+                    by_pull: true,
+                    pulled: holds.last_pull(&manifest)?,
+                    among_last: None,
+                    is_spared: false,
+                    hold: hold.filter(|hold| matches!(hold, Hold::Runs(_) | Hold::Adoption)),
+                });
+            }
         }
-        for tag in tags.iter().filter(|_| !repository.cached) {
-            let Some(rule) = self.immutable(name, tag) else { continue };
-            let reason = format!("immutable rule {rule} forbids moving or deleting it");
-            kept.insert((*tag).to_owned(), Kept { immutable: true, until: None, reason });
-        }
-        Ok(kept)
     }
 }

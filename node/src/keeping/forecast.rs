@@ -1,16 +1,23 @@
 //! The effect of rules on the present content, for the plan of a policy.
 
+use super::reasons::{explain, time_at};
 use super::{Fate, Rules, matches_any, names};
-use crate::metadata::{Error, View, query::Order, query::RepositoryId};
-use flotilla_client::words::size;
+use crate::metadata::query::{Order, Repository, RepositoryId};
+use crate::metadata::{Error, View, state::holds::Hold};
+use flotilla_client::words::{count, size};
 use flotilla_proto::admin::keeping::{Removal, Removals};
-use flotilla_proto::oci::Digest;
+use flotilla_proto::metadata::HOUR_MS;
+use flotilla_proto::oci::{Digest, content};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of repositories that are read at a time.
 const PAGE: usize = 1_000;
 /// Maximum number of tags that a plan lists.
 const LISTED_MAX: usize = 20_000;
+/// Maximum length of its other lists.
+const OTHERS_MAX: usize = 1_000;
+/// A tag with a recorded pull within this time is probably in use. The record may be a day older than the last pull.
+const RECENT_MS: u64 = 48 * HOUR_MS;
 
 impl Rules {
     /// The tags that retention removes if it runs now, and warnings. Reads all tags of the repositories that its rules name.
@@ -46,36 +53,85 @@ impl Rules {
                 };
                 for (number, _, set) in self.retention_of(name.as_str()) {
                     let first = || view.list_tags(Order::Name, repository.id, &[], 1, &|tag| names(set, tag));
-                    if idle.contains(&number) && !first()?.is_empty() {
+                    if idle.contains(&number) && (set.tags.is_empty() || !first()?.is_empty()) {
                         idle.remove(&number);
                     }
                 }
-                let fates =
-                    self.fates(view, (name.as_str(), &repository), &|_| true)?.into_iter().filter(Fate::expires);
-                let (due, later): (Vec<_>, Vec<_>) = fates.partition(|fate| fate.is_due(cluster.mono));
-                removals.all_tags += repository.tags;
-                removals.tags += due.len() as u64;
-                removals.later += later.len() as u64;
-                removals.bytes = removals.bytes.saturating_add(freed(view, repository.id, &due)?);
-                let listed = due.into_iter().rev().take(LISTED_MAX - removals.listed.len());
-                removals.listed.extend(listed.map(|Fate { tag, digest, rule, .. }| Removal {
-                    repository: name.to_string(),
-                    tag: tag.name,
-                    digest: digest.to_string(),
-                    rule,
-                }));
+                let fates = self.all_fates(view, (name.as_str(), &repository))?;
+                warnings.extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX));
+                add(&mut removals, view, (name.as_str(), &repository), fates)?;
             }
         }
-        removals.needs_number = removals.tags * 10 > removals.all_tags;
+        removals.needs_number = removals.now() * 10 > removals.all_tags;
         warnings.extend(idle.iter().map(|number| format!("retention rule {number} names no tag that exists")));
         Ok((Some(removals), warnings))
     }
 }
 
-/// Bytes by which the usage falls without these tags.
+/// The warning if `last` keeps further tags of a repository, because their order is not known.
+fn doubt(name: &str, fates: &[Fate]) -> Option<String> {
+    let doubtful = fates.iter().filter(|fate| fate.among_last.is_some_and(|rank| rank.is_doubtful)).count() as u64;
+    (doubtful > 0).then(|| format!(
+        "the push times from registry:2 do not show the order of the tags in {name}, as after a copy of its files: `last` keeps {} until enough newer ones are pushed",
+        count(doubtful, "more tag")
+    ))
+}
+
+/// Adds the fates of one repository.
+fn add(
+    removals: &mut Removals,
+    view: &View,
+    (name, repository): (&str, &Repository),
+    fates: Vec<Fate>,
+) -> Result<(), Error> {
+    let mono = view.mono()?;
+    let mut due = Vec::new();
+    let mut going = BTreeSet::new();
+    for fate in fates.into_iter().rev().filter(Fate::is_outranked) {
+        let removal = Removal {
+            repository: name.to_owned(),
+            tag: fate.tag.name.clone(),
+            digest: fate.digest.to_string(),
+            rule: fate.rule,
+            pulled: fate.pulled.map(|pulled| time_at(pulled, mono)),
+            at: (fate.expires() && !fate.is_due(mono)).then(|| time_at(fate.until_mono, mono)),
+            kept: fate.hold.as_ref().map(|hold| explain(hold, mono)),
+        };
+        let runs = matches!(fate.hold, Some(Hold::Runs(_)));
+        going.extend((!runs && !fate.is_untagged()).then(|| fate.tag.name.clone()));
+        let (list, limit) = if runs {
+            (&mut removals.listed_running, OTHERS_MAX)
+        } else if fate.is_due(mono) {
+            removals.recently_pulled +=
+                u64::from(fate.pulled.is_some_and(|pulled| mono.saturating_sub(pulled) < RECENT_MS));
+            let (number, list) = match fate.is_untagged() {
+                true => (&mut removals.untagged, &mut removals.listed_untagged),
+                false => (&mut removals.tags, &mut removals.listed),
+            };
+            *number += 1;
+            due.push(fate);
+            (list, LISTED_MAX)
+        } else {
+            removals.later += 1;
+            (&mut removals.listed_later, OTHERS_MAX)
+        };
+        list.extend((list.len() < limit).then_some(removal));
+    }
+    removals.all_tags += repository.tags;
+    removals.bytes = removals.bytes.saturating_add(freed(view, repository.id, &due)?);
+    let stays = |tag: &str| !going.contains(tag) && content::subject(tag).is_none();
+    if !going.is_empty() && view.list_tags(Order::Name, repository.id, &[], 1, &stays)?.is_empty() {
+        let is_now = due.iter().filter(|fate| !fate.is_untagged()).count() == going.len();
+        let list = if is_now { &mut removals.emptied } else { &mut removals.emptied_later };
+        list.extend((list.len() < OTHERS_MAX).then(|| name.to_owned()));
+    }
+    Ok(())
+}
+
+/// Bytes by which the usage falls without these tags and images.
 fn freed(view: &View, id: RepositoryId, due: &[Fate]) -> Result<u64, Error> {
     let mut lost = BTreeMap::<Digest, u64>::new();
-    due.iter().for_each(|fate| *lost.entry(fate.digest).or_default() += 1);
+    due.iter().for_each(|fate| *lost.entry(fate.digest).or_default() += u64::from(!fate.is_untagged()));
     let (mut untagged, mut going) = (BTreeSet::new(), BTreeSet::new());
     for (digest, tags) in lost {
         if view.manifest(id, &digest)?.is_some_and(|manifest| manifest.tags == tags) {

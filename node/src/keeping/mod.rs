@@ -3,16 +3,19 @@
 
 mod fate;
 mod forecast;
+mod reasons;
 
 pub use fate::Fate;
+pub(crate) use reasons::runs_in;
 
-use crate::metadata::{Error, View, state::paths};
+use crate::metadata::{
+    Error, View,
+    state::{holds, paths},
+};
 use flotilla_proto::{oci::content, pattern::matches, wire::metadata as wire};
 use parking_lot::RwLock;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Longest time between two records of the pulls of a manifest.
-const PULL_STEP_MAX_MS: u64 = 24 * 3_600_000;
 /// Upper estimate of the size of the events for a removed tag with its image and signatures.
 const EVENT_BYTES_PER_TAG: u64 = 2_048;
 
@@ -22,6 +25,8 @@ pub struct Rules {
     version: u64,
     /// Replicated time from which they are in force.
     applied_mono: u64,
+    /// The rules of retention are the same since this version.
+    retention_version: u64,
     immutable: Vec<wire::TagSet>,
     retention: Vec<wire::RetentionRule>,
     quotas: BTreeMap<String, u64>,
@@ -65,7 +70,8 @@ impl Rules {
     pub fn new(policy: wire::Policy, applied_mono: u64) -> Self {
         let wire::KeepRules { immutable, retention, quotas, .. } = policy.keep.unwrap_or_default();
         let quotas = quotas.into_iter().map(|quota| (quota.namespace, quota.bytes)).collect();
-        Self { version: policy.version, applied_mono, immutable, retention, quotas }
+        let retention_version = if policy.retention_version > 0 { policy.retention_version } else { policy.version };
+        Self { version: policy.version, applied_mono, retention_version, immutable, retention, quotas }
     }
 
     /// Version of the policy.
@@ -113,19 +119,14 @@ impl Rules {
         !self.retention_of(repository).is_empty()
     }
 
-    /// Time after a recorded pull of a manifest in which no further one is recorded: a day, or a quarter of the shortest `pulled`.
+    /// Time after a recorded pull of a manifest in which no further one is recorded.
     pub fn pull_step_ms(&self) -> u64 {
-        self.retention
-            .iter()
-            .filter(|rule| rule.pulled_ms > 0)
-            .map(|rule| rule.pulled_ms / 4)
-            .fold(PULL_STEP_MAX_MS, u64::min)
+        holds::pull_step_ms(&self.retention)
     }
 
-    /// The latest moment at which a manifest may have been pulled, if its last record is from `recorded`. An earlier policy may have
-    /// had a longer step.
-    fn pulled_at_most(&self, recorded: u64) -> u64 {
-        (recorded + self.pull_step_ms()).max(self.applied_mono).min(recorded + PULL_STEP_MAX_MS)
+    /// The longest `untagged` of the rules for a repository.
+    pub(crate) fn untagged_ms(&self, repository: &str) -> Option<u64> {
+        self.retention_of(repository).iter().map(|(_, rule, _)| rule.untagged_ms).max().filter(|ms| *ms > 0)
     }
 
     /// True if there is retention, and it waits because its events would push others out of the feed.

@@ -8,8 +8,11 @@ mod cached;
 mod events;
 mod keeping;
 mod replication;
+mod running;
 mod scans;
 mod space;
+mod trash;
+mod untagged;
 
 use super::Error;
 use super::state::keys::{self, Table, key, prefix_end, queued, segment, split_timed, timed};
@@ -25,6 +28,7 @@ use wire::manifest::Waits;
 pub use browse::Listed;
 pub use events::{Endpoint, Gap};
 pub use flotilla_proto::browse::Order;
+pub(crate) use trash::Removed;
 
 /// Maximum number of manifests that [`View::needs_suspect`] reads.
 const LOOKS_MAX: usize = 10_000;
@@ -283,11 +287,6 @@ impl View {
     pub fn trash_waits(&self) -> Result<bool, Error> {
         let mono = self.mono()?;
         Ok(!self.due(Table::TrashDue, mono, 1)?.is_empty() || !self.due(Table::TrashTagDue, mono, 1)?.is_empty())
-    }
-
-    /// At most `limit` deleted repositories that are not drained yet.
-    pub fn draining(&self, limit: usize) -> Result<Vec<RepositoryId>, Error> {
-        self.page(Table::Draining, &[], None, limit, |id| id.try_into().ok().map(RepositoryId))
     }
 
     /// At most `limit` session buckets that `HoursSwept` would remove now. Sweep their objects in the blob store first.

@@ -52,6 +52,8 @@ impl Node {
         let workloads = self.access.workloads().clone();
         problems.register(kinds::WORKLOADS, move || workloads.problems());
         let registry = self.registry.clone();
+        problems.register(kinds::TRASH, move || registry.missed_pulls());
+        let registry = self.registry.clone();
         let raft = self.raft.clone();
         problems.register(kinds::SCANNER, move || {
             let view = if raft.is_leader() { registry.metadata().view().ok()? } else { return None };

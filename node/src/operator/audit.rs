@@ -86,7 +86,10 @@ pub(super) fn line(from: &Asker, ask: &Ask, status: u16) -> Option<Vec<u8>> {
         _ => "failed",
     };
     let time = clock::rfc3339(clock::wall_ms());
-    let method = if matches!(ask, Ask::DeleteRepository(_) | Ask::DeleteImage(_) | Ask::DeleteRobot(_)) {
+    let method = if matches!(
+        ask,
+        Ask::DeleteRepository(_) | Ask::PurgeRepository(_) | Ask::DeleteImage(_) | Ask::DeleteRobot(_)
+    ) {
         "DELETE"
     } else {
         "POST"
@@ -131,6 +134,25 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::DeleteRepository(DeleteRepository { name }) => {
             ("delete", Change { object: Some("repository"), repository: repository(name), ..Change::default() })
         }
+        Ask::PurgeRepository(asked) => {
+            ("purge", Change { object: Some("repository"), repository: repository(&asked.name), ..Change::default() })
+        }
+        Ask::UndeleteRepository(asked) => {
+            let reference = asked.new_name.as_deref().and_then(repository);
+            (
+                "undelete",
+                Change {
+                    object: Some("repository"),
+                    repository: repository(&asked.name),
+                    reference,
+                    ..Change::default()
+                },
+            )
+        }
+        Ask::ForgetSource(asked) => (
+            "forget",
+            Change { object: Some("source"), reference: Some(cut(&asked.name).to_owned()), ..Change::default() },
+        ),
         Ask::Verify(_) => ("verify", Change::default()),
         Ask::RemoveNode(RemoveNode { node }) => ("remove", of_node(Some(node), None)),
         Ask::ReplaceNode(ReplaceNode { node, by }) => ("replace", of_node(Some(node), by.as_deref())),
@@ -207,6 +229,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetCollection(_)
         | Ask::Explain(_)
         | Ask::GetTrash(_)
+        | Ask::ListDeletedRepositories(_)
+        | Ask::ListSources(_)
         | Ask::GetVerification(_)
         | Ask::GetBackup(_)
         | Ask::GetWorkers(_)

@@ -13,7 +13,7 @@ use flotilla_proto::{
         START_DELETE_MAX, WORK_MAX,
         changes::{Change, ModeOutcome},
     },
-    oci::{Digest, DigestPrefix, ImageName, Reference},
+    oci::{Digest, DigestPrefix, ImageName, Reference, RepositoryName},
     wire::metadata as wire,
 };
 use std::{sync::Arc, time::Duration};
@@ -63,7 +63,11 @@ impl Desk {
         let name = repository_name(repository)?;
         self.metadata.catch_up().await?;
         names::repository(&self.metadata.view()?, &name)?;
-        Ok(Grant::of_operator(name, self.request.clone()))
+        Ok(self.permit(name))
+    }
+
+    pub(super) fn permit<K: Kind>(&self, name: RepositoryName) -> Grant<K> {
+        Grant::of_operator(name, self.request.clone())
     }
 
     /// Status of collection in this node's copy of the state.
@@ -270,13 +274,6 @@ impl Desk {
         };
         info!(tags, "an operator undeleted {reference} of {repository}");
         Ok(Undeleted { tags })
-    }
-
-    /// Deletes a repository. Its name is free at once; its contents are removed in the background. It cannot be undeleted.
-    pub async fn delete_repository(&self, repository: &str) -> anyhow::Result<()> {
-        self.registry.delete_repository(&self.grant(repository).await?).await.map_err(refusal)?;
-        info!("an operator deleted the repository {repository}");
-        Ok(())
     }
 }
 

@@ -85,6 +85,7 @@ fn shown(number: u64, event: wire::Event) -> Event {
         EventKind::DeleteRepository => ("delete", "repository"),
         EventKind::UndeleteManifest => ("undelete", "manifest"),
         EventKind::UndeleteTag => ("undelete", "tag"),
+        EventKind::UndeleteRepository => ("undelete", "repository"),
         EventKind::RecoverCluster => ("recover", "cluster"),
         EventKind::PullManifest => ("pull", "manifest"),
         EventKind::PullBlob => ("pull", "blob"),

@@ -3,7 +3,7 @@
 use super::{Desk, desk::refusal, names};
 use crate::{
     clock,
-    keeping::Rules,
+    keeping::{Rules, runs_in},
     metadata::{View, state::paths},
 };
 use anyhow::{Context as _, Result, bail};
@@ -14,6 +14,7 @@ use flotilla_proto::{
         keeping::{Retention, Rollback, Run, Undone, Usage, Used},
     },
     browse::Time,
+    oci::Reference,
     wire::metadata as wire,
 };
 use std::collections::BTreeMap;
@@ -90,7 +91,8 @@ impl Desk {
         let rules = self.registry().rules(&view)?;
         let goes_on = rules.version() == record.policy_version && rules.obstacle(&view.cluster()?).is_none();
         info!(tags = record.restored, "an operator undid run {run} of retention");
-        Ok(Undone { tags: record.restored, left: record.tags.saturating_sub(record.restored), goes_on })
+        let left = (record.tags + record.untagged).saturating_sub(record.restored + record.restored_untagged);
+        Ok(Undone { tags: record.restored, untagged: record.restored_untagged, left, goes_on })
     }
 
     /// Usage of a namespace, or of all if `path` is empty.
@@ -112,6 +114,7 @@ fn usage(view: &View, rules: &Rules, path: &str) -> Result<Usage> {
         |path: &str| Used { path: path.to_owned(), quota: rules.quotas().get(path).copied(), ..Used::default() };
     let quotas = rules.quotas().keys().filter(|name| *name != path && is_inside(name));
     let mut parts: BTreeMap<_, _> = quotas.map(|name| (name.clone(), empty(name))).collect();
+    let untagged = view.untagged_bytes(path, usize::MAX)?;
     let (mut total, mut more, mut after) = (empty(path), false, None);
     loop {
         let page = view.repository_records(path, after.as_deref(), PAGE)?;
@@ -120,6 +123,7 @@ fn usage(view: &View, rules: &Rules, path: &str) -> Result<Usage> {
         for repository in page.iter().filter(|repository| is_inside(&repository.name)) {
             let own = view.usage(&repository.name)?;
             let add = |used: &mut Used| {
+                used.untagged_bytes += untagged.get(&repository.name).unwrap_or(&0);
                 let time = |wall: u64| (wall > 0).then_some(Time(wall));
                 (used.bytes, used.repositories, used.tags) =
                     (used.bytes + own.own_bytes, used.repositories + 1, used.tags + repository.tags);
@@ -142,7 +146,7 @@ fn usage(view: &View, rules: &Rules, path: &str) -> Result<Usage> {
     Ok(Usage { total, parts: parts.into_values().collect(), more, counting: !view.has_usage()? })
 }
 
-/// Adds what the rules say about each tag.
+/// Adds what the rules say about each tag, and what else keeps the manifest.
 pub(super) fn with_rules(view: &View, rules: &Rules, mut why: Why) -> Result<Why> {
     for place in why.places.iter_mut().filter(|place| !place.deleted) {
         let Some((manifest, repository)) = place.manifest.as_mut().zip(view.repository(&place.repository.parse()?)?)
@@ -152,6 +156,9 @@ pub(super) fn with_rules(view: &View, rules: &Rules, mut why: Why) -> Result<Why
         let tags: Vec<_> = manifest.tags.iter().map(|holder| holder.tag.as_str()).collect();
         let mut kept = rules.kept(view, (&place.repository, &repository), &tags)?;
         manifest.tags.iter_mut().for_each(|holder| holder.kept = kept.remove(&holder.tag).map(|kept| kept.reason));
+        let digest = why.asked.parse()?;
+        manifest.runs = runs_in(view, &place.repository.parse()?, &Reference::Digest(digest))?;
+        manifest.kept = rules.kept_untagged(view, (&place.repository, &repository), &digest)?.map(|kept| kept.reason);
     }
     Ok(why)
 }

@@ -14,6 +14,8 @@ mod names;
 mod nodes;
 mod rehearsal;
 mod replication;
+mod repositories;
+mod running;
 mod settings;
 pub mod socket;
 pub(crate) mod status;
@@ -60,8 +62,11 @@ use flotilla_proto::{
             ListRepositories, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection, SetVoters,
             TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
         },
-        keeping::{GetRetention, GetUsage, Rollback, UndoRun},
+        keeping::{
+            GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
+        },
         replication::{GetReplication, SteerReplication},
+        running::{ForgetSource, ListSources},
     },
     wire::metadata::{Actor, ActorKind},
 };
@@ -204,6 +209,15 @@ impl Operators {
                 desk.delete_repository(&name).await?;
                 reply::<DeleteRepository>(())
             }
+            Ask::PurgeRepository(asked) => desk.purge_repository(&asked.name).await.and_then(reply::<PurgeRepository>),
+            Ask::UndeleteRepository(asked) => {
+                desk.undelete_repository(asked).await.and_then(reply::<UndeleteRepository>)
+            }
+            Ask::ListDeletedRepositories(asked) => {
+                reply::<ListDeletedRepositories>(desk.deleted_repositories(asked.name.as_deref()).await?)
+            }
+            Ask::ListSources(_) => reply::<ListSources>(desk.running_sources().await?),
+            Ask::ForgetSource(asked) => desk.forget_source(&asked.name).await.and_then(reply::<ForgetSource>),
             Ask::DeleteImage(DeleteImage { repository, reference }) => {
                 desk.delete(&repository, &reference).await?;
                 reply::<DeleteImage>(())

@@ -28,6 +28,9 @@ pub(super) fn repository(view: &View, name: &RepositoryName) -> Result<Repositor
     // A host is not dropped by itself: `ghcr.io/org/app` must never delete `org/app`.
     let shorter = name.as_str().split_once('/').and_then(|(_, rest)| rest.parse::<RepositoryName>().ok());
     let advice = match shorter {
+        _ if !view.trashed_repositories(Some(name), 1)?.is_empty() => {
+            format!("`flotillactl repository undelete {name}` restores it")
+        }
         Some(shorter) if view.repository(&shorter)?.is_some() => format!("did you mean {shorter}?"),
         _ => "`flotillactl repository list` shows all".to_owned(),
     };

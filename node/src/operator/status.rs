@@ -8,6 +8,7 @@ use crate::{
     metadata::MetadataStore as _,
     problems::kinds,
     raft::{self, RaftStore},
+    registry::running::silent_sources,
 };
 use flotilla_proto::{
     admin::{Member, Problem, Severity, StateHash, Status},
@@ -111,6 +112,9 @@ pub(crate) async fn status(
     status.problems = advice::problems(&status, store.obstacle(), reports, store.dead_after(), disk_free);
     status.problems.extend(differences.problems);
     status.problems.extend(kinds::BLOBS.each(suspects));
+    status
+        .problems
+        .extend(kinds::RUNNING.each(store.view().and_then(|view| silent_sources(&view)).unwrap_or_default()));
     status.problems.extend(kinds::COLLECTION.each(paused));
     status.problems.extend(kinds::ADOPTION.each(failed_pass));
     let mut texts = status.problems.iter().map(|problem| problem.text.clone());

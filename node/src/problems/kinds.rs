@@ -36,6 +36,8 @@ kinds! {
     WEBHOOKS = "webhooks", Warning, "check the receiver; see docs/events.md";
     SCANNER = "scanner", Warning, "start a scanner; see docs/trust.md";
     COLLECTION = "collection", Warning, "run flotillactl gc status; see docs/gc.md";
+    RUNNING = "running", Warning, "start its reporter, or run flotillactl running forget; see docs/running.md";
+    TRASH = "trash", Warning, "restore it if it is needed, and correct the rule; see docs/retention.md";
     ADOPTION = "adoption", Warning, "run flotillactl adopt status; see docs/migrate-from-registry2.md";
     WORKERS = "workers", Warning, "run flotillactl workers on the node, and remove the cause; the worker retries by itself";
 }

@@ -3,17 +3,20 @@
 
 use super::{Error, Registry};
 use crate::{
-    auth::{Grant, Kind, Push},
+    auth::{Grant, Kind},
     keeping::Rules,
-    metadata::{self, View, query::Order},
+    metadata::{
+        self, View,
+        query::{Order, RepositoryId},
+    },
 };
-use flotilla_client::words::{number, size};
+use bytes::Bytes;
 use flotilla_proto::{
     metadata::{
-        TAGS_DELETED_MAX,
+        REMOVAL_LEVEL, TAGS_DELETED_MAX,
         changes::{Change, Guarded},
     },
-    oci::Digest,
+    oci::{Digest, content},
     wire::metadata as wire,
 };
 use wire::forbidden::Reason;
@@ -44,7 +47,7 @@ impl Registry {
             let guard = self.guard(grant, effect).await?;
             match self.write(grant, Guarded(change(guard))).await?.map_err(|forbidden| forbidden.reason) {
                 Ok(outcome) => return Ok(outcome),
-                Err(Some(Reason::Quota(exceeded))) => return Err(no_room(&exceeded)),
+                Err(Some(Reason::Quota(exceeded))) => return Err(self.no_room(exceeded).await),
                 // If the tag may be changed, it was set after the guard was made.
                 Err(Some(Reason::Tag(tag))) => check_tag(&*self.rules(&self.0.metadata.view()?)?, grant, &tag)?,
                 Err(None) => {}
@@ -68,10 +71,15 @@ impl Registry {
         let no_rules = Rules::default();
         let deleting = if repository.as_ref().is_some_and(|repository| repository.cached) { &no_rules } else { &rules };
         match (effect, repository.map(|repository| repository.id)) {
-            (Effect::Push(tags), _) => {
+            (Effect::Push(tags), id) => {
                 tags.iter().try_for_each(|tag| check_right(grant, tag))?;
                 guard.free = tags.iter().filter(|tag| rules.immutable(name, tag).is_none()).cloned().collect();
                 guard.quotas = rules.quotas_of(name);
+                if let Some(id) = id.filter(|_| !guard.quotas.is_empty())
+                    && view.cluster()?.feature_level >= REMOVAL_LEVEL
+                {
+                    guard.build_caches = build_caches(&view, id, tags)?;
+                }
             }
             (Effect::Undelete, _) if grant.is_for_client() => guard.quotas = rules.quotas_of(name),
             (Effect::DeleteTag(tag), _) => {
@@ -98,25 +106,21 @@ impl Registry {
         }
         Ok(Some(guard))
     }
+}
 
-    /// Fails if a namespace of the repository is full, so that a client sends no bytes in vain.
-    pub(super) async fn check_room(&self, grant: &Grant<Push>) -> Result<(), Error> {
-        if !grant.is_for_client() || self.full(&self.0.metadata.view()?, grant)?.is_none() {
-            return Ok(());
+/// The present targets of these tags that are build caches.
+fn build_caches(view: &View, id: RepositoryId, tags: &[String]) -> Result<Vec<Bytes>, Error> {
+    let mut caches = Vec::new();
+    for tag in tags.iter().flat_map(|tag| tag.parse()) {
+        if let Some(target) = view.tag(id, &tag)?
+            && view
+                .manifest_body(id, &target.digest)?
+                .is_some_and(|body| content::Kind::of(&body) == content::Kind::BuildCache)
+        {
+            caches.push(target.digest.to_bytes().into());
         }
-        // Another node may just have made room.
-        self.full(&self.view().await?, grant)?.map_or(Ok(()), |exceeded| Err(no_room(&exceeded)))
     }
-
-    fn full(&self, view: &View, grant: &Grant<Push>) -> Result<Option<wire::QuotaExceeded>, Error> {
-        for wire::Quota { namespace, bytes: limit } in self.rules(view)?.quotas_of(grant.repository().as_str()) {
-            let used = view.usage(&namespace)?.bytes;
-            if used >= limit {
-                return Ok(Some(wire::QuotaExceeded { namespace, limit, used, needed: 0 }));
-            }
-        }
-        Ok(None)
-    }
+    Ok(caches)
 }
 
 fn check_right<K>(grant: &Grant<K>, tag: &str) -> Result<(), Error> {
@@ -132,13 +136,4 @@ fn check_tag<K>(rules: &Rules, grant: &Grant<K>, tag: &str) -> Result<(), Error>
     Err(Error::Forbidden(format!(
         "the tag {name}:{tag} is immutable and cannot be moved or deleted (immutable rule {rule} of the policy)"
     )))
-}
-
-fn no_room(wire::QuotaExceeded { namespace, limit, used, needed }: &wire::QuotaExceeded) -> Error {
-    let numbers = format!("it uses {} of its {} bytes ({})", number(*used), number(*limit), size(*limit));
-    let problem = match needed {
-        0 => format!("is used up: {numbers}"),
-        _ => format!("has no room for this image: {numbers}, and the image adds {}", number(*needed)),
-    };
-    Error::Forbidden(format!("the quota of {namespace} {problem}; delete images, or ask for a larger quota"))
 }

@@ -14,10 +14,13 @@ mod error;
 mod guards;
 pub mod hot;
 mod manifests;
+mod missed;
 mod pulls;
+mod quotas;
 mod read;
 mod receive;
 mod referrers;
+pub(crate) mod running;
 mod scans;
 mod session;
 mod settings;
@@ -72,6 +75,7 @@ struct Inner {
     looks: Arc<Semaphore>,
     rules: keeping::Latest,
     pulls: pulls::Noted,
+    missed: missed::Missed,
     trust: trust::Latest,
     signers: signers::Verified,
 }
@@ -99,6 +103,7 @@ impl Registry {
             looks,
             rules,
             pulls,
+            missed: missed::Missed::default(),
             trust,
             signers,
         }))

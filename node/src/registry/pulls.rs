@@ -73,6 +73,12 @@ impl Registry {
         };
         let is_outdated = |manifest: wire::Manifest| match manifest.waits {
             Some(Waits::UsedMono(at)) => mono.saturating_sub(at) > cached_age / SHARE,
+            // Only a pull after the removal of its holder keeps it.
+            Some(Waits::LostMono(_))
+                if manifest.alone_mono.is_some_and(|lost| (manifest.pulled_mono..mono).contains(&lost)) =>
+            {
+                true
+            }
             _ => keeping.is_some() && (manifest.pulled_wall == 0 || mono >= manifest.pulled_mono + step),
         };
         let mut outdated = BTreeSet::new();

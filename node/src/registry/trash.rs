@@ -7,8 +7,8 @@ use crate::{
 };
 use flotilla_proto::{
     metadata::{
-        TAGS_DELETED_MAX,
-        changes::{DeleteRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome},
+        REMOVAL_LEVEL, TAGS_DELETED_MAX,
+        changes::{DeleteRepositoryOutcome, TrashRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome},
     },
     oci::{Digest, Reference, ReferenceError, RepositoryName},
     wire::metadata as wire,
@@ -122,8 +122,25 @@ impl Registry {
         Err(Error::Conflict(reason))
     }
 
-    /// Deletes a repository. Its name is free at once; its contents are removed in the background. It cannot be undeleted.
+    /// Moves a repository to the trash. Its name is free at once. A cached one, and any below feature level 5, is deleted for good.
     pub async fn delete_repository(&self, grant: &Grant<Delete>) -> Result<(), Error> {
+        let name = grant.repository();
+        let view = self.view().await?;
+        let is_final =
+            view.cluster()?.feature_level < REMOVAL_LEVEL || view.repository(name)?.is_some_and(|it| it.cached);
+        drop(view);
+        if is_final {
+            return self.purge_repository(grant).await;
+        }
+        let command = |guard| wire::TrashRepository { repository: name.to_string(), guard };
+        match self.write_guarded(grant, Effect::DeleteRepository, command).await? {
+            TrashRepositoryOutcome::Done(_) => Ok(()),
+            TrashRepositoryOutcome::RepositoryUnknown(_) => Err(Error::NameUnknown(name.clone())),
+        }
+    }
+
+    /// Deletes a repository for good, or else those of its name in the trash. The contents are removed in the background.
+    pub(crate) async fn purge_repository(&self, grant: &Grant<Delete>) -> Result<(), Error> {
         let name = grant.repository();
         let command = |guard| wire::DeleteRepository { repository: name.to_string(), guard };
         match self.write_guarded(grant, Effect::DeleteRepository, command).await? {

@@ -245,11 +245,18 @@ impl Registry {
         let hasher = self.hasher_for(&session, digest.algorithm()).await?;
         let Received { object, length, hasher, sums } = self.receive(&session, chunk.body, hasher).await?;
         let actual = hasher.finish();
-        if actual != digest {
+        let verdict = match actual == digest {
+            true => self.check_loose(grant, session.record.offset.saturating_add(length)),
+            false => Err(Error::DigestMismatch { expected: digest, actual: Box::new(actual) }),
+        };
+        if let Err(refusal) = verdict {
             if let Some((_, writer)) = object {
                 writer.abort().await; // the object is never created
             }
-            return Err(Error::DigestMismatch { expected: digest, actual: Box::new(actual) });
+            if matches!(refusal, Error::Forbidden(_)) {
+                self.cancel_upload(grant, session.id).await?;
+            }
+            return Err(refusal);
         }
 
         let (id, at) = (session.id, session.record.offset);

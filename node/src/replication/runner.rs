@@ -215,6 +215,7 @@ impl<'a> Term<'a> {
                 self.add(repository, &event.tag, if link.rule.deletes { deleted } else { wire::Task::default() })
             }
             EventKind::DeleteRepository => self.add(repository, "", deleted),
+            EventKind::UndeleteRepository => self.add(repository, "", wire::Task::default()),
             EventKind::DeleteManifest if link.rule.deletes => {
                 digest.iter().for_each(|digest| self.add(repository, &digest.to_string(), deleted.clone()))
             }

@@ -62,6 +62,9 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
     let content = html! {
         form.card.question id="deletion" method="post" action=(frame.path(&format!("-/delete/{repository}"))) {
             h1 { (title) }
+            @for image in deletion.images.iter().filter(|image| !image.runs.is_empty()) {
+                p.note.bad { (name(image)) " runs in " (image.runs.join(", ")) ". New containers may fail to start." }
+            }
             @if !tags.is_empty() {
                 label.choice {
                     input type="radio" name="what" value="tag" checked;

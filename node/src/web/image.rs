@@ -179,12 +179,14 @@ fn holders(frame: &Frame, image: &Image) -> Markup {
             @if hidden > 0 { li { (count(hidden, "more tag")) } }
             @for index in &image.indexes { li { span { "Index " (frame.link(name, index)) } } }
             @if let Some(subject) = &image.subject { li { span { "Attached to " (frame.link(name, subject)) } } }
-            @if let Some((tag, kept)) = image.tag.as_ref().zip(image.kept.as_ref()) {
-                li { span { b { (tag) } ": " (kept.reason) "." } }
+            @if !image.runs.is_empty() { li { span { "Runs in " b { (image.runs.join(", ")) } } } }
+            @if let Some(kept) = &image.kept {
+                li { span { b { (image.tag.as_deref().unwrap_or("No tag")) } ": " (kept.reason) "." } }
             }
             li.soft {
                 @if image.tags.is_empty() && image.indexes.is_empty() && image.subject.is_none() {
-                    "Nothing. It can be pulled by its digest until it is deleted or collected."
+                    @if image.runs.is_empty() && image.kept.is_none() { "Nothing. " }
+                    "It can be pulled by its digest until it is deleted or collected."
                 } @else {
                     "Stays as long as one of them does."
                 }

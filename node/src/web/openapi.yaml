@@ -117,6 +117,17 @@ paths:
       responses:
         '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Recorded'}}}}
         default: {$ref: '#/components/responses/Errors'}
+  /running/{source}:
+    post:
+      operationId: reportRunning
+      summary: Replace the report of a source, of up to 8 MiB, for callers with the right report
+      parameters:
+        - {name: source, in: path, required: true, schema: {type: string}, description: Name of the cluster or host.}
+      security: [{basic: []}]
+      requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/Running'}}}}
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Accepted'}}}}
+        default: {$ref: '#/components/responses/Errors'}
   /deletion/{name}:
     get:
       operationId: previewDelete
@@ -231,7 +242,7 @@ components:
   schemas:
     Order: {type: string, enum: [pushed, name], default: pushed, description: Below feature level 3 the order is always by name.}
     Next: {type: [string, 'null'], description: Cursor of the next page; null on the last one. A short page need not be the last.}
-    Kind: {type: string, enum: [image, chart, build cache, SBOM, provenance, attestation, signature, artifact, unknown]}
+    Kind: {type: string, enum: [image, chart, build cache, model, SBOM, provenance, attestation, signature, artifact, unknown]}
     Errors:
       description: Errors, as at /v2/.
       type: object
@@ -366,7 +377,7 @@ components:
     Image:
       description: An image or artifact. Texts are cut after about 240 bytes, and lists after 20 or 30 items.
       type: object
-      required: [repository, tag, digest, media_type, pushed, platforms, content, annotations, attached, tags, tag_count, indexes, subject, pulled, kept, history, trust]
+      required: [repository, tag, digest, media_type, pushed, platforms, content, annotations, attached, tags, tag_count, indexes, subject, pulled, runs, kept, history, trust]
       properties:
         repository: {type: string}
         tag: {type: [string, 'null']}
@@ -382,11 +393,12 @@ components:
         indexes: {type: array, items: {$ref: '#/components/schemas/Named'}, description: 'Indexes that list it.'}
         subject: {oneOf: [{$ref: '#/components/schemas/Named'}, {type: 'null'}], description: 'The manifest that it is attached to.'}
         pulled: {$ref: '#/components/schemas/Pulled'}
-        kept: {oneOf: [{$ref: '#/components/schemas/Kept'}, {type: 'null'}], description: 'Null unless a rule of the policy names the tag.'}
+        runs: {$ref: '#/components/schemas/Runs'}
+        kept: {oneOf: [{$ref: '#/components/schemas/Kept'}, {type: 'null'}], description: 'Null unless a rule of the policy names the tag, or retention or collection would remove the untagged image.'}
         history: {type: array, items: {$ref: '#/components/schemas/Former'}, description: 'Up to 10 earlier targets of the tag, newest first.'}
         trust: {oneOf: [{$ref: '#/components/schemas/Trust'}, {type: 'null'}], description: 'Of the chosen platform; null without a rule of trust and without a scan.'}
     Kept:
-      description: What the policy says about a tag.
+      description: What the policy says about a tag or an untagged image.
       type: object
       required: [immutable, until, reason]
       properties:
@@ -556,13 +568,30 @@ components:
     Doomed:
       description: A selected image.
       type: object
-      required: [digest, selected_tags, other_tags, other_tag_count, indexes]
+      required: [digest, selected_tags, other_tags, other_tag_count, indexes, runs]
       properties:
         digest: {type: string}
         selected_tags: {type: array, items: {type: string}}
         other_tags: {type: array, items: {type: string}, description: 'Some of the tags that would go with it.'}
         other_tag_count: {type: integer}
         indexes: {type: array, items: {$ref: '#/components/schemas/Named'}, description: 'If there is one, the image cannot be deleted.'}
+        runs: {$ref: '#/components/schemas/Runs'}
+    Runs: {type: array, items: {type: string}, description: Some of the sources that report the image as running.}
+    Running:
+      description: The images that a cluster or a host runs.
+      type: object
+      required: [images]
+      properties:
+        images: {type: array, items: {type: string}, description: 'Up to 50,000 references, with or without a host.'}
+        silence_ms: {type: integer, description: 'The source is a problem after this time without a report. The default is 25 hours.'}
+    Accepted:
+      description: The effect of a report.
+      type: object
+      required: [protected, unknown, changed]
+      properties:
+        protected: {type: integer, description: Number of references to content of this registry.}
+        unknown: {type: integer, description: 'Number of the others, and of those that the caller may not report.'}
+        changed: {type: boolean, description: True if it differs from the last report.}
     References:
       description: Tags and manifests to change.
       type: object

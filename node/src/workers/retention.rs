@@ -1,4 +1,4 @@
-//! Removes the tags that no rule of retention keeps.
+//! Removes the tags and untagged images that no rule of retention keeps.
 //!
 //! It reads the tags of a repository after a push to it, and when the next of them expires. After reading N records, it leaves
 //! them alone for N milliseconds. So it does nothing while nothing changes, and otherwise little, however many tags there are.
@@ -43,9 +43,18 @@ pub struct Retention {
     round: Option<Round>,
 }
 
-/// The memory of the worker while one version of the policy is in force. Times are replicated ones.
+/// What decides about all repositories at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Basis {
+    policy_version: u64,
+    grace_ms: u64,
+    /// True until an adoption is committed.
+    adopts: bool,
+}
+
+/// The memory of the worker while its basis stays the same. Times are replicated ones.
 struct Round {
-    version: u64,
+    basis: Basis,
     /// A recent moment with its time.
     recent: (Instant, u64),
     /// The time for which tags are judged: all pulls before it are recorded.
@@ -58,9 +67,9 @@ struct Round {
 }
 
 impl Round {
-    fn new(version: u64, mono: u64) -> Self {
+    fn new(basis: Basis, mono: u64) -> Self {
         let (slots, queue) = Default::default();
-        Self { version, recent: (Instant::now(), mono), settled: None, read: None, slots, queue }
+        Self { basis, recent: (Instant::now(), mono), settled: None, read: None, slots, queue }
     }
 
     fn schedule(&mut self, name: String, at: u64, earliest: u64) {
@@ -120,25 +129,36 @@ impl Retention {
         let (began, metadata) = (Instant::now(), self.registry.metadata());
         let view = metadata.view()?;
         let Some(repository) = view.repository(&name.parse()?)? else { return Ok((0, u64::MAX, 0)) };
-        let (earliest, policy_version) = (settled + 1 + repository.tags, rules.version());
+        let untagged_ms = rules.untagged_ms(name);
+        let earliest = settled + 1 + repository.tags + untagged_ms.map_or(0, |_| repository.manifests);
+        // An image that loses its tag after this reading is not due earlier.
+        let latest = untagged_ms.map_or(u64::MAX, |ms| settled.saturating_add(ms));
+        let policy_version = rules.version();
         let (rules, owned) = (rules.clone(), name.to_owned());
-        let fates = spawn_blocking(move || rules.fates(&view, (&owned, &repository), &|_| true)).await??;
+        let fates = spawn_blocking(move || rules.all_fates(&view, (&owned, &repository))).await??;
         let (due, later): (Vec<_>, Vec<_>) =
             fates.into_iter().filter(Fate::expires).partition(|fate| fate.is_due(settled));
         if due.is_empty() {
-            return Ok((0, later.iter().map(|fate| fate.until_mono).min().unwrap_or(u64::MAX).max(earliest), earliest));
+            return Ok((0, later.iter().map(|fate| fate.until_mono).fold(latest, u64::min).max(earliest), earliest));
         }
-        let due: Vec<_> = due.into_iter().rev().map(|fate| fate.tag).collect();
+        let due: Vec<_> = due.into_iter().rev().collect();
         let (mut rest, mut removed) = (due.as_slice(), 0);
         while !rest.is_empty() && began.elapsed() < PASS && self.pace.wait(stop).await {
             let room = room_for_events(&metadata.view()?.cluster()?).min(STEP);
-            let tags: Vec<_> = rest.iter().take(usize::try_from(room)?).cloned().collect();
-            let sent = tags.len();
+            let is_untagged = rest[0].is_untagged();
+            let step = rest.iter().take(usize::try_from(room)?).take_while(|fate| fate.is_untagged() == is_untagged);
+            let sent = step.count();
             if sent == 0 {
                 break;
             }
-            let count =
-                metadata.change(wire::RemoveTags { policy_version, repository: name.to_owned(), tags }).await?.count;
+            let repository = name.to_owned();
+            let count = if is_untagged {
+                let digests = rest[..sent].iter().map(|fate| fate.digest.to_bytes().into()).collect();
+                metadata.change(wire::RemoveImages { policy_version, repository, digests }).await?.count
+            } else {
+                let tags = rest[..sent].iter().map(|fate| fate.tag.clone()).collect();
+                metadata.change(wire::RemoveTags { policy_version, repository, tags }).await?.count
+            };
             self.pace.spend(count);
             if count == 0 {
                 break;
@@ -147,7 +167,7 @@ impl Retention {
             (rest, removed) = (&rest[usize::try_from(count)?.min(sent)..], removed + count);
         }
         if removed > 0 {
-            info!(repository = name, tags = removed, "retention removed {removed} tags of {name}");
+            info!(repository = name, tags = removed, "retention removed {removed} tags or untagged images of {name}");
         }
         Ok((removed, if removed > 0 { settled } else { earliest }, earliest))
     }
@@ -163,8 +183,10 @@ impl Worker for Retention {
         if rules.retention_rules() == 0 || rules.obstacle(&cluster).is_some() || self.registry.settings().read_only {
             return Ok(Report::default());
         }
-        let before = before.filter(|round| round.version == rules.version() && round.recent.0.elapsed() < AWAY);
-        let mut round = before.unwrap_or_else(|| Round::new(rules.version(), cluster.mono));
+        let adopts = cluster.adoption.as_ref().is_some_and(|adoption| adoption.committed_mono.is_none());
+        let basis = Basis { policy_version: rules.version(), grace_ms: view.gc()?.0.grace_ms, adopts };
+        let before = before.filter(|round| round.basis == basis && round.recent.0.elapsed() < AWAY);
+        let mut round = before.unwrap_or_else(|| Round::new(basis, cluster.mono));
         if round.recent.0.elapsed() >= SETTLE {
             (round.settled, round.recent) = (Some(round.recent.1), (Instant::now(), cluster.mono));
         }

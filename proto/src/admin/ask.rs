@@ -6,8 +6,11 @@ use super::access::{
     RotateRobot, TestAccess,
 };
 use super::adoption::{Adoption, CommitAdoption, GetAdoption, RunAdoption};
-use super::keeping::{self, GetRetention, GetUsage, Rollback, UndoRun};
+use super::keeping::{
+    self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
+};
 use super::replication::{GetReplication, Replication, SteerReplication};
+use super::running::{ForgetSource, ListSources, Source};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
     Undeleted, Upgrade, Verification, Verify, Why, Workers,
@@ -94,6 +97,11 @@ asks! {
     GetRetention => keeping::Retention,
     UndoRun => keeping::Undone,
     GetUsage => keeping::Usage,
+    PurgeRepository => (),
+    UndeleteRepository => (),
+    ListDeletedRepositories => Vec<keeping::DeletedRepository>,
+    ListSources => Vec<Source>,
+    ForgetSource => (),
     GetAdoption => Adoption,
     RunAdoption => Adoption,
     CommitAdoption => Adoption,
@@ -113,6 +121,9 @@ impl Ask {
             Self::SetCollection(_)
             | Self::Undelete(_)
             | Self::DeleteRepository(_)
+            | Self::PurgeRepository(_)
+            | Self::UndeleteRepository(_)
+            | Self::ForgetSource(_)
             | Self::DeleteImage(_)
             | Self::Verify(_)
             | Self::RemoveNode(_)
@@ -138,6 +149,8 @@ impl Ask {
             | Self::GetCollection(_)
             | Self::Explain(_)
             | Self::GetTrash(_)
+            | Self::ListDeletedRepositories(_)
+            | Self::ListSources(_)
             | Self::GetVerification(_)
             | Self::GetBackup(_)
             | Self::GetWorkers(_)
@@ -285,7 +298,7 @@ pub struct DeleteImage {
     pub reference: String,
 }
 
-/// Deletes a repository with all its content.
+/// Moves a repository with all its content to the trash. A cached one, and any below feature level 5, is deleted for good.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteRepository {

@@ -1,10 +1,11 @@
-//! Requests and responses about what is kept: rollbacks, retention and usage.
+//! Requests and responses about what is kept: rollbacks, retention, usage, and repositories in the trash.
 
 use crate::browse::Time;
 use serde::{Deserialize, Serialize};
 
 /// Effect of rules of retention on the present content.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Removals {
     /// Number of tags that go now.
     pub tags: u64,
@@ -12,25 +13,54 @@ pub struct Removals {
     pub all_tags: u64,
     /// Bytes by which the usage falls, without those of signatures.
     pub bytes: u64,
-    /// True if the document is only applied with the number `tags`.
+    /// True if the document is only applied with `number`.
     pub needs_number: bool,
-    /// Number of tags that go later, unless they are pushed or pulled.
+    /// Number of tags and untagged images that go later, unless they are pushed or pulled.
     pub later: u64,
     /// The first 20,000 tags that go now.
     pub listed: Vec<Removal>,
+    /// The number that confirms the rules, if they need that. The breaker does not count the removals of confirmed rules.
+    pub number: Option<u64>,
+    /// Number of untagged images that go now.
+    pub untagged: u64,
+    /// The first 20,000 of them.
+    pub listed_untagged: Vec<Removal>,
+    /// Number of the tags and images that go now, although they were pulled within two days.
+    pub recently_pulled: u64,
+    /// The first 1,000 that go later.
+    pub listed_later: Vec<Removal>,
+    /// The first 1,000 that stay only while they run.
+    pub listed_running: Vec<Removal>,
+    /// The first 1,000 repositories that lose their last tag now.
+    pub emptied: Vec<String>,
+    /// The same for later.
+    pub emptied_later: Vec<String>,
 }
 
-/// A tag that goes.
+impl Removals {
+    /// Number of the tags and untagged images that go now.
+    pub fn now(&self) -> u64 {
+        self.tags + self.untagged
+    }
+}
+
+/// A tag or an untagged image that goes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Removal {
     /// Name of its repository.
     pub repository: String,
-    /// Its name.
+    /// Its name; empty for an untagged image.
     pub tag: String,
     /// Digest of its image.
     pub digest: String,
     /// Number of the rule of retention that names it, from 1. Of several, the one that has kept it longest.
     pub rule: usize,
+    /// Last recorded pull.
+    pub pulled: Option<Time>,
+    /// Time at which it goes, if that is later and known.
+    pub at: Option<Time>,
+    /// What keeps it, whatever the rule says.
+    pub kept: Option<String>,
 }
 
 /// Points a tag to an earlier target.
@@ -74,7 +104,7 @@ pub struct Run {
     pub began: Time,
     /// Number of removed tags.
     pub tags: u64,
-    /// Number of images that went with them.
+    /// Number of images that went with them, and of untagged ones.
     pub images: u64,
     /// True if an operator has undone it.
     pub undone: bool,
@@ -95,6 +125,9 @@ pub struct UndoRun {
 pub struct Undone {
     /// Number of tags that this and earlier requests have restored.
     pub tags: u64,
+    /// The same for untagged images.
+    #[serde(default)]
+    pub untagged: u64,
     /// Number of the others: they exist again, their image or repository was deleted, or they have left the trash.
     pub left: u64,
     /// True if the rules of the run are still at work.
@@ -130,6 +163,9 @@ pub struct Used {
     pub path: String,
     /// Size of the blobs that images reference. A blob counts once in each repository.
     pub bytes: u64,
+    /// The part of `bytes` that only untagged images need.
+    #[serde(default)]
+    pub untagged_bytes: u64,
     /// Limit of `bytes`.
     pub quota: Option<u64>,
     /// Number of repositories.
@@ -140,4 +176,51 @@ pub struct Used {
     pub pushed: Option<Time>,
     /// Last recorded pull.
     pub pulled: Option<Time>,
+}
+
+/// Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PurgeRepository {
+    /// Its name.
+    pub name: String,
+}
+
+/// Restores the repository of a name that was deleted last.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct UndeleteRepository {
+    /// The name that it had.
+    pub name: String,
+    /// The name that it gets, if that is another one.
+    pub new_name: Option<String>,
+}
+
+/// Asks for the first 10,000 repositories in the trash.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ListDeletedRepositories {
+    /// Only those of this name, the last one first.
+    pub name: Option<String>,
+}
+
+/// A repository in the trash.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeletedRepository {
+    /// The name that it had.
+    pub name: String,
+    /// Number of its tags.
+    pub tags: u64,
+    /// Size of its blobs and manifests in bytes.
+    pub size: u64,
+    /// Time of its deletion.
+    pub deleted: Time,
+    /// Time at which it leaves the trash, if garbage collection is on.
+    pub until: Time,
+    /// Some of the sources that report images of this name.
+    pub runs: Vec<String>,
 }

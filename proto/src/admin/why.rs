@@ -117,6 +117,12 @@ pub struct ManifestHolders {
     /// Time for which garbage collection keeps it for a rollback or an undo, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_ms: Option<u64>,
+    /// Some of the sources that report it as running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub runs: Vec<String>,
+    /// Without a tag, what keeps it from retention and garbage collection.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<String>,
 }
 
 /// A tag that points to a manifest.

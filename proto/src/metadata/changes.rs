@@ -1,8 +1,8 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
 use super::{
-    ACCESS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL, REPLICATION_LEVEL,
-    TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    ACCESS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL, REMOVAL_LEVEL,
+    REPLICATION_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -191,6 +191,10 @@ changes! {
     SteerReplication(REPLICATION_LEVEL, Awaited, AnyNode) => Done;
     RemoveTags(KEEPING_LEVEL, Later, AnyNode) => Done;
     UndoRun(KEEPING_LEVEL, Awaited, AnyNode) => RunUndone;
+    RemoveImages(REMOVAL_LEVEL, Later, AnyNode) => Done;
+    TrashRepository(REMOVAL_LEVEL, Awaited, AnyNode) => TrashRepositoryOutcome { Done, RepositoryUnknown };
+    UndeleteRepository(REMOVAL_LEVEL, Awaited, AnyNode) => UndeleteRepositoryOutcome { Done, RepositoryUnknown };
+    ReportRunning(REMOVAL_LEVEL, Awaited, AnyNode) => Done;
     Adopt(ADOPTION_LEVEL, Later, AnyNode) => AdoptOutcome { Adopted, Unsupported };
     SteerAdoption(ADOPTION_LEVEL, Later, AnyNode) => Done;
     HearScanner(TRUST_LEVEL, Later, AnyNode) => Done;

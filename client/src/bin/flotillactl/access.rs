@@ -29,7 +29,7 @@ pub(crate) enum Access {
         /// Name of the repository
         repository: String,
         /// The right
-        #[arg(value_parser = ["pull", "push", "delete", "manage", "scan"])]
+        #[arg(value_parser = ["pull", "push", "delete", "manage", "scan", "report"])]
         action: String,
         /// A group that its source gives it; can be repeated
         #[arg(long = "group", value_name = "GROUP")]

@@ -16,7 +16,7 @@ use flotilla_proto::{
     oci::{DigestPrefix, ImageName, Selector},
 };
 
-/// Delete a tag, or an image with all its tags; `undelete` restores it for gc.grace (a day)
+/// Delete a tag, or an image with all its tags; `undelete` restores it
 ///
 /// With a tag, only this tag is deleted, and the image can still be pulled by its digest. With a digest or --image, the image is
 /// deleted with all its tags and signatures.
@@ -41,9 +41,10 @@ pub(crate) struct Trash {
     repository: String,
 }
 
-/// Restore an image or tag that was deleted less than gc.grace (a day) ago
+/// Restore an image or tag from the trash
 ///
-/// Content that retention has removed can be restored for `undo` of the policy. A tag brings its image back, and an image all tags and signatures that were deleted with it.
+/// It is there for `undo` of the policy, and at least for gc.grace (a day). A tag brings its image back, and an image all
+/// tags and signatures that were deleted with it.
 #[derive(Args)]
 #[command(after_help = "flotillactl undelete team/app:v1\nflotillactl undelete team/app@sha256:75de3463cef1")]
 pub(crate) struct Undelete {
@@ -70,6 +71,9 @@ pub(crate) async fn delete(node: &Node, Delete { what, image }: Delete) -> anyho
     let (repository, tag) = (found.repository, found.tag.filter(|_| !image));
     let reference = tag.clone().unwrap_or_else(|| found.digest.clone());
     asked.ask(DeleteImage { repository: repository.clone(), reference }).await?;
+    if !found.runs.is_empty() {
+        output::complain(&format!("warning: the image runs in {}", found.runs.join(", ")));
+    }
     let whole = format!("{repository}@{}", output::short(&found.digest));
     let others: Vec<_> = found.tags.into_iter().filter(|other| Some(other) != tag.as_ref()).collect();
     let more = if found.tag_count > others.len() as u64 + u64::from(tag.is_some()) { " and more" } else { "" };

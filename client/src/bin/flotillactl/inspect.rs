@@ -66,6 +66,7 @@ fn print(image: &Image) -> anyhow::Result<()> {
     field("tags", [image.tags.join(", ") + &hidden])?;
     field("pushed", [stamp(&image.pushed)])?;
     field("pulled", image.pulled.map(|pulled| ago(pulled.0)))?;
+    field("runs in", [image.runs.join(", ")])?;
     field("policy", image.kept.iter().map(|kept| kept.reason.clone()))?;
     field(
         "type",

@@ -23,7 +23,7 @@ pub(crate) enum Policy {
     Get,
     /// Show what a file would change
     ///
-    /// It lists the tags that its rules of retention would remove, and the images that its rules of trust would block. Exits with 1 if the file cannot be applied.
+    /// It lists the tags that its rules of retention would remove now and later, with their last pulls, and the images that its rules of trust would block. Exits with 1 if the file cannot be applied.
     #[command(after_help = "flotillactl policy plan policy.yml")]
     Plan {
         /// The policy as YAML; `-` for standard input
@@ -37,7 +37,7 @@ pub(crate) enum Policy {
     Apply {
         /// The policy as YAML; `-` for standard input
         file: PathBuf,
-        /// The number of tags that go, as `plan` has printed it; needed if that is more than a tenth of all tags
+        /// The number that `plan` has printed, to confirm what retention removes
         #[arg(long, value_name = "NUMBER")]
         remove: Option<u64>,
     },
@@ -112,22 +112,59 @@ fn describe(
     }
 }
 
+/// Prints a list of the plan, of which there are `all` items.
+fn list_removals(verb: &str, listed: &[Removal], all: u64) -> anyhow::Result<()> {
+    for Removal { repository, tag, digest, rule, pulled, at, kept } in listed {
+        let image = match tag.is_empty() {
+            true => format!("{repository}@{}  untagged", output::short(digest)),
+            false => format!("{repository}:{tag}  {}", output::short(digest)),
+        };
+        let at = at.map(|at| format!(", in {}", output::left(at.0))).unwrap_or_default();
+        let pulled = pulled.map(|at| format!(", last pulled {}", output::ago(at.0))).unwrap_or_default();
+        let kept = kept.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
+        output::line(&format!("{verb} {image}  by retention rule {rule}{at}{pulled}{kept}"))?;
+    }
+    match all.saturating_sub(listed.len() as u64) {
+        0 => Ok(()),
+        hidden => output::line(&format!("{verb} {hidden} more")),
+    }
+}
+
 fn describe_removals(removals: &Removals, applies: bool, is_new: bool) -> anyhow::Result<()> {
-    let Removals { tags, all_tags, bytes, needs_number, later, listed } = removals;
+    let Removals { tags, later, untagged, recently_pulled, .. } = *removals;
     if !applies {
-        for Removal { repository, tag, digest, rule } in listed {
-            output::line(&format!("remove {repository}:{tag}  {}  by retention rule {rule}", output::short(digest)))?;
-        }
-        let hidden = tags.saturating_sub(listed.len() as u64);
-        output::lines("remove ", (hidden > 0).then(|| count(hidden, "more tag")).as_slice())?;
+        list_removals("keep", &removals.listed_running, 0)?;
+        list_removals("later", &removals.listed_later, later)?;
+        list_removals("remove", &removals.listed, tags)?;
+        list_removals("remove", &removals.listed_untagged, untagged)?;
     }
-    let (all, bytes) = (count(*all_tags, "tag"), output::size(*bytes));
-    let verb = if applies { "removes" } else { "would remove" };
     output::line(&format!(
-        "retention {verb} {tags} of {all} now, with {bytes}; {later} more go later unless they are used"
+        "retention {} {tags} of {}{} now, with {}; {later} more go later unless they are pushed again, or kept by a pull or a report",
+        if applies { "removes" } else { "would remove" },
+        count(removals.all_tags, "tag"),
+        if untagged > 0 { format!(" and {}", count(untagged, "untagged image")) } else { String::new() },
+        output::size(removals.bytes)
     ))?;
-    if *needs_number && is_new && !applies {
-        output::line(&format!("that is more than a tenth of all tags: apply it with --remove {tags}"))?;
+    if recently_pulled > 0 {
+        output::line(&format!(
+            "warning: {recently_pulled} of those that go now had a pull within two days, and may be in use"
+        ))?;
     }
-    Ok(())
+    output::lines("warning: this empties the repository ", &removals.emptied)?;
+    output::lines("warning: without new pushes, this later empties the repository ", &removals.emptied_later)?;
+    match removals.number {
+        _ if applies || !is_new => Ok(()),
+        _ if removals.needs_number => {
+            let risk = if removals.now() * 10 > removals.all_tags {
+                "is more than a tenth of all tags"
+            } else {
+                "needs a confirmation"
+            };
+            output::line(&format!("that {risk}: apply it with --remove {}", removals.now()))
+        }
+        Some(number) => output::line(&format!(
+            "to confirm what goes later, apply it with --remove {number}; otherwise gc.breaker counts it"
+        )),
+        None => Ok(()),
+    }
 }

@@ -3,14 +3,16 @@
 use crate::{
     Node,
     lists::{self, Sort},
-    output::{self, count, size},
+    output::{self, Table, count, size},
 };
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use flotilla_client::admin;
 use flotilla_proto::{
-    admin::ask::{DeleteRepository, ListImages},
+    admin::ask::{DeleteRepository, GetStatus, ListImages},
+    admin::keeping::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
     browse,
+    metadata::REMOVAL_LEVEL,
     oci::{ImageName, RepositoryName},
 };
 use serde_json::json;
@@ -33,10 +35,10 @@ pub(crate) enum Repository {
         #[arg(long, default_value = "name")]
         order: Sort,
     },
-    /// Delete a repository with all its content; this cannot be undone
+    /// Move a repository with all its content to the trash
     ///
-    /// Its trash goes with it, also while garbage collection is paused. On a terminal, it asks first. In a script or after a pipe, it
-    /// deletes without asking.
+    /// Its name is free at once. It can be restored for `undo` of the policy, and at least for gc.grace (a day), unless it is cached
+    /// or the cluster is below feature level 5. On a terminal, it asks first. In a script or after a pipe, it deletes without asking.
     #[command(
         after_help = "flotillactl repository delete --dry-run team/old\nflotillactl repository delete --yes team/old"
     )]
@@ -49,6 +51,23 @@ pub(crate) enum Repository {
         /// Do not ask on a terminal
         #[arg(long, short)]
         yes: bool,
+        /// Delete it for good; if no repository has the name, remove it from the trash
+        #[arg(long)]
+        purge: bool,
+    },
+    /// List the deleted repositories that can be restored
+    #[command(after_help = "flotillactl repository trash")]
+    Trash,
+    /// Restore a repository from the trash; of several with one name, the last
+    #[command(
+        after_help = "flotillactl repository undelete team/old\nflotillactl repository undelete team/old --as team/rescued"
+    )]
+    Undelete {
+        /// The name that it had
+        name: String,
+        /// Give it another name, for example because its own is in use again
+        #[arg(long = "as", value_name = "NAME")]
+        new_name: Option<RepositoryName>,
     },
 }
 
@@ -64,31 +83,82 @@ pub(crate) fn name(text: &str) -> anyhow::Result<RepositoryName> {
 pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> {
     match command {
         Repository::List { text, order } => lists::repositories(node, text, order).await,
-        Repository::Delete { name: text, dry_run, yes } => delete(node, name(&text)?.to_string(), dry_run, yes).await,
+        Repository::Delete { name: text, dry_run: true, .. } => {
+            let found = content(&node.open()?, name(&text)?.as_str()).await?;
+            node.show(&json!({ "would_delete": found }), |_| {
+                output::line(&format!("{} would be deleted", describe(&found)))
+            })
+        }
+        Repository::Delete { name: text, yes, purge, .. } => delete(node, name(&text)?.to_string(), yes, purge).await,
+        Repository::Trash => {
+            node.show(&node.open()?.ask(ListDeletedRepositories::default()).await?, |all| list_trash(all))
+        }
+        Repository::Undelete { name: text, new_name } => {
+            let mut request = UndeleteRepository::default();
+            request.name = name(&text)?.to_string();
+            request.new_name = new_name.map(|name| name.to_string());
+            node.open()?.ask(request.clone()).await?;
+            let name = request.new_name.unwrap_or(request.name);
+            node.show(&json!({ "restored": name }), |_| output::line(&format!("{name} is restored")))
+        }
     }
 }
 
-async fn delete(node: &Node, name: String, dry_run: bool, yes: bool) -> anyhow::Result<()> {
+async fn content(node: &admin::Node, name: &str) -> Result<browse::Repository, admin::Error> {
+    Ok(node.ask(ListImages { repository: name.to_owned(), ..ListImages::default() }).await?.repository)
+}
+
+async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Result<()> {
     let asked = node.open()?;
-    let content = async || asked.ask(ListImages { repository: name.clone(), ..ListImages::default() }).await;
-    if dry_run {
-        let found = content().await?.repository;
-        let text = format!("{} would be deleted", describe(&found));
-        return node.show(&json!({ "would_delete": found }), |_| output::line(&text));
-    }
+    let has_trash = asked.ask(GetStatus::default()).await?.feature_level >= REMOVAL_LEVEL;
+    let is_final = purge || !has_trash;
     if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
-        let what = match content().await {
-            Ok(list) => describe(&list.repository),
-            // An older node cannot tell.
-            Err(admin::Error::Refused { status: 501, .. }) => format!("{name} with all its content"),
+        let what = match content(&asked, &name).await {
+            Ok(found) => describe(&found),
+            // An older node cannot tell, and none describes a repository in the trash.
+            Err(admin::Error::Refused { status, .. }) if status == 501 || purge => {
+                format!("{name} with all its content")
+            }
             Err(error) => return Err(error.into()),
         };
-        ensure!(agrees(&format!("Delete {what}? This cannot be undone."))?, "nothing was deleted");
+        let warning = if is_final { " This cannot be undone." } else { "" };
+        ensure!(agrees(&format!("Delete {what}?{warning}"))?, "nothing was deleted");
     }
-    asked.ask(DeleteRepository { name: name.clone() }).await?;
-    node.show(&json!({ "deleted": name }), |_| {
-        output::line(&format!("{name} is deleted; its content is removed in the background"))
-    })
+    if purge && has_trash {
+        let mut request = PurgeRepository::default();
+        request.name.clone_from(&name);
+        asked.ask(request).await?;
+    } else {
+        asked.ask(DeleteRepository { name: name.clone() }).await?;
+    }
+    let mut request = ListDeletedRepositories::default();
+    request.name = Some(name.clone());
+    let trashed = if is_final { None } else { asked.ask(request).await?.into_iter().next() };
+    if let Some(trashed) = trashed.as_ref().filter(|trashed| !trashed.runs.is_empty()) {
+        output::complain(&format!("warning: images of {name} run in {}", trashed.runs.join(", ")));
+    }
+    let fate = trashed.map_or_else(
+        || "its content is removed in the background".to_owned(),
+        |trashed| format!("`flotillactl repository undelete {name}` restores it {}", restorable(&trashed)),
+    );
+    node.show(&json!({ "deleted": name }), |_| output::line(&format!("{name} is deleted; {fate}")))
+}
+
+fn restorable(deleted: &DeletedRepository) -> String {
+    match deleted.until.0 > output::now() {
+        true => format!("for {}", output::left(deleted.until.0)),
+        false => "while garbage collection is not on".to_owned(),
+    }
+}
+
+fn list_trash(all: &[DeletedRepository]) -> anyhow::Result<()> {
+    if all.is_empty() {
+        return output::line("no repository is in the trash");
+    }
+    let row = |it: &DeletedRepository| {
+        [it.name.clone(), it.tags.to_string(), size(it.size), output::ago(it.deleted.0), restorable(it)]
+    };
+    Table::new(["NAME", "TAGS", "SIZE", "DELETED", "UNDO"]).print(all.iter().map(row))
 }
 
 fn describe(found: &browse::Repository) -> String {

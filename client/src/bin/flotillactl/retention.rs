@@ -15,7 +15,7 @@ pub(crate) enum Retention {
     Status,
     /// Bring back the tags, images and signatures that a run has removed
     ///
-    /// They stay until the policy changes. Exits with 1 if some cannot be restored.
+    /// The tags stay until the rules of retention change. Exits with 1 if some cannot be restored.
     #[command(after_help = "flotillactl retention undo 7")]
     Undo {
         /// Number of the run
@@ -29,8 +29,11 @@ pub(crate) async fn run(node: &Node, command: Retention) -> anyhow::Result<ExitC
         return Ok(ExitCode::SUCCESS);
     };
     let undone = node.open()?.ask(UndoRun { run }).await?;
-    node.show(&undone, |Undone { tags, goes_on, .. }| {
-        line(&format!("restored {} of run {run}; they stay until the policy changes", count(*tags, "tag")))?;
+    node.show(&undone, |Undone { tags, untagged, goes_on, .. }| {
+        line(&format!("restored {} of run {run}; they stay until the rules of retention change", count(*tags, "tag")))?;
+        if *untagged > 0 {
+            line(&format!("restored {}; their time begins anew", count(*untagged, "untagged image")))?;
+        }
         let warning = "the rules of this run are still in force, and remove further tags: correct the policy, or run \
                        `flotillactl gc pause`, and then look at `flotillactl retention status`";
         if *goes_on { line(warning) } else { Ok(()) }

@@ -12,7 +12,8 @@ use flotilla_proto::{
 
 /// Show the bytes, quotas, tags, last push and last pull of namespaces
 ///
-/// Layers that several repositories share count in each. Deleted images and failed pushes do not count.
+/// Layers that several repositories share count in each. Deleted images, and those that are kept for a rollback, do not count.
+/// UNTAGGED is the part of USED that only images without a tag need.
 #[derive(Args)]
 #[command(after_help = "flotillactl usage\nflotillactl usage team")]
 pub(crate) struct Arguments {
@@ -37,10 +38,11 @@ fn print(usage: &Usage) -> anyhow::Result<()> {
             used.tags.to_string(),
             time(used.pushed),
             time(used.pulled),
+            size(used.untagged_bytes),
         ]
     };
     let rows = [&usage.total].into_iter().chain(&usage.parts).map(row);
-    Table::new(["PATH", "USED", "QUOTA", "REPOSITORIES", "TAGS", "LAST PUSH", "LAST PULL"]).print(rows)?;
+    Table::new(["PATH", "USED", "QUOTA", "REPOSITORIES", "TAGS", "LAST PUSH", "LAST PULL", "UNTAGGED"]).print(rows)?;
     if usage.more {
         output::complain("the list is incomplete");
     }

@@ -6,7 +6,7 @@ use crate::{
 };
 use clap::Args;
 use flotilla_proto::{
-    admin::{Holder, Object, Why, ask::Explain},
+    admin::{Holder, ManifestHolders, Object, Why, ask::Explain},
     oci::{ImageName, Selector},
 };
 
@@ -92,8 +92,23 @@ fn why(why: &Why) -> anyhow::Result<()> {
     }
 }
 
+/// Prints when garbage collection looks at a manifest without a tag.
+fn queue(manifest: &ManifestHolders) -> anyhow::Result<()> {
+    if let Some(left) = manifest.review_ms.filter(|_| manifest.held_ms.is_none()) {
+        line(&format!("    lost its index or subject; checked for deletion in {}", duration(left)))?;
+    }
+    if let Some(age) = manifest.untagged_ms {
+        let left = manifest.untagged_left_ms.map_or_else(
+            || "kept until it is deleted (gc.deleteuntagged is off)".to_owned(),
+            |left| format!("checked for deletion in {}", duration(left)),
+        );
+        line(&format!("    without a tag for {}; {left}", duration(age)))?;
+    }
+    lines("    kept for a rollback or an undo for at least ", manifest.held_ms.map(duration).as_slice())
+}
+
 fn place(place: &Holder, paused: bool) -> anyhow::Result<()> {
-    line(&format!("{}{}", place.repository, if place.deleted { " (deleted, is being removed)" } else { "" }))?;
+    line(&format!("{}{}", place.repository, if place.deleted { " (deleted)" } else { "" }))?;
     if let Some(link) = &place.link {
         match link.lease_ms {
             Some(0) => line("  blob: no manifest references it; it may be collected")?,
@@ -107,6 +122,7 @@ fn place(place: &Holder, paused: bool) -> anyhow::Result<()> {
     }
     if let Some(manifest) = &place.manifest {
         line(&format!("  manifest: {}, pushed {}", manifest.media_type, change(&manifest.pushed)))?;
+        lines("    runs in ", &manifest.runs)?;
         for holder in &manifest.tags {
             line(&format!("    held by tag {}, set {}", holder.tag, change(&holder.set)))?;
             lines("      ", holder.kept.as_slice())?;
@@ -125,18 +141,9 @@ fn place(place: &Holder, paused: bool) -> anyhow::Result<()> {
         for referrer in &manifest.referrers {
             line(&format!("    attached: {referrer} (does not hold it)"))?;
         }
-        if let Some(left) = manifest.review_ms.filter(|_| manifest.held_ms.is_none()) {
-            line(&format!("    lost its index or subject; checked for deletion in {}", duration(left)))?;
-        }
-        if let Some(age) = manifest.untagged_ms {
-            let left = manifest.untagged_left_ms.map_or_else(
-                || "kept until it is deleted (gc.deleteuntagged is off)".to_owned(),
-                |left| format!("checked for deletion in {}", duration(left)),
-            );
-            line(&format!("    without a tag for {}; {left}", duration(age)))?;
-        }
-        if let Some(left) = manifest.held_ms {
-            line(&format!("    kept for a rollback or an undo for at least {}", duration(left)))?;
+        match &manifest.kept {
+            Some(reason) => line(&format!("    without a tag: {reason}"))?,
+            None => queue(manifest)?,
         }
         if let Some(age) = manifest.pulled_ms.filter(|_| manifest.unused_ms.is_none()) {
             line(&format!("    last recorded pull {} ago", duration(age)))?;

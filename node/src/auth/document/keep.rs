@@ -4,7 +4,7 @@ use super::{Reader, Template, is_pattern, list};
 use crate::config;
 use flotilla_proto::oci::{RepositoryName, Tag};
 use flotilla_proto::{time, wire::metadata as wire};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 pub(super) const KEYS: &[&str] = &["immutable", "retention", "quotas", "undo", "ignorepulls"];
@@ -40,7 +40,13 @@ fn sections(keep: &wire::KeepRules) -> [(&'static str, Vec<String>); 4] {
     let set =
         |set: &wire::TagSet| format!("repositories: {}{}", list(&set.repositories), tag_fields(&set.tags, &set.except));
     let retention = |rule: &wire::RetentionRule| {
-        let values = [("last", rule.last), ("pushed", rule.pushed_ms), ("pulled", rule.pulled_ms)].into_iter();
+        let values = [
+            ("last", rule.last),
+            ("pushed", rule.pushed_ms),
+            ("pulled", rule.pulled_ms),
+            ("untagged", rule.untagged_ms),
+        ]
+        .into_iter();
         let add = |text, (key, value): (&str, u64)| match (key, value) {
             (_, 0) => text,
             ("last", count) => format!("{text}, last: {count}"),
@@ -49,7 +55,16 @@ fn sections(keep: &wire::KeepRules) -> [(&'static str, Vec<String>); 4] {
         format!("{{{}}}", values.fold(rule.set.as_ref().map(set).unwrap_or_default(), add))
     };
     let quota = |quota: &wire::Quota| {
-        let units = [(1 << 40, "TiB"), (1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "B")];
+        let units = [
+            (1 << 40, "TiB"),
+            (1_000_000_000_000, "TB"),
+            (1 << 30, "GiB"),
+            (1_000_000_000, "GB"),
+            (1 << 20, "MiB"),
+            (1_000_000, "MB"),
+            (1 << 10, "KiB"),
+            (1, "B"),
+        ];
         format!("{{namespace: \"{}\", bytes: {}}}", quota.namespace, in_unit(quota.bytes, &units))
     };
     [
@@ -80,7 +95,7 @@ pub(super) fn facts(keep: &wire::KeepRules) -> impl Iterator<Item = String> {
 impl Reader {
     pub(super) fn keep(&mut self, document: &Value) -> wire::KeepRules {
         let immutable = self.items(document, ("immutable", "immutable rule"), &SET_KEYS, IMMUTABLE, Self::tag_set);
-        let keys = [&SET_KEYS[..], &["last", "pushed", "pulled"]].concat();
+        let keys = [&SET_KEYS[..], &["last", "pushed", "pulled", "untagged"]].concat();
         let retention = self.items(document, ("retention", "retention rule"), &keys, RETENTION, Self::retention);
         let quotas = self.items(document, ("quotas", "quota"), &["namespace", "bytes"], QUOTA, Self::quota);
         let mut seen = BTreeSet::new();
@@ -177,15 +192,27 @@ impl Reader {
     }
 
     fn retention(&mut self, place: &str, rule: &Value) -> wire::RetentionRule {
-        let (set, last) = (Some(self.tag_set(place, rule)), rule.get("last").map(Value::as_u64));
+        let keeps_tags = ["last", "pushed", "pulled"].iter().any(|key| rule.get(key).is_some());
+        let selects_tags = rule.get("except").is_some() || rule.get("tags").is_some_and(|tags| *tags != json!(["*"]));
+        let is_only_untagged = rule.get("untagged").is_some() && !keeps_tags && !selects_tags;
+        let set = Some(match is_only_untagged {
+            true => wire::TagSet { repositories: self.repositories(place, rule), ..Default::default() },
+            false => self.tag_set(place, rule),
+        });
+        let last = rule.get("last").map(Value::as_u64);
         if matches!(last, Some(None | Some(0))) {
             self.note(place, "`last` is no number above 0", "write it like `last: 10`, or remove it");
         }
-        if ["last", "pushed", "pulled"].iter().all(|key| rule.get(key).is_none()) {
-            self.note(place, "it keeps nothing", "add `last`, `pushed` or `pulled`");
+        if !keeps_tags && !is_only_untagged {
+            self.note(
+                place,
+                "it keeps nothing",
+                "add `last`, `pushed` or `pulled`; a rule with only `untagged` has no `tags`",
+            );
         }
-        let [pushed_ms, pulled_ms] = ["pushed", "pulled"].map(|key| self.span(place, rule, key).unwrap_or(0));
-        wire::RetentionRule { set, last: last.flatten().unwrap_or(0), pushed_ms, pulled_ms }
+        let [pushed_ms, pulled_ms, untagged_ms] =
+            ["pushed", "pulled", "untagged"].map(|key| self.span(place, rule, key).unwrap_or(0));
+        wire::RetentionRule { set, last: last.flatten().unwrap_or(0), pushed_ms, pulled_ms, untagged_ms }
     }
 
     fn quota(&mut self, place: &str, quota: &Value) -> wire::Quota {
@@ -202,7 +229,7 @@ impl Reader {
             self.note(
                 place,
                 "`bytes` is no size above 0",
-                "write a whole number with B, KiB, MiB, GiB or TiB, like `500GiB`",
+                "write a whole number with a unit from B to TB or TiB, like `500GB` or `500GiB`",
             );
         }
         wire::Quota { namespace: namespace.to_owned(), bytes }

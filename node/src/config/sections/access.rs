@@ -78,6 +78,8 @@ pub enum Right {
     Manage,
     /// Post the results of scans, and pull whatever the rules of trust say. Only the cluster's policy and robots have it.
     Scan,
+    /// Report the images that run. Only the cluster's policy and robots have it.
+    Report,
 }
 
 impl Right {
@@ -86,7 +88,7 @@ impl Right {
 
     /// The right with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::Manage, Self::Scan]).find(|right| right.as_str() == name)
+        Self::ALL.into_iter().chain([Self::Manage, Self::Scan, Self::Report]).find(|right| right.as_str() == name)
     }
 
     /// Its name in tokens and configuration files.
@@ -97,6 +99,7 @@ impl Right {
             Self::Delete => "delete",
             Self::Manage => "manage",
             Self::Scan => "scan",
+            Self::Report => "report",
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::auth::{Grant, Pull};
 use crate::events::Pulled;
 use crate::http::body::{Body, CollectError};
 use crate::http::{conditions, error::Error, headers, query::Query};
+use crate::keeping;
 use crate::proxy::{Image, Kind, Proxy};
 use crate::registry::{self, Condition, Deleted, Manifest, NewManifest, Served};
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use flotilla_proto::oci::{
 };
 use flotilla_proto::time;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use tracing::warn;
 
 /// Maximum number of `tag` parameters in one PUT (the specification requires at least 10).
 const TAGS_MAX: usize = 100;
@@ -45,11 +47,17 @@ pub async fn get(
     if let Some(cached) = request.cached() {
         return get_cached(request, cached, &grant, reference, is_head).await;
     }
+    let explain = |error: registry::Error| {
+        let is_unknown = matches!(error, registry::Error::ManifestUnknown(_));
+        let advice = is_unknown
+            .then(|| registry.note_miss(&grant, reference, is_use(request, &grant) && !fields.contains_key(PUSHED)));
+        advice.flatten().map_or_else(|| error.into(), Error::InTrash)
+    };
     let (manifest, body, degraded) = if is_head || conditions::has_any(fields) {
-        let Served { value, degraded } = registry.stat_manifest(&grant, reference).await?;
+        let Served { value, degraded } = registry.stat_manifest(&grant, reference).await.map_err(explain)?;
         (value, None, degraded)
     } else {
-        let Served { value, degraded } = registry.manifest(&grant, reference).await?;
+        let Served { value, degraded } = registry.manifest(&grant, reference).await.map_err(explain)?;
         (value.manifest, Some(value.body), degraded)
     };
     let mut response = headers_of(fields, &manifest)?;
@@ -113,6 +121,16 @@ async fn admit(
     Ok(())
 }
 
+/// False for the requests of scanners, and of the callers in `ignorepulls`.
+fn is_use(request: &Context<'_>, grant: &Grant<Pull>) -> bool {
+    let policy = request.front.access().policy();
+    let is_scan = || {
+        let agent = request.head.headers.get(header::USER_AGENT);
+        agent.is_some_and(|agent| agent.as_bytes().starts_with(b"trivy/")) || request.caller.only_scans()
+    };
+    policy.counts_pulls(request.caller) && !(policy.scans(request.caller, grant.repository()) && is_scan())
+}
+
 /// Remembers a pull, and queues its event. There is no event if the client already has the manifest.
 fn note_pull(
     request: &Context<'_>,
@@ -121,8 +139,7 @@ fn note_pull(
     manifest: &Manifest,
     response: &Response<Body>,
 ) {
-    let policy = request.front.access().policy();
-    if policy.counts_pulls(request.caller) && !policy.scans(request.caller, grant.repository()) {
+    if is_use(request, grant) {
         request.front.registry().note_pull(grant, manifest.digest);
     }
     if response.status() == StatusCode::OK {
@@ -225,9 +242,16 @@ pub async fn delete(
     let (registry, fields) = (request.front.registry(), &request.head.headers);
     let holds = |current: Option<&Digest>| conditions::permit_write(fields, current);
     let condition: Option<Condition<'_>> = if conditions::has_any(fields) { Some(&holds) } else { None };
+    let runs = keeping::runs_in(&registry.metadata().view()?, grant.repository(), reference)?;
     let effect = match reference {
         Reference::Tag(tag) => registry.delete_tag(&grant, tag, condition).await.map(|()| Deleted::Now)?,
         Reference::Digest(digest) => registry.delete_manifest(&grant, *digest, condition).await?,
     };
-    Ok(deleted(effect, LISTED))
+    let mut response = deleted(effect, LISTED);
+    if !runs.is_empty() {
+        let warning = format!("the deleted image runs in {}", runs.join(", "));
+        warn!(repository = %name, %reference, "{warning}");
+        response.headers_mut().append(header::WARNING, headers::value(format!("299 - \"{warning}\"")));
+    }
+    Ok(response)
 }

@@ -31,9 +31,12 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         Err(error) => error,
     };
     call.audit_denial(&error, target.repository(), None).await;
-    // No token would help with robots, logins or scans.
+    // No token would help with robots, logins, scans or reports.
     if !error::is_about_caller(&error)
-        || matches!(target, Target::Robots(_) | Target::Logins | Target::EndLogin | Target::Scan(_))
+        || matches!(
+            target,
+            Target::Robots(_) | Target::Logins | Target::EndLogin | Target::Scan(_) | Target::Running(_)
+        )
     {
         return Err(error);
     }
@@ -59,13 +62,13 @@ async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Respon
         Target::Robots(RobotAction::All) if call.head.method != Method::POST => {
             Err(Error::Method { allow: "GET, HEAD, POST" })
         }
-        Target::Change(..) | Target::Robots(_) | Target::EndLogin | Target::Scan(_)
+        Target::Change(..) | Target::Robots(_) | Target::EndLogin | Target::Scan(_) | Target::Running(_)
             if call.head.method != Method::POST =>
         {
             Err(Error::Method { allow: "POST" })
         }
         // Browsers remember passwords, and some registries need none.
-        Target::Change(..) | Target::Robots(_) | Target::EndLogin | Target::Scan(_)
+        Target::Change(..) | Target::Robots(_) | Target::EndLogin | Target::Scan(_) | Target::Running(_)
             if call.is_from_our_page() == Some(false) =>
         {
             Err(Error::ForeignPage)
@@ -73,6 +76,7 @@ async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Respon
         Target::Robots(action) => call.robots_as_json(caller, *action).await,
         Target::Scan(None) => call.due_scan(caller).await,
         Target::Scan(Some((name, digest))) => call.record_scan(caller, name, *digest).await,
+        Target::Running(source) => call.report_running(caller, source).await,
         Target::Logins => call.logins_as_json(caller).await,
         Target::EndLogin => call.end_login_as_json(caller).await,
         Target::Change(change, name) => {

@@ -5,6 +5,7 @@ pub(super) mod api;
 mod call;
 mod logins;
 mod robots;
+mod running;
 mod scans;
 mod sign_in;
 mod target;

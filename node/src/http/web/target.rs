@@ -17,6 +17,8 @@ pub(super) enum Target {
     EndLogin,
     /// A scanner's question for work, or with an image its result. Only the API has this.
     Scan(Option<(RepositoryName, Digest)>),
+    /// The report of the source with this name. Only the API has this.
+    Running(String),
 }
 
 /// Subject of a request about robots.
@@ -92,6 +94,7 @@ impl Target {
                 let (name, digest) = rest.split_once('@').ok_or(PathError::NotFound)?;
                 return Ok(Self::Scan(Some((name.parse()?, digest.parse()?))));
             }
+            "running" => return Ok(Self::Running(rest.into_owned())),
             "tags" => Read::Tags(rest.parse()?),
             "untagged" => Read::Untagged(rest.parse()?),
             "deleted" => Read::Deleted(rest.parse()?),
@@ -113,6 +116,7 @@ impl Target {
         match self {
             Self::Read(Read::Repositories(_) | Read::Digest(_) | Read::Affected(_) | Read::Cluster)
             | Self::Scan(None)
+            | Self::Running(_)
             | Self::Robots(_)
             | Self::Logins
             | Self::EndLogin => None,

@@ -118,7 +118,7 @@ impl Visit<'_> {
             Target::Robots(action) => {
                 call.robots_as_page(&caller, action, self.is_post.then_some(form), &self.frame).await
             }
-            Target::Scan(_) => Err(PathError::NotFound.into()),
+            Target::Scan(_) | Target::Running(_) => Err(PathError::NotFound.into()),
             Target::Logins if self.is_post => call.new_login_as_page(&caller, &self.frame).await,
             Target::EndLogin if self.is_post => {
                 call.end_login_as_page(&caller, &form.get("id").unwrap_or_default(), &self.frame).await

@@ -32,7 +32,8 @@ impl View {
             [("deleting", Table::Deleting), ("bereaved", Table::LostSubjects), ("repositories", Table::Draining)];
         for (name, table) in untimed {
             let found = scan(self.tables(), table, &[], limit + 1)?.len();
-            queues.push(queue(name, found, found, limit));
+            let due = if table == Table::Draining { self.draining(limit)?.len() } else { found };
+            queues.push(queue(name, found, due, limit));
         }
         let hours = scan(self.tables(), Table::Hour, &[], limit + 1)?.len();
         queues.push(queue("hours", hours, self.due_hours(limit)?.len(), limit));

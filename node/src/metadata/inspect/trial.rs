@@ -32,10 +32,8 @@ impl View {
     /// items for each.
     pub fn try_collection(&self, untagged: bool, rounds: usize) -> Result<Trial, Error> {
         let mut copy = Draft { base: self.tables(), changes: BTreeMap::new() };
-        if self.gc()?.1.mode() != GcMode::On {
-            let on = wire::SetGcMode { mode: GcMode::On.into(), reason: String::new() };
-            copy.run(Command::SetGcMode(on))?;
-        }
+        // This also keeps the breaker from ending the run.
+        copy.run(Command::SetGcMode(wire::SetGcMode { mode: GcMode::On.into(), reason: String::new() }))?;
         let limit = u32::try_from(WORK_MAX).unwrap_or(u32::MAX);
         let (mut swept, mut collected) = (false, false);
         for _ in 0..rounds {

@@ -78,7 +78,7 @@ impl View {
             }
         }
         let mut blobs = Vec::new();
-        for (digest, count) in references {
+        for (digest, count) in references.into_iter().filter(|(_, count)| *count > 0) {
             if self.link(id, &digest)?.is_some_and(|link| link.references == count + link.uncounted) {
                 blobs.extend(self.blob_anywhere(&digest)?.map(|blob| (digest, blob.size)));
             }

@@ -44,6 +44,7 @@ fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
     keeping.guarded_version = if has_limits { policy.version } else { 0 };
     keeping.undo_ms = keep.map_or(0, |keep| keep.undo_ms);
     (keeping.applied_mono, keeping.admitted) = (cluster.mono, policy.admitted);
+    keeping.confirmed = policy.confirmed;
 }
 
 fn done(count: u64) -> Applied {

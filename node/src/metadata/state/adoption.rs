@@ -181,8 +181,9 @@ impl Machine<'_> {
             return Ok(refusal);
         }
         self.move_tag(&mut repository, name, digest, &mut manifest)?;
-        // Without an order, retention ranks it by the time of its link.
-        let moved = wire::Tag { order: 0, ..self.tag(&id, name)?.unwrap_or_default() };
+        // Retention ranks it by the time of its link, like a copy.
+        let moved =
+            wire::Tag { order: 0, copied: self.has_removal_level(), ..self.tag(&id, name)?.unwrap_or_default() };
         self.put(&key(Table::Tag, &[&id, name.as_bytes()]), &moved)?;
         self.settle(&id, digest, &mut manifest)?;
         self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;

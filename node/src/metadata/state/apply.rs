@@ -5,7 +5,7 @@ use super::events::Cause;
 use super::keys::{Table, key};
 use super::mutant::Mutant;
 use super::records;
-use super::retention::Removal;
+use super::removal::Removal;
 use super::tables::{TablesError, TablesMut};
 use crate::metadata::{Command, Outcome};
 use flotilla_proto::{metadata::supported_level, wire::metadata as wire};
@@ -96,7 +96,7 @@ pub(super) struct Machine<'a> {
     /// Read at the start of an entry and written back at its end.
     pub(super) cluster: wire::Cluster,
     pub(super) cause: Cause,
-    /// Set while retention removes a tag.
+    /// Set during a removal.
     pub(super) removal: Option<Removal>,
     #[cfg(test)]
     pub(super) mutant: Option<Mutant>,
@@ -182,6 +182,10 @@ impl Machine<'_> {
             Command::MarkAudit(command) => self.mark_audit(command),
             Command::RemoveTags(command) => self.remove_due_tags(command),
             Command::UndoRun(command) => self.undo_run(command),
+            Command::RemoveImages(command) => self.remove_due_images(command),
+            Command::TrashRepository(command) => self.trash_repository(command),
+            Command::UndeleteRepository(command) => self.undelete_repository(command),
+            Command::ReportRunning(command) => self.report_running(command),
             Command::Adopt(command) => self.adopt(command),
             Command::SteerAdoption(command) => self.steer_adoption(command),
             Command::HearScanner(command) => self.hear_scanner(command),

@@ -55,6 +55,7 @@ impl Machine<'_> {
         };
         let repository = self.link(&session.repository, &command.new_repository_id, &command.digest, &mut blob)?;
         self.put_blob(&command.digest, &blob)?;
+        self.note_upload(&repository.id, &command.digest)?;
         let pushed = wire::Event { digest: command.digest.clone(), size: blob.size, ..wire::Event::default() };
         self.add_event(EventKind::PushBlob, &repository, pushed)?;
         let committed = wire::BlobCommitted { digest: command.digest.clone(), size: blob.size };

@@ -85,11 +85,16 @@ impl Machine<'_> {
     }
 
     /// Removes a cached manifest with its tags and with the blobs that only it references. Nothing goes to the trash, because the
-    /// upstream has it. Returns the number of removed items.
+    /// upstream has it. One that runs counts as used now. Returns the number of changed items.
     fn evict(&mut self, id: &[u8], digest: &[u8]) -> Result<usize, TablesError> {
         let record = key(Table::Manifest, &[id, digest]);
         let mut manifest = self.manifest(id, digest)?.ok_or_else(|| damaged("queued manifest", &record))?;
         let mut repository = self.repository_by_id(id)?;
+        if !self.holds(&repository, &[]).sources(digest, &manifest, None)?.is_empty() {
+            self.queue_used(id, digest, &mut manifest)?;
+            self.put(&record, &manifest)?;
+            return Ok(1 + manifest.children.len());
+        }
         let prefix = key(Table::TagOf, &[id, digest]).len();
         let tags = scan(&*self.tables, Table::TagOf, &[id, digest], TAGS_DELETED_MAX as usize)?;
         for (entry, _) in &tags {

@@ -32,6 +32,7 @@ impl Machine<'_> {
         self.drop_adopted(PRUNED_PER_TICK)?;
         self.index_older_pushes()?;
         self.count_older_links()?;
+        self.count_set_aside()?;
         Ok(Outcome::Done(wire::Done { count: counted }))
     }
 

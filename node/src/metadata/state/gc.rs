@@ -1,5 +1,5 @@
 //! Settings of garbage collection: the delays, which are replicated so that all nodes use the same ones, the mode, and the
-//! breaker. The breaker pauses collection if it would delete unusually much committed content at once.
+//! breaker. The breaker pauses collection, and with it the expiry of the trash, if unusually much is removed within a day.
 
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::keys::{Table, key};
@@ -81,15 +81,43 @@ impl Machine<'_> {
         if resumes {
             self.delete(&key(Table::Breaker, &[]))?; // restart the count
         }
+        if resumes && self.has_removal_level() {
+            let gc = self.cluster.gc.get_or_insert_default();
+            gc.resumed_mono = self.cluster.mono;
+            let tripped_policy = std::mem::take(&mut gc.tripped_policy);
+            if tripped_policy > 0 && tripped_policy == self.policy_version() {
+                self.cluster.keeping.get_or_insert_default().confirmed = true;
+            }
+        }
         Ok(Outcome::Done(wire::Done { count: 1 }))
     }
 
-    /// True if a list that was condemned at `condemned_mono` may be deleted now. Pauses collection if too many bytes would be
-    /// deleted within a day.
+    /// Counts bytes that have entered the trash.
+    pub(super) fn count_trashed(&mut self, bytes: u64) -> Result<(), TablesError> {
+        if bytes == 0 || !self.collects() || self.removal.is_some_and(|removal| removal.is_admitted) {
+            return Ok(());
+        }
+        if !self.count_for_breaker(bytes, "have entered the trash")?
+            && self.removal.is_some_and(|removal| removal.run > 0)
+        {
+            self.cluster.gc.get_or_insert_default().tripped_policy = self.policy_version();
+        }
+        Ok(())
+    }
+
+    /// True if a list that was condemned at `condemned_mono` may be deleted now. `bytes` is 0 for a blob that has passed the trash.
     pub(super) fn admit(&mut self, condemned_mono: u64, bytes: u64) -> Result<bool, TablesError> {
         if self.cluster.gc.as_ref().is_some_and(|gc| condemned_mono < gc.admitted_mono) {
             return Ok(true); // an operator admitted it by resuming collection
         }
+        if bytes == 0 && self.has_removal_level() {
+            return Ok(true);
+        }
+        self.count_for_breaker(bytes, "of blobs would go")
+    }
+
+    /// Returns false and pauses collection if the bytes of a day are too many.
+    fn count_for_breaker(&mut self, bytes: u64, fate: &str) -> Result<bool, TablesError> {
         let record = key(Table::Breaker, &[]);
         let mut breaker: wire::Breaker = self.get(&record)?.unwrap_or_default();
         let now = self.cluster.mono / HOUR_MS;
@@ -102,7 +130,7 @@ impl Machine<'_> {
             let wall = self.cluster.wall;
             let gc = self.cluster.gc.get_or_insert_default();
             gc.set_mode(GcMode::Paused);
-            gc.reason = format!("{sum} bytes of blobs would go within a day, more than {limit}");
+            gc.reason = format!("{sum} bytes {fate} within a day, more than {limit}");
             gc.breaker = true;
             gc.mode_wall = wall;
             return Ok(false);

@@ -2,6 +2,7 @@
 //! decides with it, and refuses a guard that was made for another version of the policy.
 
 use super::apply::Machine;
+use super::replaced::is_set_aside;
 use super::tables::TablesError;
 use crate::metadata::{Command, Outcome};
 use bytes::Bytes;
@@ -26,6 +27,7 @@ impl Machine<'_> {
         | Command::DeleteManifest(wire::DeleteManifest { guard, .. })
         | Command::UndeleteManifest(wire::UndeleteManifest { guard, .. })
         | Command::DeleteTag(wire::DeleteTag { guard, .. })
+        | Command::TrashRepository(wire::TrashRepository { guard, .. })
         | Command::DeleteRepository(wire::DeleteRepository { guard, .. })) = command
         else {
             return false;
@@ -52,19 +54,25 @@ impl Machine<'_> {
                 return Ok(Some(refusal));
             }
         }
-        self.check_room(guard, repository, &command.blobs, &command.children)
+        let refusal = self.check_room(guard, repository, &command.blobs, &command.children, 0)?;
+        // A rollback always fits.
+        if refusal.is_none() || self.manifest(repository, &command.digest)?.as_ref().is_some_and(is_set_aside) {
+            return Ok(None);
+        }
+        self.check_room(guard, repository, &command.blobs, &command.children, self.freed_by(repository, command)?)
     }
 
-    /// The refusal, if a manifest with these references does not fit. One that adds nothing always fits.
+    /// The refusal, if a manifest with these references does not fit. One that adds no more than `freed` bytes always fits.
     pub(super) fn check_room(
         &self,
         guard: Option<&wire::Guard>,
         repository: &[u8],
         blobs: &[Bytes],
         children: &[Bytes],
+        freed: u64,
     ) -> Result<Option<Outcome>, TablesError> {
         let Some(guard) = guard.filter(|guard| !guard.quotas.is_empty()) else { return Ok(None) };
-        let needed = self.added_bytes(repository, blobs, children)?;
+        let needed = self.added_bytes(repository, blobs, children)?.saturating_sub(freed);
         for wire::Quota { namespace, bytes: limit } in guard.quotas.iter().filter(|_| needed > 0).cloned() {
             let used = self.usage(&namespace)?.bytes;
             if used.saturating_add(needed) > limit {

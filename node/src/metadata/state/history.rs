@@ -1,4 +1,5 @@
-//! The order in which tags were set, and their earlier targets.
+//! The push times of tags, and their earlier targets. The push time is the moment at which a client has set the tag, here or in
+//! another registry. An undelete, an adoption and a copy keep it.
 
 use super::apply::Machine;
 use super::keys::{Table, key};
@@ -10,12 +11,43 @@ impl Machine<'_> {
     /// The record of a tag that is set now. The caller writes it and the repository.
     pub(super) fn new_tag(&mut self, repository: &mut wire::Repository, digest: Bytes, version: u64) -> wire::Tag {
         let mut tag = wire::Tag { digest, version, at_wall: self.cluster.wall, by: self.actor(), ..Default::default() };
-        if let Some(keeping) = &mut self.cluster.keeping {
-            keeping.tag_writes += 1;
-            (repository.tag_write, tag.order, tag.at_mono) =
-                (keeping.tag_writes, keeping.tag_writes, self.cluster.mono);
+        if self.cluster.keeping.is_some() {
+            self.wake_retention(repository);
+            tag.order = repository.tag_write;
+            tag.at_mono = self.cluster.mono;
         }
         tag
+    }
+
+    /// Counts a write in a repository, so that retention reads it again. The caller writes its record.
+    pub(super) fn wake_retention(&mut self, repository: &mut wire::Repository) {
+        if let Some(keeping) = &mut self.cluster.keeping {
+            keeping.tag_writes += 1;
+            repository.tag_write = keeping.tag_writes;
+        }
+    }
+
+    /// The record of a tag that returns from the trash. It keeps its push time, so it pushes no newer one out. It is spared, because
+    /// retention might remove it again at once.
+    pub(super) fn returned_tag(&mut self, repository: &mut wire::Repository, trashed: &wire::TrashedTag) -> wire::Tag {
+        let tag = self.new_tag(repository, trashed.digest.clone(), trashed.version.saturating_add(1));
+        match trashed.former.clone().filter(|_| trashed.run > 0 || self.has_removal_level()) {
+            Some(former) => wire::Tag { version: tag.version, spared_version: self.policy_version(), ..former },
+            None => tag,
+        }
+    }
+
+    /// Gives a tag that was just set the time of its home site. It cannot be in the future, or before the cluster's own time began.
+    pub(super) fn backdate(&mut self, repository: &[u8], name: &str, pushed_wall: u64) -> Result<(), TablesError> {
+        let Some(before) = self.tag(repository, name)? else { return Ok(()) };
+        let age = before.at_wall.saturating_sub(pushed_wall);
+        let tag = wire::Tag {
+            at_wall: before.at_wall - age,
+            at_mono: before.at_mono.saturating_sub(age),
+            copied: true,
+            ..before.clone()
+        };
+        self.put_tag(repository, name.as_bytes(), Some(&before), &tag)
     }
 
     /// Adds to the history of a tag that now gets the target `to`. `before` is its present record; without one, the trash may have

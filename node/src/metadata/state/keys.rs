@@ -18,6 +18,8 @@ pub(crate) enum Table {
     RepositoryPushed = 0x05,
     /// path → `Usage`
     Usage = 0x06,
+    /// name, 0, inverted `tag_write`, repository → nothing: deleted repositories that can be restored
+    TrashRepository = 0x07,
     /// session → `Session`
     Session = 0x10,
     /// due mono, session → nothing
@@ -112,8 +114,16 @@ pub(crate) enum Table {
     TagHistory = 0x90,
     /// number → `Run`
     Run = 0x91,
-    /// run, mono, repository, tag → nothing: tags in the trash that a run has removed
+    /// run, mono, repository, tag or digest → nothing: tags and untagged images in the trash that a run has removed
     RunTag = 0x92,
+    /// mono, repository, digest → nothing: images that count for a quota again at this time; they may have changed since
+    SetAside = 0x93,
+    /// source → `RunningSource`
+    RunningSource = 0x94,
+    /// name of a repository, 0, reference, 0, source → nothing
+    Running = 0x95,
+    /// source, 0, name of a repository, 0, reference → nothing
+    Reported = 0x96,
     /// () → `AdoptionReport`
     AdoptionReport = 0xa0,
     /// path of a link of registry:2 → the digest that it had when it was adopted

@@ -80,6 +80,7 @@ impl Machine<'_> {
             if before.references == 0 && link.references > 0 {
                 self.delete(&queued(Table::LinkDue, link.eligible_mono, repository, digest))?;
                 link.eligible_mono = 0;
+                self.set_loose(repository, digest, &mut link, false)?;
             } else if before.references > 0 && link.references == 0 {
                 link.eligible_mono = self.lease_end().max(link.held_mono);
                 self.mark(&queued(Table::LinkDue, link.eligible_mono, repository, digest))?;
@@ -177,18 +178,19 @@ impl Machine<'_> {
         &mut self,
         repository: &mut wire::Repository,
         digest: &[u8],
-        link: wire::Link,
+        mut link: wire::Link,
     ) -> Result<(), TablesError> {
+        self.set_loose(&repository.id, digest, &mut link, false)?;
         self.delete(&key(Table::Link, &[&repository.id, digest]))?;
         self.delete(&queued(Table::LinkDue, link.eligible_mono, &repository.id, digest))?;
-        let size = self.unlink(digest, repository.cached || link.admitted)?;
+        let size = self.unlink(digest, repository.cached || repository.admitted || link.admitted)?;
         repository.links = repository.links.saturating_sub(1);
         repository.bytes = repository.bytes.saturating_sub(size);
         Ok(())
     }
 
     /// Reduces the link count of a blob and returns the blob's size. The blob is removed with its last link. The breaker does not
-    /// count it if it `is_expected`: it can be fetched again, or an operator has confirmed its removal.
+    /// count it if it `is_expected`: it can be fetched again, was counted in the trash, or an operator has confirmed its removal.
     fn unlink(&mut self, digest: &[u8], is_expected: bool) -> Result<u64, TablesError> {
         let record = key(Table::Blob, &[digest]);
         let blob: Option<wire::Blob> = self.get(&record)?;

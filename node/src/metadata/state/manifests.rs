@@ -14,7 +14,6 @@ use crate::metadata::Outcome;
 use bytes::Bytes;
 use flotilla_proto::metadata::{ITEMS_MAX, TAGS_DELETED_MAX};
 use flotilla_proto::wire::metadata as wire;
-use wire::EventKind;
 
 pub(super) const MANIFEST_UNKNOWN: Outcome = Outcome::ManifestUnknown(wire::ManifestUnknown {});
 
@@ -65,6 +64,7 @@ impl Machine<'_> {
         let mut repository = self.repository_or_new(&command.repository, &command.new_repository_id)?;
         repository.cached = cached;
         let digest = &command.digest;
+        let replaced = self.replaced_by(&repository.id, command)?;
         let known = self.manifest(&repository.id, digest)?;
         let created = known.is_none();
         let mut manifest = match known {
@@ -86,6 +86,11 @@ impl Machine<'_> {
             false => self.settle(&repository.id, digest, &mut manifest)?,
         }
         self.put(&key(Table::Manifest, &[&repository.id, digest]), &manifest)?;
+        replaced.iter().try_for_each(|left| self.set_aside(&repository.id, left, command))?;
+        if repository.tag_write == 0 && self.has_removal_level() {
+            // It may never get a tag.
+            self.wake_retention(&mut repository);
+        }
         self.note_push(&mut repository, self.cluster.wall, self.actor())?;
         self.put_repository(&repository)?;
         self.add_push_events(&repository, digest, &manifest, &command.tags)?;
@@ -190,28 +195,17 @@ impl Machine<'_> {
             let parents = parents.iter().map(|(entry, _)| Bytes::copy_from_slice(&entry[prefix.len()..])).collect();
             return Ok(Outcome::ManifestReferenced(wire::ManifestReferenced { parents }));
         }
-        let tags = self.remove_tags(&mut repository, digest, &mut manifest, tags_max)?;
-        let shrunk = manifest.tags > 0;
-        if shrunk {
-            self.put(&key(Table::Manifest, &[&repository.id, digest]), &manifest)?;
-        } else {
-            self.trash_manifest(&repository.id, digest, &manifest)?;
-            self.drop_manifest(&mut repository, digest, &mut manifest)?;
-            self.bereave(&repository.id, digest, &manifest)?;
-        }
-        self.put_repository(&repository)?;
-        let deleted = wire::Event { digest: command.digest.clone(), ..wire::Event::default() };
-        if !shrunk {
-            self.add_event(EventKind::DeleteManifest, &repository, deleted.clone())?;
-        }
-        for tag in tags {
-            self.add_event(EventKind::DeleteTag, &repository, wire::Event { tag, ..deleted.clone() })?;
-        }
-        if shrunk {
-            return Ok(Outcome::ManifestShrunk(wire::ManifestShrunk {}));
-        }
-        self.remove_signatures(&mut repository, digest)?;
-        Ok(Outcome::Done(wire::Done { count: 1 }))
+        self.deleting(|this| {
+            let tags = this.remove_tags(&mut repository, digest, &mut manifest, tags_max)?;
+            if manifest.tags > 0 {
+                this.put(&key(Table::Manifest, &[&repository.id, digest]), &manifest)?;
+                this.put_repository(&repository)?;
+                this.add_untag_events(&repository, digest, tags)?;
+                return Ok(Outcome::ManifestShrunk(wire::ManifestShrunk {}));
+            }
+            this.remove_image(&mut repository, digest, manifest, tags)?;
+            Ok(Outcome::Done(wire::Done { count: 1 }))
+        })
     }
 
     /// Reverts [`Machine::create`] and removes the record. The caller writes the repository.

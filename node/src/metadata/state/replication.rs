@@ -4,7 +4,6 @@
 use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::keys::{Table, key};
 use super::records::scan;
-use super::tables::TablesError;
 use crate::metadata::Outcome;
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 
@@ -55,18 +54,5 @@ impl Machine<'_> {
         orders.deletes += u64::from(command.delete);
         self.put(&entry, &record)?;
         done(1)
-    }
-
-    /// Gives a tag that was just set the time of its home site. It cannot be in the future, or before the cluster's own time began.
-    pub(super) fn backdate(&mut self, repository: &[u8], name: &str, pushed_wall: u64) -> Result<(), TablesError> {
-        let Some(before) = self.tag(repository, name)? else { return Ok(()) };
-        let age = before.at_wall.saturating_sub(pushed_wall);
-        let tag = wire::Tag {
-            at_wall: before.at_wall - age,
-            at_mono: before.at_mono.saturating_sub(age),
-            copied: true,
-            ..before.clone()
-        };
-        self.put_tag(repository, name.as_bytes(), Some(&before), &tag)
     }
 }

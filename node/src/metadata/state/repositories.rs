@@ -71,7 +71,7 @@ impl Machine<'_> {
 
     pub(super) fn delete_repository(&mut self, command: &wire::DeleteRepository) -> Applied {
         let Some(mut repository) = self.repository(&command.repository)? else {
-            return Ok(Outcome::RepositoryUnknown(wire::RepositoryUnknown {}));
+            return self.purge_trashed(&command.repository);
         };
         if command.guard.as_ref().and_then(|guard| guard.tag_writes).is_some_and(|seen| repository.tag_write > seen) {
             return Ok(super::guards::OUTDATED);
@@ -98,6 +98,16 @@ impl Machine<'_> {
         let Some(mut repository) = self.get::<wire::Repository>(&record)? else {
             return Ok(Outcome::Done(wire::Done { count: 0 }));
         };
+        match repository.trashed {
+            Some(trashed) if trashed.until_mono > self.cluster.mono => {
+                return Ok(Outcome::Done(wire::Done { count: 0 }));
+            }
+            Some(_) => {
+                self.leave_trash(&mut repository)?;
+                self.put_repository(&repository)?;
+            }
+            None => {}
+        }
         let limit = usize::try_from(command.limit).unwrap_or(WORK_MAX).clamp(1, WORK_MAX);
         let mut budget = Budget(limit);
         self.drain_tags(&mut repository, &mut budget)?;

@@ -1,18 +1,17 @@
-//! Removal of the tags that the rules of retention do not keep, and its undoing. The proposer selects the tags.
-//!
-//! It takes the steps of a delete, but with leases that last until the end of `undo`. Records that it only touches remember that
-//! end (`held_mono`), so that a later delete with its shorter lease takes nothing away that the undo needs.
+//! Removal of the tags and untagged images that the rules of retention do not keep, and its undoing. The proposer selects them.
 
-use super::apply::{Applied, Machine, UNSUPPORTED};
+use super::apply::{Applied, Machine, UNSUPPORTED, is_digest};
 use super::cached::is_cached;
 use super::keys::{Table, after, key, prefix_end};
 use super::records::{damaged, decode, get, scan};
+use super::removal::Removal;
 use super::tables::{Tables, TablesError};
 use super::trash::GoesWith;
 use crate::metadata::Outcome;
 use bytes::Bytes;
 use flotilla_proto::metadata::{HOUR_MS, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
+use wire::manifest::Waits;
 
 /// Number of tags, blob references and children after which a command takes no further tag.
 const ITEMS_MAX: usize = 2_000;
@@ -21,19 +20,14 @@ const PAUSE_MS: u64 = 5 * 60_000;
 /// Maximum number of old runs that a new one removes.
 const PRUNED_RUNS: usize = 10;
 
-/// Terms of the removal that is being applied.
-#[derive(Clone, Copy)]
-pub(super) struct Removal {
-    pub(super) run: u64,
-    /// End of the time in which it can be undone.
-    pub(super) until_mono: u64,
-    /// True if the breaker does not count its blobs.
-    pub(super) is_admitted: bool,
+/// Key of a deleted tag or digest in the index of its run. No tag begins like a stored digest.
+pub(crate) fn run_entry(run: u64, until_mono: u64, repository: &[u8], item: &[u8]) -> Vec<u8> {
+    key(Table::RunTag, &[&run.to_be_bytes(), &until_mono.to_be_bytes(), repository, item])
 }
 
-/// Key of a deleted tag in the index of its run.
-pub(crate) fn run_entry(repository: &[u8], name: &[u8], trashed: &wire::TrashedTag) -> Vec<u8> {
-    key(Table::RunTag, &[&trashed.run.to_be_bytes(), &trashed.until_mono.to_be_bytes(), repository, name])
+/// The share of [`ITEMS_MAX`] that the removal or the return of a manifest takes.
+fn weight(manifest: &wire::Manifest) -> usize {
+    1 + manifest.blobs.len() + 10 * manifest.children.len()
 }
 
 /// Replicated time of the last recorded pull of a manifest or of one that it lists.
@@ -45,40 +39,97 @@ pub(crate) fn last_pull(tables: &dyn Tables, id: &[u8], manifest: &wire::Manifes
 }
 
 impl Machine<'_> {
-    fn policy_version(&self) -> u64 {
+    pub(super) fn policy_version(&self) -> u64 {
         self.cluster.access.map_or(0, |access| access.policy_version)
     }
 
     pub(super) fn remove_due_tags(&mut self, command: &wire::RemoveTags) -> Applied {
-        let Some(keeping) = self.cluster.keeping.clone().filter(|_| command.tags.len() <= WORK_MAX) else {
+        self.continue_run(command.policy_version, &command.repository, &command.tags, |this, repository, run, due| {
+            let Some((tag, manifest)) = this.still_due(&repository.id, due)? else { return Ok(None) };
+            if this.has_removal_level()
+                && this.holds(repository, &[]).of(&tag.digest, &manifest, Some(&due.name))?.is_some()
+            {
+                return Ok(None);
+            }
+            this.remove_tag(repository, &due.name, &tag, GoesWith::Nothing)?;
+            run.tags += 1;
+            run.images += u64::from(this.release(repository, &tag.digest)?);
+            Ok(Some(weight(&manifest)))
+        })
+    }
+
+    pub(super) fn remove_due_images(&mut self, command: &wire::RemoveImages) -> Applied {
+        let rules = self.retention_rules()?;
+        self.continue_run(
+            command.policy_version,
+            &command.repository,
+            &command.digests,
+            |this, repository, run, digest| {
+                let id = repository.id.clone();
+                let is_untagged = |manifest: &wire::Manifest| matches!(manifest.waits, Some(Waits::UntaggedMono(_)));
+                let Some(manifest) = this.manifest(&id, digest)?.filter(is_untagged) else { return Ok(None) };
+                let hold = this.holds(repository, &rules).of(digest, &manifest, None)?;
+                if hold.is_some_and(|hold| hold.until() > this.cluster.mono)
+                    || this.has_holder(&id, digest, &manifest)?
+                {
+                    return Ok(None);
+                }
+                let weight = weight(&manifest);
+                this.remove_image(repository, digest, manifest, Vec::new())?;
+                this.add_to_run(&id, digest)?;
+                run.images += 1;
+                run.untagged += 1;
+                Ok(Some(weight))
+            },
+        )
+    }
+
+    /// Calls `remove` for the first items, each as a removal of the current run. It returns the [`weight`] of what it has removed.
+    fn continue_run<T>(
+        &mut self,
+        policy_version: u64,
+        repository: &str,
+        due: &[T],
+        remove: impl Fn(&mut Self, &mut wire::Repository, &mut wire::Run, &T) -> Result<Option<usize>, TablesError>,
+    ) -> Applied {
+        let Some(keeping) = self.cluster.keeping.clone().filter(|_| due.len() <= WORK_MAX) else {
             return Ok(UNSUPPORTED);
         };
-        let is_on = self.collects() && command.policy_version == self.policy_version();
-        let Some(mut repository) = self.repository(&command.repository)?.filter(|_| is_on) else {
+        let Some(mut repository) = self.repository(repository)?.filter(|_| policy_version == self.policy_version())
+        else {
             return Ok(Outcome::Done(wire::Done { count: 0 }));
         };
         let (number, mut run) = self.current_run(keeping.runs)?;
-        let until_mono = self.lease_end().max(self.cluster.mono.saturating_add(keeping.undo_ms));
-        let (mut count, mut items) = (0, 0);
-        for due in &command.tags {
-            if items >= ITEMS_MAX {
+        let mut count = 0;
+        let mut items = 0;
+        for due in due {
+            if items >= ITEMS_MAX || !self.collects() {
                 break;
             }
-            let Some((tag, manifest)) = self.still_due(&repository.id, due)? else { continue };
-            self.removal = Some(Removal { run: number, until_mono, is_admitted: count < keeping.admitted });
-            self.remove_tag(&mut repository, &due.name, &tag, GoesWith::Nothing)?;
-            run.images += u64::from(self.release(&mut repository, &tag.digest)?);
-            self.removal = None;
-            (count, items) = (count + 1, items + 1 + manifest.blobs.len() + 10 * manifest.children.len());
+            let is_admitted = count < keeping.admitted || keeping.confirmed;
+            let terms = Removal { run: number, is_admitted, ..self.usual_terms() };
+            if let Some(weight) = self.removing(terms, |this| remove(this, &mut repository, &mut run, due))? {
+                count += 1;
+                items += weight;
+            }
         }
         if count > 0 {
             self.prune_runs(if number > keeping.runs { PRUNED_RUNS } else { 0 })?;
-            let run = wire::Run { tags: run.tags + count, last_mono: self.cluster.mono, ..run };
-            self.put(&key(Table::Run, &[&number.to_be_bytes()]), &run)?;
+            self.put(&key(Table::Run, &[&number.to_be_bytes()]), &wire::Run { last_mono: self.cluster.mono, ..run })?;
             let keeping = self.cluster.keeping.get_or_insert_default();
-            (keeping.runs, keeping.admitted) = (number, keeping.admitted.saturating_sub(count));
+            keeping.runs = number;
+            keeping.admitted = keeping.admitted.saturating_sub(count);
         }
         Ok(Outcome::Done(wire::Done { count }))
+    }
+
+    /// Lists an image in the trash under the current run, because no tag would bring it back.
+    fn add_to_run(&mut self, id: &[u8], digest: &[u8]) -> Result<(), TablesError> {
+        let record = key(Table::Trash, &[id, digest]);
+        let mut trashed: wire::Trashed = self.get(&record)?.ok_or_else(|| damaged("removed image", &record))?;
+        trashed.run = self.removal.map_or(0, |removal| removal.run);
+        self.put(&record, &trashed)?;
+        self.mark(&run_entry(trashed.run, trashed.until_mono, id, digest))
     }
 
     /// A tag with its manifest, if both are as the proposer has seen them.
@@ -117,25 +168,13 @@ impl Machine<'_> {
     /// Moves a manifest that has lost a tag to the trash, unless something holds it. Returns true if it was moved.
     fn release(&mut self, repository: &mut wire::Repository, digest: &Bytes) -> Result<bool, TablesError> {
         let id = repository.id.clone();
-        let mut manifest = self.manifest(&id, digest)?.ok_or_else(|| damaged("manifest of a tag", digest))?;
+        let manifest = self.manifest(&id, digest)?.ok_or_else(|| damaged("manifest of a tag", digest))?;
         let is_needed = manifest.needed_mono > self.cluster.mono || manifest.held_mono > self.lease_end();
         if manifest.tags > 0 || is_needed || self.has_holder(&id, digest, &manifest)? {
             self.lose(&id, digest)?;
             return Ok(false);
         }
-        for child in &manifest.children {
-            if let Some(record) = self.manifest(&id, child)? {
-                let needed_mono = record.needed_mono.max(self.lease_end());
-                self.put(&key(Table::Manifest, &[&id, child]), &wire::Manifest { needed_mono, ..record })?;
-            }
-        }
-        self.trash_manifest(&id, digest, &manifest)?;
-        self.drop_manifest(repository, digest, &mut manifest)?;
-        self.bereave(&id, digest, &manifest)?;
-        self.put_repository(repository)?;
-        let deleted = wire::Event { digest: digest.clone(), ..wire::Event::default() };
-        self.add_event(wire::EventKind::DeleteManifest, repository, deleted)?;
-        self.remove_signatures(repository, digest)?;
+        self.remove_image(repository, digest, manifest, Vec::new())?;
         Ok(true)
     }
 
@@ -143,6 +182,7 @@ impl Machine<'_> {
         let number = command.run.to_be_bytes();
         let (record, mut undone, mut items) = (key(Table::Run, &[&number]), wire::RunUndone::default(), 0);
         let prefix = key(Table::RunTag, &[&number]);
+        let mut untagged = 0;
         let start = after([&prefix[..], &command.after].concat());
         for (entry, _) in self.tables.scan(&start, &prefix_end(&prefix), WORK_MAX)? {
             if items >= ITEMS_MAX {
@@ -150,17 +190,24 @@ impl Machine<'_> {
             }
             let fields = entry.get(prefix.len() + 8..).and_then(|fields| fields.split_at_checked(16));
             let (id, name) = fields.ok_or_else(|| damaged("tag of a run", &entry))?;
+            if is_digest(name) {
+                untagged += u64::from(self.bring_back_image(id, name)?);
+                items += weight(&self.manifest(id, name)?.unwrap_or_default());
+            }
             // Otherwise its image has brought it back.
             if let Some(trashed) = self.tables.get(&key(Table::TrashTag, &[id, name]))? {
                 let trashed: wire::TrashedTag = decode(&entry, trashed)?;
                 undone.tags += u64::from(self.bring_back(id, name, &trashed)?);
-                let manifest = self.manifest(id, &trashed.digest)?.unwrap_or_default();
-                items += 1 + manifest.blobs.len() + 10 * manifest.children.len();
+                items += weight(&self.manifest(id, &trashed.digest)?.unwrap_or_default());
             }
             undone.next = Bytes::copy_from_slice(&entry[prefix.len()..]);
         }
         if let Some(run) = self.get::<wire::Run>(&record)? {
-            self.put(&record, &wire::Run { undone: true, restored: run.restored + undone.tags, ..run })?;
+            let restored_untagged = run.restored_untagged + untagged;
+            self.put(
+                &record,
+                &wire::Run { undone: true, restored: run.restored + undone.tags, restored_untagged, ..run },
+            )?;
         }
         Ok(Outcome::RunUndone(undone))
     }
@@ -174,19 +221,15 @@ impl Machine<'_> {
         }
         let image: Option<wire::Trashed> = self.get(&key(Table::Trash, &[id, &trashed.digest]))?;
         if image.and_then(|image| image.by).is_some_and(|by| by.kind() == wire::ActorKind::Retention) {
-            let (repository, digest) = (repository.name, trashed.digest.clone());
-            self.undelete_manifest(&wire::UndeleteManifest { repository, digest, tags_max: 1, guard: None })?;
+            self.bring_back_image(id, &trashed.digest)?;
         }
         self.return_tag(&mut self.repository_by_id(id)?, name, trashed)
     }
 
-    /// The record of a tag that returns from the trash. After retention, it keeps its place among the others, and is spared: it
-    /// would be removed again, or push a newer one out.
-    pub(super) fn returned_tag(&mut self, repository: &mut wire::Repository, trashed: &wire::TrashedTag) -> wire::Tag {
-        let tag = self.new_tag(repository, trashed.digest.clone(), trashed.version.saturating_add(1));
-        match trashed.former.clone().filter(|_| trashed.run > 0) {
-            Some(former) => wire::Tag { version: tag.version, spared_version: self.policy_version(), ..former },
-            None => tag,
-        }
+    fn bring_back_image(&mut self, id: &[u8], digest: &[u8]) -> Result<bool, TablesError> {
+        let wire::Repository { name: repository, draining, .. } = self.repository_by_id(id)?;
+        let undelete =
+            wire::UndeleteManifest { repository, digest: Bytes::copy_from_slice(digest), tags_max: 1, guard: None };
+        Ok(!draining && matches!(self.undelete_manifest(&undelete)?, Outcome::Undeleted(_)))
     }
 }

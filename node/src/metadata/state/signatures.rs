@@ -1,13 +1,14 @@
 //! Signatures and attestations that cosign attaches to an image by a tag (`oci::cosign`). From [`SIGNATURES_LEVEL`] on, they follow
 //! their image as referrers do. When it is removed, the tags go to the trash, and their manifests are `lost` (`roots`). When it
 //! is undeleted or pushed again within the grace period, they return. A tag that was deleted by itself stays deleted.
+//! From feature level 5 on, the same holds for the tag that lists the referrers of an image (`oci::content`).
 
 use super::apply::Machine;
 use super::keys::{Table, key};
 use super::tables::TablesError;
 use super::trash::GoesWith;
 use flotilla_proto::metadata::SIGNATURES_LEVEL;
-use flotilla_proto::oci::{Digest, Tag, cosign};
+use flotilla_proto::oci::{Digest, Tag, content, cosign};
 use flotilla_proto::wire::metadata as wire;
 
 impl Machine<'_> {
@@ -15,7 +16,20 @@ impl Machine<'_> {
         if self.cluster.feature_level < SIGNATURES_LEVEL || repository.draining {
             return Vec::new();
         }
-        Digest::from_bytes(image).iter().flat_map(cosign::tags).map(|(tag, _)| tag).collect()
+        let Some(image) = Digest::from_bytes(image) else { return Vec::new() };
+        let referrers = content::referrers_tag(&image).filter(|_| self.has_removal_level());
+        cosign::tags(&image).map(|(tag, _)| tag).chain(referrers).collect()
+    }
+
+    /// True if a manifest is an index that lists nothing but referrers of the image.
+    fn lists_referrers(&self, id: &[u8], digest: &[u8], image: &[u8]) -> Result<bool, TablesError> {
+        let index = self.manifest(id, digest)?.unwrap_or_default();
+        for child in &index.children {
+            if self.manifest(id, child)?.is_some_and(|child| child.subject.as_deref() != Some(image)) {
+                return Ok(false);
+            }
+        }
+        Ok(index.blobs.is_empty())
     }
 
     /// Deletes the tags that belong to a removed image.
@@ -25,7 +39,11 @@ impl Machine<'_> {
         image: &[u8],
     ) -> Result<(), TablesError> {
         for name in self.signature_tags(repository, image) {
-            if let Some(tag) = self.tag(&repository.id, name.as_str())? {
+            // Somebody may have named another image after this one.
+            if let Some(tag) = self.tag(&repository.id, name.as_str())?
+                && (cosign::subject(name.as_str()).is_some()
+                    || self.lists_referrers(&repository.id, &tag.digest, image)?)
+            {
                 self.remove_tag(repository, name.as_str(), &tag, GoesWith::Subject)?;
                 self.lose(&repository.id, &tag.digest)?;
             }

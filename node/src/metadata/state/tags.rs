@@ -118,8 +118,10 @@ impl Machine<'_> {
         if let Some(refusal) = protect(command.guard.as_ref(), command.tag.as_bytes()) {
             return Ok(refusal);
         }
-        self.remove_tag(&mut repository, &command.tag, &tag, GoesWith::Nothing)?;
-        Ok(Outcome::Done(wire::Done { count: 1 }))
+        self.deleting(|this| {
+            this.remove_tag(&mut repository, &command.tag, &tag, GoesWith::Nothing)?;
+            Ok(Outcome::Done(wire::Done { count: 1 }))
+        })
     }
 
     /// Moves a tag to the trash, while its manifest stays.

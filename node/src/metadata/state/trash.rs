@@ -1,4 +1,4 @@
-//! Trash: deleted manifests (with their bodies) and deleted tags can be undeleted within the grace period. The blobs of a
+//! Trash: deleted manifests (with their bodies) and deleted tags can be undeleted until their lease ends. The blobs of a
 //! deleted manifest stay available, because its links wait for the same period.
 
 use super::apply::{Applied, Machine};
@@ -41,7 +41,7 @@ impl Machine<'_> {
         let until_mono = self.lease_end();
         let manifest = wire::Manifest { tags: 0, waits: None, uncounted: false, ..manifest.clone() };
         let (at_wall, by) = (self.cluster.wall, self.actor());
-        let trashed = wire::Trashed { manifest: Some(manifest), until_mono, at_wall, sparse, by };
+        let trashed = wire::Trashed { manifest: Some(manifest), until_mono, at_wall, sparse, by, run: 0 };
         if let Some(body) = self.tables.get(&key(Table::ManifestBody, &[id, digest]))? {
             self.tables.put(&key(Table::TrashBody, &[id, digest]), &body)?;
         }
@@ -70,7 +70,7 @@ impl Machine<'_> {
             wire::TrashedTag { digest, version, until_mono, at_wall, with_manifest, by, with_subject, former, run };
         self.put(&record, &trashed)?;
         if run > 0 {
-            self.mark(&run_entry(id, name, &trashed))?;
+            self.mark(&run_entry(run, until_mono, id, name))?;
         }
         self.mark(&queued(Table::TrashTagDue, until_mono, id, name))?;
         if with_manifest {
@@ -103,7 +103,7 @@ impl Machine<'_> {
                 if let Some(rejected) = self.missing(Some(&id), &kept.blobs, &kept.children, trashed.sparse)? {
                     return Ok(Outcome::ManifestRejected(rejected));
                 }
-                if let Some(refusal) = self.check_room(command.guard.as_ref(), &id, &kept.blobs, &kept.children)? {
+                if let Some(refusal) = self.check_room(command.guard.as_ref(), &id, &kept.blobs, &kept.children, 0)? {
                     return Ok(refusal);
                 }
                 let body = key(Table::TrashBody, &[&id, digest]);
@@ -251,6 +251,9 @@ impl Machine<'_> {
 
     /// Removes a manifest from the trash.
     pub(super) fn forget_manifest(&mut self, id: &[u8], digest: &[u8], until: u64) -> Result<(), TablesError> {
+        if let Some(trashed) = self.get::<wire::Trashed>(&key(Table::Trash, &[id, digest]))?.filter(|it| it.run > 0) {
+            self.delete(&run_entry(trashed.run, until, id, digest))?;
+        }
         self.delete(&key(Table::Trash, &[id, digest]))?;
         self.delete(&key(Table::TrashBody, &[id, digest]))?;
         self.delete(&queued(Table::TrashDue, until, id, digest))
@@ -261,7 +264,7 @@ impl Machine<'_> {
         self.delete(&key(Table::TrashTag, &[id, tag]))?;
         self.delete(&key(Table::TrashTagOf, &[id, &trashed.digest, tag]))?;
         if trashed.run > 0 {
-            self.delete(&run_entry(id, tag, trashed))?;
+            self.delete(&run_entry(trashed.run, trashed.until_mono, id, tag))?;
         }
         self.delete(&queued(Table::TrashTagDue, trashed.until_mono, id, tag))
     }

@@ -7,6 +7,7 @@
 use super::apply::Machine;
 use super::keys::{Table, key, prefix_end};
 use super::records::{damaged, decode};
+use super::repository_trash::trash_path;
 use super::tables::TablesError;
 use bytes::Bytes;
 use flotilla_proto::{metadata::KEEPING_LEVEL, wire::metadata as wire};
@@ -25,6 +26,10 @@ pub(crate) fn is_counted(link: &wire::Link) -> bool {
     link.references > link.uncounted
 }
 
+fn signed(bytes: u64) -> i64 {
+    0_i64.saturating_add_unsigned(bytes)
+}
+
 impl Machine<'_> {
     pub(super) fn usage(&self, path: &str) -> Result<wire::Usage, TablesError> {
         Ok(self.get(&key(Table::Usage, &[path.as_bytes()]))?.unwrap_or_default())
@@ -36,24 +41,71 @@ impl Machine<'_> {
         if usage == wire::Usage::default() { self.delete(&record) } else { self.put(&record, &usage) }
     }
 
-    /// `None` for a deleted repository, which has no counters.
+    /// The path that has the counters of a repository; `None` if it is being drained.
     fn name_of(&self, id: &[u8]) -> Result<Option<String>, TablesError> {
-        Ok(self.tables.get(&key(Table::RepositoryName, &[id]))?.map(|name| String::from_utf8_lossy(&name).into_owned()))
+        if let Some(name) = self.tables.get(&key(Table::RepositoryName, &[id]))? {
+            return Ok(Some(String::from_utf8_lossy(&name).into_owned()));
+        }
+        let deleted: Option<wire::Repository> = self.get(&key(Table::Draining, &[id]))?;
+        Ok(deleted.and_then(|deleted| deleted.trashed).map(|_| trash_path(id)))
     }
 
-    fn size_of(&self, digest: &[u8]) -> Result<u64, TablesError> {
+    pub(super) fn size_of(&self, digest: &[u8]) -> Result<u64, TablesError> {
         Ok(self.get::<wire::Blob>(&key(Table::Blob, &[digest]))?.map_or(0, |blob| blob.size))
     }
 
     /// Adds to the usage of a repository and of the namespaces above it.
     pub(super) fn add_usage(&mut self, id: &[u8], bytes: i64) -> Result<(), TablesError> {
         let Some(name) = (bytes != 0).then(|| self.name_of(id)).transpose()?.flatten() else { return Ok(()) };
-        paths(&name).try_for_each(|path| {
+        self.add_to_paths(&name, bytes, 0)
+    }
+
+    fn add_to_paths(&mut self, name: &str, bytes: i64, loose: i64) -> Result<(), TablesError> {
+        paths(name).filter(|_| bytes != 0 || loose != 0).try_for_each(|path| {
             self.change_usage(path, |usage| {
                 usage.bytes = usage.bytes.saturating_add_signed(bytes);
-                usage.own_bytes = usage.own_bytes.saturating_add_signed(if path == name { bytes } else { 0 });
+                usage.loose_bytes = usage.loose_bytes.saturating_add_signed(loose);
+                if path == name {
+                    usage.own_bytes = usage.own_bytes.saturating_add_signed(bytes);
+                    usage.own_loose_bytes = usage.own_loose_bytes.saturating_add_signed(loose);
+                }
             })
         })
+    }
+
+    /// Gives a path the own counters of a repository that has moved there.
+    pub(super) fn give_usage(&mut self, name: &str, former: wire::Usage) -> Result<(), TablesError> {
+        self.add_to_paths(name, signed(former.own_bytes), signed(former.own_loose_bytes))?;
+        self.change_usage(name, |usage| usage.pulled_wall = former.pulled_wall)
+    }
+
+    /// Counts an uploaded blob until a manifest references it, if there may be a quota.
+    pub(super) fn note_upload(&mut self, id: &[u8], digest: &[u8]) -> Result<(), TablesError> {
+        if self.has_removal_level()
+            && self.cluster.keeping.as_ref().is_some_and(|keeping| keeping.guarded_version > 0)
+            && let Some(mut link) = self.blob_link(id, digest)?.filter(|link| link.references == 0)
+        {
+            self.set_loose(id, digest, &mut link, true)?;
+            self.put(&key(Table::Link, &[id, digest]), &link)?;
+        }
+        Ok(())
+    }
+
+    /// The caller writes the link.
+    pub(super) fn set_loose(
+        &mut self,
+        id: &[u8],
+        digest: &[u8],
+        link: &mut wire::Link,
+        loose: bool,
+    ) -> Result<(), TablesError> {
+        if std::mem::replace(&mut link.loose, loose) != loose
+            && let Some(name) = self.name_of(id)?
+        {
+            let size = signed(self.size_of(digest)?);
+            self.add_to_paths(&name, 0, if loose { size } else { -size })?;
+        }
+        Ok(())
     }
 
     /// Sets the last pull of a repository.
@@ -67,7 +119,8 @@ impl Machine<'_> {
         if self.cluster.keeping.is_none() {
             return Ok(());
         }
-        self.add_usage(&repository.id, 0_i64.saturating_sub_unsigned(self.usage(&repository.name)?.own_bytes))?;
+        let own = self.usage(&repository.name)?;
+        self.add_to_paths(&repository.name, -signed(own.own_bytes), -signed(own.own_loose_bytes))?;
         self.change_usage(&repository.name, |usage| usage.pulled_wall = 0)
     }
 
@@ -87,7 +140,7 @@ impl Machine<'_> {
         let record = key(Table::Link, &[id, digest]);
         self.put(&record, &link)?;
         let counts = is_counted(&link) && self.has_reached(&record);
-        self.add_usage(id, if counts { 0_i64.saturating_add_unsigned(size) } else { 0 })
+        self.add_usage(id, if counts { signed(size) } else { 0 })
     }
 
     /// Writes a link whose counts have changed. Returns the bytes for [`Machine::add_usage`].
@@ -101,7 +154,7 @@ impl Machine<'_> {
         if was_counted != is_counted(&link) {
             link.admitted = was_counted && self.removal.is_some_and(|removal| removal.is_admitted);
             if self.has_reached(&record) {
-                bytes = 0_i64.saturating_add_unsigned(self.size_of(digest)?);
+                bytes = signed(self.size_of(digest)?);
             }
         }
         self.put(&record, &link)?;
@@ -125,6 +178,9 @@ impl Machine<'_> {
             let changed =
                 wire::Link { uncounted: link.uncounted.saturating_add_signed(if uncounted { 1 } else { -1 }), ..link };
             bytes = bytes.saturating_add(self.put_link((id, digest), is_counted(&link), changed)?);
+        }
+        if !uncounted && self.has_removal_level() {
+            self.count_platforms(id, manifest)?;
         }
         self.add_usage(id, bytes)
     }
@@ -159,7 +215,7 @@ impl Machine<'_> {
         for (entry, value) in links.by_ref().take(COUNTED_PER_TICK) {
             let (id, digest) = entry[1..].split_at_checked(16).ok_or_else(|| damaged("key of a link", &entry))?;
             if is_counted(&decode(&entry, value)?) {
-                self.add_usage(id, 0_i64.saturating_add_unsigned(self.size_of(digest)?))?;
+                self.add_usage(id, signed(self.size_of(digest)?))?;
             }
         }
         self.cluster.keeping.get_or_insert_default().uncounted = links.next().unwrap_or_default().0.into();

@@ -3,9 +3,10 @@
 use super::{Browser, Error, NAMED_MAX, indexes_of, repository, resolve, tags_of};
 use crate::auth::{Everything, Grant, Pull};
 use crate::clock;
+use crate::keeping::runs_in;
 use crate::metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::{Deletion, Doomed, Time};
-use flotilla_proto::metadata::SIGNATURES_LEVEL;
+use flotilla_proto::metadata::{REMOVAL_LEVEL, SIGNATURES_LEVEL};
 use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata::GcMode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,15 +44,18 @@ impl Browser {
                     other_tag_count: manifest.tags.saturating_sub(tags.len() as u64),
                     selected_tags: tags.into_iter().collect(),
                     indexes,
+                    runs: runs_in(view, &name, &Reference::Digest(digest))?,
                 });
             }
             let ((delays, gc), selected) = (view.gc()?, going.len());
             let freed = freed(view, id, &mut going, everything.is_some())?;
-            let until = clock::wall_ms().saturating_add(delays.grace_ms);
+            let cluster = view.cluster()?;
+            let keeping = cluster.keeping.filter(|_| cluster.feature_level >= REMOVAL_LEVEL).unwrap_or_default();
+            let until = clock::wall_ms().saturating_add(delays.grace_ms.max(keeping.undo_ms));
             // The manifests of an index have a grace period of their own, before that of their blobs begins.
             let later = delays.delete_ms.saturating_add(if going.len() > selected { delays.grace_ms } else { 0 });
             let freed_at = (gc.mode() == GcMode::On).then_some(Time(until.saturating_add(later)));
-            let takes_signatures = view.cluster()?.feature_level >= SIGNATURES_LEVEL;
+            let takes_signatures = cluster.feature_level >= SIGNATURES_LEVEL;
             Ok(Deletion { images, freed, freed_at, takes_signatures, until: Time(until) })
         })
         .await

@@ -4,7 +4,10 @@ use super::attached::{self, attached_to};
 use super::documents::{self, Manifest, Manifests};
 use super::{Browser, Error, NAMED_MAX, configs, indexes_of, last_pull, named, repository, resolve, tags_of};
 use crate::auth::{Everything, Grant, Pull};
-use crate::{keeping::Rules, metadata::View};
+use crate::{
+    keeping::{Rules, runs_in},
+    metadata::View,
+};
 use flotilla_proto::browse::{self, Content, Former, Image, Layer, Platform, Stamp};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 
@@ -25,8 +28,12 @@ impl Browser {
         let registry = self.registry.clone();
         let read = self.read(move |view| {
             let (mut image, config) = describe(view, &name, &reference, platform, everything.is_some())?;
-            if let Reference::Tag(tag) = &reference {
-                describe_tag(view, &*registry.rules(view)?, (&name, tag), &mut image)?;
+            let rules = registry.rules(view)?;
+            match &reference {
+                Reference::Tag(tag) => describe_tag(view, &rules, (&name, tag), &mut image)?,
+                Reference::Digest(digest) => {
+                    image.kept = rules.kept_untagged(view, (name.as_str(), &repository(view, &name)?), digest)?
+                }
             }
             Ok((image, config))
         });
@@ -104,6 +111,7 @@ fn describe(
         indexes: indexes_of(view, id, &digest, NAMED_MAX)?,
         subject: subject.map(|subject| named(view, id, &subject)).transpose()?,
         pulled: last_pull(record.pulled_wall),
+        runs: runs_in(view, name, &Reference::Digest(digest))?,
         kept: None,
         history: Vec::new(),
         trust: None,

@@ -1,0 +1,65 @@
+//! The confirmation of rules of retention. A risky removal that would begin at once needs it. Without it, the breaker counts what
+//! goes later.
+
+use super::records::Error;
+use flotilla_client::words::count;
+use flotilla_proto::admin::{access::Mistake, keeping::Removals};
+use flotilla_proto::{metadata::REMOVAL_LEVEL, wire::metadata as wire};
+
+fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
+    policy.keep.as_ref().map_or(&[], |keep| &keep.retention)
+}
+
+/// Gives the next policy what it inherits from the one in force. Returns the mistake if the cluster cannot store it yet.
+pub(super) fn succeed(next: &mut wire::Policy, in_force: &wire::Policy, cluster: &wire::Cluster) -> Option<Mistake> {
+    if cluster.feature_level < REMOVAL_LEVEL {
+        return retention(next).iter().position(|rule| rule.untagged_ms > 0).map(|at| Mistake {
+            place: format!("retention rule {}", at + 1),
+            problem: format!("`untagged` needs feature level {REMOVAL_LEVEL}"),
+            fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
+        });
+    }
+    next.retention_version = next.version;
+    if in_force.version > 0 && retention(next) == retention(in_force) {
+        next.retention_version =
+            if in_force.retention_version > 0 { in_force.retention_version } else { in_force.version };
+        next.confirmed = cluster.keeping.as_ref().is_some_and(|keeping| keeping.confirmed);
+    }
+    None
+}
+
+/// Adds the confirmation that the removals of a policy need. Below feature level 5, it has no `retention_version`.
+pub(super) fn weigh(mut removals: Removals, next: &wire::Policy) -> Removals {
+    let is_changed = next.retention_version == next.version;
+    removals.needs_number |= is_changed && (removals.recently_pulled > 0 || !removals.emptied.is_empty());
+    let all = removals.now() + removals.later;
+    let is_risky_later = all * 10 > removals.all_tags || !removals.emptied_later.is_empty();
+    removals.number = match removals.needs_number {
+        true => Some(removals.now()),
+        false => (is_risky_later && next.retention_version > 0 && !next.confirmed).then_some(all),
+    };
+    removals
+}
+
+/// The record to store if the operator has stated the number `removes`.
+pub(super) fn confirm(
+    mut record: wire::Policy,
+    removals: Option<&Removals>,
+    removes: Option<u64>,
+) -> Result<wire::Policy, Error> {
+    let Some(removals) = removals else { return Ok(record) };
+    let now = removals.now();
+    if removals.needs_number && removes != Some(now) {
+        let untagged = (removals.untagged > 0).then(|| format!(" and {}", count(removals.untagged, "untagged image")));
+        return Err(Error::Conflict(format!(
+            "this would remove {} of {}{}, so nothing was changed: read the list of `flotillactl policy plan`, and apply with \
+             the number that it prints",
+            removals.tags,
+            count(removals.all_tags, "tag"),
+            untagged.unwrap_or_default()
+        )));
+    }
+    record.admitted = removes.filter(|removes| *removes == now).unwrap_or(0);
+    record.confirmed = record.retention_version > 0 && removals.number.is_none_or(|number| removes == Some(number));
+    Ok(record)
+}

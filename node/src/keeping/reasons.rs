@@ -1,0 +1,124 @@
+//! Why a tag or an image stays, in words, for `why` and the page.
+
+use super::{Fate, Rules, fate::Rank, names};
+use crate::clock;
+use crate::metadata::state::holds::{Hold, Holds};
+use crate::metadata::{Error, View, query::Repository};
+use flotilla_client::words::{count, duration};
+use flotilla_proto::browse::{Kept, Time};
+use flotilla_proto::metadata::REMOVAL_LEVEL;
+use flotilla_proto::oci::{Digest, Reference, RepositoryName};
+use flotilla_proto::wire::metadata::manifest::Waits;
+use std::collections::BTreeMap;
+
+/// The first sources that report a tag, an image, one of its platforms or its index.
+pub(crate) fn runs_in(view: &View, name: &RepositoryName, reference: &Reference) -> Result<Vec<String>, Error> {
+    let Some(id) = view.repository(name)?.map(|repository| repository.id) else { return Ok(Vec::new()) };
+    let (digest, tag) = match reference {
+        Reference::Tag(tag) => (view.tag(id, tag)?.map(|tagged| tagged.digest), Some(tag.as_str())),
+        Reference::Digest(digest) => (Some(*digest), None),
+    };
+    let Some(digest) = digest else { return Ok(Vec::new()) };
+    let manifest = view.manifest(id, &digest)?.unwrap_or_default();
+    Ok(Holds::new(view.tables(), &view.cluster()?, id.as_bytes(), name.as_str()).sources(
+        &digest.to_bytes(),
+        &manifest,
+        tag,
+    )?)
+}
+
+pub(super) fn explain(hold: &Hold, mono: u64) -> String {
+    let left = || duration(hold.until().saturating_sub(mono));
+    match hold {
+        Hold::Runs(sources) => format!("it stays while it runs in {}", sources.join(", ")),
+        Hold::Adoption => "registry:2 has it, too, so it stays until flotillactl adopt commit".to_owned(),
+        Hold::Pulled(_) => format!("it is in use, and stays for another {}, or longer if it is pulled", left()),
+        Hold::Undo(_) => format!("it is kept for a rollback or an undo for at least {}", left()),
+        Hold::Waits(_) => format!("it stays for another {}, or longer if it is pulled", left()),
+    }
+}
+
+/// The time of day at a replicated time, if the cluster has a leader between now and then.
+pub(super) fn time_at(mono: u64, now_mono: u64) -> Time {
+    Time(clock::wall_ms().saturating_add(mono).saturating_sub(now_mono))
+}
+
+impl Fate {
+    fn describe(&self, mono: u64) -> Kept {
+        let left = self.until_mono.saturating_sub(mono);
+        let by_time = format!("retention rule {} keeps it for another {}", self.rule, duration(left));
+        let reason = match (&self.hold, self.among_last) {
+            (Some(hold), _) => explain(hold, mono),
+            _ if self.is_spared => "it was restored, and stays until the rules of retention change".to_owned(),
+            (_, Some(Rank { rule, last, is_doubtful: true })) => {
+                format!(
+                    "its push time is doubtful, so retention rule {rule} keeps it while it may be among the last {}",
+                    count(last, "tag")
+                )
+            }
+            (_, Some(Rank { rule, last, .. })) if left > 0 => {
+                format!("{by_time}, and rule {rule} while it is among the last {}", count(last, "tag"))
+            }
+            (_, Some(Rank { rule, last, .. })) => {
+                format!("retention rule {rule} keeps it while it is among the last {}", count(last, "tag"))
+            }
+            _ if left == 0 => format!("retention rule {} does not keep it any longer", self.rule),
+            _ if self.by_pull => format!("{by_time}, or longer if it is pulled"),
+            _ => by_time,
+        };
+        Kept { immutable: false, until: self.expires().then(|| time_at(self.until_mono.max(mono), mono)), reason }
+    }
+}
+
+impl Rules {
+    /// For those of `tags` that a rule names, the rule and how long they stay.
+    pub fn kept(
+        &self,
+        view: &View,
+        (name, repository): (&str, &Repository),
+        tags: &[&str],
+    ) -> Result<BTreeMap<String, Kept>, Error> {
+        let mut kept = BTreeMap::new();
+        if self.retention_of(name).iter().any(|(.., set)| tags.iter().any(|tag| names(set, tag))) {
+            let mono = view.mono()?;
+            let fates = self.fates(view, (name, repository), &|tag| tags.contains(&tag))?;
+            kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(mono))));
+        }
+        for tag in tags.iter().filter(|_| !repository.cached) {
+            let Some(rule) = self.immutable(name, tag) else { continue };
+            let reason = format!("immutable rule {rule} forbids moving or deleting it");
+            kept.insert((*tag).to_owned(), Kept { immutable: true, until: None, reason });
+        }
+        Ok(kept)
+    }
+
+    /// What keeps a manifest without a tag, if retention or collection would remove it otherwise.
+    pub(crate) fn kept_untagged(
+        &self,
+        view: &View,
+        (name, repository): (&str, &Repository),
+        digest: &Digest,
+    ) -> Result<Option<Kept>, Error> {
+        let cluster = view.cluster()?;
+        let manifest = view.manifest(repository.id, digest)?.filter(|it| it.tags == 0 && !repository.cached);
+        let Some(manifest) = manifest.filter(|_| cluster.feature_level >= REMOVAL_LEVEL) else { return Ok(None) };
+        let holds = self.holds(view, &cluster, (name, repository));
+        let hold = holds.of(&digest.to_bytes(), &manifest, None)?.filter(|hold| hold.until() > cluster.mono);
+        let reason = hold.as_ref().map(|hold| explain(hold, cluster.mono));
+        let is_image = view.untagged_image(repository.id, digest)?.is_some();
+        let Some(rule) = holds.untagged_rule().filter(|_| is_image) else {
+            let is_lost = matches!(manifest.waits, Some(Waits::LostMono(_)));
+            let is_collected = is_lost || is_image && view.gc()?.0.untagged_ms > 0;
+            return Ok(reason.filter(|_| is_collected).map(|reason| Kept { immutable: false, until: None, reason }));
+        };
+        let until = hold.map_or(cluster.mono, |hold| hold.until());
+        Ok(Some(Kept {
+            immutable: false,
+            until: (until < u64::MAX).then(|| time_at(until, cluster.mono)),
+            reason: format!(
+                "retention rule {rule} removes untagged images; {}",
+                reason.as_deref().unwrap_or("nothing keeps this one")
+            ),
+        }))
+    }
+}

@@ -1,0 +1,119 @@
+//! The one way out. Whoever removes an image, it goes to the trash, and the breaker counts it there.
+//!
+//! During a removal, leases last until the end of `undo`. Records that it only touches remember that end (`held_mono`), so that no
+//! later removal with a shorter lease takes away what the undelete needs. Below [`REMOVAL_LEVEL`], only retention has such terms.
+
+use super::apply::{Applied, Machine};
+use super::holds::Holds;
+use super::keys::{Table, key};
+use super::tables::TablesError;
+use super::usage::is_counted;
+use bytes::Bytes;
+use flotilla_proto::{metadata::REMOVAL_LEVEL, wire::metadata as wire};
+use wire::EventKind;
+
+/// Terms of the removal that is being applied.
+#[derive(Clone, Copy)]
+pub(super) struct Removal {
+    /// The run of retention; otherwise 0.
+    pub(super) run: u64,
+    /// End of the time in which it can be undone.
+    pub(super) until_mono: u64,
+    /// True if the breaker does not count its blobs.
+    pub(super) is_admitted: bool,
+}
+
+impl Machine<'_> {
+    pub(super) fn has_removal_level(&self) -> bool {
+        self.cluster.feature_level >= REMOVAL_LEVEL
+    }
+
+    /// Terms of a removal that begins now.
+    pub(super) fn usual_terms(&self) -> Removal {
+        let undo_ms = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.undo_ms).max(self.delays().grace_ms);
+        Removal { run: 0, until_mono: self.cluster.mono.saturating_add(undo_ms), is_admitted: false }
+    }
+
+    /// Applies `steps` as one removal.
+    pub(super) fn removing<T>(&mut self, terms: Removal, steps: impl FnOnce(&mut Self) -> T) -> T {
+        self.removal = Some(terms);
+        let result = steps(self);
+        self.removal = None;
+        result
+    }
+
+    /// Applies a delete that a client or an operator has asked for.
+    pub(super) fn deleting(&mut self, steps: impl FnOnce(&mut Self) -> Applied) -> Applied {
+        if self.has_removal_level() { self.removing(self.usual_terms(), steps) } else { steps(self) }
+    }
+
+    /// The rules of retention that are in force.
+    pub(super) fn retention_rules(&self) -> Result<Vec<wire::RetentionRule>, TablesError> {
+        let policy: Option<wire::Policy> = self.get(&key(Table::Policy, &[]))?;
+        Ok(policy.and_then(|policy| policy.keep).unwrap_or_default().retention)
+    }
+
+    pub(super) fn holds<'a>(&'a self, repository: &'a wire::Repository, rules: &[wire::RetentionRule]) -> Holds<'a> {
+        let applied_mono = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.applied_mono);
+        Holds::new(&*self.tables, &self.cluster, &repository.id, &repository.name).under(rules, applied_mono)
+    }
+
+    /// Moves a manifest that no index lists to the trash, with its signatures. `tags` have just gone there with it.
+    pub(super) fn remove_image(
+        &mut self,
+        repository: &mut wire::Repository,
+        digest: &[u8],
+        mut manifest: wire::Manifest,
+        tags: Vec<String>,
+    ) -> Result<(), TablesError> {
+        let id = repository.id.clone();
+        let mut blobs = manifest.blobs.clone();
+        if let Some(terms) = self.removal {
+            for child in &manifest.children {
+                let Some(mut record) = self.manifest(&id, child)? else { continue };
+                record.needed_mono = record.needed_mono.max(terms.until_mono);
+                self.put(&key(Table::Manifest, &[&id, child]), &record)?;
+                blobs.extend(record.blobs);
+            }
+        }
+        self.trash_manifest(&id, digest, &manifest)?;
+        self.drop_manifest(repository, digest, &mut manifest)?;
+        self.bereave(&id, digest, &manifest)?;
+        self.put_repository(repository)?;
+        let deleted = wire::Event { digest: Bytes::copy_from_slice(digest), ..wire::Event::default() };
+        self.add_event(EventKind::DeleteManifest, repository, deleted)?;
+        self.add_untag_events(repository, digest, tags)?;
+        self.remove_signatures(repository, digest)?;
+        if self.has_removal_level() && !repository.cached {
+            let bytes = self.admit_links(&id, &blobs)?;
+            self.count_trashed(bytes)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_untag_events(
+        &mut self,
+        repository: &wire::Repository,
+        digest: &[u8],
+        tags: Vec<String>,
+    ) -> Result<(), TablesError> {
+        tags.into_iter().try_for_each(|tag| {
+            let deleted = wire::Event { digest: Bytes::copy_from_slice(digest), tag, ..wire::Event::default() };
+            self.add_event(EventKind::DeleteTag, repository, deleted)
+        })
+    }
+
+    /// Returns the bytes of those blobs that have left the usage, and marks them, so that the breaker counts them only once. A blob
+    /// is divided among its repositories.
+    fn admit_links(&mut self, id: &[u8], blobs: &[Bytes]) -> Result<u64, TablesError> {
+        let mut bytes = 0_u64;
+        for digest in blobs {
+            let Some(link) = self.blob_link(id, digest)?.filter(|link| !link.admitted && !is_counted(link)) else {
+                continue;
+            };
+            self.put(&key(Table::Link, &[id, digest]), &wire::Link { admitted: true, ..link })?;
+            bytes = bytes.saturating_add(self.blob(digest)?.map_or(0, |blob| blob.size / blob.links.max(1)));
+        }
+        Ok(bytes)
+    }
+}

@@ -1,0 +1,36 @@
+//! Requests about the sources that report running images.
+
+use super::{Desk, desk::refusal};
+use crate::registry::running::is_silent;
+use anyhow::{Result, ensure};
+use flotilla_proto::{
+    admin::{Refused, running::Source},
+    browse::Time,
+};
+use tracing::info;
+
+impl Desk {
+    pub(crate) async fn running_sources(&self) -> Result<Vec<Source>> {
+        self.registry().metadata().catch_up().await?;
+        let view = self.registry().metadata().view()?;
+        let mono = view.mono()?;
+        let mut sources = Vec::new();
+        for (name, record) in view.running_sources()? {
+            let mut source = Source::default();
+            source.name = name;
+            source.references = record.references;
+            source.heard = Some(Time(record.heard_wall));
+            source.silent = is_silent(&record, mono);
+            source.by = record.by;
+            sources.push(source);
+        }
+        Ok(sources)
+    }
+
+    pub(crate) async fn forget_source(&self, name: &str) -> Result<()> {
+        let was_known = self.registry().forget_source(name).await.map_err(refusal)?;
+        ensure!(was_known, Refused(format!("there is no source {name:?}; `flotillactl running list` shows all")));
+        info!("an operator removed the report of {name}");
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! The refusals of quotas. Apply decides if a manifest fits (`guards`); uploads are refused here, as early as possible.
+
+use super::{Error, Registry};
+use crate::{
+    auth::{Grant, Push},
+    metadata::View,
+};
+use flotilla_client::words::{number, size};
+use flotilla_proto::wire::metadata as wire;
+
+/// Blobs without a manifest may take this multiple of the quota: there must be room for a push after one that did not fit.
+const LOOSE_FACTOR: u64 = 2;
+/// They may always take this many bytes.
+const LOOSE_BYTES_MIN: u64 = 1 << 20;
+/// Number of untagged images that a refusal adds up.
+const UNTAGGED_MAX: usize = 2_000;
+
+impl Registry {
+    /// Fails if a namespace of the repository is full, so that a client sends no bytes in vain.
+    pub(super) async fn check_room(&self, grant: &Grant<Push>) -> Result<(), Error> {
+        // Another node may just have made room, so a refusal needs a barrier.
+        if self.full(&self.0.metadata.view()?, grant)?.is_some()
+            && let Some(exceeded) = self.full(&self.view().await?, grant)?
+        {
+            return Err(self.no_room(exceeded).await);
+        }
+        self.check_loose(grant, 1)
+    }
+
+    fn quotas(&self, view: &View, grant: &Grant<Push>) -> Result<Vec<wire::Quota>, Error> {
+        Ok(if grant.is_for_client() { self.rules(view)?.quotas_of(grant.repository().as_str()) } else { Vec::new() })
+    }
+
+    fn full(&self, view: &View, grant: &Grant<Push>) -> Result<Option<wire::QuotaExceeded>, Error> {
+        for wire::Quota { namespace, bytes: limit } in self.quotas(view, grant)? {
+            let used = view.usage(&namespace)?.bytes;
+            if used >= limit {
+                return Ok(Some(wire::QuotaExceeded { namespace, limit, used, needed: 0 }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if a blob of this size would give a namespace too many bytes that no manifest references. Uploads that end at the same
+    /// moment do not see each other.
+    pub(super) fn check_loose(&self, grant: &Grant<Push>, bytes: u64) -> Result<(), Error> {
+        let view = self.0.metadata.view()?;
+        for wire::Quota { namespace, bytes: quota } in self.quotas(&view, grant)? {
+            let limit = quota.saturating_mul(LOOSE_FACTOR).max(LOOSE_BYTES_MIN);
+            let loose = view.usage(&namespace)?.loose_bytes;
+            if loose.saturating_add(bytes) > limit {
+                return Err(Error::Forbidden(format!(
+                    "the quota of {namespace} ({}) has no room for this layer: uploads without a manifest may take {}, and take {} \
+                     now; wait until garbage collection has removed those of failed pushes, or ask for a larger quota",
+                    size(quota),
+                    size(limit),
+                    size(loose)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn no_room(
+        &self,
+        wire::QuotaExceeded { namespace, limit, used, needed }: wire::QuotaExceeded,
+    ) -> Error {
+        let numbers = format!("it uses {} of its {} bytes ({})", number(used), number(limit), size(limit));
+        let problem = match needed {
+            0 => format!("is used up: {numbers}"),
+            _ => format!("has no room for this image: {numbers}, and the image adds {}", number(needed)),
+        };
+        let untagged = self.untagged_bytes(namespace.clone()).await.filter(|bytes| *bytes > 0);
+        let untagged = untagged
+            .map(|bytes| format!("; untagged images take {}, and retention with `untagged` removes them", size(bytes)));
+        Error::Forbidden(format!(
+            "the quota of {namespace} {problem}; delete images, or ask for a larger quota{}",
+            untagged.unwrap_or_default()
+        ))
+    }
+
+    async fn untagged_bytes(&self, namespace: String) -> Option<u64> {
+        let view = self.0.metadata.view().ok()?;
+        let read = tokio::task::spawn_blocking(move || view.untagged_bytes(&namespace, UNTAGGED_MAX));
+        Some(read.await.ok()?.ok()?.into_values().sum())
+    }
+}

@@ -864,7 +864,7 @@ pub struct AdoptTag {
 /// `Done` contains the number of the pass that was asked for, and otherwise 1; 0 if the step is not possible now.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SteerAdoption {
-    #[prost(oneof = "steer_adoption::Step", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "steer_adoption::Step", tags = "1, 2, 3, 4, 5, 6")]
     pub step: ::core::option::Option<steer_adoption::Step>,
 }
 /// Nested message and enum types in `SteerAdoption`.
@@ -883,7 +883,23 @@ pub mod steer_adoption {
         Commit(bool),
         #[prost(bool, tag = "5")]
         Cleaned(bool),
+        /// from level 5
+        #[prost(message, tag = "6")]
+        Rebase(super::AdoptBases),
     }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AdoptBases {
+    #[prost(message, repeated, tag = "1")]
+    pub bases: ::prost::alloc::vec::Vec<AdoptBase>,
+}
+/// Replaces the digest that the state remembers for a link. Without a digest, the link is forgotten.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdoptBase {
+    #[prost(string, tag = "1")]
+    pub link: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub digest: ::core::option::Option<::prost::bytes::Bytes>,
 }
 /// Stores a manifest of an upstream, with tags. Its blobs and children need not exist. Fails with `Unsupported` if the repository
 /// has manifests that clients pushed. `expect` and `allow_missing_children` are ignored.

@@ -642,6 +642,9 @@ fn commands_keep_their_bytes() {
     let steps = [Step::Begin, Step::Repeat, Step::Commit, Step::Cleaned];
     let steps = steps.map(|step| operation(Command::SteerAdoption(wire::SteerAdoption { step: Some(step(true)) })));
     batches.push(("steps_of_adoption", wire::Batch { operations: steps.into() }));
+    let bases = vec![wire::AdoptBase { link: "link".to_owned(), digest: Some(digest(5)) }];
+    let rebase = Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Rebase(wire::AdoptBases { bases })) });
+    batches.push(("rebase_of_adoption", wire::Batch { operations: vec![operation(rebase)] }));
     check("commands.txt", &batches);
 }
 

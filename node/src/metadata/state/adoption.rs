@@ -14,7 +14,7 @@ use super::tables::TablesError;
 use super::tags::is_tag;
 use crate::metadata::Outcome;
 use bytes::Bytes;
-use flotilla_proto::metadata::{OLD_TREE, WORK_MAX};
+use flotilla_proto::metadata::{OLD_TREE, REMOVAL_LEVEL, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use wire::{AdoptObstacle, adopt_item::Change, forbidden::Reason, steer_adoption::Step};
 
@@ -65,9 +65,26 @@ impl Machine<'_> {
                 1
             }
             (Some(Step::Cleaned(_)), Some(adoption)) if !adopts => u64::from(std::mem::take(&mut adoption.owns_tree)),
+            (Some(Step::Rebase(rebase)), _) if adopts => u64::from(self.rebase(&rebase.bases)?),
             _ => 0,
         };
         Ok(Outcome::Done(wire::Done { count }))
+    }
+
+    /// Replaces the remembered digests of links. Returns false if it refuses them.
+    fn rebase(&mut self, bases: &[wire::AdoptBase]) -> Result<bool, TablesError> {
+        let is_sound = bases.len() <= WORK_MAX && bases.iter().all(|base| base.digest.as_deref().is_none_or(is_digest));
+        if self.cluster.feature_level < REMOVAL_LEVEL || !is_sound {
+            return Ok(false);
+        }
+        for base in bases {
+            let record = key(Table::Adopted, &[base.link.as_bytes()]);
+            match &base.digest {
+                Some(digest) => self.tables.put(&record, digest)?,
+                None => self.delete(&record)?,
+            }
+        }
+        Ok(true)
     }
 
     pub(super) fn adopt(&mut self, command: &wire::Adopt) -> Applied {

@@ -199,7 +199,10 @@ async fn story(mut garage: Option<Garage>) {
     assert_eq!((old_tree(&store).await, answers(&node.http, &untagged).await), (tree.clone(), ours.clone()));
     assert_eq!(answers(&start_old().await.listen, &untagged).await, expected);
 
-    assert!(node.ask(&["adopt", "commit"]).await.contains("team/multi:latest: the tag was changed here"));
+    let listed = ask_json(node, &["adopt", "run"]).await;
+    let said = node.ask(&["adopt", "commit", "--accept", listed["list"]["hash"].as_str().unwrap()]).await;
+    assert!(said.contains("team/multi:latest: the tag was changed here"), "{said}");
+    assert!(said.contains("team/big:v1: the tag was deleted here"), "{said}");
     if let Storage::Directory(dir) = &storage {
         assert_eq!(old_tree(&store).await, tree);
         std::fs::remove_dir_all(dir.join("docker")).unwrap();
@@ -247,10 +250,33 @@ async fn a_commit_notices_a_lost_blob() {
     cluster.restart(0).await.unwrap();
     // Both names are links to one file.
     std::fs::write(tree.path(&OldTree::data(&layer)), "").unwrap();
-    let refused = cluster.nodes[0].operate(&["adopt", "commit"], LIMIT).await.unwrap();
+    // The list that this shows does not have the blob yet.
+    cluster.nodes[0].ask(&["adopt", "status"]).await;
+    let refused = cluster.nodes[0].operate(&["adopt", "commit", "--accept-loss"], LIMIT).await.unwrap();
     assert!(String::from_utf8_lossy(&refused.stderr).contains("lost or damaged 1 blob"), "{refused:?}");
     assert_eq!(ask_json(&cluster.nodes[0], &["adopt", "status"]).await["committed"], false);
     assert_eq!(ask_json(&cluster.nodes[0], &["adopt", "commit", "--accept-loss"]).await["committed"], true);
+}
+
+#[tokio::test]
+async fn a_second_switch_takes_new_images_and_reports_conflicts() {
+    let mut cluster = on_old_tree(1, 0);
+    let tree = OldTree(cluster.dir().join("store"));
+    tree.image("app", "latest", "first");
+    cluster.restart(0).await.unwrap();
+    cluster.client().push_image("app", "latest", "trial").await.unwrap();
+    cluster.nodes[0].stop().await.unwrap();
+    let (newest, _) = tree.image("app", "latest", "newest");
+    tree.tag("app", "b5", &newest);
+    cluster.restart(0).await.unwrap();
+
+    let client = cluster.client();
+    let node = &cluster.nodes[0];
+    assert_eq!(digest_of(&client.get("/v2/app/manifests/b5").await.unwrap().body), newest);
+    assert!(ask_json(node, &["status"]).await["problems"].to_string().contains("1 conflict"));
+    node.ask(&["adopt", "again", "app:latest"]).await;
+    assert_eq!(digest_of(&client.get("/v2/app/manifests/latest").await.unwrap().body), newest);
+    assert_eq!(ask_json(node, &["adopt", "commit"]).await["committed"], true);
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! The cluster as the target of a pass, and the worker that runs the passes.
 
-use super::pass::{Change, Item, Pass, Refusal, Target};
+use super::pass::Pass;
+use super::target::{Change, Item, Refusal, Target};
 use crate::{
     blobstore::{BlobStore, Key},
     marker::ensure_ours,
@@ -12,6 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::{
+    admin::adoption::Kind,
     metadata::{HOUR_MS, changes::AdoptOutcome},
     oci::{Algorithm, Digest, RepositoryName, Tag},
     wire::metadata as wire,
@@ -130,21 +132,30 @@ impl Adopter {
     }
 }
 
-fn explain(obstacle: AdoptObstacle) -> Result<Refusal> {
-    let (text, is_left) = match obstacle {
-        AdoptObstacle::ChangedHere => ("it was changed here, too, and stays as it is", false),
-        AdoptObstacle::Listed => ("it is gone there, but stays here, because an index lists it", false),
-        AdoptObstacle::Immutable => ("the tag is immutable here, and stays as it is", false),
-        AdoptObstacle::Quota => ("it does not fit into the quota of its namespace", true),
+fn explain(obstacle: AdoptObstacle, change: &Change) -> Result<Refusal> {
+    // A commit cannot lose what the old tree does not have.
+    let is_gone = matches!(change, Change::GoneTag(_) | Change::GoneManifest(_));
+    let (text, kind) = match obstacle {
+        AdoptObstacle::ChangedHere if is_gone => {
+            ("it is gone there, but was changed here, and stays as it is", Kind::Note)
+        }
+        AdoptObstacle::Immutable if is_gone => ("it is gone there, but is immutable here, and stays", Kind::Note),
+        AdoptObstacle::Listed => ("it is gone there, but stays here, because an index lists it", Kind::Note),
+        AdoptObstacle::ChangedHere => ("it was changed on both sides", Kind::Conflict),
+        AdoptObstacle::Immutable => ("it was moved there, but is immutable here", Kind::Conflict),
+        AdoptObstacle::Quota => ("it does not fit into the quota of its namespace", Kind::Left),
         AdoptObstacle::OutdatedGuard => bail!("the policy has changed during the pass"),
         AdoptObstacle::NoBlob => (
             "one of its blobs is marked as damaged here, or was just collected: repeat the pass later, or push it to Flotilla",
-            true,
+            Kind::Left,
         ),
-        AdoptObstacle::NoManifest => ("its manifest was not adopted", true),
-        AdoptObstacle::Invalid => ("it has too many references", true),
+        AdoptObstacle::NoManifest => ("its manifest was not adopted", Kind::Left),
+        AdoptObstacle::Invalid => ("it has too many references", Kind::Left),
     };
-    Ok((text.to_owned(), is_left))
+    match change {
+        Change::Tag(_, digest) => Ok((format!("{text}; registry:2 has {digest}"), kind)),
+        _ => Ok((text.to_owned(), kind)),
+    }
 }
 
 #[async_trait]
@@ -158,18 +169,11 @@ impl Target for Adopter {
     }
 
     fn has_manifest(&self, repository: &RepositoryName, digest: &Digest) -> Result<bool> {
-        let view = self.view()?;
-        Ok(view.repository(repository)?.map(|found| view.manifest(found.id, digest)).transpose()?.flatten().is_some())
+        Ok(self.view()?.serves_manifest(repository, digest)?)
     }
 
     fn tag(&self, repository: &RepositoryName, tag: &Tag) -> Result<Option<Digest>> {
-        let view = self.view()?;
-        Ok(view
-            .repository(repository)?
-            .map(|found| view.tag(found.id, tag))
-            .transpose()?
-            .flatten()
-            .map(|tag| tag.digest))
+        Ok(self.view()?.served_tag(repository, tag)?)
     }
 
     fn adopted(&self, link: &str) -> Result<Option<Digest>> {
@@ -192,7 +196,11 @@ impl Target for Adopter {
         else {
             bail!("the cluster has refused a step of the pass");
         };
-        let refusal = |refusal: wire::AdoptRefusal| Ok((refusal.item as usize, explain(refusal.obstacle())?));
+        let refusal = |refusal: wire::AdoptRefusal| {
+            let position = refusal.item as usize;
+            let item = items.get(position).context("the cluster has refused an unknown item")?;
+            Ok((position, explain(refusal.obstacle(), &item.change)?))
+        };
         adopted.refusals.into_iter().map(refusal).collect()
     }
 

@@ -2,24 +2,31 @@
 //!
 //! `layout` says what a path means, `examine` reads a link and its manifest, and `pass` goes through all links. It hands them to a
 //! target: the cluster (`intake`), or a tally (`rehearsal`). So a rehearsal finds what a pass would find.
+//! Its `findings` are the list that a commit needs (`proof`), and `choice` resolves its conflicts.
 
+mod choice;
 mod examine;
+mod findings;
 mod intake;
 mod layout;
 #[cfg(test)]
 #[path = "../../../tests/src/old_tree.rs"]
 mod old_tree;
 mod pass;
+mod proof;
 mod rehearsal;
+mod target;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use choice::Choice;
 pub use intake::Adopter;
+pub(crate) use proof::list;
 pub use rehearsal::{Rehearsed, rehearse};
 
 use crate::metadata::{Error, View};
-use flotilla_proto::admin::adoption::{Adoption, Finding, Report};
-use flotilla_proto::wire::metadata as wire;
+use flotilla_client::words::count;
+use flotilla_proto::admin::adoption::Adoption;
 
 /// State of the adoption for operators; `None` if the cluster has adopted nothing.
 pub fn status(view: &View) -> Result<Option<Adoption>, Error> {
@@ -33,15 +40,28 @@ pub fn status(view: &View) -> Result<Option<Adoption>, Error> {
         committed: adoption.committed_mono.is_some(),
         owns_tree: adoption.owns_tree,
         cleans_in_ms: cleans_at.map(|at| at.saturating_sub(cluster.mono)),
-        report: report(view.adoption_report()?),
+        report: findings::report(view.adoption_report()?),
+        list: None,
     }))
 }
 
-fn report(stored: wire::AdoptionReport) -> Report {
-    let wire::AdoptionReport { pass, problem, repositories, manifests, tags, changed, left, notes, findings, .. } =
-        stored;
-    let finding = |wire::AdoptionFinding { name, problem, is_left, tags }| Finding { name, problem, is_left, tags };
-    let (problem, findings) =
-        (Some(problem).filter(|text| !text.is_empty()), findings.into_iter().map(finding).collect());
-    Report { pass, problem, repositories, manifests, tags, changed, left, notes, findings }
+/// Reasons why images of registry:2 may not be served, for `flotillactl status`. The adoption is not committed.
+pub(crate) fn problems(adoption: &Adoption) -> Vec<String> {
+    let report = &adoption.report;
+    if let Some(problem) = &report.problem {
+        return vec![format!("the pass over the data of registry:2 fails: {problem}")];
+    }
+    if adoption.wanted > adoption.done {
+        return vec!["a pass over the data of registry:2 is running: its newest images may be missing".to_owned()];
+    }
+    let mut problems = Vec::new();
+    let conflicts = report.conflicts.unwrap_or(0);
+    if conflicts > 0 {
+        problems.push(format!("the adoption has {} with the tags of registry:2", count(conflicts, "conflict")));
+    }
+    if report.left > conflicts {
+        problems
+            .push(format!("the adoption has left {} of registry:2 behind", count(report.left - conflicts, "entry")));
+    }
+    problems
 }

@@ -2,10 +2,12 @@
 //! A pass remembers little, and begins anew after an interruption; it skips the manifests that the target has.
 
 use super::examine::{self, Failure, Found};
+use super::findings::Findings;
 use super::layout::{self, Entry, REPOSITORIES};
+use super::target::{Change, Item, Target};
 use crate::blobstore::{BlobStore, OldFile};
 use anyhow::{Context as _, Result};
-use async_trait::async_trait;
+use flotilla_proto::admin::adoption::Kind;
 use flotilla_proto::oci::{Digest, RepositoryName, Tag};
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -28,69 +30,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(2);
 /// Maximum number of deletes that a pass takes over, and the number up to which their share does not matter.
 const GONE_MAX: usize = 100_000;
 const GONE_FEW: usize = 100;
-/// Maximum number of manifests that a pass reads for one tag, and of the tags in a finding.
+/// Maximum number of manifests that a pass reads for one tag.
 const BELOW_MAX: usize = 1_000;
-const NAMED_MAX: usize = 10;
-/// Longest text of a finding in characters.
-const TEXT_MAX: usize = 500;
-
-/// A change of the old tree.
-pub(super) struct Item {
-    pub(super) repository: RepositoryName,
-    pub(super) link: String,
-    pub(super) at_wall: u64,
-    pub(super) change: Change,
-}
-
-pub(super) enum Change {
-    Manifest(Box<Found>),
-    Tag(Tag, Digest),
-    GoneTag(Tag),
-    GoneManifest(Digest),
-}
-
-impl Item {
-    fn name(&self) -> String {
-        match &self.change {
-            Change::Manifest(found) => format!("{}@{}", self.repository, found.digest),
-            Change::GoneManifest(digest) => format!("{}@{digest}", self.repository),
-            Change::Tag(tag, _) | Change::GoneTag(tag) => format!("{}:{tag}", self.repository),
-        }
-    }
-}
-
-/// Reason why the target has not taken an item, and true if content is left behind because of that.
-pub(super) type Refusal = (String, bool);
-
-/// The receiver of a pass.
-#[async_trait]
-pub(super) trait Target: Sync {
-    /// True if the name belongs to an upstream of the pull-through cache.
-    fn is_cached(&self, repository: &RepositoryName) -> bool;
-    fn has_blob(&self, digest: &Digest) -> Result<bool>;
-    fn has_manifest(&self, repository: &RepositoryName, digest: &Digest) -> Result<bool>;
-
-    /// The present target of a tag.
-    fn tag(&self, _repository: &RepositoryName, _tag: &Tag) -> Result<Option<Digest>> {
-        Ok(None)
-    }
-
-    /// The digest that a link had at an earlier pass.
-    fn adopted(&self, _link: &str) -> Result<Option<Digest>> {
-        Ok(None)
-    }
-
-    /// At most `limit` links of earlier passes between two paths.
-    fn adopted_between(&self, _after: &str, _before: Option<&str>, _limit: usize) -> Result<Vec<String>> {
-        Ok(Vec::new())
-    }
-
-    /// Takes the items in their order. Returns the refused ones by their positions.
-    async fn take(&self, items: &[Item]) -> Result<HashMap<usize, Refusal>>;
-
-    /// Shows the counts so far.
-    async fn progress(&self, report: wire::AdoptionReport) -> Result<()>;
-}
 
 /// The content that a file links to.
 enum Read {
@@ -110,14 +51,16 @@ struct Current {
     /// The last tag that had a link.
     tag: Option<Tag>,
     /// Manifests that are left behind, each with the position of its finding.
-    left: HashMap<Digest, usize>,
+    left: HashMap<Digest, Option<usize>>,
+    /// Adopted manifests that the target lacks. A new tag can still bring them back.
+    deleted: HashSet<Digest>,
 }
 
 pub(super) struct Pass<'a> {
     store: &'a dyn BlobStore,
     target: &'a dyn Target,
     report: wire::AdoptionReport,
-    findings_max: usize,
+    findings: Findings,
     current: Current,
     batch: Vec<Item>,
     /// Manifests of the batch by their links, and the number of its references and bytes.
@@ -133,7 +76,8 @@ impl<'a> Pass<'a> {
     /// A pass whose report lists at most `findings_max` findings.
     pub(super) fn new(store: &'a dyn BlobStore, target: &'a dyn Target, findings_max: usize) -> Self {
         let (report, current, batch, batched, last_link, gone) = Default::default();
-        Self { store, target, report, findings_max, current, batch, batched, last_link, gone, is_complete: true }
+        let findings = Findings::new(findings_max);
+        Self { store, target, report, findings, current, batch, batched, last_link, gone, is_complete: true }
     }
 
     /// Runs to the end. With `deletes`, links that have vanished since the last pass are deleted in the target.
@@ -145,18 +89,7 @@ impl<'a> Pass<'a> {
         while let Some((file, read)) = files.try_next().await? {
             self.visit(file, read).await?;
             if reported.elapsed() >= REPORT_EVERY {
-                let wire::AdoptionReport { repositories, manifests, tags, changed, left, notes, .. } = self.report;
-                target
-                    .progress(wire::AdoptionReport {
-                        repositories,
-                        manifests,
-                        tags,
-                        changed,
-                        left,
-                        notes,
-                        ..Default::default()
-                    })
-                    .await?;
+                target.progress(self.findings.count(self.report.clone())).await?;
                 reported = Instant::now();
             }
         }
@@ -164,22 +97,7 @@ impl<'a> Pass<'a> {
         self.flush().await?;
         self.notice_gone(None)?;
         self.take_deletes(deletes).await?;
-        Ok(self.report)
-    }
-
-    /// Adds a finding, and returns its position.
-    fn find(&mut self, name: &str, problem: &str, is_left: bool) -> usize {
-        *(if is_left { &mut self.report.left } else { &mut self.report.notes }) += 1;
-        let [name, problem] = [name, problem].map(|text| text.chars().take(TEXT_MAX).collect::<String>());
-        tracing::warn!("{name} {}: {problem}", if is_left { "is not adopted" } else { "in the old tree" });
-        // Notes must not crowd out what is left behind.
-        if self.report.findings.len() >= self.findings_max
-            || !is_left && self.report.notes > self.findings_max as u64 / 2
-        {
-            return usize::MAX;
-        }
-        self.report.findings.push(wire::AdoptionFinding { name, problem, is_left, tags: Vec::new() });
-        self.report.findings.len() - 1
+        Ok(self.findings.finish(self.report)?)
     }
 
     /// Ends the present repository, and begins the one in this folder.
@@ -187,17 +105,23 @@ impl<'a> Pass<'a> {
         let before = take(&mut self.current);
         self.report.repositories += u64::from(before.has_content);
         if before.name.is_some() && !before.has_manifests {
-            self.find(&before.folder, "the repository has no manifests, so the catalog does not list it", false);
+            self.findings.add(
+                Kind::Note,
+                &before.folder,
+                "the repository has no manifests, so the catalog does not list it",
+            );
+        }
+        let mut deleted = Vec::from_iter(before.deleted.iter().map(|digest| format!("{}@{digest}", before.folder)));
+        deleted.sort_unstable();
+        for name in deleted {
+            self.findings.add(Kind::ChangedHere, &name, "the manifest was deleted here");
         }
         let name = folder.parse::<RepositoryName>().ok();
         if name.is_none() && !folder.is_empty() {
-            self.find(folder, "its name is not valid for a repository", true);
+            self.findings.add(Kind::Left, folder, "its name is not valid for a repository");
         } else if name.as_ref().is_some_and(|name| self.target.is_cached(name)) {
-            self.find(
-                folder,
-                "it is a cache, and is not adopted: its images are fetched again from the upstream",
-                false,
-            );
+            let problem = "the pull-through cache has this name; if the images are your own, add it to proxy.local";
+            self.findings.add(Kind::Left, folder, problem);
         }
         let name = name.filter(|name| !self.target.is_cached(name));
         self.current = Current { folder: folder.to_owned(), name, ..Current::default() };
@@ -207,7 +131,7 @@ impl<'a> Pass<'a> {
         let link = &file.path[REPOSITORIES.len()..];
         if let Some(flaw) = &file.flaw {
             self.is_complete = false;
-            self.find(&file.path, flaw, true);
+            self.findings.add(Kind::Left, &file.path, flaw);
             self.current.has_manifests |= link.starts_with(&self.current.folder);
             return Ok(());
         }
@@ -223,16 +147,24 @@ impl<'a> Pass<'a> {
             self.notice_gone(Some(link))?;
             self.current.has_manifests = true;
         }
-        let item = |repository, change| Item { repository, link: link.to_owned(), at_wall: file.modified_ms, change };
+        let at_wall = file.modified_ms.min(crate::clock::wall_ms());
+        let item = |repository, change| Item { repository, link: link.to_owned(), at_wall, change };
         match (entry, self.current.name.clone(), read) {
-            (Entry::Unknown, ..) => _ = self.find(&file.path, "registry:2 does not use this file", false),
+            (Entry::Unknown, ..) => _ = self.findings.add(Kind::Note, &file.path, "registry:2 does not use this file"),
+            (Entry::Revision(_) | Entry::Current(_), None, _) => {
+                self.findings.cover(link, &file.modified_ms.to_string())
+            }
             (_, None, _) | (Entry::Unneeded, ..) => {}
-            (Entry::Misnamed(flaw), ..) => _ = self.find(&file.path, flaw, true),
+            (Entry::Misnamed(flaw), ..) => _ = self.findings.add(Kind::Left, &file.path, flaw),
             (Entry::Layer(digest), Some(name), _) if file.length == 0 => {
-                self.find(&format!("{name}@{digest}"), "the link of this blob is empty, which does no harm", false);
+                self.findings.add(
+                    Kind::Note,
+                    &format!("{name}@{digest}"),
+                    "the link of this blob is empty, which does no harm",
+                );
             }
             (Entry::Former(tag), Some(name), _) if self.current.tag.as_ref() != Some(&tag) => {
-                self.find(&format!("{name}:{tag}"), "the tag has no link to its target", true);
+                self.findings.add(Kind::Left, &format!("{name}:{tag}"), "the tag has no link to its target");
                 self.current.tag = Some(tag);
             }
             (Entry::Revision(digest), Some(name), Read::Manifest(found)) => {
@@ -241,12 +173,17 @@ impl<'a> Pass<'a> {
                     self.add(item(name, Change::Manifest(found))).await?;
                 }
             }
-            (Entry::Revision(_), ..) => self.count_manifest(),
+            (Entry::Revision(digest), Some(name), _) => {
+                self.count_manifest();
+                if !self.target.has_manifest(&name, &digest)? {
+                    self.current.deleted.insert(digest);
+                }
+            }
             (Entry::Current(tag), Some(name), Read::Tag(target)) => {
                 self.current.tag = Some(tag.clone());
                 match target {
                     Ok(digest) => self.tag(item(name, Change::Tag(tag.clone(), digest)), &tag, digest).await?,
-                    Err(Failure::Flaw(flaw)) => _ = self.find(&format!("{name}:{tag}"), &flaw, true),
+                    Err(Failure::Flaw(flaw)) => _ = self.findings.add(Kind::Left, &format!("{name}:{tag}"), &flaw),
                     Err(Failure::Gone) => {}
                     Err(Failure::Stop(error)) => return Err(error),
                 }
@@ -270,16 +207,16 @@ impl<'a> Pass<'a> {
         match found {
             Ok(found) => {
                 if let Some(child) = found.lacks.first() {
-                    self.find(
+                    self.findings.add(
+                        Kind::Note,
                         &format!("{name}@{digest}"),
                         &format!("the index is adopted, but lacks its manifest {child}"),
-                        false,
                     );
                 }
                 return Ok(Some(found));
             }
             Err(Failure::Flaw(flaw)) => {
-                let position = self.find(&format!("{name}@{digest}"), &flaw, true);
+                let position = self.findings.add(Kind::Left, &format!("{name}@{digest}"), &flaw);
                 self.current.left.insert(digest, position);
             }
             Err(Failure::Gone) => {}
@@ -292,22 +229,32 @@ impl<'a> Pass<'a> {
         let name = &item.repository;
         if self.target.adopted(&item.link)? == Some(digest) {
             self.report.tags += 1;
-            if self.target.tag(name, tag)? != Some(digest) {
-                self.find(&item.name(), "the tag was changed here, and stays as it is", false);
+            let here = self.target.tag(name, tag)?;
+            if here != Some(digest) {
+                // Without the digest here, so that further pushes do not change the hash of the list.
+                let change = if here.is_some() { "changed" } else { "deleted" };
+                let problem = format!("the tag was {change} here; registry:2 has {digest}");
+                self.findings.add(Kind::ChangedHere, &item.name(), &problem);
             }
             return Ok(());
         }
         let is_there = self.ensure(name, digest, item.at_wall).await?;
         match self.current.left.get(&digest) {
             Some(position) => {
-                let finding = self.report.findings.get_mut(*position).filter(|finding| finding.tags.len() < NAMED_MAX);
-                finding.into_iter().for_each(|finding| finding.tags.push(tag.to_string()));
+                self.findings.name_tag(*position, tag);
+                self.findings.cover(&item.link, &digest.to_string());
             }
             None if is_there => {
                 self.report.tags += 1;
                 self.add(item).await?;
             }
-            None => _ = self.find(&item.name(), &format!("its manifest {digest} is not in the repository"), true),
+            None => {
+                _ = self.findings.add(
+                    Kind::Left,
+                    &item.name(),
+                    &format!("its manifest {digest} is not in the repository"),
+                )
+            }
         }
         Ok(())
     }
@@ -326,6 +273,7 @@ impl<'a> Pass<'a> {
             }
             let found = examine::manifest(self.store, name, digest, &|blob| target.has_blob(blob)).await;
             if let Some(found) = self.accept(name, digest, found.map(Box::new))? {
+                self.current.deleted.remove(&digest);
                 wanted.extend(found.manifest.children.iter().map(|child| child.digest));
                 let (repository, link) = (name.clone(), layout::revision(name, &digest));
                 self.add(Item { repository, link, at_wall, change: Change::Manifest(found) }).await?;
@@ -353,9 +301,9 @@ impl<'a> Pass<'a> {
             let refusal = refusals.remove(&position);
             self.report.changed += u64::from(refusal.is_none());
             match (refusal, &item.change) {
-                (Some((problem, is_left)), _) => _ = self.find(&item.name(), &problem, is_left),
+                (Some((problem, kind)), _) => _ = self.findings.add(kind, &item.name(), &problem),
                 (None, Change::GoneTag(_) | Change::GoneManifest(_)) => {
-                    self.find(&item.name(), "it is gone there, and was moved to the trash here", false);
+                    self.findings.add(Kind::Note, &item.name(), "it is gone there, and was moved to the trash here");
                 }
                 (None, Change::Manifest(_) | Change::Tag(..)) => {}
             }
@@ -380,7 +328,7 @@ impl<'a> Pass<'a> {
         if !(deletes && is_plausible && self.is_complete) {
             if !gone.is_empty() {
                 let problem = format!("{} adopted tags and manifests are gone there; they stay here", gone.len());
-                self.find(REPOSITORIES, &problem, false);
+                self.findings.add(Kind::Note, REPOSITORIES, &problem);
             }
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! A pass that only counts. It remembers 8 bytes of each digest.
 
-use super::pass::{Change, Item, Pass, Refusal, Target};
+use super::pass::Pass;
+use super::target::{Change, Item, Refusal, Target};
 use crate::{
     blobstore::{BlobStore, Key},
     registry::Upstreams,
@@ -98,7 +99,7 @@ pub async fn rehearse(
     ensure!(store.holds_distribution_layout().await?, "{} has no data of registry:2 ({OLD_TREE})", store.describe());
     let (hasher, seen, blobs) = Default::default();
     let tally = Tally { upstreams, progress, hasher, seen, blobs };
-    let report = super::report(Pass::new(store, &tally, FINDINGS_MAX).run(false).await?);
+    let report = super::findings::report(Pass::new(store, &tally, FINDINGS_MAX).run(false).await?);
     let (mut files, mut garbage, mut listed) = (store.old_files("blobs/"), (0, 0), 0);
     while let Some(file) = files.try_next().await.context("cannot list the blobs of registry:2")? {
         if Key::old_digest(&file.path).is_some_and(|digest| !tally.has("", &digest) && !tally.has("/", &digest)) {

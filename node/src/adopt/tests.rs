@@ -1,5 +1,7 @@
 //! Passes over trees in a directory. `tests/it/adoption.rs` has the real registry:2, buckets and clusters.
 
+mod commit;
+
 use super::{old_tree::OldTree, *};
 use crate::{
     auth::{Access, Grant},
@@ -12,7 +14,12 @@ use crate::{
     workers::{Worker as _, gc::verify::verify_copy},
 };
 use flotilla_client::progress::Progress;
-use flotilla_proto::{admin::keeping::Rollback, metadata::FEATURE_LEVEL, oci::Digest};
+use flotilla_proto::{
+    admin::{adoption::Report, keeping::Rollback},
+    metadata::FEATURE_LEVEL,
+    oci::Digest,
+    wire::metadata as wire,
+};
 use serde_json::json;
 use std::{
     fs,
@@ -34,6 +41,10 @@ struct World {
 
 impl World {
     async fn new() -> Self {
+        Self::with(FEATURE_LEVEL, Settings::default()).await
+    }
+
+    async fn with(level: u32, of_registry: Settings) -> Self {
         let (dir, metadata) = (tempfile::tempdir().unwrap(), Arc::new(LocalStore::new()));
         let metrics = blobstore::Metrics::register(&mut Default::default(), "filesystem");
         let store = Arc::new(Filesystem::open(dir.path().to_owned(), Lifecycle::new(), metrics).await.unwrap());
@@ -44,14 +55,14 @@ impl World {
                 incarnation: "i".into(),
                 token: "t".into(),
             }),
-            Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL }),
+            Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level }),
             Command::ConfigureEvents(wire::ConfigureEvents { settings, endpoints: Vec::new() }),
             Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Begin(false)) }),
         ] {
             metadata.apply(command).unwrap();
         }
         Marker::from(metadata.view().unwrap().cluster().unwrap().store.unwrap()).write(&*store).await.unwrap();
-        let registry = Registry::new(metadata.clone(), store.clone(), Lifecycle::new(), Settings::default());
+        let registry = Registry::new(metadata.clone(), store.clone(), Lifecycle::new(), of_registry);
         Self {
             old: OldTree(dir.path().to_owned()),
             store,
@@ -204,13 +215,17 @@ async fn a_later_pass_takes_what_has_changed_there_and_leaves_what_has_changed_h
     let lines = world.pass(false).await.lines();
     assert!(
         world.pull("app", "deleted").await.is_some()
-            && lines.last().unwrap().contains("2 adopted tags and manifests are gone")
+            && lines.iter().any(|line| line.contains("2 adopted tags and manifests are gone"))
     );
     assert!(world.desk.commit_adoption(false).await.unwrap_err().to_string().contains("has adopted 6 changes"));
     let report = world.pass(true).await;
     let mut named: Vec<_> = report.findings.iter().map(|finding| finding.name.as_str()).collect();
     named.sort_unstable();
-    assert_eq!(named, ["app:both", "app:deleted", "app:ours", "app:removed-here", "app:v1", &format!("app@{deleted}")]);
+    let mut manifests = [format!("app@{deleted}"), format!("app@{removed}")];
+    manifests.sort_unstable();
+    assert_eq!(named[..5], ["app:both", "app:deleted", "app:ours", "app:removed-here", "app:v1"]);
+    assert_eq!(named[5..], manifests);
+    assert_eq!(report.conflicts, Some(2));
     for (reference, expected) in [
         ("moved", Some(&moved)),
         ("new", Some(&new)),

@@ -12,8 +12,11 @@ use flotilla_proto::{
     metadata::{ADOPTION_LEVEL, OLD_TREE},
     wire::metadata::{SteerAdoption, steer_adoption::Step},
 };
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tracing::warn;
+
+/// Longest time for which a start waits for a later pass. After it, `flotillactl status` warns until the pass has ended.
+const PASS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Starts the worker for passes. If the store has data of registry:2, waits for the end of the first one.
@@ -21,6 +24,9 @@ impl Node {
         let (raft, metadata): (_, &dyn MetadataStore) = (self.raft.clone(), &*self.raft);
         let adopter = Adopter::new(self.registry.clone(), self.blobs.clone(), Arc::new(move || raft.is_leader()));
         self.supervisor.run(adopter, Adopter::INTERVAL);
+        if adopt::status(&metadata.view()?)?.is_some_and(|adoption| adoption.done > 0 && !adoption.committed) {
+            return self.repeat_pass().await;
+        }
         loop {
             let reason = match adopt::status(&metadata.view()?)? {
                 Some(adoption) if adoption.done > 0 => return Ok(()),
@@ -40,6 +46,31 @@ impl Node {
             self.say(Readiness::Starting(reason));
             tokio::time::sleep(readiness::INTERVAL).await;
         }
+    }
+
+    /// Runs a pass without deletes, because registry:2 may have had the clients while this node was stopped.
+    async fn repeat_pass(&self) -> anyhow::Result<()> {
+        let metadata: &dyn MetadataStore = &*self.raft;
+        let is_running =
+            || anyhow::Ok(metadata.view()?.cluster()?.adoption.is_some_and(|adoption| adoption.wanted > adoption.done));
+        self.say(Readiness::Starting("looking for new images in the data of registry:2".to_owned()));
+        let pass = async {
+            while !is_running()? && metadata.change(SteerAdoption { step: Some(Step::Repeat(false)) }).await.is_err() {
+                tokio::time::sleep(Adopter::INTERVAL).await;
+            }
+            // A follower may not have applied the request yet. A failure only shortens the wait.
+            _ = metadata.catch_up().await;
+            while is_running()? {
+                tokio::time::sleep(Adopter::INTERVAL).await;
+            }
+            anyhow::Ok(())
+        };
+        match tokio::time::timeout(PASS_WAIT_MAX, pass).await {
+            Ok(ended) => ended?,
+            Err(_) if is_running()? => {}
+            Err(_) => warn!("failed to start a pass over the data of registry:2: run flotillactl adopt run"),
+        }
+        Ok(())
     }
 
     /// Asks for the first pass, and returns what the start waits for; `None` if there is nothing to adopt.

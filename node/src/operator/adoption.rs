@@ -1,14 +1,21 @@
 //! Requests about the adoption of registry:2's data.
 
-use super::Desk;
+use super::{Desk, names};
 use crate::adopt;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use flotilla_client::words::count;
 use flotilla_proto::{
-    admin::{Refused, adoption::Adoption},
-    wire::metadata::{SteerAdoption, steer_adoption::Step},
+    admin::{
+        Refused,
+        adoption::{Adoption, List, ResolveAdoption},
+    },
+    metadata::{REMOVAL_LEVEL, WORK_MAX},
+    wire::metadata::{AdoptBases, SteerAdoption, steer_adoption::Step},
 };
 use tracing::info;
+
+const COMMITTED: &str = "the adoption is committed, so the old tree is not read any more";
+const RUNNING: &str = "a pass is running: wait for its end";
 
 impl Desk {
     /// State of the adoption.
@@ -24,38 +31,103 @@ impl Desk {
     pub async fn run_adoption(&self, deletes: bool) -> Result<Adoption> {
         self.adoption().await?;
         let wanted = self.change(SteerAdoption { step: Some(Step::Repeat(deletes)) }).await?.count;
-        ensure!(wanted > 0, Refused("the adoption is committed, so the old tree is not read any more".to_owned()));
+        ensure!(wanted > 0, Refused(COMMITTED.to_owned()));
         Ok(Adoption { wanted, ..self.adoption().await? })
     }
 
-    /// Ends the adoption.
+    /// State of the adoption with the list of what a commit would give up, which counts as shown from now on.
+    pub async fn review_adoption(&self) -> Result<Adoption> {
+        let adoption = self.adoption_with_list().await?;
+        if let Some(list) = &adoption.list {
+            *self.shown_list.lock() = Some(list.hash.clone());
+        }
+        Ok(adoption)
+    }
+
+    /// Chooses a side for a repository or a tag, and asks for the pass that carries that out.
+    pub async fn resolve_adoption(&self, asked: ResolveAdoption) -> Result<Adoption> {
+        let repository = names::repository_name(&asked.repository)?;
+        let tag = asked.tag.map(|tag| names::parse(&tag, "tag")).transpose()?;
+        ensure!(!self.adoption().await?.committed, Refused(COMMITTED.to_owned()));
+        if self.registry().metadata().view()?.cluster()?.feature_level < REMOVAL_LEVEL {
+            bail!(Refused(format!(
+                "this needs feature level {REMOVAL_LEVEL}: upgrade all nodes, then run flotillactl cluster upgrade"
+            )));
+        }
+        let choice = adopt::Choice { repository, tag, side: asked.side };
+        for bases in choice.bases(self.registry()).await?.chunks(WORK_MAX) {
+            let step = Some(Step::Rebase(AdoptBases { bases: bases.to_vec() }));
+            ensure!(self.change(SteerAdoption { step }).await?.count > 0, Refused(COMMITTED.to_owned()));
+        }
+        self.run_adoption(false).await
+    }
+
+    /// Ends the adoption. `accept_loss` accepts the list that this node has shown last.
     pub async fn commit_adoption(&self, accept_loss: bool) -> Result<Adoption> {
-        let adoption = self.adoption().await?;
-        let damaged = self.registry().metadata().view()?.cluster()?.suspects;
-        let (running, report) = ("a pass is running: wait for its end", &adoption.report);
-        let reason = match () {
-            () if adoption.committed => return Ok(adoption),
-            () if adoption.wanted > adoption.done => running.to_owned(),
-            () if report.changed > 0 => format!(
+        let accepted = if accept_loss { self.shown_list.lock().clone() } else { None };
+        self.end_adoption(accepted.as_deref()).await
+    }
+
+    /// Ends the adoption if its list is empty, or has the hash `accepted`.
+    pub(crate) async fn end_adoption(&self, accepted: Option<&str>) -> Result<Adoption> {
+        let adoption = self.adoption_with_list().await?;
+        let conflicts = adoption.report.conflicts.unwrap_or(0);
+        let reason = match &adoption.list {
+            _ if adoption.committed => return Ok(adoption),
+            _ if adoption.wanted > adoption.done => RUNNING.to_owned(),
+            _ if adoption.report.changed > 0 => format!(
                 "the last pass has adopted {}, so registry:2 may still be written to: stop it, and repeat this",
-                count(report.changed, "change")
+                count(adoption.report.changed, "change")
             ),
-            () if report.left > 0 && !accept_loss => {
-                format!(
-                    "the last pass has left {} behind; to give them up, add --accept-loss",
-                    count(report.left, "entry")
-                )
+            _ if conflicts > 0 => format!(
+                "the last pass has found {}: take the side of registry:2 with `flotillactl adopt again NAME`, or this \
+                 side with `flotillactl adopt keep NAME`",
+                count(conflicts, "conflict")
+            ),
+            None => "an older version has run the last pass: upgrade all nodes, and repeat this".to_owned(),
+            Some(list) if list.entries > 0 && accepted != Some(list.hash.as_str()) => {
+                // An older flotillactl asks for no review, but prints the findings with this refusal.
+                *self.shown_list.lock() = Some(list.hash.clone());
+                unaccepted(list, accepted)
             }
-            () if damaged > 0 && !accept_loss => format!(
-                "the store has lost or damaged {}: push those images again (docs/damage.md), or add --accept-loss",
-                count(damaged, "blob")
-            ),
-            () if self.change(SteerAdoption { step: Some(Step::Commit(true)) }).await?.count == 0 => running.to_owned(),
-            () => {
-                info!("an operator committed the adoption of the data of registry:2");
-                return self.adoption().await;
+            Some(list) => {
+                if self.change(SteerAdoption { step: Some(Step::Commit(true)) }).await?.count > 0 {
+                    info!(entries = list.entries, list = %list.hash, "an operator committed the adoption of the data of registry:2");
+                    return Ok(Adoption { list: Some(list.clone()), ..self.adoption().await? });
+                }
+                RUNNING.to_owned()
             }
         };
         bail!(Refused(format!("nothing was committed: {reason}")))
     }
+
+    /// The report and the list come from one view, so the hash belongs to the findings beside it.
+    async fn adoption_with_list(&self) -> Result<Adoption> {
+        self.adoption().await?;
+        let view = self.registry().metadata().view()?;
+        let read = move || {
+            let mut adoption = adopt::status(&view)?.context("the state has no adoption")?;
+            if !adoption.committed && adoption.done >= adoption.wanted {
+                adoption.list = adopt::list(&view)?;
+            }
+            Ok(adoption)
+        };
+        tokio::task::spawn_blocking(read).await.context("the query failed")?
+    }
+}
+
+/// Explains why a list stops the commit.
+fn unaccepted(list: &List, accepted: Option<&str>) -> String {
+    let mut reasons = Vec::new();
+    if accepted.is_some() {
+        reasons.push("the list differs from the one that you have accepted".to_owned());
+    }
+    if list.entries > list.lost {
+        reasons
+            .push(format!("this registry does not serve {} of registry:2", count(list.entries - list.lost, "entry")));
+    }
+    if list.lost > 0 {
+        reasons.push(format!("the store has lost or damaged {} (docs/damage.md)", count(list.lost, "blob")));
+    }
+    format!("{}. Read the list; to give it up, run flotillactl adopt commit --accept {}", reasons.join("; "), list.hash)
 }

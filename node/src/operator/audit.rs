@@ -4,6 +4,7 @@ use super::Asker;
 use crate::{audit::cut, auth::robots, clock};
 use flotilla_proto::{
     admin::access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, RotateRobot},
+    admin::adoption::Side,
     admin::ask::{
         AcceptTag, Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection,
         SetVoters, TransferLeader, Undelete,
@@ -198,6 +199,16 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         }
         Ask::RunAdoption(_) => ("adopt", Change { object: Some("store"), ..Change::default() }),
         Ask::CommitAdoption(_) => ("commit", Change { object: Some("store"), ..Change::default() }),
+        Ask::AcceptAdoption(asked) => {
+            let reference = Some(cut(&asked.hash).to_owned());
+            ("commit", Change { object: Some("store"), reference, ..Change::default() })
+        }
+        Ask::ResolveAdoption(asked) => {
+            let repository = repository(&asked.repository);
+            let reference = asked.tag.clone().filter(|tag| tag.parse::<Tag>().is_ok());
+            let mode = Some(if asked.side == Side::There { "again" } else { "keep" });
+            ("adopt", Change { object: Some("store"), repository, reference, mode, ..Change::default() })
+        }
         Ask::UndoRun(UndoRun { run }) => {
             ("undo", Change { object: Some("retention"), run: Some(*run), ..Change::default() })
         }
@@ -224,6 +235,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetRetention(_)
         | Ask::GetUsage(_)
         | Ask::GetAdoption(_)
+        | Ask::ReviewAdoption(_)
         | Ask::GetReplication(_)
         | Ask::GetStatus(_)
         | Ask::GetCollection(_)

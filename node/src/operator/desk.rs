@@ -37,12 +37,14 @@ pub struct Desk {
     metadata: Arc<dyn MetadataStore>,
     /// Request of the operator, for the events of its changes.
     request: Option<RequestInfo>,
+    /// Hash of the last list of an adoption that this node has shown to an operator.
+    pub(super) shown_list: Arc<parking_lot::Mutex<Option<String>>>,
 }
 
 impl Desk {
     /// Desk for this registry.
     pub fn new(registry: Registry) -> Self {
-        Self { metadata: registry.metadata().clone(), registry, request: None }
+        Self { metadata: registry.metadata().clone(), registry, request: None, shown_list: Arc::default() }
     }
 
     /// Adds the request that the desk will answer.

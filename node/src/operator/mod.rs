@@ -55,7 +55,7 @@ use flotilla_proto::{
             ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots,
             PlanPolicy, RotateRobot, TestAccess,
         },
-        adoption::{CommitAdoption, GetAdoption, RunAdoption},
+        adoption::{AcceptAdoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption},
         ask::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, Explain, FindAffected, GetAuditMarks, GetBackup,
             GetCollection, GetEvents, GetProxy, GetStatus, GetTrash, GetVerification, GetWorkers, Inspect, ListImages,
@@ -292,6 +292,9 @@ impl Operators {
             Ask::CommitAdoption(CommitAdoption { accept_loss }) => {
                 reply::<CommitAdoption>(desk.commit_adoption(accept_loss).await?)
             }
+            Ask::ReviewAdoption(_) => reply::<ReviewAdoption>(desk.review_adoption().await?),
+            Ask::ResolveAdoption(asked) => reply::<ResolveAdoption>(desk.resolve_adoption(asked).await?),
+            Ask::AcceptAdoption(asked) => reply::<AcceptAdoption>(desk.end_adoption(Some(&asked.hash)).await?),
             Ask::GetAuditMarks(_) => {
                 self.raft.catch_up().await?;
                 reply::<GetAuditMarks>(self.raft.view()?.audit_marks()?)

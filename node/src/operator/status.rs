@@ -96,8 +96,7 @@ pub(crate) async fn status(
     let rules = store.view().and_then(|view| keeping::Latest::default().of(&view)).unwrap_or_default();
     let retention = rules.obstacle(&cluster).map(str::to_owned);
     let adoption = store.view().and_then(|view| adopt::status(&view)).unwrap_or_default().filter(|it| !it.committed);
-    let failed_pass = adoption.as_ref().and_then(|adoption| adoption.report.problem.as_ref());
-    let failed_pass = failed_pass.map(|problem| format!("the pass over the data of registry:2 fails: {problem}"));
+    let unadopted = adoption.as_ref().map(adopt::problems).unwrap_or_default();
     let uncommitted = adoption
         .filter(|adoption| adoption.owns_tree)
         .map(|_| "nothing of registry:2 is deleted from the store until flotillactl adopt commit".to_owned());
@@ -116,7 +115,7 @@ pub(crate) async fn status(
         .problems
         .extend(kinds::RUNNING.each(store.view().and_then(|view| silent_sources(&view)).unwrap_or_default()));
     status.problems.extend(kinds::COLLECTION.each(paused));
-    status.problems.extend(kinds::ADOPTION.each(failed_pass));
+    status.problems.extend(kinds::ADOPTION.each(unadopted));
     let mut texts = status.problems.iter().map(|problem| problem.text.clone());
     status.problem = texts.next();
     let unshown = (status.members.is_empty() && store.store_record().is_some()).then(|| {

@@ -114,6 +114,10 @@ impl Registry {
         &self.0.metadata
     }
 
+    pub(crate) fn blob_store(&self) -> &dyn BlobStore {
+        &*self.0.blobs
+    }
+
     /// The rules of the policy about what is kept.
     pub(crate) fn rules(&self, view: &View) -> Result<Arc<keeping::Rules>, metadata::Error> {
         self.0.rules.of(view)

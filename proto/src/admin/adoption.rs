@@ -16,13 +16,80 @@ pub struct RunAdoption {
     pub deletes: bool,
 }
 
-/// Ends the adoption. The last pass must have found no changes.
+/// Ends the adoption. The last pass must have found no changes and no conflicts. Run a pass and a verification first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CommitAdoption {
-    /// Also if the last pass has left content behind, or blobs are marked as damaged.
+    /// Accepts the [`List`] if this node has last shown the same one, for [`ReviewAdoption`] or a refused commit.
     #[serde(default)]
     pub accept_loss: bool,
+}
+
+/// Asks for the state of the adoption with its [`List`], in order to show that to the operator.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ReviewAdoption {}
+
+/// Ends the adoption like [`CommitAdoption`], and gives up a [`List`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct AcceptAdoption {
+    /// [`List::hash`]
+    pub hash: String,
+}
+
+impl AcceptAdoption {
+    /// Accepts the list with this hash.
+    pub fn new(hash: String) -> Self {
+        Self { hash }
+    }
+}
+
+/// Chooses a side for a name, and asks for a pass without deletes like [`RunAdoption`]. Needs feature level 5.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ResolveAdoption {
+    /// Name of the repository.
+    pub repository: String,
+    /// One of its tags, or `None` for the whole repository.
+    pub tag: Option<String>,
+    /// The side that wins.
+    pub side: Side,
+}
+
+impl ResolveAdoption {
+    /// Chooses `side` for a repository, or for one of its tags.
+    pub fn new(repository: String, tag: Option<String>, side: Side) -> Self {
+        Self { repository, tag, side }
+    }
+}
+
+/// One of the two registries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Side {
+    /// Flotilla: tags in conflict stay as they are.
+    Here,
+    /// registry:2: it wins conflicts, and deleted content returns. A tag that was only moved here returns if it is named.
+    There,
+}
+
+/// The content that a commit gives up: all findings of the last pass but the notes, and the lost blobs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct List {
+    /// Hash of all entries, including those that are not named.
+    pub hash: String,
+    /// Number of entries.
+    pub entries: u64,
+    /// Number of those that are missing or damaged blobs.
+    pub lost: u64,
+    /// Digests of the first 1,000 of these blobs.
+    pub lost_blobs: Vec<String>,
 }
 
 /// State of the adoption.
@@ -40,6 +107,8 @@ pub struct Adoption {
     pub cleans_in_ms: Option<u64>,
     /// Progress of the running pass, or else the result of the last one.
     pub report: Report,
+    /// Only in the answer to a commit, and to [`ReviewAdoption`] between passes.
+    pub list: Option<List>,
 }
 
 /// Progress or result of a pass.
@@ -59,6 +128,8 @@ pub struct Report {
     pub changed: u64,
     /// Number of findings about content that is left behind.
     pub left: u64,
+    /// Number of those that are conflicts; `None` if the pass has not ended, or an older version has run it.
+    pub conflicts: Option<u64>,
     /// Number of other findings.
     pub notes: u64,
     /// The first findings.
@@ -74,19 +145,45 @@ pub struct Finding {
     pub problem: String,
     /// True if it is not adopted.
     pub is_left: bool,
+    /// `None` from an older version.
+    pub kind: Option<Kind>,
     /// Up to 10 tags of a manifest that is not adopted.
     pub tags: Vec<String>,
+}
+
+/// The meaning of a finding for the commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Kind {
+    /// Nothing is lost.
+    Note,
+    /// It was adopted, and then moved or deleted here. It is on the [`List`].
+    ChangedHere,
+    /// It cannot be adopted. It is on the [`List`].
+    Left,
+    /// The tag was changed on both sides. It stops the commit.
+    Conflict,
 }
 
 impl Report {
     /// One line for each finding, with what is left behind last.
     pub fn lines(&self) -> Vec<String> {
-        let line = |Finding { name, problem, is_left, tags }: &Finding| {
+        let line = |Finding { name, problem, is_left, kind, tags }: &Finding| {
             let tags = if tags.is_empty() { String::new() } else { format!(" (tags {})", tags.join(", ")) };
-            format!("{} {name}{tags}: {problem}", if *is_left { "left:" } else { "note:" })
+            let label = match kind {
+                Some(Kind::Conflict) => "conflict",
+                Some(Kind::ChangedHere) => "changed",
+                _ if *is_left => "left",
+                _ => "note",
+            };
+            format!("{label}: {name}{tags}: {problem}")
         };
         let of = |is_left| self.findings.iter().filter(move |finding| finding.is_left == is_left).map(line);
         let hidden = (self.left + self.notes).saturating_sub(self.findings.len() as u64);
-        of(false).chain(of(true)).chain((hidden > 0).then(|| format!("and {hidden} more findings"))).collect()
+        of(false)
+            .chain(of(true))
+            .chain((hidden > 0).then(|| format!("and {hidden} more findings, which are in the log")))
+            .collect()
     }
 }

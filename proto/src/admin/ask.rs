@@ -5,7 +5,9 @@ use super::access::{
     self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots, PlanPolicy,
     RotateRobot, TestAccess,
 };
-use super::adoption::{Adoption, CommitAdoption, GetAdoption, RunAdoption};
+use super::adoption::{
+    AcceptAdoption, Adoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption,
+};
 use super::keeping::{
     self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
 };
@@ -105,6 +107,9 @@ asks! {
     GetAdoption => Adoption,
     RunAdoption => Adoption,
     CommitAdoption => Adoption,
+    ReviewAdoption => Adoption,
+    ResolveAdoption => Adoption,
+    AcceptAdoption => Adoption,
     GetReplication => Replication,
     SteerReplication => Replication,
     FindAffected => Affected,
@@ -142,6 +147,8 @@ impl Ask {
             | Self::UndoRun(_)
             | Self::RunAdoption(_)
             | Self::CommitAdoption(_)
+            | Self::ResolveAdoption(_)
+            | Self::AcceptAdoption(_)
             | Self::SteerReplication(_)
             | Self::AcceptTag(_)
             | Self::PurgeProxy(_) => true,
@@ -169,6 +176,7 @@ impl Ask {
             | Self::GetRetention(_)
             | Self::GetUsage(_)
             | Self::GetAdoption(_)
+            | Self::ReviewAdoption(_)
             | Self::GetReplication(_)
             | Self::GetAuditMarks(_) => false,
         }

@@ -13,7 +13,10 @@ use flotilla_client::{
 };
 use flotilla_proto::admin::{
     Verify,
-    adoption::{Adoption, CommitAdoption, GetAdoption, Report, RunAdoption},
+    adoption::{
+        AcceptAdoption, Adoption, CommitAdoption, GetAdoption, List, Report, ResolveAdoption, ReviewAdoption,
+        RunAdoption, Side,
+    },
 };
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ const POLL: Duration = Duration::from_millis(200);
 
 #[derive(Subcommand)]
 pub(crate) enum Adopt {
-    /// Show the progress or the result of the last pass, and what it has left behind
+    /// Show the progress or the result of the last pass, and what a commit would give up
     #[command(after_help = "flotillactl adopt status")]
     Status,
     /// Take over what has changed in registry:2 since the last pass
@@ -30,13 +33,32 @@ pub(crate) enum Adopt {
     /// Content that was deleted there goes to the trash here. A tag that was changed here stays.
     #[command(after_help = "flotillactl adopt run")]
     Run,
+    /// Take a repository or a tag from registry:2 again
+    ///
+    /// Content that was deleted here returns, and registry:2 wins the conflicts. A tag that was only moved here returns
+    /// if you name the tag.
+    #[command(after_help = "flotillactl adopt again team/app")]
+    Again {
+        /// REPOSITORY or REPOSITORY:TAG, without a host
+        name: String,
+    },
+    /// Resolve the conflicts of a repository or a tag by keeping what Flotilla has
+    #[command(after_help = "flotillactl adopt keep team/app:latest")]
+    Keep {
+        /// REPOSITORY or REPOSITORY:TAG, without a host
+        name: String,
+    },
     /// End the adoption; in a bucket, there is no way back to registry:2 after this
     ///
     /// It first runs a pass that deletes nothing, and stops if that finds new content. Then it checks that the store
-    /// still has all blobs.
+    /// still has all blobs. Conflicts stop it. It lists everything else that is not served here, and you have to accept
+    /// that list.
     #[command(after_help = "flotillactl adopt commit")]
     Commit {
-        /// Give up what the passes have left behind, and what the store has lost
+        /// Give up the list with this hash
+        #[arg(long, value_name = "HASH", conflicts_with = "accept_loss")]
+        accept: Option<String>,
+        /// Give up the list if it is the same that an earlier command has shown at this node
         #[arg(long)]
         accept_loss: bool,
     },
@@ -48,27 +70,60 @@ pub(crate) async fn run(node: &Node, command: Adopt) -> anyhow::Result<()> {
     match command {
         Adopt::Status => {}
         Adopt::Run => adoption = pass(&asked, true).await?,
+        Adopt::Again { name } => adoption = resolve(&asked, &name, Side::There).await?,
+        Adopt::Keep { name } => adoption = resolve(&asked, &name, Side::Here).await?,
         Adopt::Commit { .. } if adoption.committed => {}
-        Adopt::Commit { accept_loss } => {
-            let last = pass(&asked, false).await?;
-            if !accept_loss && last.report.changed == 0 {
-                // Marks the blobs that the collection of registry:2 has deleted meanwhile.
-                if let Some(error) = verify::wait(node, Verify { hash: false, rate: None }).await?.error {
-                    bail!("nothing was committed: the blobs could not be checked: {error}");
-                }
-            }
-            adoption = match asked.ask(CommitAdoption { accept_loss }).await {
+        Adopt::Commit { accept, accept_loss } => {
+            let last = check(node, &asked).await?;
+            let committed = match accept {
+                Some(hash) => asked.ask(AcceptAdoption::new(hash)).await,
+                None => asked.ask(CommitAdoption { accept_loss }).await,
+            };
+            adoption = match committed {
                 Ok(committed) => committed,
-                Err(error) => return node.show(&last, print).and(Err(error.into())),
+                Err(error) => return show(node, &asked, last).await.and(Err(error.into())),
             };
         }
     }
-    node.show(&adoption, print)
+    show(node, &asked, adoption).await
+}
+
+/// Brings the list up to date for a commit.
+async fn check(node: &Node, asked: &admin::Node) -> anyhow::Result<Adoption> {
+    let first = pass(asked, false).await?;
+    if first.report.changed > 0 {
+        show(node, asked, first.clone()).await?;
+        bail!(
+            "nothing was committed: the last pass has adopted {}, so registry:2 may still be written to: stop it, and \
+             repeat this",
+            count(first.report.changed, "change")
+        );
+    }
+    // Marks the blobs that the collection of registry:2 has deleted meanwhile.
+    if let Some(error) = verify::wait(node, Verify { hash: false, rate: None }).await?.error {
+        bail!("nothing was committed: the blobs could not be checked: {error}");
+    }
+    // That can take long, and either side may have changed since.
+    pass(asked, false).await
+}
+
+/// Chooses a side for a repository or a tag, and waits for the pass.
+async fn resolve(node: &admin::Node, name: &str, side: Side) -> anyhow::Result<Adoption> {
+    let request = match name.split_once(':') {
+        Some((repository, tag)) => ResolveAdoption::new(repository.to_owned(), Some(tag.to_owned()), side),
+        None => ResolveAdoption::new(name.to_owned(), None, side),
+    };
+    wait(node, node.ask(request).await?.wanted).await
 }
 
 /// Runs a pass, and waits for its end.
 async fn pass(node: &admin::Node, deletes: bool) -> anyhow::Result<Adoption> {
-    let (wanted, progress) = (node.ask(RunAdoption { deletes }).await?.wanted, Progress::shown());
+    wait(node, node.ask(RunAdoption { deletes }).await?.wanted).await
+}
+
+/// Waits for the end of the pass with the number `wanted`.
+async fn wait(node: &admin::Node, wanted: u64) -> anyhow::Result<Adoption> {
+    let progress = Progress::shown();
     loop {
         let adoption = node.ask(GetAdoption {}).await?;
         let Report { pass, problem, manifests, tags, .. } = &adoption.report;
@@ -84,9 +139,20 @@ async fn pass(node: &admin::Node, deletes: bool) -> anyhow::Result<Adoption> {
     }
 }
 
+/// Shows the adoption with its list. A node of an older version counts no conflicts, and has no list.
+async fn show(node: &Node, asked: &admin::Node, mut adoption: Adoption) -> anyhow::Result<()> {
+    if !adoption.committed && adoption.report.conflicts.is_some() {
+        adoption = asked.ask(ReviewAdoption::default()).await?;
+    }
+    node.show(&adoption, print)
+}
+
 fn print(adoption: &Adoption) -> anyhow::Result<()> {
     let Report { pass, problem, repositories, manifests, tags, changed, left, .. } = &adoption.report;
     lines("", &adoption.report.lines())?;
+    if let Some(list) = adoption.list.as_ref().filter(|list| list.entries > 0) {
+        print_list(list)?;
+    }
     let counts = [count(*repositories, "repository"), count(*tags, "tag"), count(*manifests, "manifest")].join(", ");
     line(&match problem {
         Some(problem) => format!("pass {pass} has failed, and is tried again: {problem}"),
@@ -107,4 +173,15 @@ fn print(adoption: &Adoption) -> anyhow::Result<()> {
                 .to_owned()
         }
     })
+}
+
+fn print_list(list: &List) -> anyhow::Result<()> {
+    for digest in &list.lost_blobs {
+        line(&format!("lost: {digest}: the blob is missing or damaged"))?;
+    }
+    let unnamed = list.lost.saturating_sub(list.lost_blobs.len() as u64);
+    if unnamed > 0 {
+        line(&format!("and {unnamed} more lost blobs, which are in the log"))?;
+    }
+    line(&format!("list {}: the commit gives up {}", list.hash, count(list.entries, "entry")))
 }

@@ -1,7 +1,10 @@
 //! Queries of the adoption of registry:2's data.
 
 use super::{Error, Table, View, get, key, keys, prefix_end};
-use flotilla_proto::{oci::Digest, wire::metadata as wire};
+use flotilla_proto::{
+    oci::{Digest, RepositoryName, Tag},
+    wire::metadata as wire,
+};
 
 impl View {
     /// Progress of the running pass, or else the result of the last one.
@@ -12,6 +15,18 @@ impl View {
     /// The digest that a link of the old tree had when it was adopted.
     pub fn adopted(&self, link: &str) -> Result<Option<Digest>, Error> {
         Ok(self.tables.get(&key(Table::Adopted, &[link.as_bytes()]))?.and_then(|digest| Digest::from_bytes(&digest)))
+    }
+
+    /// True if the repository exists and has the manifest.
+    pub(crate) fn serves_manifest(&self, name: &RepositoryName, digest: &Digest) -> Result<bool, Error> {
+        let Some(repository) = self.repository(name)? else { return Ok(false) };
+        Ok(self.manifest(repository.id, digest)?.is_some())
+    }
+
+    /// The target of a tag; `None` if the tag or its repository does not exist.
+    pub(crate) fn served_tag(&self, name: &RepositoryName, tag: &Tag) -> Result<Option<Digest>, Error> {
+        let Some(repository) = self.repository(name)? else { return Ok(None) };
+        Ok(self.tag(repository.id, tag)?.map(|tagged| tagged.digest))
     }
 
     /// At most `limit` adopted links between two paths, or without the second one up to the end.

@@ -32,7 +32,12 @@ pub(super) async fn collect(site: &Site) -> Reports {
 
 pub(super) async fn check(site: &Site, reports: &Reports) {
     for (command, released) in reports {
-        assert_includes(&site.ask(command).await, released, &format!("{command}: "));
+        let mut released = released.clone();
+        if command == "adopt status" {
+            // Each start runs a pass, which replaces the report.
+            released = json!({"committed": released["committed"], "report": {"left": released["report"]["left"]}});
+        }
+        assert_includes(&site.ask(command).await, &released, &format!("{command}: "));
     }
 }
 

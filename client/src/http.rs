@@ -89,15 +89,28 @@ impl Client {
         Self::guarded(settings, None)
     }
 
+    /// Like [`Client::new`], but accepts any certificate of a server. Use it only for requests that could also go without TLS.
+    ///
+    /// # Errors
+    /// [`Error::Certificate`] if the client's certificate or key cannot be used.
+    pub fn unverified(settings: Settings) -> Result<Self, Error> {
+        let tls = trust::unverified(settings.identity.clone())?;
+        Ok(Self::with(Connector::with(settings.clone(), Some(tls)), &settings))
+    }
+
     pub(crate) fn guarded(settings: Settings, guard: Option<Arc<dyn Guard>>) -> Result<Self, Error> {
-        let Settings { answer_timeout, redirects_max, .. } = settings;
-        let mut connector = Connector::new(settings)?;
+        let mut connector = Connector::new(settings.clone())?;
         connector.guard = guard;
+        Ok(Self::with(connector, &settings))
+    }
+
+    fn with(connector: Connector, settings: &Settings) -> Self {
+        let Settings { answer_timeout, redirects_max, .. } = *settings;
         let pool = legacy::Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_max_idle_per_host(IDLE_MAX)
             .build(connector.clone());
-        Ok(Self(Arc::new(Inner { pool, connector, answer_timeout, redirects_max })))
+        Self(Arc::new(Inner { pool, connector, answer_timeout, redirects_max }))
     }
 
     /// True if this token server may get credentials.

@@ -47,6 +47,7 @@ mod memory;
 mod mirrors;
 mod more_clients;
 mod mtls;
+mod named_hosts;
 mod nodes;
 mod old_disks;
 mod operator;

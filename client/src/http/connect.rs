@@ -59,11 +59,17 @@ impl Connector {
     /// # Errors
     /// [`Error::Certificate`] if a certificate or the key cannot be used.
     pub fn new(settings: Settings) -> Result<Self, Error> {
-        let Settings { authorities, identity, proxies, connect_timeout: timeout, socket, .. } = settings;
+        let Settings { authorities, identity, .. } = &settings;
         let is_given = authorities.is_some() || identity.is_some();
-        let tls = is_given.then(|| trust::config(authorities.as_deref(), identity)).transpose()?;
-        let (tls, socket) = (Arc::new(OnceCell::new_with(tls)), socket.map(Arc::new));
-        Ok(Self { tls, proxies, socket, timeout, is_http2: false, guard: None })
+        let tls = is_given.then(|| trust::config(authorities.as_deref(), identity.clone())).transpose()?;
+        Ok(Self::with(settings, tls))
+    }
+
+    /// Uses `tls` in place of the certificates of the settings.
+    pub(super) fn with(settings: Settings, tls: Option<ClientConfig>) -> Self {
+        let Settings { proxies, connect_timeout: timeout, socket, .. } = settings;
+        let tls = Arc::new(OnceCell::new_with(tls));
+        Self { tls, proxies, socket: socket.map(Arc::new), timeout, is_http2: false, guard: None }
     }
 
     /// The same for HTTP/2. A proxy is always used as a tunnel.

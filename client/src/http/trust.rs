@@ -30,9 +30,21 @@ pub fn tls_config(authorities: Option<&[u8]>) -> Result<ClientConfig, Error> {
 /// The same, with a certificate chain and its key for the client.
 pub(super) fn config(authorities: Option<&[u8]>, identity: Option<(Vec<u8>, Vec<u8>)>) -> Result<ClientConfig, Error> {
     let verifier = Verifier::new(authorities.map(certificates).transpose()?.unwrap_or_else(of_the_system))?;
+    config_with(Arc::new(verifier), identity)
+}
+
+/// A configuration that accepts any certificate of a server.
+pub(super) fn unverified(identity: Option<(Vec<u8>, Vec<u8>)>) -> Result<ClientConfig, Error> {
+    config_with(Arc::new(AnyServer), identity)
+}
+
+fn config_with(
+    verifier: Arc<dyn ServerCertVerifier>,
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
-    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let Some((chain, key)) = identity else { return Ok(builder.with_no_client_auth()) };
     let key = PrivateKeyDer::from_pem_slice(&text::pem(&key)).map_err(failed)?;
     builder.with_client_auth_cert(certificates(&chain)?, key).map_err(failed)
@@ -130,6 +142,45 @@ impl ServerCertVerifier for Verifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.usual.supported_verify_schemes()
+    }
+}
+
+/// Checks nothing.
+#[derive(Debug)]
+struct AnyServer;
+
+impl ServerCertVerifier for AnyServer {
+    fn verify_server_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        Ok(HandshakeSignatureValid::assertion())
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        ring::default_provider().signature_verification_algorithms.supported_schemes()
     }
 }
 

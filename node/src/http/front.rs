@@ -84,6 +84,7 @@ impl Setup {
 
 struct Inner {
     setup: Setup,
+    cluster_id: Option<String>,
     /// Random first half of this process's request ids. The second half is a counter.
     process: u32,
     requests: AtomicU64,
@@ -92,7 +93,16 @@ struct Inner {
 impl Front {
     /// Creates the server from its components.
     pub fn new(setup: Setup) -> Self {
-        Self(Arc::new(Inner { setup, process: rand::random(), requests: AtomicU64::new(0) }))
+        Self::of_cluster(setup, None)
+    }
+
+    /// Like [`Front::new`], for a server that names its cluster to clients that ask.
+    pub(crate) fn of_cluster(setup: Setup, cluster_id: Option<String>) -> Self {
+        Self(Arc::new(Inner { setup, cluster_id, process: rand::random(), requests: AtomicU64::new(0) }))
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<&str> {
+        self.0.cluster_id.as_deref()
     }
 
     /// All components and settings.

@@ -2,7 +2,7 @@
 
 use super::body::Body;
 use bytes::Bytes;
-use flotilla_proto::oci::Digest;
+use flotilla_proto::{admin::addresses::CLUSTER_HEADER, oci::Digest};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 
 /// `Docker-Content-Digest`
@@ -23,6 +23,8 @@ pub const OCI_FILTERS_APPLIED: HeaderName = HeaderName::from_static("oci-filters
 pub const OCI_CHUNK_MIN_LENGTH: HeaderName = HeaderName::from_static("oci-chunk-min-length");
 /// `X-Request-Id`
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+/// `Flotilla-Cluster`: the ID of the cluster, if the request has this header
+pub(super) const CLUSTER: HeaderName = HeaderName::from_static(CLUSTER_HEADER);
 /// `Flotilla-Degraded-Read`: age in seconds of the local state that was read because no leader was reachable
 pub const DEGRADED_READ: HeaderName = HeaderName::from_static("flotilla-degraded-read");
 

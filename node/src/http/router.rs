@@ -139,6 +139,11 @@ impl Front {
         {
             fields.insert(headers::OCI_NAMESPACE, headers::value(ns));
         }
+        if head.headers.contains_key(headers::CLUSTER)
+            && let Some(cluster_id) = self.cluster_id()
+        {
+            fields.insert(headers::CLUSTER, headers::value(cluster_id));
+        }
         if matches!(route, Route::Token) {
             // Overrides the configured headers: a token belongs to one caller and must not be cached.
             fields.insert(header::CACHE_CONTROL, headers::NO_STORE);

@@ -13,6 +13,7 @@ use crate::{
 };
 use anyhow::Context;
 use flotilla_client::admin::SOCKET;
+use flotilla_proto::admin::addresses::Addresses;
 use prometheus_client::registry::Registry as MetricsRegistry;
 use std::sync::Arc;
 use tokio::{
@@ -55,10 +56,18 @@ impl Node {
             audit,
             self.lifecycle.clone(),
         );
+        operators.set_addresses(self.addresses());
         self.raft.serve_operators(operator::at_port(&operators));
         let answer = move |from, json| operators.clone().answer(from, json);
         services.spawn(operator::socket::serve(socket, self.lifecycle.clone(), answer));
         Ok(services)
+    }
+
+    fn addresses(&self) -> Addresses {
+        let mut addresses = Addresses::default();
+        addresses.listen.clone_from(&self.config.http.addr);
+        addresses.url = self.config.http.host.as_ref().map(|host| format!("{}://{}", host.scheme, host.authority));
+        addresses
     }
 
     /// Starts to accept clients at the public address.
@@ -76,7 +85,7 @@ impl Node {
         self.supervisor.run(self.last_pulls(), LastPulls::INTERVAL);
         self.health.run(checks, &self.lifecycle);
         let web = self.web(&cluster_id);
-        self.run_access(cluster_id, web.logins.as_ref().map(|logins| logins.issuer()));
+        self.run_access(cluster_id.clone(), web.logins.as_ref().map(|logins| logins.issuer()));
         let limits = http::Limits {
             connections: listen::connections(self.config.limits.connections),
             requests: self.config.limits.requests,
@@ -85,7 +94,7 @@ impl Node {
             ..http::Limits::default()
         };
         let headers = self.config.http.headers.clone();
-        let front = http::Front::new(http::Setup {
+        let setup = http::Setup {
             registry: self.registry.clone(),
             proxy: self.proxy.clone(),
             access: self.access.clone(),
@@ -99,7 +108,8 @@ impl Node {
             audit: self.audit.clone(),
             pulls: self.pulls(),
             web: Some(web),
-        });
+        };
+        let front = http::Front::of_cluster(setup, Some(cluster_id));
         let settings = server::Settings {
             metrics: Some(self.http_metrics.clone()),
             limits,

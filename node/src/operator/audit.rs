@@ -247,6 +247,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetBackup(_)
         | Ask::GetWorkers(_)
         | Ask::GetProxy(_)
+        | Ask::GetAddresses(_)
         | Ask::GetEvents(_)
         | Ask::ListRepositories(_)
         | Ask::ListImages(_)

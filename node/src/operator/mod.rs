@@ -55,6 +55,7 @@ use flotilla_proto::{
             ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots,
             PlanPolicy, RotateRobot, TestAccess,
         },
+        addresses::{Addresses, GetAddresses},
         adoption::{AcceptAdoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption},
         ask::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, Explain, FindAffected, GetAuditMarks, GetBackup,
@@ -71,7 +72,11 @@ use flotilla_proto::{
     wire::metadata::{Actor, ActorKind},
 };
 use http::StatusCode;
-use std::{net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{runtime::Handle, sync::Semaphore};
 
 /// Maximum number of concurrent requests.
@@ -124,6 +129,7 @@ pub struct Operators {
     /// Runtime that answers the requests.
     runtime: Handle,
     places: Arc<Semaphore>,
+    addresses: OnceLock<Addresses>,
 }
 
 impl Operators {
@@ -151,7 +157,13 @@ impl Operators {
             lifecycle,
             runtime: Handle::current(),
             places,
+            addresses: OnceLock::new(),
         })
+    }
+
+    /// Sets the public addresses of this node, once.
+    pub(crate) fn set_addresses(&self, addresses: Addresses) {
+        self.addresses.get_or_init(|| addresses);
     }
 
     /// Answers a request with an HTTP status and JSON, and writes changes to the audit log. Continues if the client disconnects,
@@ -246,6 +258,7 @@ impl Operators {
             Ask::YieldStore(YieldStore { force }) => reply::<YieldStore>(Decided {
                 message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
             }),
+            Ask::GetAddresses(_) => reply::<GetAddresses>(self.addresses.get().cloned().unwrap_or_default()),
             Ask::GetProxy(_) => reply::<GetProxy>(self.proxy()?.status().await?),
             Ask::PurgeProxy(PurgeProxy { name }) => {
                 reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), Some(from.request())).await?)

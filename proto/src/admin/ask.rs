@@ -5,6 +5,7 @@ use super::access::{
     self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots, PlanPolicy,
     RotateRobot, TestAccess,
 };
+use super::addresses::{Addresses, GetAddresses};
 use super::adoption::{
     AcceptAdoption, Adoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption,
 };
@@ -115,6 +116,7 @@ asks! {
     FindAffected => Affected,
     AcceptTag => String,
     GetWorkers => Workers,
+    GetAddresses => Addresses,
 }
 
 impl Ask {
@@ -162,6 +164,7 @@ impl Ask {
             | Self::GetBackup(_)
             | Self::GetWorkers(_)
             | Self::GetProxy(_)
+            | Self::GetAddresses(_)
             | Self::GetEvents(_)
             | Self::ListRepositories(_)
             | Self::ListImages(_)

@@ -94,9 +94,18 @@ pub enum ImageError {
 impl ImageName {
     /// Drops `docker://` and `host:port/` from the beginning of a name.
     pub fn without_host(text: &str) -> &str {
+        Self::split_host(text).1
+    }
+
+    /// The `host:port` that [`ImageName::without_host`] drops.
+    pub fn host(text: &str) -> Option<&str> {
+        Self::split_host(text).0
+    }
+
+    fn split_host(text: &str) -> (Option<&str>, &str) {
         let text = text.strip_prefix("docker://").unwrap_or(text);
         let is_host = |host: &str| host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        text.split_once('/').filter(|(host, _)| is_host(host)).map_or(text, |(_, rest)| rest)
+        text.split_once('/').filter(|(host, _)| is_host(host)).map_or((None, text), |(host, rest)| (Some(host), rest))
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 };
 
 /// Exit code if the question has no answer.
-const UNDECIDED: u8 = 2;
+pub(crate) const UNDECIDED: u8 = 2;
 /// Longest line with a password in bytes.
 const LINE_BYTES_MAX: u64 = 4_096;
 

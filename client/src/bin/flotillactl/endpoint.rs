@@ -63,7 +63,8 @@ impl Endpoint {
 
     /// Also returns true if there is no TLS. As for docker, that needs a registry on this machine, or a written `http://`.
     pub(crate) async fn connect(&self, credentials: Credentials) -> anyhow::Result<(Registry, bool)> {
-        let (host, settings) = (self.address(), self.settings()?);
+        let host = self.address();
+        let settings = settings(&self.host)?;
         let client =
             |scheme: &str| Registry::with(&format!("{scheme}://{host}"), credentials.clone(), settings.clone());
         let registry = client(self.scheme.as_deref().unwrap_or("https"))?;
@@ -75,25 +76,21 @@ impl Endpoint {
             && timeout(PROBE_LIMIT, registry.ping()).await.is_ok_and(|it| it.is_err_and(lacks_tls));
         Ok(if is_plain { (client("http")?, true) } else { (registry, self.scheme.as_deref() == Some("http")) })
     }
+}
 
-    /// With the CAs (`*.crt`) and the client certificate that docker has for this registry.
-    fn settings(&self) -> anyhow::Result<Settings> {
-        let read = |path: &Path| {
-            text::read_bytes(path, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))
-        };
-        let mut settings = Settings::default();
-        for path in fs::read_dir(Path::new(CERTIFICATES).join(&self.host))
-            .into_iter()
-            .flatten()
-            .flatten()
-            .map(|file| file.path())
-        {
-            match path.extension().and_then(|ending| ending.to_str()) {
-                Some("crt") => settings.authorities.get_or_insert_default().extend(text::pem(&read(&path)?)),
-                Some("cert") => settings.identity = Some((read(&path)?, read(&path.with_extension("key"))?)),
-                _ => {}
-            }
+/// Settings with the CAs (`*.crt`) and the client certificate that docker has for a registry.
+pub(crate) fn settings(host: &str) -> anyhow::Result<Settings> {
+    let read = |path: &Path| {
+        text::read_bytes(path, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))
+    };
+    let mut settings = Settings::default();
+    for path in fs::read_dir(Path::new(CERTIFICATES).join(host)).into_iter().flatten().flatten().map(|file| file.path())
+    {
+        match path.extension().and_then(|ending| ending.to_str()) {
+            Some("crt") => settings.authorities.get_or_insert_default().extend(text::pem(&read(&path)?)),
+            Some("cert") => settings.identity = Some((read(&path)?, read(&path.with_extension("key"))?)),
+            _ => {}
         }
-        Ok(settings)
     }
+    Ok(settings)
 }

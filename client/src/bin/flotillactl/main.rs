@@ -21,6 +21,7 @@ mod lists;
 mod login;
 #[cfg(test)]
 mod manual;
+mod named_host;
 mod node;
 mod output;
 mod pki;
@@ -146,9 +147,15 @@ async fn main() -> ExitCode {
 async fn run() -> anyhow::Result<ExitCode> {
     let version =
         flags::version("", git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = ""));
-    let Arguments { command, node } =
-        Arguments::from_arg_matches(&manners::parse(Arguments::command().version(version)))?;
+    let program = Arguments::command().version(version);
+    let matches = manners::parse(program.clone());
+    let Arguments { command, node } = Arguments::from_arg_matches(&matches)?;
     let node = &node;
+    if let Err(error) = named_host::check(node, &program, &matches).await {
+        // For `access`, 1 would mean that the caller lacks the right.
+        let code = if matches!(command, Command::Access(_)) { access::UNDECIDED } else { 1 };
+        return Ok(output::failed(&error, code.into()));
+    }
     match command {
         Command::Status(command) => return status::run(node, command).await,
         Command::Workers(command) => workers::run(node, command).await?,

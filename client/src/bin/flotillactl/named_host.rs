@@ -1,0 +1,144 @@
+//! Refuses a command whose names begin with the `host:port/` of another registry. The commands themselves drop the host.
+
+use crate::{Node, endpoint};
+use anyhow::{Context as _, bail};
+use clap::{ArgMatches, Command};
+use flotilla_client::{
+    admin,
+    http::{Body, Client, host_of, port_of},
+};
+use flotilla_proto::{
+    admin::{
+        addresses::{Addresses, CLUSTER_HEADER, GetAddresses},
+        ask::GetStatus,
+    },
+    oci::ImageName,
+};
+use http::{Request, Uri};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
+use tokio::time::timeout;
+
+/// The commands that send names of images or repositories to the node.
+const COMMANDS: [&str; 11] =
+    ["access", "delete", "history", "inspect", "repository", "rollback", "tags", "trash", "trust", "undelete", "why"];
+/// Their arguments that may look like such a name, but are none.
+const OTHER_ARGUMENTS: [&str; 4] = ["finding", "groups", "text", "user"];
+/// Longest wait for the answer of a host.
+const PROBE_LIMIT: Duration = Duration::from_secs(5);
+
+/// Fails unless each host in the arguments is the cluster of `node`.
+pub(crate) async fn check(node: &Node, program: &Command, matches: &ArgMatches) -> anyhow::Result<()> {
+    if matches.subcommand_name().is_some_and(|name| COMMANDS.contains(&name)) {
+        for host in hosts(program, matches) {
+            check_host(&node.open()?, host).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The hosts in the arguments of the innermost command.
+fn hosts<'a>(command: &Command, matches: &'a ArgMatches) -> BTreeSet<&'a str> {
+    if let Some((name, matches)) = matches.subcommand() {
+        return command.find_subcommand(name).map(|command| hosts(command, matches)).unwrap_or_default();
+    }
+    let ids = command.get_arguments().map(|argument| argument.get_id().as_str());
+    let names = ids.filter(|id| !OTHER_ARGUMENTS.contains(id)).filter_map(|id| matches.get_raw(id)).flatten();
+    names.filter_map(|name| ImageName::host(name.to_str()?)).collect()
+}
+
+async fn check_host(node: &admin::Node, host: &str) -> anyhow::Result<()> {
+    let status = node.ask(GetStatus::default()).await?;
+    let addresses = match node.ask(GetAddresses::default()).await {
+        // An older version.
+        Err(admin::Error::Refused { status: 501, .. }) => Addresses::default(),
+        answer => answer?,
+    };
+    let is_configured = addresses.url.is_some_and(|url| is_host_of(&url, host));
+    let is_local = matches!(node, admin::Node::Socket(_));
+    // An ID counts more than the configuration, which a restored copy shares with its original.
+    let finding = match cluster_at(host).await {
+        Ok(Some(id)) if Some(&id) == status.cluster_id.as_ref() => return Ok(()),
+        Ok(Some(_)) => "belongs to another cluster".to_owned(),
+        Ok(None) | Err(_) if is_configured => return Ok(()),
+        Ok(None) => "is another registry, an older version of Flotilla, or a proxy that answers by itself".to_owned(),
+        Err(_) if listens_at(&addresses.listen, host, is_local) => return Ok(()),
+        Err(error) => format!("cannot be reached ({}), so it may be another registry", error.root_cause()),
+    };
+    bail!(
+        "{host} {finding}; nothing was done. flotillactl is connected to the node {}: for its cluster, write the name without \
+         {host}/; for another cluster, pass --data or --address",
+        status.name
+    )
+}
+
+/// The ID of the cluster that answers at `host`; `None` if the answer has none.
+///
+/// Any certificate will do: the request has no password, and the check guards against mistakes and grants nothing.
+async fn cluster_at(host: &str) -> anyhow::Result<Option<String>> {
+    let client = Client::unverified(endpoint::settings(host)?)?;
+    let ask = async |scheme: &str| {
+        let request = Request::get(format!("{scheme}://{host}/v2/")).header(CLUSTER_HEADER, "?").body(Body::empty())?;
+        anyhow::Ok(client.send(request).await?)
+    };
+    let either = async {
+        match ask("https").await {
+            Ok(reply) => Ok(reply),
+            Err(_) => ask("http").await,
+        }
+    };
+    let reply = timeout(PROBE_LIMIT, either).await.ok().context("timed out")??;
+    Ok(reply.headers.get(CLUSTER_HEADER).and_then(|id| id.to_str().ok()).map(str::to_owned))
+}
+
+/// Name and port of `host:port`.
+fn split(address: &str) -> Option<(&str, u16)> {
+    let (name, port) = address.rsplit_once(':')?;
+    Some((name.trim_matches(['[', ']']), port.parse().ok()?))
+}
+
+fn is_host_of(url: &str, host: &str) -> bool {
+    let Ok(url) = url.parse::<Uri>() else { return false };
+    split(host).is_some_and(|(name, port)| name.eq_ignore_ascii_case(host_of(&url)) && port == port_of(&url))
+}
+
+/// True if `host` is the address `listen` of a node. A loopback address means only a node on this machine.
+fn listens_at(listen: &str, host: &str, is_local: bool) -> bool {
+    let Some((bound, bound_port)) = split(listen) else { return false };
+    let Some((name, port)) = split(host) else { return false };
+    let is_any = |name: &str| name.is_empty() || name.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
+    let is_loopback = |name: &str| name == "localhost" || name.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+    let is_same = name.eq_ignore_ascii_case(bound) || (name == "localhost" && ["127.0.0.1", "::1"].contains(&bound));
+    port == bound_port && if is_loopback(name) { is_local && (is_same || is_any(bound)) } else { is_same }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::CommandFactory as _;
+
+    #[test]
+    fn only_names_have_hosts() {
+        let program = crate::Arguments::command();
+        for (line, expected) in [
+            ("rm docker://a:1/app:v1 --data b:2/data", vec!["a:1"]),
+            ("repo delete [::1]:1/app", vec!["[::1]:1"]),
+            ("access check ci:1/job a:1/app pull --group ci:2/api", vec!["a:1"]),
+            ("inspect ghcr.io/app:5000", vec![]),
+        ] {
+            let matches = program.clone().get_matches_from(["flotillactl"].into_iter().chain(line.split(' ')));
+            assert_eq!(Vec::from_iter(hosts(&program, &matches)), expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn configured_addresses_match_by_name_and_port() {
+        assert!(is_host_of("https://Registry.test", "registry.test:443"));
+        assert!(!is_host_of("https://registry.test", "registry.test:5000"));
+        assert!(listens_at(":5000", "localhost:5000", true));
+        assert!(listens_at("10.0.0.1:5000", "10.0.0.1:5000", false));
+        assert!(!listens_at(":5000", "localhost:5000", false));
+        assert!(!listens_at(":5000", "localhost:5077", true));
+        assert!(!listens_at(":5000", "other.test:5000", true));
+        assert!(!listens_at("127.0.0.1:5000", "127.0.0.2:5000", true));
+    }
+}

@@ -24,12 +24,9 @@ async fn only_the_nodes_and_balancers_of_this_cluster_may_be_named() {
     // As in a copy of the other cluster's configuration.
     let own = Cluster::builder().http_section(&format!("  host: http://{foreign}\n")).start().await.unwrap();
     let node = &own.nodes[0];
-    let index = br#"{"schemaVersion": 2, "mediaType": "application/vnd.oci.image.index.v1+json", "manifests": []}"#;
     let path = "/v2/team/app/manifests/v1";
     for client in [own.client(), other.client()] {
-        let kind = [("content-type", "application/vnd.oci.image.index.v1+json")];
-        let body = flotilla_tests::http::full(index.as_slice().into());
-        client.send_body(http::Method::PUT, path, &kind, body).await.unwrap().expect(201).unwrap();
+        client.push_image("team/app", "v1", "one").await.unwrap();
     }
     let stranger = Mock::start(|_| async { reply(401, &[("www-authenticate", "Basic realm=a")], "") }).await.unwrap();
     for (host, reason) in [
@@ -72,7 +69,7 @@ async fn a_private_ca_a_login_and_an_unreachable_public_address_are_no_obstacles
     let http = format!("  host: https://{public}\n{}", authority.section());
     let cluster = Cluster::builder().nodes(1).http_section(&http).start().await.unwrap();
     let node = &cluster.nodes[0];
-    apply(node, "rules: [{repositories: '**', users: ann, rights: [pull]}]".to_owned()).await;
+    apply(node, "rules: [{repositories: '**', users: ann, rights: [pull]}]").await;
     let balancer = Relay::start(&node.http).await.unwrap();
     for host in [&node.http, &balancer.listen, &public] {
         node.ask(&["access", "check", "ann", &format!("{host}/team/app"), "pull"]).await;

@@ -1,4 +1,5 @@
-//! Registries as `copy`, `export`, `import` and `scan` reach them: over their public port, with docker's logins and certificates.
+//! Registries as `copy`, `export`, `import`, `scan` and `running report` reach them: over their public port, with
+//! docker's logins and certificates.
 
 use crate::output::Usage;
 use anyhow::Context as _;

@@ -31,6 +31,8 @@ mod replication;
 mod repository;
 mod retention;
 mod robot;
+mod robot_api;
+mod running;
 mod scan;
 mod status;
 mod store;
@@ -85,6 +87,9 @@ enum Command {
     /// Show and undo what retention has removed
     #[command(subcommand)]
     Retention(retention::Retention),
+    /// Protect the images that run in clusters and on hosts
+    #[command(subcommand)]
+    Running(running::Running),
     Events(events::Events),
     Copy(copy::Copy),
     Export(copy::Export),
@@ -170,6 +175,7 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Rollback(command) => history::rollback(node, command).await?,
         Command::Usage(command) => usage::run(node, command).await?,
         Command::Retention(command) => return retention::run(node, command).await,
+        Command::Running(command) => running::run(node, command).await?,
         Command::Events(command) => events::run(node, command).await?,
         Command::Copy(command) => return copy::copy(node, command).await,
         Command::Export(command) => return copy::export(node, command).await,

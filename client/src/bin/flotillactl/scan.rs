@@ -4,23 +4,21 @@ use crate::{
     Node,
     endpoint::{self, Endpoint},
     output::{self, Usage},
+    robot_api::{Login, post, span},
     trivy::{Trivy, cut},
 };
-use anyhow::{Context as _, bail};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use anyhow::bail;
 use clap::Args;
-use flotilla_client::{Error, Registry, error::Refusal, registry::Credentials, retry::Policy, text};
+use flotilla_client::{Error, Registry, registry::Credentials};
 use flotilla_proto::{
     browse::Time,
-    time,
     trust::{Counts, Due, FAILURE_BYTES_MAX, REPORT_BYTES_MAX, Report, Severity, Wanted},
 };
-use http::{Method, header};
-use serde::{Serialize, de::DeserializeOwned, de::IgnoredAny};
+use serde::{Serialize, de::IgnoredAny};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 use tokio::{
     signal::unix::{SignalKind, signal},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep},
 };
 
 /// Time between two questions while nothing is due, and after an error.
@@ -30,8 +28,6 @@ const PAUSE: Duration = Duration::from_secs(5);
 const SWEEP: Duration = Duration::from_secs(600);
 /// Age of a database from which the scanner warns.
 const OLD_MS: u64 = 7 * 24 * 3_600_000;
-/// Longest wait for an answer of the registry.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// Scan the images of a cluster with Trivy, and post the results
 ///
@@ -46,12 +42,8 @@ pub(crate) struct Arguments {
     /// Go on when nothing is due, and after errors
     #[arg(long, short)]
     follow: bool,
-    /// Name of the robot; without it, the login of docker is used
-    #[arg(long, requires = "password_file")]
-    username: Option<String>,
-    /// File with its secret; it is read again before each request
-    #[arg(long, requires = "username", value_name = "FILE")]
-    password_file: Option<PathBuf>,
+    #[command(flatten)]
+    login: Login,
     /// The program
     #[arg(long, default_value = "trivy", value_name = "FILE")]
     trivy: PathBuf,
@@ -84,10 +76,6 @@ struct Scanner<'a> {
     cursor: Option<String>,
     swept: Instant,
     has_failed: bool,
-}
-
-fn span(text: &str) -> Result<Duration, &'static str> {
-    time::span(text).filter(|ms| *ms > 0).map(Duration::from_millis).ok_or("write it like 90s, 10m or 1h")
 }
 
 pub(crate) async fn run(node: &Node, arguments: Arguments) -> anyhow::Result<ExitCode> {
@@ -190,21 +178,7 @@ impl Scanner<'_> {
 
     /// The registry with the present login, which Trivy gets too.
     async fn connect(&mut self) -> anyhow::Result<(Registry, bool)> {
-        let credentials = match self.arguments.username.clone().zip(self.arguments.password_file.as_ref()) {
-            Some((username, file)) => {
-                let secret = text::read(file, text::FILE_BYTES_MAX)
-                    .with_context(|| format!("cannot read {}", file.display()))?;
-                Credentials::Password { username, password: secret.trim().to_owned() }
-            }
-            None => Credentials::stored_for(&self.endpoint.host).await.context("cannot read the stored logins")?,
-        };
-        let Credentials::Password { username, password } = credentials else {
-            bail!(
-                "there is no login for {}: give --username and --password-file, or run docker login",
-                self.endpoint.host
-            );
-        };
-        let encoded = STANDARD.encode(format!("{username}:{password}"));
+        let encoded = self.arguments.login.encoded(&self.endpoint.host).await?;
         self.trivy.log_in(&self.endpoint.host, &encoded)?;
         let (registry, is_plain) = match &mut self.connection {
             Some(known) => known,
@@ -234,19 +208,4 @@ impl Scanner<'_> {
         }
         Ok(made)
     }
-}
-
-async fn post<T: DeserializeOwned>(registry: &Registry, path: &str, body: &impl Serialize) -> anyhow::Result<T> {
-    let body = bytes::Bytes::from(serde_json::to_vec(body)?);
-    let request = || async {
-        let answer =
-            registry.raw(Method::POST, path, &[(header::CONTENT_TYPE, "application/json")], body.clone()).await?;
-        match answer.status.is_success() {
-            true => Ok(answer),
-            false => Err(Error::Refused(Box::new(Refusal::of(Method::POST, path.to_owned(), &answer)))),
-        }
-    };
-    let answer =
-        timeout(ANSWER_LIMIT, Policy::default().run(request)).await.context("the registry does not answer")??;
-    serde_json::from_slice(&answer.body).context("the answer is not that of a Flotilla")
 }

@@ -72,6 +72,16 @@ scanner:
   resources:
     requests: {cpu: 100m, memory: 512Mi}
 
+# Reports the images that run in this Kubernetes cluster, so that they are not removed (docs/running.md).
+reporter:
+  secret: "" # with the keys username and password of a robot; set it to get a reporter
+  source: "" # a name for this Kubernetes cluster; each needs its own
+  registry: "" # by default the Service, without TLS; needed if the nodes have TLS
+  interval: 1m
+  env: {} # like SSL_CERT_FILE; the keys of the Secret are files in /login
+  resources:
+    requests: {cpu: 10m, memory: 64Mi}
+
 # Stops all nodes, and runs `flotilla recover` on the volume of this pod (docs/runbooks/kubernetes-quorum.md).
 recover:
   pod: ""

@@ -5,7 +5,7 @@ use anyhow::Result;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use flotilla_tests::{cluster::server, process::run, tool};
 use serde::Deserialize as _;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command, time::Duration};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -96,6 +96,9 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
         ("config: {storage: {s3: {region: r}}}", "needs a bucket"),
         ("config: {storage: {azure: {accountname: a}}}", "needs a container"),
         ("config: {storage: {gcs: {rootdirectory: r}}}", "needs a bucket"),
+        ("reporter: {secret: robot}", "set reporter.source"),
+        ("reporter: {secret: robot, source: Prod}", "source"),
+        ("reporter: {secret: robot, source: a}\nconfig: {http: {tls: {key: k}}}", "set reporter.registry"),
         ("recover: {pod: other-0}", "must name a pod"),
     ] {
         let refused = render(&helm, dir.path(), values).await.unwrap_err().to_string();
@@ -106,4 +109,22 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
         pods.push(pod(&render(&helm, dir.path(), &values).await.unwrap()).clone());
     }
     assert!(pods[0] == pods[1] && pods[0] != pods[2]);
+}
+
+#[tokio::test]
+#[ignore = "needs kubernetes"]
+async fn the_reporter_may_only_list_and_gets_only_its_own_secret() {
+    let helm = tool("kubernetes").join("helm");
+    let dir = tempfile::tempdir().unwrap();
+    let values = "fileSecrets: [users]\nreporter: {secret: robot, source: prod}";
+    let objects = render(&helm, dir.path(), values).await.unwrap();
+    let object = |kind: &str| objects.iter().find(|object| object["kind"] == kind).unwrap();
+    assert!(object("ClusterRole")["rules"].as_array().unwrap().iter().all(|rule| rule["verbs"] == json!(["list"])));
+    let spec = &object("Deployment")["spec"]["template"]["spec"];
+    let account = json!({"kind": "ServiceAccount", "name": spec["serviceAccountName"], "namespace": "tools"});
+    assert_eq!(object("ClusterRoleBinding")["subjects"], json!([account]));
+    assert_ne!(pod(&objects)["spec"]["serviceAccountName"], spec["serviceAccountName"]);
+    assert_eq!(spec["volumes"], json!([{"name": "login", "secret": {"secretName": "robot"}}]));
+    let arguments = json!(["http://images-flotilla.tools.svc:5000", "--source=prod", "--interval=1m"]);
+    assert_eq!(spec["containers"][0]["args"], arguments);
 }

@@ -147,7 +147,7 @@ async fn docker_and_skopeo_print_the_reason() {
 }
 
 #[tokio::test]
-#[ignore = "needs root, containerd, curl, jq, libfaketime"]
+#[ignore = "needs root, containerd, libfaketime"]
 async fn retention_spares_what_is_used_or_young_and_is_undone_across_leaders() {
     let containerd = Containerd::start().await.unwrap();
     let gc = "gc: {unsafedelays: true, grace: 4s, promise: 2s, deletedelay: 1s, sweepdelay: 10s}\n";
@@ -175,13 +175,8 @@ async fn retention_spares_what_is_used_or_young_and_is_undone_across_leaders() {
     let image = format!("{registry}/used:containerd");
     let fetch = async || containerd.ctr(&["content", "fetch", "--plain-http", &image]).await.unwrap();
     fetch().await;
-    let pods = json!({"items": [{"status": {}}, {"status": {"containerStatuses": [
-        {"imageID": format!("docker-pullable://{registry}/used@{}", digests["pod"])}, {"imageID": "other.example/a@sha256:0"}]}}]});
-    std::fs::write(place.path("pods"), pods.to_string()).unwrap();
-    place.stands_for("kubectl get pods --all-namespaces -o json", "cat pods");
-    place.stands_for("https://registry.example.com", &format!("http://{registry}"));
-    place.stands_for("registry.example.com", &registry);
-    place.stands_for(r#"-u "$REGISTRY_USER:$REGISTRY_PASSWORD""#, "--noproxy '*'");
+    let by_digest = format!("/v2/used/manifests/{}", digests["pod"]);
+    let pull_by_digest = async || decided(client, Method::HEAD, &by_digest, "").await.expect(200).unwrap();
 
     // From here on, containerd has the image, and only asks `HEAD`.
     let rules = "retention:
@@ -192,7 +187,7 @@ async fn retention_spares_what_is_used_or_young_and_is_undone_across_leaders() {
     clocks.iter().for_each(|clock| clock.set("+30d"));
     let (file, node) = (&place.path("policy.yml"), &cluster.nodes[1]);
     wait_for("the unused tag to be due", LIMIT, || async {
-        place.sh(book.block("running")).await.unwrap();
+        pull_by_digest().await;
         (ask_json(node, &["policy", "plan", file]).await["removals"]["tags"] == 1_901).then_some(())
     })
     .await;
@@ -205,7 +200,7 @@ async fn retention_spares_what_is_used_or_young_and_is_undone_across_leaders() {
     let end = mono(node).await + 35_000;
     wait_for("the time of the rule", LIMIT, || async {
         fetch().await;
-        place.sh(book.block("running")).await.unwrap();
+        pull_by_digest().await;
         (mono(node).await > end && tags(client, "ci").await.len() == 100).then_some(())
     })
     .await;

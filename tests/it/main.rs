@@ -63,6 +63,7 @@ mod releases;
 mod replay;
 mod rot;
 mod runbooks;
+mod running;
 mod scrub;
 mod stores;
 mod tls;

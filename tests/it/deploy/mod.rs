@@ -6,6 +6,7 @@ mod compose;
 mod kube;
 mod kubernetes;
 mod packages;
+mod reporter;
 mod workloads;
 
 use flotilla_tests::{cluster::server, process::run};

@@ -1,6 +1,6 @@
 //! Service accounts of a real Kubernetes log in, with the examples of the manual.
 
-use super::kube::Kube;
+use super::{kube::Kube, reporter};
 use crate::auth_docs::Book;
 use flotilla_tests::{cluster::operator, identity::AUDIENCE};
 use serde_json::json;
@@ -8,7 +8,7 @@ use std::fs;
 
 #[tokio::test]
 #[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
-async fn a_kubelet_pulls_a_private_image_without_a_pull_secret() {
+async fn a_kubelet_pulls_without_a_pull_secret_and_running_images_are_kept() {
     let (book, plugins) = (Book::chapter(&["auth.md", "workloads.md"], "kubernetes"), tempfile::tempdir().unwrap());
     let (registry, settings) = ("10.96.0.50:5000", plugins.path().join("providers.yml"));
     fs::write(&settings, book.block("provider").replace(&format!("[{AUDIENCE}]"), &format!("['{registry}']"))).unwrap();
@@ -67,4 +67,6 @@ async fn a_kubelet_pulls_a_private_image_without_a_pull_secret() {
     assert!(said.contains("insufficient_scope"), "{said}");
     assert!(kube.sh("kubectl logs flotilla-0").await.contains("k8s:pay/default"));
     book.close();
+
+    reporter::images_stay_as_long_as_their_workloads(&kube, registry, |repository| push(AUDIENCE, repository)).await;
 }

@@ -1,6 +1,8 @@
 //! Upgrades from the releases themselves. `tests/run.sh releases` builds them from the history, and runs these tests. With
 //! `FLOTILLA_GOLDEN=write`, they add the files that `tests/golden` lacks.
 
+mod retention;
+
 use super::*;
 use crate::lifecycle::{Load, replace};
 use flotilla_tests::{cluster::server, haproxy::Haproxy};

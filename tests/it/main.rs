@@ -26,6 +26,7 @@ mod differential;
 mod elastic;
 mod events;
 mod everyday;
+mod everything;
 mod external_tokens;
 mod failover;
 mod fairness;

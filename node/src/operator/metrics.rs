@@ -96,7 +96,7 @@ impl Collector for StateMetrics {
         }
         let single = [
             ("flotilla_gc_suspect_blobs", "Blobs whose objects are missing or damaged", suspects),
-            ("flotilla_gc_day_bytes", "Bytes of blobs that entered deletion in the last 24 hours", day_bytes),
+            ("flotilla_gc_day_bytes", "Bytes that entered the trash or deletion in the last 24 hours", day_bytes),
             ("flotilla_gc_day_bytes_max", "Bytes in 24 hours above which the breaker pauses collection", day_bytes_max),
         ];
         for (name, help, value) in single {

@@ -12,7 +12,7 @@ section! {
     /// Section `gc`: garbage collection. The delays are replicated, and the leader's values apply to all nodes.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub struct Gc {
-        /// unreferenced blobs, and deleted manifests and tags, are kept for this time
+        /// unreferenced blobs are kept for this time, and so is the trash, unless `undo` of the policy is longer
         grace: Duration = "gc.grace", "24h";
         /// a blob is kept at least this long after a client was told that it exists; must be more than 4 h shorter than `grace`
         promise: Duration = "gc.promise", "12h";
@@ -21,9 +21,10 @@ section! {
         /// uploads are grouped by the hour in which they started. Time between the end of an hour's last upload and the search
         /// for unrecorded objects of that hour in the store
         sweep_delay: Duration = "gc.sweepdelay", "48h";
-        /// manifests without a tag for this time are deleted, unless another manifest references them; `off` keeps them
+        /// manifests without a tag for this time go to the trash, unless another manifest references them or they are
+        /// [in use](retention.md#what-always-stays); `off` keeps them
         delete_untagged: Option<Duration> = "gc.deleteuntagged", "off";
-        /// garbage collection pauses before it deletes more than this within a day: the larger of a share of the stored bytes
+        /// garbage collection pauses when more than this is removed within a day: the larger of a share of the stored bytes
         /// and a size; `off` removes the limit
         breaker: Breaker = "gc.breaker", "10%,50GiB";
         /// maximum number of blobs that garbage collection processes per second, in the whole cluster

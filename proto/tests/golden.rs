@@ -263,6 +263,20 @@ fn commands() -> Vec<(&'static str, Command)> {
             scan: Some(scan()),
             findings: Some(findings()),
         }),
+        Command::RemoveImages(wire::RemoveImages { policy_version: 3, repository: name(), digests: vec![digest(4)] }),
+        Command::TrashRepository(wire::TrashRepository {
+            repository: name(),
+            guard: Some(wire::Guard { build_caches: vec![digest(4)], ..Default::default() }),
+        }),
+        Command::UndeleteRepository(wire::UndeleteRepository { repository: name(), new_name: "new".to_owned() }),
+        Command::ReportRunning(wire::ReportRunning {
+            source: "prod".to_owned(),
+            version: 2,
+            by: Some("ann".to_owned()),
+            silence_ms: 4,
+            added: vec![wire::RunningImage { repository: name(), reference: "v2".to_owned() }],
+            removed: vec![wire::RunningImage { repository: name(), reference: "v1".to_owned() }],
+        }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -325,6 +339,10 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::SteerAdoption(_) => "steer_adoption",
             Command::HearScanner(_) => "hear_scanner",
             Command::RecordScan(_) => "record_scan",
+            Command::RemoveImages(_) => "remove_images",
+            Command::TrashRepository(_) => "trash_repository",
+            Command::UndeleteRepository(_) => "undelete_repository",
+            Command::ReportRunning(_) => "report_running",
         };
         (name, command)
     };
@@ -629,7 +647,13 @@ fn commands_keep_their_bytes() {
     batches.push(("with_time", wire::Batch { operations: vec![operation(copy)] }));
     batches.push(("with_request", wire::Batch { operations: vec![requested] }));
     let quotas = vec![wire::Quota { namespace: name(), bytes: 300 }];
-    let guard = Some(wire::Guard { version: 2, free: vec!["v1".to_owned()], quotas, tag_writes: Some(3) });
+    let guard = Some(wire::Guard {
+        version: 2,
+        free: vec!["v1".to_owned()],
+        quotas,
+        tag_writes: Some(3),
+        ..Default::default()
+    });
     let guarded = [
         Command::PutManifest(wire::PutManifest { guard: guard.clone(), ..Default::default() }),
         Command::DeleteManifest(wire::DeleteManifest { guard: guard.clone(), ..Default::default() }),
@@ -678,6 +702,7 @@ fn records_keep_their_bytes() {
         breaker: true,
         mode_wall: 1,
         admitted_mono: 2,
+        ..Default::default()
     };
     let collecting =
         wire::Cluster { hour: 9, hour_began_mono: 10, suspects: 11, gc: Some(gc), commits: 12, ..cluster.clone() };
@@ -763,7 +788,14 @@ fn records_keep_their_bytes() {
     };
     let waits = |waits| wire::Manifest { waits: Some(waits), tags: 0, ..manifest.clone() };
     let [lost, untagged, used] = [Waits::LostMono(5), Waits::UntaggedMono(0), Waits::UsedMono(7)].map(waits);
-    let trashed = wire::Trashed { manifest: Some(manifest.clone()), until_mono: 3, at_wall: 4, sparse: true, by: None };
+    let trashed = wire::Trashed {
+        manifest: Some(manifest.clone()),
+        until_mono: 3,
+        at_wall: 4,
+        sparse: true,
+        by: None,
+        ..Default::default()
+    };
     let known = wire::Manifest { by: actor(), ..manifest.clone() };
     let manifests =
         [("manifest", manifest), ("lost", lost), ("untagged", untagged), ("used", used), ("with_actor", known)];
@@ -831,7 +863,13 @@ fn records_of_what_is_kept_keep_their_bytes() {
     let set = wire::TagSet { repositories: list("**"), tags: list("v*"), except: list("*-rc") };
     let keep = wire::KeepRules {
         immutable: vec![set.clone()],
-        retention: vec![wire::RetentionRule { set: Some(set), last: 1, pushed_ms: 2, pulled_ms: 3 }],
+        retention: vec![wire::RetentionRule {
+            set: Some(set),
+            last: 1,
+            pushed_ms: 2,
+            pulled_ms: 3,
+            ..Default::default()
+        }],
         quotas: vec![wire::Quota { namespace: name(), bytes: 300 }],
         undo_ms: 4,
         ignore_pulls: list("@scanners"),
@@ -847,10 +885,11 @@ fn records_of_what_is_kept_keep_their_bytes() {
         applied_mono: 6,
         admitted: 7,
         runs: 8,
+        ..Default::default()
     };
     check_record("keeping_cluster", wire::Cluster { keeping: Some(keeping), ..Default::default() });
     check_record("keeping_repository", wire::Repository { tag_write: 1, ..Default::default() });
-    check_record("usage", wire::Usage { bytes: 1, own_bytes: 2, pulled_wall: 3 });
+    check_record("usage", wire::Usage { bytes: 1, own_bytes: 2, pulled_wall: 3, ..Default::default() });
     check_record("keeping_link", wire::Link { uncounted: 1, held_mono: 2, admitted: true, ..Default::default() });
     check_record(
         "keeping_manifest",
@@ -877,6 +916,32 @@ fn records_of_what_is_kept_keep_their_bytes() {
             images: 6,
             undone: true,
             restored: 8,
+            ..Default::default()
         },
     );
+}
+
+#[test]
+fn records_of_level_5_keep_their_bytes() {
+    let by = "ann".to_owned();
+    check_record(
+        "running_source",
+        wire::RunningSource { version: 1, by, references: 3, heard_mono: 4, heard_wall: 5, silence_ms: 6 },
+    );
+    let trashed = Some(wire::TrashedRepository { until_mono: 1, at_wall: 2 });
+    check_record("trashed_repository", wire::Repository { trashed, admitted: true, ..Default::default() });
+    let manifest = Some(wire::Manifest { alone_mono: Some(1), ..Default::default() });
+    check_record("trashed_untagged", wire::Trashed { manifest, run: 2, ..Default::default() });
+    let retention = vec![wire::RetentionRule { untagged_ms: 1, ..Default::default() }];
+    let keep = Some(wire::KeepRules { retention, ..Default::default() });
+    check_record(
+        "confirmed_policy",
+        wire::Policy { keep, confirmed: true, retention_version: 2, ..Default::default() },
+    );
+    let gc = Some(wire::Gc { resumed_mono: 1, tripped_policy: 2, ..Default::default() });
+    let keeping = Some(wire::Keeping { confirmed: true, ..Default::default() });
+    check_record("confirmed_cluster", wire::Cluster { gc, keeping, ..Default::default() });
+    check_record("loose_link", wire::Link { loose: true, ..Default::default() });
+    check_record("loose_usage", wire::Usage { loose_bytes: 1, own_loose_bytes: 2, ..Default::default() });
+    check_record("untagged_run", wire::Run { untagged: 1, restored_untagged: 2, ..Default::default() });
 }

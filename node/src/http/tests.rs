@@ -20,6 +20,7 @@ mod properties;
 mod pulls;
 mod ranges;
 mod referrers;
+mod removals;
 mod sharing;
 mod spec_discovery;
 mod spec_errors;

@@ -59,7 +59,8 @@ async fn lists_and_images_say_what_was_pushed() {
 
     // Each documented path exists.
     let node = &site.cluster.nodes[0];
-    crate::access::apply(node, node.ask(&["policy", "get"]).await.replace("delete]", "delete, manage, scan]")).await;
+    crate::access::apply(node, node.ask(&["policy", "get"]).await.replace("delete]", "delete, manage, scan, report]"))
+        .await;
     let post = async |path: &str, body: Value| {
         parse(site.send("ann", Method::POST, &format!("/api/v1/{path}"), "application/json", body.to_string()).await)
     };
@@ -79,6 +80,9 @@ async fn lists_and_images_say_what_was_pushed() {
                     "robots" => site.api(&path).await,
                     _ => post(&path, json!({ "name": name })).await,
                 };
+            }
+            Some(_) if path.starts_with("running") => {
+                assert_eq!(post("running/prod", json!({"images": ["payments/api"]})).await["protected"], 1);
             }
             Some(_) if path == "scans" => drop(post(&path, json!({"database": "2025-01-01"})).await),
             Some(_) if path.starts_with("scans") => {

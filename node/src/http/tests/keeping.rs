@@ -11,7 +11,7 @@ use std::time::Duration;
 
 const OPEN: &str = "rules: [{repositories: '**', users: $all, rights: [push, delete]}]";
 
-async fn stage(keys: &str) -> Stage {
+pub(super) async fn stage(keys: &str) -> Stage {
     let stage = Stage::new(&["ann", "release", "scanner"]).await;
     stage.apply(&format!("{OPEN}\n{keys}")).await;
     stage
@@ -19,28 +19,28 @@ async fn stage(keys: &str) -> Stage {
 
 /// The message of a refusal.
 #[track_caller]
-fn denied(answer: Answer) -> String {
+pub(super) fn denied(answer: Answer) -> String {
     let answer = answer.expect(403);
     assert_eq!(answer.code(), "DENIED");
     answer.json()["errors"][0]["message"].as_str().unwrap().to_owned()
 }
 
 impl Cluster {
-    async fn by(&self, user: &str, method: Method, path: &str, body: &str) -> Answer {
+    pub(super) async fn by(&self, user: &str, method: Method, path: &str, body: &str) -> Answer {
         let kind = if path.starts_with("/api/") { "application/json" } else { MANIFEST };
         self.send(method, path, &[("authorization", &basic(user, "secret")), ("content-type", kind)], body.to_owned())
             .await
     }
 
-    async fn remove(&self, path: &str) -> Answer {
+    pub(super) async fn remove(&self, path: &str) -> Answer {
         self.send(Method::DELETE, path, &[], "").await
     }
 
-    async fn image(&self, name: &str) -> Value {
+    pub(super) async fn image(&self, name: &str) -> Value {
         self.by("ann", Method::GET, &format!("/api/v1/images/{name}"), "").await.expect(200).json()
     }
 
-    fn desk(&self) -> Desk {
+    pub(super) fn desk(&self) -> Desk {
         Desk::new(self.registries[0].clone())
     }
 }
@@ -235,6 +235,7 @@ async fn a_mistake_in_the_file_removes_nothing() {
         (rule("tags: '*', last: 3, except: [1.10]"), "is no name"),
         ("immutable: {repositories: '**', tags: 'v*'}".to_owned(), "expected a list"),
         ("quotas: [{namespace: 'pay/**', bytes: 1GiB}]".to_owned(), "`namespace` is no path"),
+        ("retention: [{repositories: a, tags: v*, untagged: 7d}]".to_owned(), "it keeps nothing"),
         ("quotas: [{namespace: pay, bytes: 1G}]".to_owned(), "`bytes` is no size"),
         ("quotas: [{namespace: pay, bytes: 1}, {namespace: pay, bytes: 2}]".to_owned(), "has two quotas"),
         ("ignorepulls: [$all]".to_owned(), "is no name"),

@@ -1,6 +1,8 @@
 //! The policy, the worker and collection together, on one state in memory whose time the tests set.
 
+mod histories;
 mod random;
+mod removals;
 mod world;
 
 use super::*;
@@ -47,9 +49,9 @@ async fn ten_thousand_tags_come_back_just_before_undo_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_undo_the_bytes_go_and_only_a_confirmed_removal_passes_the_breaker() {
+async fn at_level_4_after_undo_the_bytes_go_and_only_a_confirmed_removal_passes_the_breaker() {
     for is_confirmed in [true, false] {
-        let mut world = World::new();
+        let mut world = World::at_level(4);
         let delays = wire::GcDelays { breaker_floor: 200, ..flotilla_proto::metadata::GC_DELAYS };
         world.apply_command(Command::ConfigureGc(wire::ConfigureGc { delays: Some(delays) }));
         (0..10).for_each(|n| world.push_signed_index("app", n * 10, &[format!("pr-{n}")]));
@@ -135,8 +137,8 @@ async fn a_command_spares_what_has_changed_since_it_was_made() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_tag_has_left_stays_for_undo() {
-    let mut world = World::new();
+async fn at_level_4_what_a_tag_has_left_stays_for_undo() {
+    let mut world = World::at_level(4);
     world.apply("retention: [{repositories: [app], tags: ['pr-*'], pushed: 1d}]").await;
     world.push("app", 1, &[], &["latest", "pr-1"]);
     world.push("app", 2, &[], &["stable"]);

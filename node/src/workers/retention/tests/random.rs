@@ -145,7 +145,8 @@ impl Naive {
 
 /// Returns the number of removed tags.
 async fn case(seed: u64) -> usize {
-    let (mut world, mut naive, random) = (World::new(), Naive::default(), &mut StdRng::seed_from_u64(seed));
+    let (mut world, mut naive, random) =
+        (World::at_level(4 + u32::from(seed.is_multiple_of(2))), Naive::default(), &mut StdRng::seed_from_u64(seed));
     for _ in 0..random.random_range(3..18) {
         naive.step(&world, random).await;
         naive.wait(&world, *[0, 0, HOUR, 7 * HOUR, DAY, 3 * DAY].choose(random).unwrap());
@@ -160,6 +161,10 @@ async fn case(seed: u64) -> usize {
     assert_eq!(planned, naive.due(), "seed {seed}: {document}");
     world.try_apply(&document, Some(plan.tags)).await.unwrap();
     naive.applied = Some(naive.now);
+    if seed % 4 == 1 {
+        // An upgrade changes nothing about the tags that go.
+        world.raise(5);
+    }
     for _ in 0..*[0, 0, 1, 3].choose(random).unwrap() {
         naive.step(&world, random).await;
     }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    auth::{self, Access, Grant},
+    auth::{self, Access, Grant, Listing},
     blobstore::memory::Memory,
     lifecycle::Lifecycle,
     metadata::{
@@ -15,7 +15,8 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    admin::keeping::Removals,
+    admin::{keeping::Removals, running::Report as Running},
+    metadata::FEATURE_LEVEL,
     oci::{Algorithm, Digest, cosign},
 };
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -79,7 +80,7 @@ pub fn digest(n: u32) -> Digest {
     Digest::new(Algorithm::Sha256, &[&n.to_be_bytes()[..], &[0; 28]].concat()).unwrap()
 }
 
-fn stored(n: u32) -> Bytes {
+pub fn stored(n: u32) -> Bytes {
     digest(n).to_bytes().into()
 }
 
@@ -89,7 +90,7 @@ pub fn signature_tag(image: u32) -> String {
 
 impl World {
     pub fn new() -> Self {
-        Self::at_level(4)
+        Self::at_level(FEATURE_LEVEL)
     }
 
     pub fn at_level(level: u32) -> Self {
@@ -127,7 +128,7 @@ impl World {
         Bytes::copy_from_slice(&u128::from(self.ids.fetch_add(1, Relaxed)).to_be_bytes())
     }
 
-    fn blob(&self, repository: &str, n: u32, size: u64) -> Bytes {
+    pub fn blob(&self, repository: &str, n: u32, size: u64) -> Bytes {
         let (view, name) = (self.view(), repository.parse().unwrap());
         let is_there =
             view.repository(&name).unwrap().is_some_and(|it| view.link(it.id, &digest(n)).unwrap().is_some());
@@ -150,7 +151,7 @@ impl World {
         stored(n)
     }
 
-    fn put(&self, repository: &str, n: u32, tags: &[impl AsRef<str>], put: wire::PutManifest) {
+    pub fn put(&self, repository: &str, n: u32, tags: &[impl AsRef<str>], put: wire::PutManifest) {
         let outcome = self.apply_command(Command::PutManifest(wire::PutManifest {
             repository: repository.to_owned(),
             digest: stored(n),
@@ -205,6 +206,20 @@ impl World {
         self.desk.delete(repository, &digest(image).to_string()).await.unwrap();
     }
 
+    pub async fn report(&self, images: &[String]) {
+        let mut report = Running::default();
+        report.images = images.to_vec();
+        self.registry.report_running("prod", "robot:prod", Listing::of_operator().scope(), report).await.unwrap();
+    }
+
+    /// Lets time pass, and then everything happen that is due.
+    pub async fn pass(&mut self, ms: u64) {
+        self.wait(ms);
+        self.apply_command(Command::Tick(wire::Tick::default()));
+        self.run().await;
+        self.collect();
+    }
+
     /// `keys` are those about what is kept.
     pub async fn plan(&self, keys: &str) -> Removals {
         let plan = self.access.steward().unwrap().plan(&format!("rules: []\n{keys}")).await.unwrap();
@@ -240,6 +255,10 @@ impl World {
         while before.replace(records()).is_none_or(|earlier| Some(earlier) != before) {
             self.apply_command(Command::SweepManifests(wire::SweepManifests { limit, untagged: true }));
             self.apply_command(Command::PurgeTrash(wire::PurgeTrash { limit }));
+            for id in self.view().draining(10).unwrap() {
+                let repository_id = id.as_bytes().to_vec().into();
+                self.apply_command(Command::DrainRepository(wire::DrainRepository { repository_id, limit }));
+            }
             self.apply_command(Command::Collect(wire::Collect { limit, links: Vec::new() }));
             self.apply_command(Command::StartDelete(wire::StartDelete { limit }));
         }

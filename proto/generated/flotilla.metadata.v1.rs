@@ -2516,6 +2516,8 @@ pub enum AdoptObstacle {
     OutdatedGuard = 5,
     NoBlob = 6,
     NoManifest = 7,
+    /// a source reports what is gone
+    Runs = 8,
 }
 impl AdoptObstacle {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2532,6 +2534,7 @@ impl AdoptObstacle {
             Self::OutdatedGuard => "ADOPT_OBSTACLE_OUTDATED_GUARD",
             Self::NoBlob => "ADOPT_OBSTACLE_NO_BLOB",
             Self::NoManifest => "ADOPT_OBSTACLE_NO_MANIFEST",
+            Self::Runs => "ADOPT_OBSTACLE_RUNS",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2545,6 +2548,7 @@ impl AdoptObstacle {
             "ADOPT_OBSTACLE_OUTDATED_GUARD" => Some(Self::OutdatedGuard),
             "ADOPT_OBSTACLE_NO_BLOB" => Some(Self::NoBlob),
             "ADOPT_OBSTACLE_NO_MANIFEST" => Some(Self::NoManifest),
+            "ADOPT_OBSTACLE_RUNS" => Some(Self::Runs),
             _ => None,
         }
     }

@@ -19,6 +19,9 @@ use serde_json::{Value, json};
 use std::{io, ops::Range, time::Duration};
 use tokio::time::timeout;
 
+/// Header of a delete that no person has asked this registry for. Flotilla refuses it while the image runs.
+pub const AUTOMATIC: HeaderName = HeaderName::from_static("flotilla-automatic");
+
 /// Header with the time at which a tag was set at its home site. Flotilla answers with it if a read has it with any value.
 pub const PUSHED: HeaderName = HeaderName::from_static("flotilla-pushed");
 /// Longest wait for an answer, or for the next bytes of an upload to leave.
@@ -97,10 +100,15 @@ impl Remote {
         Ok(self.ask(|| self.registry.listed_referrers(repository, &subject)).await?.is_some())
     }
 
-    /// Deletes a tag, and neither its manifest nor other tags.
+    /// Deletes a tag, and neither its manifest nor other tags. A Flotilla refuses that while the image runs.
     pub async fn delete_tag(&self, repository: &RepositoryName, tag: &Tag) -> Result<(), Error> {
         let path = format!("/v2/{repository}/manifests/{tag}");
-        if self.send(Method::DELETE, &path, &[], Bytes::new(), &[202, 400, 404, 405]).await?.status.as_u16() < 400
+        if self
+            .send(Method::DELETE, &path, &[(AUTOMATIC, "1")], Bytes::new(), &[202, 400, 404, 405])
+            .await?
+            .status
+            .as_u16()
+            < 400
             || self.resolve(repository, &Reference::Tag(tag.clone())).await?.is_none()
         {
             return Ok(());
@@ -137,7 +145,7 @@ impl Remote {
 
     async fn delete(&self, repository: &RepositoryName, digest: Digest) -> Result<(), Error> {
         let path = format!("/v2/{repository}/manifests/{digest}");
-        Ok(self.send(Method::DELETE, &path, &[], Bytes::new(), &[202, 404]).await.map(drop)?)
+        Ok(self.send(Method::DELETE, &path, &[(AUTOMATIC, "1")], Bytes::new(), &[202, 404]).await.map(drop)?)
     }
 
     /// Adds or removes the entry of a referrer in the index under the fallback tag, as the specification asks of clients.

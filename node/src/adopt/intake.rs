@@ -140,6 +140,7 @@ fn explain(obstacle: AdoptObstacle, change: &Change) -> Result<Refusal> {
             ("it is gone there, but was changed here, and stays as it is", Kind::Note)
         }
         AdoptObstacle::Immutable if is_gone => ("it is gone there, but is immutable here, and stays", Kind::Note),
+        AdoptObstacle::Runs => ("it is gone there, but stays here while it runs", Kind::Note),
         AdoptObstacle::Listed => ("it is gone there, but stays here, because an index lists it", Kind::Note),
         AdoptObstacle::ChangedHere => ("it was changed on both sides", Kind::Conflict),
         AdoptObstacle::Immutable => ("it was moved there, but is immutable here", Kind::Conflict),

@@ -11,20 +11,10 @@ use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use flotilla_proto::wire::metadata::manifest::Waits;
 use std::collections::BTreeMap;
 
-/// The first sources that report a tag, an image, one of its platforms or its index.
+/// See [`Holds::sources_of`].
 pub(crate) fn runs_in(view: &View, name: &RepositoryName, reference: &Reference) -> Result<Vec<String>, Error> {
-    let Some(id) = view.repository(name)?.map(|repository| repository.id) else { return Ok(Vec::new()) };
-    let (digest, tag) = match reference {
-        Reference::Tag(tag) => (view.tag(id, tag)?.map(|tagged| tagged.digest), Some(tag.as_str())),
-        Reference::Digest(digest) => (Some(*digest), None),
-    };
-    let Some(digest) = digest else { return Ok(Vec::new()) };
-    let manifest = view.manifest(id, &digest)?.unwrap_or_default();
-    Ok(Holds::new(view.tables(), &view.cluster()?, id.as_bytes(), name.as_str()).sources(
-        &digest.to_bytes(),
-        &manifest,
-        tag,
-    )?)
+    let Some(repository) = view.repository(name)? else { return Ok(Vec::new()) };
+    Ok(Holds::new(view.tables(), &view.cluster()?, repository.id.as_bytes(), name.as_str()).sources_of(reference)?)
 }
 
 pub(super) fn explain(hold: &Hold, mono: u64) -> String {

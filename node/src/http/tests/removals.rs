@@ -68,6 +68,14 @@ async fn a_report_needs_its_right_and_its_source_and_a_delete_warns() {
     assert_eq!(cluster.image("web:v1").await["runs"], json!([]));
     let page = cluster.get("/ui/pay/api:v1").await.expect(200).body;
     assert!(String::from_utf8_lossy(&page).contains("Runs in <b>prod</b>"));
+    let signature = format!("{}.sig", cluster.image("pay/api:v1").await["digest"].as_str().unwrap().replace(':', "-"));
+    cluster.push_image("pay/api", &signature, b"signature").await;
+    for (name, tag, status) in [("pay/api", "v1", 409), ("pay/api", &signature, 409), ("web", "v1", 202)] {
+        cluster
+            .send(Method::DELETE, &format!("/v2/{name}/manifests/{tag}"), &[("flotilla-automatic", "1")], "")
+            .await
+            .expect(status);
+    }
     let deleted = cluster.remove("/v2/pay/api/manifests/v1").await.expect(202);
     assert!(deleted.field("warning").contains("runs in prod"));
     stage.apply("rules: []").await;

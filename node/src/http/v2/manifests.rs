@@ -8,7 +8,7 @@ use crate::keeping;
 use crate::proxy::{Image, Kind, Proxy};
 use crate::registry::{self, Condition, Deleted, Manifest, NewManifest, Served};
 use bytes::Bytes;
-use flotilla_client::transfer::PUSHED;
+use flotilla_client::transfer::{AUTOMATIC, PUSHED};
 use flotilla_proto::oci::{
     Digest, ErrorCode, MANIFEST_BYTES_MAX, ManifestError, Reference, ReferenceError, RepositoryName, Tag,
 };
@@ -243,13 +243,16 @@ pub async fn delete(
     let holds = |current: Option<&Digest>| conditions::permit_write(fields, current);
     let condition: Option<Condition<'_>> = if conditions::has_any(fields) { Some(&holds) } else { None };
     let runs = keeping::runs_in(&registry.metadata().view()?, grant.repository(), reference)?;
+    if !runs.is_empty() && fields.contains_key(AUTOMATIC) {
+        return Err(registry::Error::Conflict(format!("it stays while the image runs in {}", runs.join(", "))).into());
+    }
     let effect = match reference {
         Reference::Tag(tag) => registry.delete_tag(&grant, tag, condition).await.map(|()| Deleted::Now)?,
         Reference::Digest(digest) => registry.delete_manifest(&grant, *digest, condition).await?,
     };
     let mut response = deleted(effect, LISTED);
     if !runs.is_empty() {
-        let warning = format!("the deleted image runs in {}", runs.join(", "));
+        let warning = format!("the image runs in {}", runs.join(", "));
         warn!(repository = %name, %reference, "{warning}");
         response.headers_mut().append(header::WARNING, headers::value(format!("299 - \"{warning}\"")));
     }

@@ -15,6 +15,7 @@ use super::tags::is_tag;
 use crate::metadata::Outcome;
 use bytes::Bytes;
 use flotilla_proto::metadata::{OLD_TREE, REMOVAL_LEVEL, WORK_MAX};
+use flotilla_proto::oci::{Digest, Reference};
 use flotilla_proto::wire::metadata as wire;
 use wire::{AdoptObstacle, adopt_item::Change, forbidden::Reason, steer_adoption::Step};
 
@@ -94,6 +95,10 @@ impl Machine<'_> {
         }
         let (now, mut adopted) = (self.cluster.wall, wire::Adopted::default());
         for (number, item) in (0..).zip(&command.items) {
+            if self.would_remove_running(item)? {
+                adopted.refusals.push(wire::AdoptRefusal { item: number, obstacle: AdoptObstacle::Runs.into() });
+                continue;
+            }
             self.cluster.wall = item.at_wall;
             let outcome = self.adopt_item(item)?;
             self.cluster.wall = now;
@@ -105,6 +110,16 @@ impl Machine<'_> {
             self.cancel_session(&wire::CancelSession { session_id: command.session_id.clone(), repository })?;
         }
         Ok(Outcome::Adopted(adopted))
+    }
+
+    fn would_remove_running(&self, item: &wire::AdoptItem) -> Result<bool, TablesError> {
+        let gone = match &item.change {
+            Some(Change::GoneTag(tag)) => tag.parse().ok().map(Reference::Tag),
+            Some(Change::GoneManifest(digest)) => Digest::from_bytes(digest).map(Reference::Digest),
+            _ => return Ok(false),
+        };
+        let Some((gone, repository)) = gone.zip(self.repository(&item.repository)?) else { return Ok(false) };
+        Ok(!self.holds(&repository, &[]).sources_of(&gone)?.is_empty())
     }
 
     fn adopt_item(&mut self, item: &wire::AdoptItem) -> Applied {

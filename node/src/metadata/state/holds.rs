@@ -9,7 +9,11 @@ use super::running;
 use super::tables::{Tables, TablesError};
 use bytes::Bytes;
 use flotilla_proto::metadata::{GC_DELAYS, HOUR_MS, ITEMS_MAX, WORK_MAX};
-use flotilla_proto::{oci::Digest, pattern::matches, wire::metadata as wire};
+use flotilla_proto::{
+    oci::{Digest, Reference, content},
+    pattern::matches,
+    wire::metadata as wire,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::manifest::Waits;
 
@@ -203,6 +207,25 @@ impl<'a> Holds<'a> {
             sources.extend(running::sources_of(self.tables, self.name, &reference)?);
         }
         Ok(sources.into_iter().collect())
+    }
+
+    /// The [`Holds::sources`] that would miss a tag or a manifest. For an attachment, these are also those of its image.
+    pub(crate) fn sources_of(&self, reference: &Reference) -> Result<Vec<String>, TablesError> {
+        let read = |digest: &[u8]| get::<wire::Manifest>(self.tables, &key(Table::Manifest, &[self.id, digest]));
+        let (digest, tag) = match reference {
+            Reference::Tag(tag) => {
+                let record: Option<wire::Tag> =
+                    get(self.tables, &key(Table::Tag, &[self.id, tag.as_str().as_bytes()]))?;
+                (record.unwrap_or_default().digest, Some(tag.as_str()))
+            }
+            Reference::Digest(digest) => (digest.to_bytes().into(), None),
+        };
+        let Some(manifest) = read(&digest)? else { return Ok(Vec::new()) };
+        let own = self.sources(&digest, &manifest, tag)?;
+        match tag.and_then(content::subject).map(|image| image.to_bytes().into()).or(manifest.subject) {
+            Some(image) if own.is_empty() => self.sources(&image, &read(&image)?.unwrap_or_default(), None),
+            _ => Ok(own),
+        }
     }
 
     /// The last fields of the entries that an index table has for a manifest.

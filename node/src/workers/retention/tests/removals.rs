@@ -330,3 +330,18 @@ async fn adopted_tags_age_from_the_commit_and_stay_if_their_order_is_doubtful() 
         assert_eq!(world.tags("app").len(), kept);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_that_is_gone_in_the_old_registry_stays_while_it_runs() {
+    let world = World::new();
+    adopt(&world, |n| [n, n]);
+    world.report(&["app:v1".to_owned()]).await;
+    let items = ["v1", "v2"].map(|tag| wire::AdoptItem {
+        link: format!("app/_manifests/tags/{tag}/current/link"),
+        repository: "app".to_owned(),
+        change: Some(wire::adopt_item::Change::GoneTag(tag.to_owned())),
+        ..Default::default()
+    });
+    world.apply_command(Command::Adopt(wire::Adopt { items: items.into(), ..Default::default() }));
+    assert_eq!(world.tags("app"), ["v1", "v3", "v4"]);
+}

@@ -29,7 +29,7 @@ pub async fn images_stay_as_long_as_their_workloads(kube: &Kube, registry: &str,
     kube.sh(&format!(
         "kubectl -n pay run live --image {registry}/pay/kept/live:v1 --command -- sleep 3600
         kubectl -n pay create deployment idle --image {registry}/pay/kept/idle:v1 --replicas 0
-        kubectl -n pay run typo --image NOT/AN/IMAGE
+        kubectl -n pay create deployment typo --image NOT/AN/image --replicas 0
         kubectl -n pay wait pod/live --for condition=Ready --timeout 120s
         ln -s $PWD/deploy $WORK; cd $WORK
         {IN_NODE} {}

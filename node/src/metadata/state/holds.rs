@@ -115,12 +115,17 @@ impl<'a> Holds<'a> {
         if manifest.tags > 0 {
             return Ok(None);
         }
+        let undo = Hold::Undo(self.undo_end(manifest)?);
+        let holds = [self.wait(manifest).map(Hold::Waits), Some(undo), self.used_until(manifest)?.map(Hold::Pulled)];
+        Ok(holds.into_iter().flatten().max_by_key(Hold::until))
+    }
+
+    /// Time until which its pulls keep a manifest without a tag.
+    pub(super) fn used_until(&self, manifest: &wire::Manifest) -> Result<Option<u64>, TablesError> {
         // Whoever removed its index or its tag has judged the pulls before that.
         let judged = manifest.alone_mono.filter(|_| matches!(manifest.waits, Some(Waits::LostMono(_))));
         let pulled = self.last_pull(manifest)?.filter(|pulled| self.use_ms > 0 && Some(*pulled) > judged);
-        let pulled = pulled.map(|pulled| Hold::Pulled(self.pulled_at_most(pulled).saturating_add(self.use_ms)));
-        let holds = [self.wait(manifest).map(Hold::Waits), Some(Hold::Undo(self.undo_end(manifest)?)), pulled];
-        Ok(holds.into_iter().flatten().max_by_key(Hold::until))
+        Ok(pulled.map(|pulled| self.pulled_at_most(pulled).saturating_add(self.use_ms)))
     }
 
     /// End of the wait of an untagged image, as far as its queue does not see to that.

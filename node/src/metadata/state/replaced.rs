@@ -75,7 +75,13 @@ impl Machine<'_> {
         }
         self.set_uncounted(id, &mut manifest, true)?;
         self.put(&record, &manifest)?;
-        for child in &manifest.children {
+        self.uncount_platforms(id, &manifest)?;
+        self.mark(&queued(Table::SetAside, manifest.held_mono, id, digest))
+    }
+
+    /// Takes those platforms of an index out of the usage whose indexes have all left it.
+    pub(super) fn uncount_platforms(&mut self, id: &[u8], index: &wire::Manifest) -> Result<(), TablesError> {
+        for child in &index.children {
             let is_platform = |it: &wire::Manifest| it.tags == 0 && it.children.is_empty() && !is_cached(it);
             if let Some(mut platform) = self.manifest(id, child)?.filter(is_platform)
                 && !self.has_counted_index(id, child)?
@@ -84,7 +90,7 @@ impl Machine<'_> {
                 self.put(&key(Table::Manifest, &[id, child]), &platform)?;
             }
         }
-        self.mark(&queued(Table::SetAside, manifest.held_mono, id, digest))
+        Ok(())
     }
 
     fn has_counted_index(&self, id: &[u8], child: &[u8]) -> Result<bool, TablesError> {

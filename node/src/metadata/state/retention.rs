@@ -44,6 +44,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn remove_due_tags(&mut self, command: &wire::RemoveTags) -> Applied {
+        let rules = if self.has_removal_level() { self.retention_rules()? } else { Vec::new() };
         self.continue_run(command.policy_version, &command.repository, &command.tags, |this, repository, run, due| {
             let Some((tag, manifest)) = this.still_due(&repository.id, due)? else { return Ok(None) };
             if this.has_removal_level()
@@ -53,7 +54,7 @@ impl Machine<'_> {
             }
             this.remove_tag(repository, &due.name, &tag, GoesWith::Nothing)?;
             run.tags += 1;
-            run.images += u64::from(this.release(repository, &tag.digest)?);
+            run.images += u64::from(this.release(repository, &tag.digest, &rules)?);
             Ok(Some(weight(&manifest)))
         })
     }
@@ -166,12 +167,22 @@ impl Machine<'_> {
     }
 
     /// Moves a manifest that has lost a tag to the trash, unless something holds it. Returns true if it was moved.
-    fn release(&mut self, repository: &mut wire::Repository, digest: &Bytes) -> Result<bool, TablesError> {
+    fn release(
+        &mut self,
+        repository: &mut wire::Repository,
+        digest: &Bytes,
+        rules: &[wire::RetentionRule],
+    ) -> Result<bool, TablesError> {
         let id = repository.id.clone();
         let manifest = self.manifest(&id, digest)?.ok_or_else(|| damaged("manifest of a tag", digest))?;
         let is_needed = manifest.needed_mono > self.cluster.mono || manifest.held_mono > self.lease_end();
-        if manifest.tags > 0 || is_needed || self.has_holder(&id, digest, &manifest)? {
+        let is_used =
+            manifest.tags == 0 && self.holds(repository, rules).used_until(&manifest)? > Some(self.cluster.mono);
+        if manifest.tags > 0 || is_needed || is_used || self.has_holder(&id, digest, &manifest)? {
             self.lose(&id, digest)?;
+            if manifest.tags == 0 && self.has_removal_level() {
+                self.uncount_platforms(&id, &manifest)?;
+            }
             return Ok(false);
         }
         self.remove_image(repository, digest, manifest, Vec::new())?;

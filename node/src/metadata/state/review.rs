@@ -185,7 +185,13 @@ impl Machine<'_> {
                 let wait = self.untagged_until(0, sweep.asked).unwrap_or(0);
                 self.requeue_untagged(id, digest, manifest, held_until.saturating_sub(wait).min(now))?;
             }
-            Walk::Unheld(_) if held_until > now => self.postpone(id, digest, manifest)?,
+            Walk::Unheld(_) if held_until > now => {
+                self.postpone(id, digest, manifest)?;
+                if manifest.held_mono <= now && manifest.subject.is_none() {
+                    // It stays for its users, and no longer for an undo.
+                    self.set_uncounted(id, manifest, false)?;
+                }
+            }
             Walk::Unheld(met) => {
                 for above in met {
                     if let Some(mut unqueued) = self.manifest(id, &above)?.filter(|above| above.waits.is_none()) {
@@ -194,8 +200,10 @@ impl Machine<'_> {
                     }
                 }
                 let is_listed = !scan(&*self.tables, Table::Parent, &[id, digest], 1)?.is_empty();
-                // A referrer that went before its subject would not return with it.
-                let follows = is_untagged && self.has_removal_level() && self.has_holder(id, digest, manifest)?;
+                // A referrer that went before its subject would not return with it. Only a lost index does, to end a cycle.
+                let follows = (is_untagged || manifest.children.is_empty())
+                    && self.has_removal_level()
+                    && self.has_holder(id, digest, manifest)?;
                 if !(is_listed || follows) || self.broken(Mutant::SweepHeld) {
                     return Ok(false);
                 }

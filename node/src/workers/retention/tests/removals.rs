@@ -345,3 +345,36 @@ async fn a_tag_that_is_gone_in_the_old_registry_stays_while_it_runs() {
     world.apply_command(Command::Adopt(wire::Adopt { items: items.into(), ..Default::default() }));
     assert_eq!(world.tags("app"), ["v1", "v3", "v4"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_image_in_use_outlasts_its_last_tag_and_counts_again_after_undo() {
+    let mut world = World::new();
+    world.apply("retention: [{repositories: app, tags: '*', last: 1, untagged: 30d}]\nundo: 2d").await;
+    for (index, tag) in [(10, "pinned"), (20, "tested")] {
+        world.push("app", index, &[index + 1], &[tag]);
+        world.pull("app", index).await;
+    }
+    world.push_builds(1..2);
+    world.pass(1).await;
+    assert_eq!((world.tags("app").len(), world.used("app")), (1, 110));
+    world.wait(DAY);
+    world.pull("app", 10).await;
+    world.pass(20 * DAY).await;
+    assert!(world.has("app", 10) && !world.has("app", 20));
+    assert_eq!(world.used("app"), 220);
+    world.check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_referrer_returns_with_its_image_each_time() {
+    let mut world = World::new();
+    world.push("app", 1, &[], NO_TAGS);
+    world.sign("app", 1);
+    let before = world.content();
+    for _ in 0..3 {
+        world.pass(DAY).await;
+        assert!(!world.has("app", 1));
+        world.undelete(1).await;
+        assert_eq!(world.content(), before);
+    }
+}

@@ -1709,6 +1709,9 @@ pub struct Repository {
     /// the breaker has counted it
     #[prost(bool, tag = "14")]
     pub admitted: bool,
+    /// it has left the trash at `at_wall`; what it had then stays until `until_mono`
+    #[prost(message, optional, tag = "15")]
+    pub restored: ::core::option::Option<TrashedRepository>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrashedRepository {

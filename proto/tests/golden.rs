@@ -941,6 +941,7 @@ fn records_of_level_5_keep_their_bytes() {
     let gc = Some(wire::Gc { resumed_mono: 1, tripped_policy: 2, ..Default::default() });
     let keeping = Some(wire::Keeping { confirmed: true, ..Default::default() });
     check_record("confirmed_cluster", wire::Cluster { gc, keeping, ..Default::default() });
+    check_record("restored_repository", wire::Repository { restored: trashed, ..Default::default() });
     check_record("loose_link", wire::Link { loose: true, ..Default::default() });
     check_record("loose_usage", wire::Usage { loose_bytes: 1, own_loose_bytes: 2, ..Default::default() });
     check_record("untagged_run", wire::Run { untagged: 1, restored_untagged: 2, ..Default::default() });

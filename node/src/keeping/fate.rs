@@ -45,7 +45,7 @@ pub(super) struct Rank {
 impl Fate {
     /// True if only time keeps the tag, or nothing.
     pub fn expires(&self) -> bool {
-        self.is_outranked() && self.hold.is_none()
+        self.is_outranked() && self.hold.as_ref().is_none_or(Hold::ends)
     }
 
     /// Like [`Fate::expires`], as far as the rules decide.
@@ -159,7 +159,8 @@ impl Rules {
                 ]
             });
             let Some((until_mono, Reverse(rule), by_pull)) = ends.max() else { continue };
-            let hold = holds.of(&record.digest, &manifest, Some(&tag))?;
+            let hold = holds.of(&record.digest, &manifest, Some(&tag))?.filter(|hold| hold.until() > until_mono);
+            let until_mono = hold.as_ref().filter(|hold| hold.ends()).map_or(until_mono, Hold::until);
             let tag = wire::DueTag { name: tag, order: record.order, pulled_mono: pulled.unwrap_or(0) };
             let is_spared = record.spared_version >= self.retention_version;
             fates.push(Fate { tag, digest, rule, until_mono, by_pull, pulled, among_last, is_spared, hold });
@@ -192,7 +193,7 @@ impl Rules {
                     pulled: holds.last_pull(&manifest)?,
                     among_last: None,
                     is_spared: false,
-                    hold: hold.filter(|hold| matches!(hold, Hold::Runs(_) | Hold::Adoption)),
+                    hold: hold.filter(|hold| !hold.ends()),
                 });
             }
         }

@@ -24,6 +24,7 @@ pub(super) fn explain(hold: &Hold, mono: u64) -> String {
         Hold::Adoption => "registry:2 has it, too, so it stays until flotillactl adopt commit".to_owned(),
         Hold::Pulled(_) => format!("it is in use, and stays for another {}, or longer if it is pulled", left()),
         Hold::Undo(_) => format!("it is kept for a rollback or an undo for at least {}", left()),
+        Hold::Restored(_) => format!("its repository was restored, so it stays for at least {}", left()),
         Hold::Waits(_) => format!("it stays for another {}, or longer if it is pulled", left()),
     }
 }

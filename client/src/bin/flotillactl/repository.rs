@@ -83,10 +83,12 @@ pub(crate) fn name(text: &str) -> anyhow::Result<RepositoryName> {
 pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> {
     match command {
         Repository::List { text, order } => lists::repositories(node, text, order).await,
-        Repository::Delete { name: text, dry_run: true, .. } => {
-            let found = content(&node.open()?, name(&text)?.as_str()).await?;
+        Repository::Delete { name: text, dry_run: true, purge, .. } => {
+            let asked = node.open()?;
+            let found = content(&asked, name(&text)?.as_str()).await?;
+            let how = if purge || !has_trash(&asked).await? { " for good" } else { "" };
             node.show(&json!({ "would_delete": found }), |_| {
-                output::line(&format!("{} would be deleted", describe(&found)))
+                output::line(&format!("{} would be deleted{how}", describe(&found)))
             })
         }
         Repository::Delete { name: text, yes, purge, .. } => delete(node, name(&text)?.to_string(), yes, purge).await,
@@ -104,13 +106,17 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
     }
 }
 
+async fn has_trash(node: &admin::Node) -> Result<bool, admin::Error> {
+    Ok(node.ask(GetStatus::default()).await?.feature_level >= REMOVAL_LEVEL)
+}
+
 async fn content(node: &admin::Node, name: &str) -> Result<browse::Repository, admin::Error> {
     Ok(node.ask(ListImages { repository: name.to_owned(), ..ListImages::default() }).await?.repository)
 }
 
 async fn delete(node: &Node, name: String, yes: bool, purge: bool) -> anyhow::Result<()> {
     let asked = node.open()?;
-    let has_trash = asked.ask(GetStatus::default()).await?.feature_level >= REMOVAL_LEVEL;
+    let has_trash = has_trash(&asked).await?;
     let is_final = purge || !has_trash;
     if !yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
         let what = match content(&asked, &name).await {

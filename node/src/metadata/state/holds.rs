@@ -33,15 +33,22 @@ pub(crate) enum Hold {
     Pulled(u64),
     /// A rollback or an undelete may need it until this time.
     Undo(u64),
+    /// Nobody could pull it while its repository was in the trash. Its users have until this time to return.
+    Restored(u64),
     /// It has no tag, and waits for its removal until this time.
     Waits(u64),
 }
 
 impl Hold {
+    /// True if time alone ends it.
+    pub(crate) fn ends(&self) -> bool {
+        self.until() < u64::MAX
+    }
+
     pub(crate) fn until(&self) -> u64 {
         match self {
             Self::Runs(_) | Self::Adoption => u64::MAX,
-            Self::Pulled(until) | Self::Undo(until) | Self::Waits(until) => *until,
+            Self::Pulled(until) | Self::Undo(until) | Self::Restored(until) | Self::Waits(until) => *until,
         }
     }
 }
@@ -112,11 +119,13 @@ impl<'a> Holds<'a> {
         if self.is_in_old_tree(digest)? {
             return Ok(Some(Hold::Adoption));
         }
+        let restored = self.restored(manifest)?;
         if manifest.tags > 0 {
-            return Ok(None);
+            return Ok(restored);
         }
         let undo = Hold::Undo(self.undo_end(manifest)?);
-        let holds = [self.wait(manifest).map(Hold::Waits), Some(undo), self.used_until(manifest)?.map(Hold::Pulled)];
+        let holds =
+            [self.wait(manifest).map(Hold::Waits), Some(undo), restored, self.used_until(manifest)?.map(Hold::Pulled)];
         Ok(holds.into_iter().flatten().max_by_key(Hold::until))
     }
 
@@ -141,6 +150,13 @@ impl<'a> Holds<'a> {
     /// For adopted content, the time of the commit. Its age counts from there, because earlier pulls may have gone to registry:2.
     pub(crate) fn committed(&self, by: Option<&wire::Actor>) -> Option<u64> {
         self.cluster.adoption.as_ref().filter(|_| is_by_adoption(by))?.committed_mono
+    }
+
+    fn restored(&self, manifest: &wire::Manifest) -> Result<Option<Hold>, TablesError> {
+        let repository: Option<wire::Repository> = get(self.tables, &key(Table::Repository, &[self.name.as_bytes()]))?;
+        let applies =
+            |it: &wire::TrashedRepository| it.until_mono > self.cluster.mono && manifest.created_wall <= it.at_wall;
+        Ok(repository.and_then(|it| it.restored).filter(applies).map(|restored| Hold::Restored(restored.until_mono)))
     }
 
     fn is_in_old_tree(&self, digest: &[u8]) -> Result<bool, TablesError> {

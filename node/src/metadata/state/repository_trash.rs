@@ -41,8 +41,7 @@ impl Machine<'_> {
             return Ok(outcome);
         }
         let mut repository = self.repository_by_id(&id)?;
-        repository.trashed =
-            Some(wire::TrashedRepository { until_mono: self.usual_terms().until_mono, at_wall: self.cluster.wall });
+        repository.trashed = Some(self.undo_period());
         repository.admitted = true;
         // The new number also orders the repositories of one name.
         self.wake_retention(&mut repository);
@@ -69,6 +68,7 @@ impl Machine<'_> {
         self.delete(&key(Table::Draining, &[&repository.id]))?;
         let mut repository =
             wire::Repository { name: command.new_name.clone(), draining: false, admitted: false, ..repository };
+        repository.restored = Some(self.undo_period());
         self.wake_retention(&mut repository);
         self.put_repository(&repository)?;
         self.tables.put(&key(Table::RepositoryName, &[&repository.id]), repository.name.as_bytes())?;
@@ -77,6 +77,10 @@ impl Machine<'_> {
         self.give_usage(&repository.name, usage)?;
         self.add_event(wire::EventKind::UndeleteRepository, &repository, wire::Event::default())?;
         Ok(Outcome::Done(wire::Done { count: 1 }))
+    }
+
+    fn undo_period(&self) -> wire::TrashedRepository {
+        wire::TrashedRepository { until_mono: self.usual_terms().until_mono, at_wall: self.cluster.wall }
     }
 
     /// Ends the wait of the repositories with this name.

@@ -378,3 +378,19 @@ async fn a_referrer_returns_with_its_image_each_time() {
         assert_eq!(world.content(), before);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_repository_is_left_alone_for_undo() {
+    let mut world = World::new();
+    world.apply(STRICTEST).await;
+    world.push("app", 0, &[], NO_TAGS);
+    world.push_builds(1..2);
+    let before = world.content();
+    world.desk.delete_repository("app").await.unwrap();
+    world.pass(DAY).await;
+    world.undelete_repository("app").await.unwrap();
+    world.pass(2 * DAY - 1_000).await;
+    assert_eq!(world.content(), before);
+    world.pass(1_000).await;
+    assert!(!world.has("app", 0) && !world.has("app", 1));
+}

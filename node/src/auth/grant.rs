@@ -66,7 +66,7 @@ impl<K: Kind> Grant<K> {
         Self { repository, request: None, is_for_client: true, tags, kind: PhantomData }
     }
 
-    /// Only for the requests of operators, who may do everything.
+    /// Only for the requests of operators, who may do everything, and to take back what the cluster itself has removed.
     pub(crate) fn of_operator(repository: RepositoryName, request: Option<RequestInfo>) -> Self {
         Self { repository, request: request.map(Arc::new), is_for_client: false, tags: None, kind: PhantomData }
     }

@@ -52,7 +52,7 @@ impl Node {
         let workloads = self.access.workloads().clone();
         problems.register(kinds::WORKLOADS, move || workloads.problems());
         let registry = self.registry.clone();
-        problems.register(kinds::TRASH, move || registry.missed_pulls());
+        problems.register(kinds::TRASH, move || registry.missed_images());
         let registry = self.registry.clone();
         let raft = self.raft.clone();
         problems.register(kinds::SCANNER, move || {

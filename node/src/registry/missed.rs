@@ -1,4 +1,4 @@
-//! Pulls of what is in the trash. They show that a removal was a mistake while it can still be undone.
+//! Pulls and reports of what is in the trash. They show that a removal was a mistake while it can still be undone.
 
 use super::Registry;
 use crate::auth::{Grant, Pull};
@@ -12,18 +12,30 @@ use tracing::warn;
 
 /// Number of images that a node remembers.
 const MISSED_MAX: usize = 10;
-/// Time for which a pull is a problem.
+/// Time for which a miss is a problem.
 const REPORTED_FOR: Duration = Duration::from_secs(3_600);
+const ASKED: &str = "a client has asked for a removed image";
 
-/// The last pulls of what was removed automatically, oldest first.
-pub(super) type Missed = Mutex<VecDeque<(RepositoryName, Reference, Instant)>>;
+/// The last misses, oldest first.
+pub(super) type Missed = Mutex<VecDeque<Miss>>;
 
-fn is_automatic(removed: &Removed) -> bool {
-    matches!(removed.by, ActorKind::Retention | ActorKind::Collection)
+#[derive(Clone)]
+pub(super) struct Miss {
+    name: RepositoryName,
+    reference: Reference,
+    /// The beginning of the problem's text.
+    event: String,
+    at: Instant,
 }
 
-fn advice(name: &RepositoryName, reference: &Reference, removed: &Removed) -> String {
-    let image = format!("{name}{}{reference}", if matches!(reference, Reference::Tag(_)) { ':' } else { '@' });
+/// `app:v1` or `app@sha256:…`.
+pub(super) fn image_name(name: &RepositoryName, reference: &Reference) -> String {
+    format!("{name}{}{reference}", if matches!(reference, Reference::Tag(_)) { ':' } else { '@' })
+}
+
+fn advice(name: &RepositoryName, reference: &Reference, removed: Option<&Removed>) -> String {
+    let image = image_name(name, reference);
+    let Some(removed) = removed else { return format!("{image} has left the trash; push it again") };
     let cause = match removed.by {
         _ if removed.with_repository => {
             return format!(
@@ -42,30 +54,38 @@ impl Registry {
     pub(crate) fn note_miss(&self, grant: &Grant<Pull>, reference: &Reference, counts: bool) -> Option<String> {
         let name = grant.repository();
         let removed = self.0.metadata.view().ok()?.removed(name, reference).ok()??;
-        let advice = advice(name, reference, &removed);
+        let advice = advice(name, reference, Some(&removed));
         if counts {
-            warn!(repository = %name, "a client has asked for a removed image: {advice}");
+            warn!(repository = %name, "{ASKED}: {advice}");
         }
         // Scripts check their own deletes, so those are no problem of the cluster.
-        if counts && is_automatic(&removed) {
-            let mut missed = self.0.missed.lock();
-            missed.retain(|(other_name, other, _)| other_name != name || other != reference);
-            if missed.len() == MISSED_MAX {
-                missed.pop_front();
-            }
-            missed.push_back((name.clone(), reference.clone(), Instant::now()));
+        if counts && removed.is_automatic() {
+            self.remember_miss(name, reference, ASKED.to_owned());
         }
         Some(advice)
     }
 
-    /// One sentence for each recent pull of an image that is still in the trash.
-    pub(crate) fn missed_pulls(&self) -> Vec<String> {
+    pub(super) fn remember_miss(&self, name: &RepositoryName, reference: &Reference, event: String) {
+        let mut missed = self.0.missed.lock();
+        missed.retain(|other| other.name != *name || other.reference != *reference);
+        if missed.len() == MISSED_MAX {
+            missed.pop_front();
+        }
+        missed.push_back(Miss { name: name.clone(), reference: reference.clone(), event, at: Instant::now() });
+    }
+
+    /// One sentence for each recent miss of an image that is not back.
+    pub(crate) fn missed_images(&self) -> Vec<String> {
         let missed = self.0.missed.lock().clone();
-        let recent = missed.iter().filter(|(.., at)| at.elapsed() < REPORTED_FOR);
-        let describe = |(name, reference, _): &(RepositoryName, Reference, Instant)| {
-            let removed = self.0.metadata.view().ok()?.removed(name, reference).ok()?.filter(is_automatic)?;
-            Some(format!("a client has asked for a removed image: {}", advice(name, reference, &removed)))
-        };
-        recent.filter_map(describe).collect()
+        let mut texts = Vec::new();
+        for Miss { name, reference, event, at } in &missed {
+            let Ok(view) = self.0.metadata.view() else { break };
+            if at.elapsed() >= REPORTED_FOR || matches!(view.has_image(name, reference), Ok(true)) {
+                self.0.missed.lock().retain(|other| other.name != *name || other.reference != *reference);
+            } else if let Ok(removed) = view.removed(name, reference) {
+                texts.push(format!("{event}: {}", advice(name, reference, removed.as_ref())));
+            }
+        }
+        texts
     }
 }

@@ -1,7 +1,10 @@
 //! Reports of the images that run. Only the difference from the last report is written.
 
-use super::{Error, Registry};
-use crate::{auth::Scope, metadata::View};
+use super::{Error, Registry, missed::image_name};
+use crate::{
+    auth::{Grant, Scope},
+    metadata::View,
+};
 use flotilla_client::words::{count, duration};
 use flotilla_proto::{
     admin::running::{Accepted, IMAGES_MAX, Report, SOURCES_MAX},
@@ -10,6 +13,7 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use std::collections::HashSet;
+use tracing::warn;
 
 /// `silence_ms` of a report that has none.
 const SILENCE_MS: u64 = 25 * HOUR_MS;
@@ -18,7 +22,37 @@ const RECORDS_PER_SILENCE: u64 = 4;
 /// Replicated time advances in steps, so a report may look this much older than it is.
 const STEP_MS: u64 = 5_000;
 
+/// Number of references that one report restores, and of those that it names as deleted.
+const TRASHED_MAX: usize = 100;
+
 type Images = HashSet<wire::RunningImage>;
+
+/// What the references of a report mean in this registry.
+#[derive(Default)]
+struct Resolved {
+    images: Images,
+    accepted: Accepted,
+    /// What retention or collection has moved to the trash.
+    removed: Vec<(RepositoryName, Reference)>,
+    /// What people have.
+    deleted: Vec<(RepositoryName, Reference)>,
+}
+
+impl Resolved {
+    /// Returns true if the registry has the content, or will restore it.
+    fn add(&mut self, view: &View, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
+        let is_new =
+            self.images.insert(wire::RunningImage { repository: name.to_string(), reference: reference.to_string() });
+        if view.has_image(name, reference)? {
+            return Ok(true);
+        }
+        let Some(removed) = view.removed(name, reference)? else { return Ok(false) };
+        let returns = removed.is_automatic() && !view.has_deleted_target(name, reference)?;
+        let list = if returns { &mut self.removed } else { &mut self.deleted };
+        list.extend((is_new && list.len() < TRASHED_MAX).then(|| (name.clone(), reference.clone())));
+        Ok(returns)
+    }
+}
 
 /// True if the next report is overdue, even if the last ones were not recorded.
 pub(crate) fn is_silent(source: &wire::RunningSource, mono: u64) -> bool {
@@ -58,14 +92,6 @@ fn path_of(name: &str) -> &str {
     name.split_once('/')
         .filter(|(host, _)| host.contains(['.', ':']) || *host == "localhost")
         .map_or(name, |(_, path)| path)
-}
-
-fn exists(view: &View, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
-    let Some(repository) = view.repository(name)? else { return Ok(false) };
-    Ok(match reference {
-        Reference::Tag(tag) => view.tag(repository.id, tag)?.is_some(),
-        Reference::Digest(digest) => view.manifest(repository.id, digest)?.is_some(),
-    })
 }
 
 impl Registry {
@@ -108,17 +134,41 @@ impl Registry {
         };
         let registry = self.clone();
         let compare = tokio::task::spawn_blocking(move || {
-            let (images, mut accepted) = registry.resolve(&view, &scope, &report.images)?;
+            let mut resolved = registry.resolve(&view, &scope, &report.images)?;
             let last = Images::from_iter(view.reported(&change.source)?);
-            change.added.extend(images.difference(&last).cloned());
-            change.removed.extend(last.difference(&images).cloned());
-            accepted.changed = images != last || change.version == 0;
-            Ok::<_, Error>((change, accepted))
+            change.added.extend(resolved.images.difference(&last).cloned());
+            change.removed.extend(last.difference(&resolved.images).cloned());
+            resolved.accepted.changed = resolved.images != last || change.version == 0;
+            Ok::<_, Error>((change, resolved))
         });
-        let (change, accepted) = compare.await.map_err(|error| Error::Internal(error.to_string()))??;
+        let (change, resolved) = compare.await.map_err(|error| Error::Internal(error.to_string()))??;
         let is_recent = cluster.mono.saturating_sub(before.heard_mono) <= before.silence_ms / RECORDS_PER_SILENCE;
-        if accepted.changed || !is_recent || change.silence_ms != before.silence_ms {
+        if resolved.accepted.changed || !is_recent || change.silence_ms != before.silence_ms {
             self.write_report(change).await?;
+        }
+        self.restore_running(source, by, resolved).await
+    }
+
+    /// Restores what was removed only because its report came late. The delete of a person stands, but is a problem.
+    async fn restore_running(&self, source: &str, by: &str, resolved: Resolved) -> Result<Accepted, Error> {
+        let Resolved { mut accepted, removed, mut deleted, .. } = resolved;
+        let actor = Some(wire::Actor { kind: wire::ActorKind::User.into(), name: by.to_owned() });
+        let request = wire::RequestInfo { actor, ..Default::default() };
+        for (name, reference) in removed {
+            let grant = Grant::of_operator(name.clone(), Some(request.clone()));
+            match self.undelete(&grant, &reference.clone().into()).await {
+                Ok(_) => {
+                    let image = image_name(&name, &reference);
+                    warn!("{image} is restored from the trash, because it runs in {source}");
+                    accepted.restored.push(image);
+                }
+                Err(Error::Conflict(_) | Error::NameUnknown(_)) => deleted.push((name, reference)),
+                Err(error) => return Err(error),
+            }
+        }
+        for (name, reference) in deleted {
+            self.remember_miss(&name, &reference, format!("{source} runs a removed image"));
+            accepted.deleted.push(image_name(&name, &reference));
         }
         Ok(accepted)
     }
@@ -156,34 +206,40 @@ impl Registry {
         }
     }
 
-    /// The tags and digests that references may mean here. Hosts are not compared, because a registry has many names.
-    fn resolve(&self, view: &View, scope: &Scope, texts: &[String]) -> Result<(Images, Accepted), Error> {
-        let mut images = Images::new();
-        let mut accepted = Accepted::default();
+    fn resolve(&self, view: &View, scope: &Scope, texts: &[String]) -> Result<Resolved, Error> {
+        let mut resolved = Resolved::default();
         for text in texts {
-            let (name, references) = split(text).unwrap_or_default();
-            let path = self.stored_name(path_of(name));
-            // The cache has the host in its names, and a folder may look like a host.
-            let whole = match self.stored_name(name) {
-                Some(whole) => view.repository(&whole)?.map(|_| whole),
-                None => None,
-            };
+            let (written, references) = split(text).unwrap_or_default();
             let mut is_here = false;
-            for name in path.iter().chain(&whole).filter(|name| scope.contains(name.as_str())) {
+            for name in self.meanings(view, written)?.iter().filter(|name| scope.contains(name.as_str())) {
                 for reference in &references {
-                    is_here = is_here || exists(view, name, reference)?;
-                    images
-                        .insert(wire::RunningImage { repository: name.to_string(), reference: reference.to_string() });
+                    is_here |= resolved.add(view, name, reference)?;
                 }
             }
-            accepted.protected += u64::from(is_here);
-            accepted.unknown += u64::from(!is_here);
+            resolved.accepted.protected += u64::from(is_here);
+            resolved.accepted.unknown += u64::from(!is_here);
         }
-        Ok((images, accepted))
+        Ok(resolved)
     }
 
-    fn stored_name(&self, name: &str) -> Option<RepositoryName> {
-        let name = name.parse().ok()?;
-        self.0.settings.upstreams.as_ref().and_then(|upstreams| upstreams.cached_as(&name)).or(Some(name))
+    /// The repositories that a name may mean here. Hosts are not compared, because a registry has many names.
+    fn meanings(&self, view: &View, written: &str) -> Result<Vec<RepositoryName>, Error> {
+        let cached = |name: &str| self.0.settings.upstreams.as_ref()?.cached_as(&name.parse().ok()?);
+        let path = path_of(written);
+        let mut names = Vec::from_iter(cached(path).or_else(|| path.parse().ok()));
+        // Engines that use the cache as a mirror name the upstream, and docker leaves out its own.
+        if path == written {
+            let full = if path.contains('/') { path.to_owned() } else { format!("library/{path}") };
+            names.extend(cached(&format!("docker.io/{full}")).into_iter().chain(cached(&full)));
+        } else {
+            names.extend(cached(&written.replace(':', "_")));
+            // A folder may look like a host.
+            if let Ok(whole) = written.parse()
+                && view.repository(&whole)?.is_some()
+            {
+                names.push(whole);
+            }
+        }
+        Ok(names)
     }
 }

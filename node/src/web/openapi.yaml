@@ -592,6 +592,8 @@ components:
         protected: {type: integer, description: Number of references to content of this registry.}
         unknown: {type: integer, description: 'Number of the others, and of those that the caller may not report.'}
         changed: {type: boolean, description: True if it differs from the last report.}
+        restored: {type: array, items: {type: string}, description: Images that the report has brought back from the trash.}
+        deleted: {type: array, items: {type: string}, description: 'Images that stay there, because somebody has deleted them.'}
     References:
       description: Tags and manifests to change.
       type: object

@@ -38,6 +38,12 @@ pub struct Accepted {
     pub unknown: u64,
     /// True if the report differs from the last one.
     pub changed: bool,
+    /// Up to 100 images that retention or collection had moved to the trash, and that are back now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restored: Vec<String>,
+    /// Some of the images that stay in the trash, because somebody has deleted them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deleted: Vec<String>,
 }
 
 /// Asks for the sources of reports.

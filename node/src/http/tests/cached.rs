@@ -527,3 +527,19 @@ async fn a_moved_tag_keeps_its_image_until_the_new_one_is_old_enough() {
     assert!(world.proxies[0].accept("team/app").await.unwrap_err().to_string().contains("has no team/app:latest"));
     assert!(world.proxies[0].accept("own/app:v1").await.unwrap_err().to_string().contains("no tag of an upstream"));
 }
+
+#[tokio::test]
+async fn a_report_protects_the_cached_images_of_short_and_full_names() {
+    let world = World::start(1, "").await;
+    let level = flotilla_proto::metadata::REMOVAL_LEVEL;
+    world.cache.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
+    let mut report = flotilla_proto::admin::running::Report::default();
+    report.images =
+        vec!["nginx:1".to_owned(), "org/app".to_owned(), format!("{}/redis:7", world.prefix.replace('_', ":"))];
+    let scope = crate::auth::Listing::of_operator().scope();
+    world.cache.registries[0].report_running("host", "robot:host", scope, report).await.unwrap();
+    let view = world.cache.registries[0].metadata().view().unwrap();
+    for name in ["library/nginx", "org/app", "redis"] {
+        assert_eq!(view.sources_in(&format!("{}/{name}", world.prefix), 1).unwrap(), ["host"], "{name}");
+    }
+}

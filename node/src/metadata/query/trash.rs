@@ -14,7 +14,22 @@ pub(crate) struct Removed {
     pub(crate) with_repository: bool,
 }
 
+impl Removed {
+    pub(crate) fn is_automatic(&self) -> bool {
+        matches!(self.by, wire::ActorKind::Retention | wire::ActorKind::Collection)
+    }
+}
+
 impl View {
+    /// True if a tag or manifest exists outside of the trash.
+    pub(crate) fn has_image(&self, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
+        let Some(repository) = self.repository(name)? else { return Ok(false) };
+        Ok(match reference {
+            Reference::Tag(tag) => self.tag(repository.id, tag)?.is_some(),
+            Reference::Digest(digest) => self.manifest(repository.id, digest)?.is_some(),
+        })
+    }
+
     /// At most `limit` deleted repositories that are not in the trash any more, and not drained yet.
     pub fn draining(&self, limit: usize) -> Result<Vec<RepositoryId>, Error> {
         let mono = self.mono()?;
@@ -75,6 +90,13 @@ impl View {
         let Some(deleted) = self.trashed_repositories(Some(name), 1)?.pop() else { return Ok(None) };
         let can_return = is_in(&deleted.id)? && self.can_return(deleted.trashed.unwrap_or_default().until_mono)?;
         Ok(can_return.then_some(Removed { by: wire::ActorKind::Operator, with_repository: true }))
+    }
+
+    /// True if a person has deleted the image of a tag in the trash.
+    pub(crate) fn has_deleted_target(&self, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {
+        let (Reference::Tag(tag), Some(repository)) = (reference, self.repository(name)?) else { return Ok(false) };
+        let Some(digest) = self.deleted_tag(repository.id, tag)? else { return Ok(false) };
+        Ok(self.removed(name, &Reference::Digest(digest))?.is_some_and(|image| !image.is_automatic()))
     }
 
     /// True if an item whose time in the trash ends at `until_mono` can be restored.

@@ -160,7 +160,9 @@ impl Reporter<'_> {
             if accepted.unknown > 0 {
                 text += &format!("; not in this registry or not permitted: {}", accepted.unknown);
             }
-            output::line(&text)
+            output::line(&text)?;
+            output::lines("restored from the trash: ", &accepted.restored)?;
+            output::lines("warning: deleted, and in the trash: ", &accepted.deleted)
         })
     }
 }

@@ -394,3 +394,20 @@ async fn a_restored_repository_is_left_alone_for_undo() {
     world.pass(1_000).await;
     assert!(!world.has("app", 0) && !world.has("app", 1));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_late_report_restores_what_retention_has_removed_and_names_what_was_deleted() {
+    let mut world = World::new();
+    world.apply(STRICTEST).await;
+    world.push_builds(1..4);
+    world.delete("app", 3).await;
+    world.pass(DAY).await;
+    world.report(&["app:b1".to_owned(), format!("app@{}", digest(2)), "app:b3".to_owned()]).await;
+    assert_eq!(
+        world.registry.missed_images(),
+        ["prod runs a removed image: it was deleted, and is in the trash; `flotillactl undelete app:b3` restores it"]
+    );
+    world.pass(30 * DAY).await;
+    assert_eq!([1, 2, 3].map(|image| world.has("app", image)), [true, true, false]);
+    assert!(world.registry.missed_images()[0].contains("app:b3 has left the trash"));
+}

@@ -6,7 +6,7 @@ use crate::metadata::query::{Order, Repository, RepositoryId};
 use crate::metadata::{Error, View, state::holds::Hold};
 use flotilla_client::words::{count, size};
 use flotilla_proto::admin::keeping::{Removal, Removals};
-use flotilla_proto::metadata::HOUR_MS;
+use flotilla_proto::metadata::{HOUR_MS, REMOVAL_LEVEL};
 use flotilla_proto::oci::{Digest, content};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,6 +41,7 @@ impl Rules {
             return Ok((None, warnings));
         }
         warnings.extend(self.obstacle(&cluster).map(str::to_owned));
+        warnings.extend(self.untagged_risk(cluster.feature_level, view.gc()?.0.untagged_ms > 0).map(str::to_owned));
         let (mut removals, mut idle, mut after) =
             (Removals::default(), BTreeSet::from_iter(1..=self.retention.len()), None);
         loop {
@@ -65,6 +66,17 @@ impl Rules {
         removals.needs_number = removals.now() * 10 > removals.all_tags;
         warnings.extend(idle.iter().map(|number| format!("retention rule {number} names no tag that exists")));
         Ok((Some(removals), warnings))
+    }
+
+    fn untagged_risk(&self, level: u32, has_delete_untagged: bool) -> Option<&'static str> {
+        if level < REMOVAL_LEVEL {
+            return has_delete_untagged
+                .then_some("gc.deleteuntagged ignores `pulled` and has no trash until flotillactl cluster upgrade");
+        }
+        let are_removed = has_delete_untagged || self.retention.iter().any(|rule| rule.untagged_ms > 0);
+        (!are_removed && !self.quotas.is_empty()).then_some(
+            "no rule has `untagged`: the images that moved tags leave will count for the quotas after `undo`",
+        )
     }
 }
 

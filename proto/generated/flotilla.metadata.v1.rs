@@ -2212,7 +2212,8 @@ pub struct GarbageList {
     pub segments: u32,
 }
 /// Key (at_mono, list). A condemned list never becomes live again. The segments `next..segments` are still in the list. `bytes` is
-/// the size of all segments. `digest` is that of the former blob; it is only informative.
+/// the size of all segments. `digest` is that of the former blob; it is only informative. The breaker does not count a list that
+/// is `admitted`; below feature level 5, such a list has 0 `bytes` instead.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CondemnedList {
     #[prost(uint32, tag = "1")]
@@ -2223,6 +2224,8 @@ pub struct CondemnedList {
     pub bytes: u64,
     #[prost(bytes = "bytes", tag = "4")]
     pub digest: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "5")]
+    pub admitted: bool,
 }
 /// Bytes that the breaker has counted, for each of the last 24 hours of replicated time.
 #[derive(Clone, PartialEq, ::prost::Message)]

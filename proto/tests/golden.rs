@@ -820,7 +820,7 @@ fn records_keep_their_bytes() {
     let deleting = State::Deleting(wire::Deleting { tries: 2 });
     check("record_object.txt", &[("live", object(State::Live(id(1)))), ("deleting", object(deleting))]);
     check_record("garbage_list", wire::GarbageList { next: 1, segments: 2 });
-    let condemned = |next, bytes, digest| wire::CondemnedList { segments: 2, next, bytes, digest };
+    let condemned = |next, bytes, digest| wire::CondemnedList { segments: 2, next, bytes, digest, admitted: false };
     check(
         "record_condemned_list.txt",
         &[
@@ -942,6 +942,7 @@ fn records_of_level_5_keep_their_bytes() {
     let keeping = Some(wire::Keeping { confirmed: true, ..Default::default() });
     check_record("confirmed_cluster", wire::Cluster { gc, keeping, ..Default::default() });
     check_record("restored_repository", wire::Repository { restored: trashed, ..Default::default() });
+    check_record("admitted_list", wire::CondemnedList { admitted: true, ..Default::default() });
     check_record("loose_link", wire::Link { loose: true, ..Default::default() });
     check_record("loose_usage", wire::Usage { loose_bytes: 1, own_loose_bytes: 2, ..Default::default() });
     check_record("untagged_run", wire::Run { untagged: 1, restored_untagged: 2, ..Default::default() });

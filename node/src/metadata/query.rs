@@ -111,7 +111,7 @@ pub struct Condemned {
     pub segment_list: Bytes,
     /// Replicated time at which it was condemned.
     pub since: u64,
-    /// Size of the removed blob in bytes; 0 if a new upload replaced its content, or if it was cached.
+    /// Size of the removed blob in bytes; 0 if a new upload replaced its content, or below feature level 5 if it was cached.
     pub bytes: u64,
 }
 

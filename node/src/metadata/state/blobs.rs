@@ -97,7 +97,7 @@ impl Machine<'_> {
         match before {
             Some(blob) => {
                 // The content still exists, so the breaker must not count it as deleted.
-                self.condemn_list(digest, &wire::Blob { size: 0, ..blob.clone() })?;
+                self.condemn_list(digest, &wire::Blob { size: 0, ..blob.clone() }, true)?;
                 self.cluster.suspects = self.cluster.suspects.saturating_sub(u64::from(blob.suspect));
             }
             None => {

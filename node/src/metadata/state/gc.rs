@@ -105,14 +105,12 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// True if a list that was condemned at `condemned_mono` may be deleted now. `bytes` is 0 for a blob that has passed the trash.
+    /// True if a list that was condemned at `condemned_mono` may be deleted now.
     pub(super) fn admit(&mut self, condemned_mono: u64, bytes: u64) -> Result<bool, TablesError> {
         if self.cluster.gc.as_ref().is_some_and(|gc| condemned_mono < gc.admitted_mono) {
             return Ok(true); // an operator admitted it by resuming collection
         }
-        if bytes == 0 && self.has_removal_level() {
-            return Ok(true);
-        }
+
         self.count_for_breaker(bytes, "of blobs would go")
     }
 

@@ -200,8 +200,7 @@ impl Machine<'_> {
             self.put_blob(digest, &blob)?;
         } else {
             self.delete(&record)?;
-            let counted = if is_expected { 0 } else { blob.size };
-            self.condemn_list(digest, &wire::Blob { size: counted, ..blob.clone() })?;
+            self.condemn_list(digest, &blob, is_expected)?;
             self.cluster.blobs = self.cluster.blobs.saturating_sub(1);
             self.cluster.blob_bytes = self.cluster.blob_bytes.saturating_sub(blob.size);
             self.cluster.suspects = self.cluster.suspects.saturating_sub(u64::from(blob.suspect));

@@ -82,14 +82,18 @@ impl Machine<'_> {
     }
 
     /// Condemns the segment list of a removed or replaced blob. Clients may still be reading its objects, so they are deleted
-    /// after a delay. This is final: a later commit of the digest uses its own segments.
-    pub(super) fn condemn_list(&mut self, digest: &[u8], blob: &wire::Blob) -> Result<(), TablesError> {
+    /// after a delay. This is final: a later commit of the digest uses its own segments. The breaker does not
+    /// count a list that is `admitted`.
+    pub(super) fn condemn_list(&mut self, digest: &[u8], blob: &wire::Blob, admitted: bool) -> Result<(), TablesError> {
         let wire::Blob { segments, size: bytes, .. } = *blob;
         if segments == 0 || self.give_back(&blob.segment_list)? {
             return Ok(());
         }
         let digest = Bytes::copy_from_slice(digest);
-        let condemned = wire::CondemnedList { segments, next: 0, bytes, digest };
+        let condemned = match admitted && !self.has_removal_level() {
+            true => wire::CondemnedList { segments, digest, ..Default::default() },
+            false => wire::CondemnedList { segments, next: 0, bytes, digest, admitted },
+        };
         self.put(&timed(Table::Condemned, self.cluster.mono, &blob.segment_list), &condemned)
     }
 
@@ -123,7 +127,7 @@ impl Machine<'_> {
         let mut condemned: wire::CondemnedList = decode(&entry, value)?;
         let (at, list) = split_timed(&entry).ok_or_else(|| damaged("key of a condemned list", &entry))?;
         let due = at.saturating_add(self.delays().delete_ms) <= self.cluster.mono;
-        if !due || condemned.next == 0 && !self.admit(at, condemned.bytes)? {
+        if !due || condemned.next == 0 && !condemned.admitted && !self.admit(at, condemned.bytes)? {
             return Ok(false);
         }
         condemned.next = self.take_off(list, condemned.next, condemned.segments, left)?;

@@ -33,11 +33,17 @@ pub(super) async fn collect(site: &Site) -> Reports {
 pub(super) async fn check(site: &Site, reports: &Reports) {
     for (command, released) in reports {
         let mut released = released.clone();
+        let mut present = site.ask(command).await;
         if command == "adopt status" {
-            // Each start runs a pass, which replaces the report.
-            released = json!({"committed": released["committed"], "report": {"left": released["report"]["left"]}});
+            // Each start runs another pass, which has nothing to take over, and also lists what was changed here.
+            released.as_object_mut().unwrap().retain(|key, _| key != "wanted" && key != "done");
+            released["report"]
+                .as_object_mut()
+                .unwrap()
+                .retain(|key, _| !["pass", "changed", "notes"].contains(&key.as_str()));
+            present["report"]["findings"].as_array_mut().unwrap().retain(|finding| finding["kind"] != "changed_here");
         }
-        assert_includes(&site.ask(command).await, &released, &format!("{command}: "));
+        assert_includes(&present, &released, &format!("{command}: "));
     }
 }
 

@@ -1,0 +1,311 @@
+//! The commands of the log.
+
+use super::*;
+
+/// One of each command. The match has no `_` arm, so that the compiler requires an entry for each new command.
+fn commands() -> Vec<(&'static str, Command)> {
+    let expect = |kind| Some(TagExpectation { kind: Some(kind) });
+    let (cluster_id, incarnation, token) = ("c".to_owned(), "i".to_owned(), "t".to_owned());
+    let all = vec![
+        Command::Tick(wire::Tick { elapsed_ms: 5_000, term: 3 }),
+        Command::CreateStore(wire::CreateStore { cluster_id, incarnation, token: token.clone() }),
+        Command::MarkStore(wire::MarkStore { token }),
+        Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 2 }),
+        Command::SetVoters(wire::SetVoters { count: 5, first: true }),
+        Command::OpenSession(wire::OpenSession {
+            session_id: id(1),
+            repository: name(),
+            algorithm: 2,
+            idle_ms: 21_600_000,
+            hard_ms: 604_800_000,
+        }),
+        Command::TouchSession(wire::TouchSession { session_id: id(1), idle_ms: 21_600_000 }),
+        Command::RecordChunk(wire::RecordChunk {
+            session_id: id(1),
+            from: 300,
+            hash_state: bytes(9, 40),
+            segment: Some(segment()),
+            idle_ms: 1,
+        }),
+        Command::CommitBlob(wire::CommitBlob {
+            session_id: id(1),
+            at: 300,
+            segment: Some(segment()),
+            digest: digest(4),
+            size: 300 + (1 << 33),
+            new_repository_id: id(2),
+        }),
+        Command::CancelSession(wire::CancelSession { session_id: id(1), repository: name() }),
+        Command::ExpireSessions(wire::ExpireSessions { session_ids: vec![id(1), id(2)] }),
+        Command::DiscardObject(wire::DiscardObject { segment: Some(segment()) }),
+        Command::MountBlob(wire::MountBlob {
+            from: Some(name()),
+            to: name(),
+            digest: digest(4),
+            new_repository_id: id(2),
+        }),
+        Command::DeleteBlobLink(wire::DeleteBlobLink { repository: name(), digest: digest(4) }),
+        Command::TouchLinks(wire::TouchLinks { repository: name(), digests: vec![digest(4), digest(6)] }),
+        Command::Collect(wire::Collect {
+            limit: 1_000,
+            links: vec![wire::LinkId { repository_id: id(2), digest: digest(4) }],
+        }),
+        Command::MarkSuspect(wire::MarkSuspect { digest: digest(4), segment_list: id(1) }),
+        Command::ClearSuspect(wire::ClearSuspect { digest: digest(4), segment_list: id(1) }),
+        Command::PutManifest(wire::PutManifest {
+            pushed_wall: None,
+            repository: name(),
+            digest: digest(5),
+            media_type: "m".to_owned(),
+            body: Bytes::from_static(b"{}"),
+            blobs: vec![digest(4), digest(6)],
+            children: vec![digest(7)],
+            subject: Some(digest(8)),
+            artifact_type: Some("a".to_owned()),
+            tags: vec!["v1".to_owned()],
+            expect: expect(Expect::Absent(true)),
+            allow_missing_children: true,
+            new_repository_id: id(2),
+            guard: None,
+        }),
+        Command::DeleteManifest(wire::DeleteManifest {
+            repository: name(),
+            digest: digest(5),
+            tags_max: 100,
+            guard: None,
+        }),
+        Command::DeleteTag(wire::DeleteTag {
+            repository: name(),
+            tag: "v1".to_owned(),
+            expect: expect(Expect::Digest(digest(5))),
+            guard: None,
+        }),
+        Command::TouchManifest(wire::TouchManifest { repository: name(), digest: digest(5) }),
+        Command::SweepManifests(wire::SweepManifests { limit: 1_000, untagged: true }),
+        Command::UndeleteManifest(wire::UndeleteManifest {
+            repository: name(),
+            digest: digest(5),
+            tags_max: 100,
+            guard: None,
+        }),
+        Command::UndeleteTag(wire::UndeleteTag { repository: name(), tag: "v1".to_owned() }),
+        Command::PurgeTrash(wire::PurgeTrash { limit: 1_000 }),
+        Command::DeleteRepository(wire::DeleteRepository { repository: name(), guard: None }),
+        Command::DrainRepository(wire::DrainRepository { repository_id: id(2), limit: 1_000 }),
+        Command::StartDelete(wire::StartDelete { limit: 1_000 }),
+        Command::DeletesDone(wire::DeletesDone { keys: vec![segment().key] }),
+        Command::HoursSwept(wire::HoursSwept { hours: vec![3, 400] }),
+        Command::ConfigureGc(wire::ConfigureGc { delays: Some(delays()) }),
+        Command::SetGcMode(wire::SetGcMode { mode: wire::GcMode::Verify.into(), reason: "why".to_owned() }),
+        Command::AllocateNodeId(wire::AllocateNodeId { disk_id: id(3) }),
+        Command::AddTokenKey(wire::AddTokenKey {
+            key_id: id(4),
+            secret: bytes(5, 32),
+            rotate_ms: 86_400_000,
+            keep_ms: 87_000_000,
+        }),
+        Command::CacheManifest(wire::CacheManifest {
+            manifest: Some(wire::PutManifest { repository: name(), digest: digest(5), ..wire::PutManifest::default() }),
+        }),
+        Command::UseManifests(wire::UseManifests {
+            manifests: vec![wire::LinkId { repository_id: id(2), digest: digest(5) }],
+        }),
+        Command::EvictManifests(wire::EvictManifests { until_mono: 86_400_000, limit: 1_000 }),
+        Command::PauseUpstream(wire::PauseUpstream {
+            upstream: "docker.io".to_owned(),
+            pause_ms: 60_000,
+            repository: "library/nginx".to_owned(),
+            reference: "v1".to_owned(),
+        }),
+        Command::ConfigureEvents(wire::ConfigureEvents {
+            settings: Some(event_settings()),
+            endpoints: vec!["hook".to_owned()],
+        }),
+        Command::MoveCursors(wire::MoveCursors {
+            cursors: vec![wire::EndpointCursor { endpoint: "hook".to_owned(), cursor: Some(cursor()) }],
+        }),
+        Command::MarkAudit(wire::MarkAudit { log_id: id(6), line: 300, hash: bytes(7, 32), node: "a".to_owned() }),
+        Command::EndLogin(wire::EndLogin { login_id: id(6), until_mono: 300 }),
+        Command::SetChecksums(wire::SetChecksums {
+            segment_list: id(1),
+            number: 2,
+            key: segment().key,
+            crcs: bytes(3, 8),
+        }),
+        Command::SetAcme(wire::SetAcme { version: 2, acme: acme() }),
+        Command::SetPolicy(wire::SetPolicy { policy: Some(policy()) }),
+        Command::SetRobot(wire::SetRobot { name: "ci".to_owned(), expected: bytes(1, 32), robot: Some(robot()) }),
+        Command::UseRobots(wire::UseRobots { names: vec!["ci".to_owned()], day: 20_000 }),
+        Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(login()), person: None }),
+        Command::RevokeLogins(wire::RevokeLogins { ids: vec![login_id()] }),
+        Command::ReviewPeople(wire::ReviewPeople {
+            mono: 200,
+            reviews: vec![wire::Review {
+                name: "ldap:ann".to_owned(),
+                standing: wire::Standing::Absent.into(),
+                groups: Some(wire::Groups { names: person().groups }),
+            }],
+        }),
+        Command::SaveReplication(wire::SaveReplication {
+            rule: "west".to_owned(),
+            version: 2,
+            progress: replication().progress,
+            changes: vec![task_change()],
+        }),
+        Command::SteerReplication(wire::SteerReplication {
+            rule: "west".to_owned(),
+            paused: Some(false),
+            run: true,
+            overwrite: true,
+            delete: true,
+        }),
+        Command::RemoveTags(wire::RemoveTags {
+            policy_version: 3,
+            repository: name(),
+            tags: vec![wire::DueTag { name: "v1".to_owned(), order: 4, pulled_mono: 5 }],
+        }),
+        Command::UndoRun(wire::UndoRun { run: 2, after: bytes(1, 3) }),
+        Command::Adopt(wire::Adopt { items: adopt_items(), session_id: id(1) }),
+        Command::SteerAdoption(wire::SteerAdoption {
+            step: Some(wire::steer_adoption::Step::Report(adoption_report())),
+        }),
+        Command::HearScanner(wire::HearScanner { database_wall: 7 }),
+        Command::RecordScan(wire::RecordScan {
+            repository_id: id(1),
+            digest: bytes(2, 33),
+            scan: Some(scan()),
+            findings: Some(findings()),
+        }),
+        Command::RemoveImages(wire::RemoveImages { policy_version: 3, repository: name(), digests: vec![digest(4)] }),
+        Command::TrashRepository(wire::TrashRepository {
+            repository: name(),
+            guard: Some(wire::Guard { build_caches: vec![digest(4)], ..Default::default() }),
+        }),
+        Command::UndeleteRepository(wire::UndeleteRepository { repository: name(), new_name: "new".to_owned() }),
+        Command::ReportRunning(wire::ReportRunning {
+            source: "prod".to_owned(),
+            version: 2,
+            by: Some("ann".to_owned()),
+            silence_ms: 4,
+            added: vec![wire::RunningImage { repository: name(), reference: "v2".to_owned() }],
+            removed: vec![wire::RunningImage { repository: name(), reference: "v1".to_owned() }],
+        }),
+    ];
+    let named = |command: Command| {
+        let name = match &command {
+            Command::Tick(_) => "tick",
+            Command::CreateStore(_) => "create_store",
+            Command::MarkStore(_) => "mark_store",
+            Command::OpenSession(_) => "open_session",
+            Command::TouchSession(_) => "touch_session",
+            Command::RecordChunk(_) => "record_chunk",
+            Command::CommitBlob(_) => "commit_blob",
+            Command::CancelSession(_) => "cancel_session",
+            Command::ExpireSessions(_) => "expire_sessions",
+            Command::DiscardObject(_) => "discard_object",
+            Command::MountBlob(_) => "mount_blob",
+            Command::DeleteBlobLink(_) => "delete_blob_link",
+            Command::RaiseFeatureLevel(_) => "raise_feature_level",
+            Command::SetVoters(_) => "set_voters",
+            Command::TouchLinks(_) => "touch_links",
+            Command::Collect(_) => "collect",
+            Command::MarkSuspect(_) => "mark_suspect",
+            Command::ClearSuspect(_) => "clear_suspect",
+            Command::TouchManifest(_) => "touch_manifest",
+            Command::SweepManifests(_) => "sweep_manifests",
+            Command::UndeleteManifest(_) => "undelete_manifest",
+            Command::UndeleteTag(_) => "undelete_tag",
+            Command::PurgeTrash(_) => "purge_trash",
+            Command::DeleteRepository(_) => "delete_repository",
+            Command::DrainRepository(_) => "drain_repository",
+            Command::HoursSwept(_) => "hours_swept",
+            Command::ConfigureGc(_) => "configure_gc",
+            Command::SetGcMode(_) => "set_gc_mode",
+            Command::PutManifest(_) => "put_manifest",
+            Command::DeleteManifest(_) => "delete_manifest",
+            Command::DeleteTag(_) => "delete_tag",
+            Command::StartDelete(_) => "start_delete",
+            Command::DeletesDone(_) => "deletes_done",
+            Command::AllocateNodeId(_) => "allocate_node_id",
+            Command::AddTokenKey(_) => "add_token_key",
+            Command::CacheManifest(_) => "cache_manifest",
+            Command::UseManifests(_) => "use_manifests",
+            Command::EvictManifests(_) => "evict_manifests",
+            Command::PauseUpstream(_) => "pause_upstream",
+            Command::ConfigureEvents(_) => "configure_events",
+            Command::MoveCursors(_) => "move_cursors",
+            Command::EndLogin(_) => "end_login",
+            Command::SetChecksums(_) => "set_checksums",
+            Command::SetAcme(_) => "set_acme",
+            Command::MarkAudit(_) => "mark_audit",
+            Command::SetPolicy(_) => "set_policy",
+            Command::SetRobot(_) => "set_robot",
+            Command::UseRobots(_) => "use_robots",
+            Command::BeginLogin(_) => "begin_login",
+            Command::RevokeLogins(_) => "revoke_logins",
+            Command::ReviewPeople(_) => "review_people",
+            Command::SaveReplication(_) => "save_replication",
+            Command::SteerReplication(_) => "steer_replication",
+            Command::RemoveTags(_) => "remove_tags",
+            Command::UndoRun(_) => "undo_run",
+            Command::Adopt(_) => "adopt",
+            Command::SteerAdoption(_) => "steer_adoption",
+            Command::HearScanner(_) => "hear_scanner",
+            Command::RecordScan(_) => "record_scan",
+            Command::RemoveImages(_) => "remove_images",
+            Command::TrashRepository(_) => "trash_repository",
+            Command::UndeleteRepository(_) => "undelete_repository",
+            Command::ReportRunning(_) => "report_running",
+        };
+        (name, command)
+    };
+    all.into_iter().map(named).collect()
+}
+
+#[test]
+fn commands_keep_their_bytes() {
+    let operation = |command| wire::Operation {
+        request_id: id(8),
+        proposed_wall: 1_700_000_000_000,
+        command: Some(wire::Command { kind: Some(command) }),
+        request: None,
+    };
+    let mut batches: Vec<_> = commands()
+        .into_iter()
+        .map(|(name, command)| (name, wire::Batch { operations: vec![operation(command)] }))
+        .collect();
+    let untag =
+        Command::DeleteTag(wire::DeleteTag { repository: name(), tag: "v1".to_owned(), expect: None, guard: None });
+    let requested = wire::Operation { request: request(), ..operation(untag) };
+    let page = wire::Login { kind: wire::LoginKind::Page.into(), ..login() };
+    let sign_in =
+        Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(page), person: Some(person()) });
+    batches.push(("with_person", wire::Batch { operations: vec![operation(sign_in)] }));
+    let copy = Command::PutManifest(wire::PutManifest { pushed_wall: Some(300), ..Default::default() });
+    batches.push(("with_time", wire::Batch { operations: vec![operation(copy)] }));
+    batches.push(("with_request", wire::Batch { operations: vec![requested] }));
+    let quotas = vec![wire::Quota { namespace: name(), bytes: 300 }];
+    let guard = Some(wire::Guard {
+        version: 2,
+        free: vec!["v1".to_owned()],
+        quotas,
+        tag_writes: Some(3),
+        ..Default::default()
+    });
+    let guarded = [
+        Command::PutManifest(wire::PutManifest { guard: guard.clone(), ..Default::default() }),
+        Command::DeleteManifest(wire::DeleteManifest { guard: guard.clone(), ..Default::default() }),
+        Command::UndeleteManifest(wire::UndeleteManifest { guard: guard.clone(), ..Default::default() }),
+        Command::DeleteTag(wire::DeleteTag { guard: guard.clone(), ..Default::default() }),
+        Command::DeleteRepository(wire::DeleteRepository { guard, ..Default::default() }),
+    ];
+    batches.push(("with_guards", wire::Batch { operations: guarded.map(operation).into() }));
+    use wire::steer_adoption::Step;
+    let steps = [Step::Begin, Step::Repeat, Step::Commit, Step::Cleaned];
+    let steps = steps.map(|step| operation(Command::SteerAdoption(wire::SteerAdoption { step: Some(step(true)) })));
+    batches.push(("steps_of_adoption", wire::Batch { operations: steps.into() }));
+    let bases = vec![wire::AdoptBase { link: "link".to_owned(), digest: Some(digest(5)) }];
+    let rebase = Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Rebase(wire::AdoptBases { bases })) });
+    batches.push(("rebase_of_adoption", wire::Batch { operations: vec![operation(rebase)] }));
+    check("commands.txt", &batches);
+}

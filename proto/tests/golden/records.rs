@@ -1,0 +1,273 @@
+//! The records of the state.
+
+use super::*;
+
+#[test]
+fn records_keep_their_bytes() {
+    let (cluster_id, incarnation, token) = ("c".to_owned(), "i".to_owned(), "t".to_owned());
+    let store = wire::Store { cluster_id, incarnation, token, marked: true, earlier: vec![] };
+    let cluster = wire::Cluster {
+        mono: 1,
+        wall: 2,
+        feature_level: 3,
+        store: Some(store.clone()),
+        tick_term: 4,
+        repositories: 5,
+        blobs: 6,
+        blob_bytes: 7,
+        sessions: 8,
+        last_node_id: 65_541,
+        ..wire::Cluster::default()
+    };
+    let gc = wire::Gc {
+        delays: Some(delays()),
+        mode: wire::GcMode::Paused.into(),
+        reason: "why".to_owned(),
+        breaker: true,
+        mode_wall: 1,
+        admitted_mono: 2,
+        ..Default::default()
+    };
+    let collecting =
+        wire::Cluster { hour: 9, hour_began_mono: 10, suspects: 11, gc: Some(gc), commits: 12, ..cluster.clone() };
+    let earlier = vec![wire::StorePlace { cluster_id: "a".to_owned(), incarnation: "b".to_owned() }];
+    let recovered = wire::Cluster { voters: 5, store: Some(wire::Store { earlier, ..store }), ..collecting.clone() };
+    let events = wire::Events { settings: Some(event_settings()), last: 300, dropped: 200, bytes: 20_000 };
+    let telling = wire::Cluster { events: Some(events), ..collecting.clone() };
+    check_record("indexing_cluster", wire::Cluster { unindexed: bytes(2, 3), ..cluster.clone() });
+    let access = Some(wire::Access { policy_version: 1, robots: 2, logins: 3, era: 4 });
+    check_record("cluster_with_access", wire::Cluster { access, ..cluster.clone() });
+    let adoption = Some(wire::Adoption { wanted: 2, done: 1, deletes: true, committed_mono: Some(3), owns_tree: true });
+    check_record("adopting_cluster", wire::Cluster { adoption, ..cluster.clone() });
+    check_record("policy", policy());
+    check_record("robot", robot());
+    check_record("login", login());
+    check_record("person", person());
+    check_record("replication", replication());
+    check_record("scan", scan());
+    check_record("findings", findings());
+    check_record("trust_policy", wire::Policy { trust: Some(trust_rules()), ..Default::default() });
+    let scanning = Some(wire::Scanning { heard_mono: 1, database_wall: 2 });
+    check_record("scanned_cluster", wire::Cluster { scanning, ..Default::default() });
+    check_record("copied_tag", wire::Tag { copied: true, ..Default::default() });
+    let clusters =
+        [("cluster", cluster), ("collecting", collecting), ("recovered", recovered), ("with_events", telling)];
+    check("record_cluster.txt", &clusters);
+    let (tags, manifests, links) = (2, 3, 4);
+    let repository = wire::Repository {
+        id: id(2),
+        name: name(),
+        created_wall: 1,
+        tags,
+        manifests,
+        links,
+        bytes: 5,
+        draining: false,
+        ..wire::Repository::default()
+    };
+    check_record("pushed_repository", wire::Repository { pushed_wall: 6, pushed_by: actor(), ..repository.clone() });
+    let draining = wire::Repository { draining: true, ..repository.clone() };
+    let cached = wire::Repository { cached: true, ..repository.clone() };
+    check("record_repository.txt", &[("repository", repository), ("draining", draining), ("cached", cached)]);
+    check_record(
+        "session",
+        wire::Session {
+            repository: name(),
+            hour: 1,
+            offset: 2,
+            hash_state: bytes(9, 40),
+            algorithm: 1,
+            segments: 3,
+            idle_by_mono: 4,
+            hard_by_mono: 5,
+            opened_wall: 6,
+            commits: 7,
+        },
+    );
+    check_record("segment", segment());
+    check_record("segment_with_blocks", wire::Segment { blocks: bytes(3, 8), ..segment() });
+    check_record("segment_with_crcs", wire::Segment { crcs: bytes(3, 8), ..segment() });
+    check_record("hour", wire::Hour { open: 1, last_end_mono: 2 });
+    let end = |result| wire::Ended { result: Some(result), ..ended() };
+    check(
+        "record_ended.txt",
+        &[("committed", ended()), ("cancelled", end(End::Cancelled(true))), ("expired", end(End::Expired(true)))],
+    );
+    check_record(
+        "blob",
+        wire::Blob { size: 300, segment_list: id(1), segments: 2, links: 3, suspect: true, commit: 4 },
+    );
+    let link = |references, eligible_mono| wire::Link { references, eligible_mono, ..Default::default() };
+    check("record_link.txt", &[("link", link(3, 0)), ("due", link(0, 86_400_000))]);
+    let manifest = wire::Manifest {
+        media_type: "m".to_owned(),
+        size: 2,
+        blobs: vec![digest(4)],
+        children: vec![digest(7)],
+        subject: Some(digest(8)),
+        artifact_type: Some("a".to_owned()),
+        tags: 1,
+        created_wall: 2,
+        ..Default::default()
+    };
+    let waits = |waits| wire::Manifest { waits: Some(waits), tags: 0, ..manifest.clone() };
+    let [lost, untagged, used] = [Waits::LostMono(5), Waits::UntaggedMono(0), Waits::UsedMono(7)].map(waits);
+    let trashed = wire::Trashed {
+        manifest: Some(manifest.clone()),
+        until_mono: 3,
+        at_wall: 4,
+        sparse: true,
+        by: None,
+        ..Default::default()
+    };
+    let known = wire::Manifest { by: actor(), ..manifest.clone() };
+    let manifests =
+        [("manifest", manifest), ("lost", lost), ("untagged", untagged), ("used", used), ("with_actor", known)];
+    check("record_manifest.txt", &manifests);
+    let known = wire::Trashed { by: actor(), ..trashed.clone() };
+    check("record_trashed.txt", &[("trashed", trashed), ("with_actor", known)]);
+    let (until_mono, at_wall, by) = (3, 4, None);
+    let trashed = wire::TrashedTag {
+        digest: digest(5),
+        version: 2,
+        until_mono,
+        at_wall,
+        with_manifest: true,
+        by,
+        ..Default::default()
+    };
+    let known = wire::TrashedTag { by: actor(), ..trashed.clone() };
+    check("record_trashed_tag.txt", &[("trashed_tag", trashed), ("with_actor", known)]);
+    let tag = wire::Tag { digest: digest(5), version: 2, at_wall: 3, ..Default::default() };
+    check("record_tag.txt", &[("tag", tag.clone()), ("with_actor", wire::Tag { by: actor(), ..tag })]);
+    let object = |state| wire::Object { state: Some(state) };
+    let deleting = State::Deleting(wire::Deleting { tries: 2 });
+    check("record_object.txt", &[("live", object(State::Live(id(1)))), ("deleting", object(deleting))]);
+    check_record("garbage_list", wire::GarbageList { next: 1, segments: 2 });
+    let condemned = |next, bytes, digest| wire::CondemnedList { segments: 2, next, bytes, digest, admitted: false };
+    check(
+        "record_condemned_list.txt",
+        &[
+            ("condemned_list", condemned(0, 0, Bytes::new())),
+            ("deleting", condemned(1, 1 << 33, Bytes::new())),
+            ("of_a_digest", condemned(0, 1 << 33, digest(5))),
+        ],
+    );
+    check_record("breaker", wire::Breaker { hours: vec![wire::BreakerHour { hour: 3, bytes: 1 << 33 }] });
+    let token_key = |replaced_mono| wire::TokenKey { secret: bytes(5, 32), made_mono: 1, replaced_mono };
+    check("record_token_key.txt", &[("newest", token_key(None)), ("replaced", token_key(Some(2)))]);
+    let outcome = Some(wire::Outcome { kind: Some(Outcome::Done(wire::Done { count: 1 })) });
+    check_record("remembered", wire::Remembered { outcome, at_mono: 5 });
+    let (repository, reference) = ("library/nginx".to_owned(), "v1".to_owned());
+    check_record("acme", wire::AcmeRecord { version: 2, acme: acme() });
+    check_record("pause", wire::Pause { until_mono: 5, pause_ms: 60_000, repository, reference });
+    check_record(
+        "event",
+        wire::Event {
+            id: id(1),
+            kind: wire::EventKind::MountBlob.into(),
+            at_wall: 2,
+            at_mono: 3,
+            repository: name(),
+            digest: digest(4),
+            media_type: "m".to_owned(),
+            size: 5,
+            tag: "v1".to_owned(),
+            from: "team/base".to_owned(),
+            request: request(),
+        },
+    );
+    check_record("cursor", cursor());
+    check_record("audit_mark", wire::AuditMark { line: 300, hash: bytes(7, 32), node: "a".to_owned(), at_wall: 4 });
+}
+
+#[test]
+fn records_of_what_is_kept_keep_their_bytes() {
+    let list = |text: &str| vec![text.to_owned()];
+    let set = wire::TagSet { repositories: list("**"), tags: list("v*"), except: list("*-rc") };
+    let keep = wire::KeepRules {
+        immutable: vec![set.clone()],
+        retention: vec![wire::RetentionRule {
+            set: Some(set),
+            last: 1,
+            pushed_ms: 2,
+            pulled_ms: 3,
+            ..Default::default()
+        }],
+        quotas: vec![wire::Quota { namespace: name(), bytes: 300 }],
+        undo_ms: 4,
+        ignore_pulls: list("@scanners"),
+    };
+    let rules = vec![wire::PolicyRule { tags: list("*"), except: list("latest"), ..Default::default() }];
+    check_record("keeping_policy", wire::Policy { keep: Some(keep), admitted: 5, rules, ..policy() });
+    let keeping = wire::Keeping {
+        since_mono: 1,
+        uncounted: bytes(2, 3),
+        tag_writes: 3,
+        guarded_version: 4,
+        undo_ms: 5,
+        applied_mono: 6,
+        admitted: 7,
+        runs: 8,
+        ..Default::default()
+    };
+    check_record("keeping_cluster", wire::Cluster { keeping: Some(keeping), ..Default::default() });
+    check_record("keeping_repository", wire::Repository { tag_write: 1, ..Default::default() });
+    check_record("usage", wire::Usage { bytes: 1, own_bytes: 2, pulled_wall: 3, ..Default::default() });
+    check_record("keeping_link", wire::Link { uncounted: 1, held_mono: 2, admitted: true, ..Default::default() });
+    check_record(
+        "keeping_manifest",
+        wire::Manifest {
+            pulled_mono: 1,
+            pulled_wall: 2,
+            held_mono: 3,
+            needed_mono: 4,
+            uncounted: true,
+            ..Default::default()
+        },
+    );
+    let tag = wire::Tag { digest: digest(5), at_mono: 1, order: 2, spared_version: 3, ..Default::default() };
+    check_record("keeping_trashed_tag", wire::TrashedTag { former: Some(tag.clone()), run: 4, ..Default::default() });
+    check_record("tag_history", wire::TagHistory { former: vec![tag] });
+    check_record(
+        "run",
+        wire::Run {
+            policy_version: 1,
+            began_wall: 2,
+            began_mono: 3,
+            last_mono: 4,
+            tags: 5,
+            images: 6,
+            undone: true,
+            restored: 8,
+            ..Default::default()
+        },
+    );
+}
+
+#[test]
+fn records_of_level_5_keep_their_bytes() {
+    let by = "ann".to_owned();
+    check_record(
+        "running_source",
+        wire::RunningSource { version: 1, by, references: 3, heard_mono: 4, heard_wall: 5, silence_ms: 6 },
+    );
+    let trashed = Some(wire::TrashedRepository { until_mono: 1, at_wall: 2 });
+    check_record("trashed_repository", wire::Repository { trashed, admitted: true, ..Default::default() });
+    let manifest = Some(wire::Manifest { alone_mono: Some(1), ..Default::default() });
+    check_record("trashed_untagged", wire::Trashed { manifest, run: 2, ..Default::default() });
+    let retention = vec![wire::RetentionRule { untagged_ms: 1, ..Default::default() }];
+    let keep = Some(wire::KeepRules { retention, ..Default::default() });
+    check_record(
+        "confirmed_policy",
+        wire::Policy { keep, confirmed: true, retention_version: 2, ..Default::default() },
+    );
+    let gc = Some(wire::Gc { resumed_mono: 1, tripped_policy: 2, ..Default::default() });
+    let keeping = Some(wire::Keeping { confirmed: true, ..Default::default() });
+    check_record("confirmed_cluster", wire::Cluster { gc, keeping, ..Default::default() });
+    check_record("restored_repository", wire::Repository { restored: trashed, ..Default::default() });
+    check_record("admitted_list", wire::CondemnedList { admitted: true, ..Default::default() });
+    check_record("loose_link", wire::Link { loose: true, ..Default::default() });
+    check_record("loose_usage", wire::Usage { loose_bytes: 1, own_loose_bytes: 2, ..Default::default() });
+    check_record("untagged_run", wire::Run { untagged: 1, restored_untagged: 2, ..Default::default() });
+}

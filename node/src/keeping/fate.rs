@@ -29,7 +29,7 @@ pub struct Fate {
     pub(super) among_last: Option<Rank>,
     /// True if it was restored under these rules.
     pub(super) is_spared: bool,
-    /// What keeps it, whatever the rules say.
+    /// The reason why it stays, whatever the rules say.
     pub(super) hold: Option<Hold>,
 }
 

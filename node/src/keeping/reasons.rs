@@ -83,7 +83,7 @@ impl Rules {
         Ok(kept)
     }
 
-    /// What keeps a manifest without a tag, if retention or collection would remove it otherwise.
+    /// The reason why a manifest without a tag stays, if retention or collection would remove it otherwise.
     pub(crate) fn kept_untagged(
         &self,
         view: &View,

@@ -27,14 +27,14 @@ const TRASHED_MAX: usize = 100;
 
 type Images = HashSet<wire::RunningImage>;
 
-/// What the references of a report mean in this registry.
+/// The meaning of the references of a report in this registry.
 #[derive(Default)]
 struct Resolved {
     images: Images,
     accepted: Accepted,
-    /// What retention or collection has moved to the trash.
+    /// Images that retention or collection has moved to the trash.
     removed: Vec<(RepositoryName, Reference)>,
-    /// What people have.
+    /// Images that people have deleted.
     deleted: Vec<(RepositoryName, Reference)>,
 }
 

@@ -43,7 +43,7 @@ pub struct Retention {
     round: Option<Round>,
 }
 
-/// What decides about all repositories at once.
+/// The inputs that affect all repositories at once.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Basis {
     policy_version: u64,

@@ -59,7 +59,7 @@ pub struct Removal {
     pub pulled: Option<Time>,
     /// Time at which it goes, if that is later and known.
     pub at: Option<Time>,
-    /// What keeps it, whatever the rule says.
+    /// The reason why it stays, whatever the rule says.
     pub kept: Option<String>,
 }
 

@@ -46,7 +46,7 @@ impl Machine<'_> {
     pub(super) fn remove_due_tags(&mut self, command: &wire::RemoveTags) -> Applied {
         let rules = if self.has_removal_level() { self.retention_rules()? } else { Vec::new() };
         self.continue_run(command.policy_version, &command.repository, &command.tags, |this, repository, run, due| {
-            let Some((tag, manifest)) = this.still_due(&repository.id, due)? else { return Ok(None) };
+            let Some((tag, manifest)) = this.still_due(repository, due)? else { return Ok(None) };
             if this.has_removal_level()
                 && this.holds(repository, &[]).of(&tag.digest, &manifest, Some(&due.name))?.is_some()
             {
@@ -134,11 +134,21 @@ impl Machine<'_> {
     }
 
     /// A tag with its manifest, if both are as the proposer has seen them.
-    fn still_due(&self, id: &[u8], due: &wire::DueTag) -> Result<Option<(wire::Tag, wire::Manifest)>, TablesError> {
+    fn still_due(
+        &self,
+        repository: &wire::Repository,
+        due: &wire::DueTag,
+    ) -> Result<Option<(wire::Tag, wire::Manifest)>, TablesError> {
+        let id = &repository.id;
         let is_same = |tag: &wire::Tag| tag.order == due.order && tag.spared_version != self.policy_version();
         let Some(tag) = self.tag(id, &due.name)?.filter(is_same) else { return Ok(None) };
         let Some(manifest) = self.manifest(id, &tag.digest)?.filter(|it| !is_cached(it)) else { return Ok(None) };
-        let is_unused = last_pull(&*self.tables, id, &manifest)?.unwrap_or(0) <= due.pulled_mono;
+        let pulled = if self.has_removal_level() {
+            self.holds(repository, &[]).last_pull(&manifest)?
+        } else {
+            last_pull(&*self.tables, id, &manifest)?
+        };
+        let is_unused = pulled.unwrap_or(0) <= due.pulled_mono;
         Ok(is_unused.then_some((tag, manifest)))
     }
 

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -192,6 +192,16 @@ pub mod command {
         HearScanner(super::HearScanner),
         #[prost(message, tag = "101")]
         RecordScan(super::RecordScan),
+        #[prost(message, tag = "110")]
+        UpdateAccounts(super::UpdateAccounts),
+        #[prost(message, tag = "111")]
+        BlockAccount(super::BlockAccount),
+        #[prost(message, tag = "112")]
+        ReleaseNames(super::ReleaseNames),
+        #[prost(message, tag = "113")]
+        SetRefreshToken(super::SetRefreshToken),
+        #[prost(message, tag = "114")]
+        ForgetLogins(super::ForgetLogins),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -640,6 +650,10 @@ pub struct UseRobots {
 /// With `person`, it also replaces the record of that name, and adds the login to it. The earlier logins of the record are revoked
 /// unless it was in good standing for the same account, and beyond 100 the oldest one is removed. The count is also 0 if one of them
 /// has the same `random`.
+///
+/// From feature level 5 on, `account_key` names the record, and only `account` and `confirmed_mono` of `person` count. The count is 0
+/// unless the record is in good standing, is not blocked, and has this password and the name of the login. Workloads get no login
+/// beyond 40,000. At the limit for one caller, the new login replaces an earlier one; for a person, also at the limit of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BeginLogin {
     #[prost(message, optional, tag = "1")]
@@ -648,6 +662,86 @@ pub struct BeginLogin {
     pub login: ::core::option::Option<Login>,
     #[prost(message, optional, tag = "3")]
     pub person: ::core::option::Option<Person>,
+    #[prost(string, tag = "4")]
+    pub account_key: ::prost::alloc::string::String,
+}
+/// Removes the records of these logins (max. 1,000). `Done` contains their number.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ForgetLogins {
+    #[prost(message, repeated, tag = "1")]
+    pub ids: ::prost::alloc::vec::Vec<LoginId>,
+}
+/// Stores answers of the sources of people (max. 1,000). `Done` contains the number of stored ones.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpdateAccounts {
+    #[prost(message, repeated, tag = "1")]
+    pub updates: ::prost::alloc::vec::Vec<AccountUpdate>,
+}
+/// An answer about one account. It is skipped if the record has a higher `revision`, because that answer may be the newer one.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccountUpdate {
+    #[prost(string, tag = "1")]
+    pub key: ::prost::alloc::string::String,
+    /// `Access.revision` before the source was asked
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    /// the time then
+    #[prost(uint64, tag = "3")]
+    pub mono: u64,
+    #[prost(enumeration = "Standing", tag = "4")]
+    pub standing: i32,
+    /// only if it has changed. Creates the record and binds the name, unless the name is taken
+    #[prost(message, optional, tag = "5")]
+    pub profile: ::core::option::Option<Profile>,
+    #[prost(bool, tag = "6")]
+    pub ends_logins: bool,
+}
+/// The fields of `Person` that a source decides.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Profile {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub display_name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "4")]
+    pub source: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub password_stamp: ::prost::alloc::string::String,
+    #[prost(string, tag = "6")]
+    pub lookup: ::prost::alloc::string::String,
+}
+/// Blocks an account, and ends its logins; without `block`, unblocks it. `account` is a key, or a name that need not have a record.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockAccount {
+    #[prost(string, tag = "1")]
+    pub account: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub block: ::core::option::Option<AccountBlock>,
+}
+/// Frees these names (max. 1,000) for other accounts. An account that loses its present name loses its logins, too.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseNames {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Changes the record `RefreshToken` of an account. `Done` contains its new version, or 0 if nothing has changed.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct SetRefreshToken {
+    #[prost(string, tag = "1")]
+    pub account_key: ::prost::alloc::string::String,
+    /// not set for a sign-in
+    #[prost(uint64, optional, tag = "2")]
+    pub expected_version: ::core::option::Option<u64>,
+    /// empty: the token stays
+    #[prost(bytes = "bytes", tag = "3")]
+    pub token: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub lease_ms: u64,
+    #[prost(bool, tag = "5")]
+    pub removes: bool,
 }
 /// Stores what a directory has said about people (max. 1,000), when it was asked at `mono`. Skips those who have logged in since.
 /// `Done` contains the number of changed records.
@@ -1400,6 +1494,14 @@ pub struct Access {
     /// logins of other eras have ended; a restore by an operator begins the next one
     #[prost(uint64, tag = "4")]
     pub era: u64,
+    /// From feature level 5 on:
+    ///
+    /// orders the changes of accounts
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
+    /// number of names that are bound to accounts
+    #[prost(uint64, tag = "6")]
+    pub names: u64,
 }
 /// The rules of the cluster. `text` is the document for people; nodes use the other fields.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1429,6 +1531,9 @@ pub struct Policy {
     /// the rules of retention are unchanged since this version
     #[prost(uint64, tag = "10")]
     pub retention_version: u64,
+    /// longest life of a new secret of a robot; 0: unlimited
+    #[prost(uint64, tag = "11")]
+    pub secret_life_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeepRules {
@@ -1518,13 +1623,41 @@ pub struct Robot {
     /// days since 1970; 0 if it was never used
     #[prost(uint64, tag = "7")]
     pub used_day: u64,
+    /// from feature level 5 on, for a robot that a user has created
+    #[prost(message, optional, tag = "8")]
+    pub team: ::core::option::Option<Team>,
+}
+/// The owner of a robot. The robot has no right that the policy does not give to these groups and users.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Team {
+    #[prost(string, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// patterns; whoever manages all of them manages the robot
+    #[prost(string, repeated, tag = "3")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RobotSecret {
+    /// SHA-256
     #[prost(bytes = "bytes", tag = "1")]
     pub hash: ::prost::bytes::Bytes,
     #[prost(uint64, optional, tag = "2")]
     pub until_mono: ::core::option::Option<u64>,
+    /// from feature level 5 on
+    #[prost(message, optional, tag = "3")]
+    pub receiver: ::core::option::Option<Receiver>,
+}
+/// The person who has seen a secret, or an earlier one with which the robot has got it. The texts are empty for an operator.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Receiver {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub account_key: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub at_wall: u64,
 }
 /// A login of a workload or of a person. That of a person has neither `groups` nor `source`: they are in the record `Person`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1547,8 +1680,14 @@ pub struct Login {
     pub revoked: bool,
     #[prost(enumeration = "LoginKind", tag = "8")]
     pub kind: i32,
+    /// from feature level 5 on: a login of a client that may use the right `manage`
+    #[prost(bool, tag = "9")]
+    pub manages: bool,
 }
-/// A user of a directory or of an OpenID provider. The record goes with the last login.
+/// The account of a person. Below feature level 5, its key is the name, and the record goes with the last login.
+///
+/// From then on, the record stays. Its key is the id from the directory or the provider, which begins with `id/`. The name is the key
+/// only while no id is known: for older records, for users of the password file, and for a name that was blocked before its first use.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Person {
     #[prost(string, repeated, tag = "1")]
@@ -1573,6 +1712,46 @@ pub struct Person {
     /// time at which the standing has stopped to be good
     #[prost(uint64, tag = "8")]
     pub refused_mono: u64,
+    /// From feature level 5 on:
+    ///
+    /// empty if the key is the name
+    #[prost(string, tag = "9")]
+    pub name: ::prost::alloc::string::String,
+    /// all names that are bound to it
+    #[prost(string, repeated, tag = "10")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "11")]
+    pub display_name: ::prost::alloc::string::String,
+    /// the present value for `account`, which then is the value that the logins began with
+    #[prost(string, tag = "12")]
+    pub password_stamp: ::prost::alloc::string::String,
+    /// `Access.revision` of the last answer
+    #[prost(uint64, tag = "13")]
+    pub revision: u64,
+    #[prost(message, optional, tag = "14")]
+    pub block: ::core::option::Option<AccountBlock>,
+    /// number of blocks and releases; a cookie of a user of the password file ends with it
+    #[prost(uint64, tag = "15")]
+    pub generation: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AccountBlock {
+    #[prost(uint64, tag = "1")]
+    pub at_wall: u64,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// The token with which the OpenID provider is asked about an account. Providers revoke a token that is used twice, so a node leases
+/// it first.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct RefreshToken {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub token: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(uint64, tag = "3")]
+    pub leased_until_mono: u64,
 }
 /// Events have consecutive numbers from 1 on. After a recovery of the cluster, there is a gap of a multiple of 10^12.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2599,6 +2778,16 @@ pub enum Standing {
     /// `account` has changed
     Replaced = 2,
     TooManyGroups = 3,
+    /// From feature level 5 on:
+    ///
+    /// its new name is bound to another account
+    NameTaken = 4,
+    /// an operator has released its name
+    Released = 5,
+    /// its claims no longer allow a sign-in
+    Refused = 6,
+    /// the provider refuses its refresh token
+    SignedOut = 7,
 }
 impl Standing {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2611,6 +2800,10 @@ impl Standing {
             Self::Absent => "STANDING_ABSENT",
             Self::Replaced => "STANDING_REPLACED",
             Self::TooManyGroups => "STANDING_TOO_MANY_GROUPS",
+            Self::NameTaken => "STANDING_NAME_TAKEN",
+            Self::Released => "STANDING_RELEASED",
+            Self::Refused => "STANDING_REFUSED",
+            Self::SignedOut => "STANDING_SIGNED_OUT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2620,6 +2813,10 @@ impl Standing {
             "STANDING_ABSENT" => Some(Self::Absent),
             "STANDING_REPLACED" => Some(Self::Replaced),
             "STANDING_TOO_MANY_GROUPS" => Some(Self::TooManyGroups),
+            "STANDING_NAME_TAKEN" => Some(Self::NameTaken),
+            "STANDING_RELEASED" => Some(Self::Released),
+            "STANDING_REFUSED" => Some(Self::Refused),
+            "STANDING_SIGNED_OUT" => Some(Self::SignedOut),
             _ => None,
         }
     }

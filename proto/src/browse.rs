@@ -53,6 +53,9 @@ impl<'de> Deserialize<'de> for Time {
 pub struct Stamp {
     pub at: Time,
     pub by: Option<String>,
+    /// The name that the OpenID provider shows for the account that is called `by` now.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub display_name: Option<String>,
     /// True if `by` is a login name.
     #[serde(skip)]
     pub is_user: bool,
@@ -71,8 +74,18 @@ impl Stamp {
             ActorKind::Retention => Some("retention".to_owned()),
             ActorKind::Cache => Some("the pull-through cache".to_owned()),
         });
-        Self { at: Time(at_wall), by, is_user }
+        Self { at: Time(at_wall), by, display_name: None, is_user }
     }
+
+    /// The author for people to read: `by`, with the display name if there is one.
+    pub fn author(&self) -> Option<String> {
+        Some(with_display_name(self.by.as_ref()?, self.display_name.as_deref()))
+    }
+}
+
+/// For example `oidc:4711 (Ann Lee)`. Users can choose their display name, so it never stands alone.
+pub fn with_display_name(name: &str, display_name: Option<&str>) -> String {
+    display_name.map_or_else(|| name.to_owned(), |shown| format!("{name} ({shown})"))
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -55,7 +55,16 @@ impl Signer {
     /// The same, with further or other fields in the header.
     pub fn sign_with(&self, fields: &Value, claims: &Value) -> String {
         let header = with(json!({"typ": "JWT", "alg": self.algorithm, "kid": self.id, "x5t": "dGh1bWI"}), fields);
-        let message = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        self.sign_parts(&header, claims)
+    }
+
+    /// A token that does not name its key.
+    pub fn sign_without_id(&self, claims: &Value) -> String {
+        self.sign_parts(&json!({"alg": self.algorithm}), claims)
+    }
+
+    fn sign_parts(&self, header: &Value, claims: &Value) -> String {
+        let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
         format!("{message}.{}", crypto::sign(message.as_bytes(), &self.key, self.algorithm).expect("a signature"))
     }
 }

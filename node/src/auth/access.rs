@@ -2,7 +2,7 @@
 
 use super::{
     Caller, People, Person, Policy, Realm, Steward, StoredLogins, Users, Workload, Workloads,
-    people::Freshness,
+    people::{Freshness, accounts::Asked},
     records::{Records, Stored},
     robots::{self, Robots},
     token::{Claims, Proof, TOKEN_BYTES_MAX, TokenError, own::Issuer},
@@ -176,7 +176,12 @@ impl Access {
 
     /// Operations on the cluster's policy, if there is a state.
     pub fn steward(&self) -> Option<Steward<'_>> {
-        self.replicated.as_ref().map(|replicated| Steward { access: self, records: &replicated.records })
+        self.replicated.as_ref().map(|Replicated { records, robots, logins }| Steward {
+            access: self,
+            records,
+            robots,
+            logins,
+        })
     }
 
     /// The sources of workloads.
@@ -189,8 +194,8 @@ impl Access {
         &self.people
     }
 
-    pub(super) fn records(&self) -> Option<&Records> {
-        self.replicated.as_ref().map(|replicated| &*replicated.records)
+    pub(super) fn records(&self) -> Option<&Arc<Records>> {
+        self.replicated.as_ref().map(|replicated| &replicated.records)
     }
 
     /// Every client has full access; credentials are ignored.
@@ -295,7 +300,38 @@ impl Access {
             return person.map(Caller::Person);
         }
         self.known_users().ok_or(NotVerified::Wrong)?.verify(&user, &password, client).await?;
-        Ok(Caller::User(user.into()))
+        self.admit_user(user.into())
+    }
+
+    /// The caller for a user of the password file, unless their account is blocked.
+    pub(super) fn admit_user(&self, name: Arc<str>) -> Result<Caller, NotVerified> {
+        if let Some(records) = self.records()
+            && self.has_records()
+        {
+            records.admit_user(&name)?;
+        }
+        Ok(Caller::User(name))
+    }
+
+    /// The person, unless the record of their account overrules what the source has said.
+    pub(super) fn admit(&self, person: Arc<Person>) -> Result<Arc<Person>, NotVerified> {
+        match self.records() {
+            Some(records) => records.admit(person),
+            None => Ok(person),
+        }
+    }
+
+    /// A caller with a login, after a fresh answer of their source. Other callers stay as they are.
+    pub(crate) async fn afresh(&self, caller: &Caller) -> Result<Caller, NotVerified> {
+        let (Caller::Person(person), Some(login), Some(replicated)) = (caller, caller.login(), &self.replicated) else {
+            return Ok(caller.clone());
+        };
+        let found = self.people.review_now(&replicated.records, &person.key).await?;
+        let mut caller = replicated.logins.resume(login).await?;
+        if let (Caller::Person(person), Some(found)) = (&mut caller, found) {
+            Arc::make_mut(person).former_password_until_wall = found.former_password_until_wall;
+        }
+        Ok(caller)
     }
 
     /// Verifies a password at the directory. `None` if the password file decides: it keeps its names, so that its users get in
@@ -310,7 +346,7 @@ impl Access {
         if !self.people.has_passwords() || self.is_in_file(user).await || self.is_in_file(&user.to_lowercase()).await {
             return None;
         }
-        Some(match self.people.verify(user, password, client, freshness).await {
+        Some(match self.people.verify(self.records().cloned(), user, password, client, freshness).await {
             Ok(person) if self.is_in_file(person.name.split_once(':').unwrap_or_default().1).await => {
                 Err(NotVerified::Wrong)
             }
@@ -323,8 +359,7 @@ impl Access {
     pub async fn known_name(&self, authorization: &str) -> Option<String> {
         let (user, password) = basic(authorization)?;
         if let Some(replicated) = self.replicated.as_ref().filter(|_| robots::is_secret(password.trim())) {
-            let robot = replicated.records.metadata.view().and_then(|view| view.robot(&user)).ok()?;
-            return robot.map(|_| format!("{}{user}", robots::PREFIX));
+            return replicated.robots.known_name(&user, password.trim());
         }
         self.known_user(user).await
     }
@@ -354,13 +389,19 @@ impl Access {
     async fn subject(&self, claims: &Claims) -> Result<Caller, NotVerified> {
         let Some(name) = &claims.subject else { return Ok(Caller::Anonymous) };
         let replicated = || self.replicated.as_ref().ok_or(NotVerified::Wrong);
+        let admit = |person: Person| {
+            self.people.life(&person.source)?;
+            self.admit(Arc::new(Person { name: name.to_string(), ..person })).map(Caller::Person)
+        };
         match claims.proof.clone() {
-            None => self.is_in_file(name).await.then(|| Caller::User(name.clone())).ok_or(NotVerified::Wrong),
+            None if self.is_in_file(name).await => self.admit_user(name.clone()),
+            None => Err(NotVerified::Wrong),
             Some(Proof::Robot { stamp }) => replicated()?.robots.resume(name, &stamp).await,
             Some(Proof::Login { id }) => replicated()?.logins.resume(&id).await,
-            Some(Proof::Person { source, groups }) => {
-                self.people.life(&source)?;
-                Ok(Caller::Person(Arc::new(Person { name: name.to_string(), groups, source, ..Person::default() })))
+            Some(Proof::Person { source, groups }) => admit(Person { groups, source, ..Person::default() }),
+            Some(Proof::Account { key, stamp, revision, source, groups }) => {
+                let asked = Asked { revision: Some(revision), mono: 0 };
+                admit(Person { groups, source, key, password_stamp: stamp, asked, ..Person::default() })
             }
             Some(Proof::Workload { source, groups }) => {
                 self.workloads.still_accepts(&source)?;

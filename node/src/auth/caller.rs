@@ -38,7 +38,9 @@ impl Caller {
             Self::Person(person) => Some(&person.name),
             Self::Robot(robot) => Some(&robot.name),
             Self::Workload(workload) => Some(&workload.name),
-            Self::Guest(claims) | Self::Bearer(claims, _) => claims.subject.as_deref(),
+            Self::Guest(claims) => claims.subject.as_deref(),
+            // The account may have been renamed since it got the token.
+            Self::Bearer(claims, caller) => caller.name().or(claims.subject.as_deref()),
         }
     }
 
@@ -73,21 +75,50 @@ impl Caller {
     pub(super) fn identity(&self) -> Identity<'_> {
         match self {
             Self::Anonymous | Self::Robot(_) | Self::Guest(_) => Identity::default(),
-            Self::User(name) => Identity { name: Some(name), groups: &[], is_person: true },
-            Self::Person(person) => Identity { name: Some(&person.name), groups: &person.groups, is_person: true },
+            Self::User(name) => Identity { name: Some(name), is_person: true, ..Identity::default() },
+            Self::Person(person) => {
+                Identity { name: Some(&person.name), groups: &person.groups, is_person: true, members: &[] }
+            }
             Self::Workload(workload) => {
-                Identity { name: Some(&workload.name), groups: &workload.groups, is_person: false }
+                Identity { name: Some(&workload.name), groups: &workload.groups, ..Identity::default() }
             }
             Self::Bearer(_, caller) => caller.identity(),
         }
     }
 
+    /// The same for one right. A team's robot that pushes also pulls what every user may: a build has one login for its base images.
+    pub(super) fn identity_for(&self, right: Right) -> Identity<'_> {
+        let builds = self.team().is_some() && self.allowed().iter().any(|entry| entry.rights.contains(&Right::Push));
+        if builds && right == Right::Pull {
+            Identity { is_person: true, ..Identity::default() }
+        } else {
+            self.identity()
+        }
+    }
+
+    fn robot(&self) -> Option<&Robot> {
+        match self {
+            Self::Robot(robot) => Some(robot),
+            Self::Bearer(_, caller) => caller.robot(),
+            Self::Anonymous | Self::User(_) | Self::Person(_) | Self::Workload(_) | Self::Guest(_) => None,
+        }
+    }
+
     /// The list of a robot; empty for other callers.
     pub(super) fn allowed(&self) -> &[Allowed] {
+        self.robot().map_or(&[], |robot| &robot.allowed)
+    }
+
+    /// The team whose rights limit the list of a robot.
+    pub(super) fn team(&self) -> Option<Identity<'_>> {
+        self.robot()?.team.as_ref().map(Identity::of_team)
+    }
+
+    /// The name for people to read.
+    pub(crate) fn shown_name(&self) -> Option<&str> {
         match self {
-            Self::Robot(robot) => &robot.allowed,
-            Self::Bearer(_, caller) => caller.allowed(),
-            Self::Anonymous | Self::User(_) | Self::Person(_) | Self::Workload(_) | Self::Guest(_) => &[],
+            Self::Person(person) if !person.display_name.is_empty() => Some(&person.display_name),
+            _ => self.name(),
         }
     }
 

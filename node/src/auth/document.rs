@@ -12,6 +12,7 @@ use super::{
 use crate::config::whole_yaml;
 use flotilla_proto::{
     admin::access::{Mistake, POLICY_BYTES_MAX},
+    metadata::ACCOUNTS_LEVEL,
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -37,6 +38,8 @@ pub(super) struct Document {
     pub(super) rules: Vec<wire::PolicyRule>,
     pub(super) keep: wire::KeepRules,
     pub(super) trust: wire::TrustRules,
+    /// `robots.maxlife`; 0 for no limit.
+    pub(super) secret_life_ms: u64,
 }
 
 /// Collects the mistakes of a document.
@@ -99,6 +102,42 @@ impl Document {
         self.rules.iter().fold(text, |text, rule| text + "  - " + &line(rule) + "\n")
             + &keep::write(&self.keep)
             + &trust::write(&self.trust)
+            + &self.robots_line().map(|line| line + "\n").unwrap_or_default()
+    }
+
+    fn robots_line(&self) -> Option<String> {
+        (self.secret_life_ms > 0).then(|| format!("robots: {{maxlife: {}}}", keep::span(self.secret_life_ms)))
+    }
+
+    /// The document of a record, without its version.
+    pub(super) fn of_record(record: wire::Policy) -> Self {
+        let wire::Policy { groups, rules, keep, trust, secret_life_ms, .. } = record;
+        Self {
+            version: None,
+            groups,
+            rules,
+            keep: keep.unwrap_or_default(),
+            trust: trust.unwrap_or_default(),
+            secret_life_ms,
+        }
+    }
+
+    /// The first part that nodes below feature level 5 would not understand.
+    pub(super) fn needs_accounts(&self) -> Option<Mistake> {
+        let (place, feature) = if self.secret_life_ms > 0 {
+            ("robots", "`maxlife`")
+        } else if self.groups.iter().flat_map(|group| &group.members).any(|member| member.starts_with('@')) {
+            ("groups", "a group in a group")
+        } else if self.rules.iter().flat_map(|rule| &rule.users).any(|user| user.ends_with("/**")) {
+            ("rules", "`/**` in `users`")
+        } else {
+            return None;
+        };
+        Some(Mistake {
+            place: place.to_owned(),
+            problem: format!("{feature} needs feature level {ACCOUNTS_LEVEL}"),
+            fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
+        })
     }
 
     /// The record of this document as `version`. Its text is `written` with that version, unless its layout does not allow that.
@@ -113,6 +152,7 @@ impl Document {
             groups: this.groups,
             rules: this.rules,
             keep: Some(this.keep),
+            secret_life_ms: this.secret_life_ms,
             trust: Some(this.trust).filter(|trust| trust.encoded_len() > 0),
             ..Default::default()
         }
@@ -129,6 +169,7 @@ impl Document {
             .chain(self.rules.iter().map(|rule| format!("rule {}", line(rule))))
             .chain(keep::facts(&self.keep))
             .chain(trust::facts(&self.trust))
+            .chain(self.robots_line())
             .collect()
     }
 }
@@ -154,7 +195,7 @@ impl Reader {
             }
         };
         let fields = value.as_object().cloned().unwrap_or_default();
-        self.known_keys(place, &fields, &[&["version", "groups", "rules"], keep::KEYS, trust::KEYS].concat());
+        self.known_keys(place, &fields, &[&["version", "groups", "rules", "robots"], keep::KEYS, trust::KEYS].concat());
         let version = fields.get("version").map(Value::as_u64);
         if version == Some(None) {
             self.note("version", "expected a number", "keep what `flotillactl policy get` printed, or remove the line");
@@ -181,7 +222,17 @@ impl Reader {
             rules: rules.collect(),
             keep: self.keep(&value),
             trust: self.trust(&value),
+            secret_life_ms: self.secret_life(&value["robots"]),
         }
+    }
+
+    fn secret_life(&mut self, robots: &Value) -> u64 {
+        match robots {
+            Value::Null => {}
+            Value::Object(fields) => self.known_keys("robots", fields, &["maxlife"]),
+            _ => self.note("robots", "expected a map", "write `robots: {maxlife: 90d}`"),
+        }
+        self.span("robots", robots, "maxlife").unwrap_or(0).min(robots::LIFE_MS_MAX)
     }
 
     fn known_keys(&mut self, place: &str, fields: &Map<String, Value>, known: &[&str]) {
@@ -215,11 +266,11 @@ impl Reader {
         }
         let members = self.texts(place, members);
         for member in &members {
-            if member.starts_with(['@', '$']) || member.contains(['{', '}']) {
+            if member == "@" || member.starts_with('$') || member.contains(['{', '}']) {
                 self.note(
                     place,
-                    format!("`{member}` is no user"),
-                    "list users by name, and name other groups in the rules",
+                    format!("`{member}` is no user or group"),
+                    "list users by name, and groups like `@ldap:team-pay`",
                 );
             }
             self.plain_name(place, member);
@@ -231,8 +282,8 @@ impl Reader {
         if name.starts_with(robots::PREFIX) {
             self.note(place, format!("`{name}` is a robot"), "remove it: a robot has only the rights of its own list");
         } else if name.contains('*') {
-            let fix = "write a part like `{any}` for one part of a name, or `$authenticated` for all people";
-            self.note(place, format!("`{name}` has a star, which only repositories can have"), fix);
+            let fix = "write a part like `{any}` for one part of a name, `/**` at its end in a rule, or `$authenticated` for all people";
+            self.note(place, format!("`{name}` has a star"), fix);
         }
     }
 
@@ -295,7 +346,7 @@ impl Reader {
 
     /// `needed` are the parts that the repositories of the rule have.
     fn user(&mut self, place: &str, user: &str, needed: &BTreeSet<String>) {
-        self.plain_name(place, user);
+        self.plain_name(place, user.strip_suffix("/**").unwrap_or(user));
         if user.starts_with('$') && ![ANYONE, AUTHENTICATED].contains(&user) {
             return self.note(place, format!("`{user}` is unknown"), nearest(user, &[ANYONE, AUTHENTICATED]));
         }

@@ -106,6 +106,10 @@ impl Users for Htpasswd {
         self.users.get().await.hashes.contains_key(user)
     }
 
+    async fn names(&self) -> Vec<String> {
+        self.users.get().await.hashes.keys().cloned().collect()
+    }
+
     async fn stamp(&self, user: &str) -> Option<String> {
         // Of no use without the salt in the file.
         Some(hex::encode(&Sha256::digest(self.users.get().await.hashes.get(user)?)[..16]))

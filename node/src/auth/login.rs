@@ -3,6 +3,8 @@
 
 use super::{
     NotVerified, Resource, Users,
+    people::accounts::BLOCKED,
+    records::unavailable,
     token::{
         TokenError,
         own::{Issuer, Settings},
@@ -53,9 +55,18 @@ impl Logins {
         // Read first: if the password changes in between, the old one must not get the stamp of the new one.
         let stamp = users.stamp(user).await;
         users.verify(user, password, client).await?;
+        let account = self.account(user)?;
+        if account.block.is_some() {
+            return Err(BLOCKED);
+        }
         let mono = self.metadata.view().and_then(|view| view.mono()).map_err(|_| NotVerified::Unavailable)?;
         let until = mono + Self::LIFE.as_secs() * 1_000;
-        let name = format!("{}.{until}.{}", hex::encode(rand::random::<[u8; 16]>()), stamp.ok_or(NotVerified::Wrong)?);
+        let name = format!(
+            "{}.{until}.{}.{}",
+            hex::encode(rand::random::<[u8; 16]>()),
+            stamp.ok_or(NotVerified::Wrong)?,
+            account.generation
+        );
         let login = Resource { kind: "login".to_owned(), name, actions: Vec::new() };
         Ok(self.issuer.issue(Some(user), vec![login]).await.map_err(|_| NotVerified::Unavailable)?.token)
     }
@@ -67,12 +78,17 @@ impl Logins {
             Err(TokenError::Unavailable) => return Err(NotVerified::Unavailable),
             Err(_) => return Ok(None),
         };
-        let Some((user, (end, stamp))) = claims.subject.zip(claims.access.first().and_then(parse)) else {
+        let Some((user, (end, stamp, generation))) = claims.subject.zip(claims.access.first().and_then(parse)) else {
             return Ok(None);
         };
         let has_ended =
             self.metadata.view().and_then(|view| view.has_ended(&end)).map_err(|_| NotVerified::Unavailable)?;
+        let has_ended = has_ended || self.account(&user)?.generation > generation;
         Ok((!has_ended && users.stamp(&user).await.as_deref() == Some(stamp)).then_some(Login { user, end }))
+    }
+
+    fn account(&self, user: &str) -> Result<wire::Person, NotVerified> {
+        Ok(self.metadata.view().and_then(|view| view.person(user)).map_err(unavailable)?.unwrap_or_default())
     }
 
     /// Ends a login on all nodes. Needs a leader.
@@ -81,9 +97,9 @@ impl Logins {
     }
 }
 
-/// Reads `id.expiry.stamp`.
-fn parse(login: &Resource) -> Option<(wire::EndLogin, &str)> {
+/// Reads `id.expiry.stamp.generation`. Older versions write no generation.
+fn parse(login: &Resource) -> Option<(wire::EndLogin, &str, u64)> {
     let mut fields = login.name.split('.');
     let (login_id, until_mono) = (hex::decode(fields.next()?).ok()?.into(), fields.next()?.parse().ok()?);
-    Some((wire::EndLogin { login_id, until_mono }, fields.next()?))
+    Some((wire::EndLogin { login_id, until_mono }, fields.next()?, fields.next().unwrap_or("0").parse().ok()?))
 }

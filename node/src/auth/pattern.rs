@@ -45,12 +45,14 @@ pub(super) struct Template {
     start: String,
     /// Each part with the text after it.
     parts: Vec<(String, String)>,
+    /// True if further text without a colon must follow, like the name of a branch.
+    is_open: bool,
 }
 
 impl Template {
     /// A text in which braces mean nothing.
     pub(super) fn literal(text: &str) -> Self {
-        Self { start: text.to_owned(), parts: Vec::new() }
+        Self { start: text.to_owned(), parts: Vec::new(), is_open: false }
     }
 
     /// `None` if a brace does not belong to a part. Names of parts have letters, digits and `_`.
@@ -62,7 +64,15 @@ impl Template {
             let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
             (is_name && !after.contains('}')).then(|| (name.to_owned(), after.to_owned()))
         };
-        Some(Self { start, parts: pieces.map(part).collect::<Option<_>>()? })
+        Some(Self { start, parts: pieces.map(part).collect::<Option<_>>()?, is_open: false })
+    }
+
+    /// The same for the name of a caller or a group, which can end with `/**`.
+    pub(super) fn of_callers(text: &str) -> Option<Self> {
+        match text.strip_suffix("**").filter(|start| start.ends_with('/')) {
+            Some(start) => Some(Self { is_open: true, ..Self::parse(start)? }),
+            None => Self::parse(text),
+        }
     }
 
     /// Names of its parts.
@@ -72,7 +82,7 @@ impl Template {
 
     /// The text, if it has no parts.
     pub(super) fn as_literal(&self) -> Option<&str> {
-        self.parts.is_empty().then_some(&self.start)
+        (self.parts.is_empty() && !self.is_open).then_some(&self.start)
     }
 
     /// True if there is a separator between any two parts, as [`Template::bind`] needs it.
@@ -93,7 +103,8 @@ impl Template {
             }
             parts.push((name, value));
         }
-        rest.is_empty().then_some(parts)
+        let is_whole = if self.is_open { !rest.is_empty() && !rest.contains(':') } else { rest.is_empty() };
+        is_whole.then_some(parts)
     }
 
     /// The text with these parts; `None` if one is missing.

@@ -4,7 +4,7 @@
 use super::{
     Caller, Listing, Right, Scope,
     grant::{Grant, Kind},
-    pattern::matches,
+    pattern::{covers, matches},
     robots::Allowed,
     rules::{self, Identity, Reason, Rules},
     token::Claims,
@@ -124,11 +124,12 @@ impl Policy {
         repository: &RepositoryName,
     ) -> Option<Arc<[wire::PolicyRule]>> {
         let (rules, repository) = (&self.0.rules, repository.as_str());
-        let has_all = || matches!(caller, Caller::Guest(_)) || self.entry(caller, right, repository).is_some();
-        if right == Right::Pull || !rules.limits_tags || has_all() {
+        if right == Right::Pull || !rules.limits_tags || matches!(caller, Caller::Guest(_)) {
             return None;
         }
-        let reasons = rules.reasons(caller.identity(), right, repository);
+        // The list of an operator's robot gives all tags.
+        let identity = if self.entry(caller, right, repository).is_some() { caller.team()? } else { caller.identity() };
+        let reasons = rules.reasons(identity, right, repository);
         reasons.map(|reason| (!reason.rule.tags.is_empty()).then(|| reason.rule.clone())).collect()
     }
 
@@ -182,14 +183,21 @@ impl Policy {
 
     /// True if the caller has a right, whatever its token says.
     fn has(&self, caller: &Caller, right: Right, repository: &RepositoryName) -> bool {
-        let (identity, repository) = (caller.identity(), repository.as_str());
-        if matches!(caller, Caller::Guest(_)) || self.entry(caller, right, repository).is_some() {
-            return true;
-        }
+        let repository = repository.as_str();
+        matches!(caller, Caller::Guest(_))
+            || self.entry(caller, right, repository).is_some()
+            || self.gives(caller.identity_for(right), right, repository)
+    }
+
+    /// True if a rule gives the right.
+    fn gives(&self, identity: Identity<'_>, right: Right, repository: &str) -> bool {
         let decide = || self.0.rules.reasons(identity, right, repository).next().is_some();
         let Some(decided) = &self.0.decided else { return decide() };
         let mut question = Sha256::new_with_prefix([right as u8, u8::from(identity.is_person)]);
-        for text in [repository].into_iter().chain(identity.name).chain(identity.groups.iter().map(String::as_str)) {
+        question.update([u8::from(identity.name.is_some())]);
+        question.update(identity.members.len().to_le_bytes());
+        let lists = identity.members.iter().chain(identity.groups).map(String::as_str);
+        for text in [repository].into_iter().chain(identity.name).chain(lists) {
             question.update(text.len().to_le_bytes());
             question.update(text);
         }
@@ -201,17 +209,18 @@ impl Policy {
         })
     }
 
-    /// The entry in the list of a robot that gives it a right.
+    /// The entry in the list of a robot that gives it a right, if its team has that right.
     pub(super) fn entry<'a>(&self, caller: &'a Caller, right: Right, repository: &str) -> Option<&'a Allowed> {
-        caller
+        let entry = caller
             .allowed()
             .iter()
-            .find(|entry| rules::include(&entry.rights, right) && matches(&entry.pattern, repository))
+            .find(|entry| rules::include(&entry.rights, right) && matches(&entry.pattern, repository))?;
+        caller.team().is_none_or(|team| self.gives(team, right, repository)).then_some(entry)
     }
 
     /// The first rule that gives a right to the caller.
     pub(super) fn reason<'a>(&'a self, caller: &'a Caller, right: Right, repository: &str) -> Option<Reason<'a>> {
-        self.0.rules.reasons(caller.identity(), right, repository).next().filter(|_| caller.may_have(right))
+        self.0.rules.reasons(caller.identity_for(right), right, repository).next().filter(|_| caller.may_have(right))
     }
 
     /// True if a list of repositories shows `repository` to the caller. The caller must be allowed to list repositories.
@@ -226,8 +235,16 @@ impl Policy {
             return names.filter(|name| self.permits(caller, right, name)).map(|name| name.to_string()).collect();
         }
         let own = caller.allowed().iter().filter(|entry| rules::include(&entry.rights, right));
-        let mut patterns = self.0.rules.patterns(caller.identity(), right);
-        patterns.extend(own.map(|entry| entry.pattern.clone()));
+        let mut patterns = self.0.rules.patterns(caller.identity_for(right), right);
+        let of_team = caller.team().map(|team| self.0.rules.patterns(team, right));
+        for entry in own {
+            match &of_team {
+                Some(limits) if !limits.iter().any(|limit| covers(limit, &entry.pattern)) => {
+                    patterns.extend(limits.iter().filter(|limit| covers(&entry.pattern, limit)).cloned())
+                }
+                Some(_) | None => _ = patterns.insert(entry.pattern.clone()),
+            }
+        }
         patterns
     }
 

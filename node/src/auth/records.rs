@@ -2,14 +2,11 @@
 
 use super::{NotVerified, Policy};
 use crate::metadata::{self, MetadataStore, View};
-use flotilla_proto::{
-    metadata::{ACCESS_LEVEL, changes::Change},
-    wire::metadata as wire,
-};
+use flotilla_proto::{metadata::changes::Change, wire::metadata as wire};
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest as _, Sha256};
 use std::{sync::Arc, time::Duration};
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::{sync::Semaphore, task::spawn_blocking, time::Instant};
 use tracing::{debug, info};
 
 /// Time after which the version of the policy is read again.
@@ -62,6 +59,12 @@ pub(super) struct Records {
     /// Time of the last barrier that failed.
     failed: Mutex<Option<Instant>>,
     asking: Semaphore,
+}
+
+/// The answer to credentials while the state cannot be read.
+pub(super) fn unavailable(error: impl std::fmt::Display) -> NotVerified {
+    debug!("credentials cannot be verified now: {error}");
+    NotVerified::Unavailable
 }
 
 /// The form in which a secret is stored. Secrets have 256 random bits, so a fast hash is enough.
@@ -133,10 +136,6 @@ impl Records {
         &self,
         read: impl Fn(&View) -> Result<Option<T>, metadata::Error>,
     ) -> Result<Option<T>, NotVerified> {
-        let unavailable = |error: metadata::Error| {
-            debug!("credentials cannot be verified now: {error}");
-            NotVerified::Unavailable
-        };
         let look = || self.metadata.view().and_then(|view| read(&view)).map_err(unavailable);
         if let Some(found) = look()? {
             return Ok(Some(found));
@@ -153,12 +152,27 @@ impl Records {
         self.metadata.view()
     }
 
-    /// Proposes a change, and returns the number of changed records.
-    pub(super) async fn change(&self, change: impl Change<Outcome = wire::Done>) -> Result<u64, Error> {
-        if self.metadata.view()?.cluster()?.feature_level < ACCESS_LEVEL {
+    /// Reads whole tables of the local state, on a thread that may block.
+    pub(super) async fn scan<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&View) -> Result<T, metadata::Error> + Send + 'static,
+    ) -> Result<T, metadata::Error> {
+        let view = self.metadata.view()?;
+        spawn_blocking(move || read(&view)).await.map_err(|error| metadata::Error::Unexpected(error.to_string()))?
+    }
+
+    /// Fails if the cluster is below this feature level.
+    pub(super) fn ensure_level(&self, level: u32) -> Result<(), Error> {
+        if self.metadata.view()?.cluster()?.feature_level < level {
             let next = "upgrade all nodes, then run flotillactl cluster upgrade";
             return Err(Error::Conflict(format!("the cluster cannot store this yet: {next}")));
         }
+        Ok(())
+    }
+
+    /// Proposes a change, and returns the number of changed records.
+    pub(super) async fn change<C: Change<Outcome = wire::Done>>(&self, change: C) -> Result<u64, Error> {
+        self.ensure_level(C::ROW.level)?;
         let count = self.metadata.change(change).await?.count;
         self.look();
         Ok(count)

@@ -7,7 +7,7 @@ use super::{
 use flotilla_proto::wire::metadata as wire;
 use std::{
     borrow::Cow,
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
 };
 
 /// In the `users` of a rule: every caller.
@@ -23,6 +23,14 @@ pub(super) struct Identity<'a> {
     pub(super) groups: &'a [String],
     /// True if `$authenticated` means this caller.
     pub(super) is_person: bool,
+    /// For a team: the users who stand for it. Their groups do not count.
+    pub(super) members: &'a [String],
+}
+
+impl<'a> Identity<'a> {
+    pub(super) fn of_team(team: &'a wire::Team) -> Self {
+        Self { name: None, groups: &team.groups, is_person: true, members: &team.users }
+    }
 }
 
 /// The rules and the groups of a policy or a configuration.
@@ -31,6 +39,12 @@ pub(super) struct Rules {
     rules: Vec<Prepared>,
     /// Groups by their members.
     groups: HashMap<String, Vec<String>>,
+    /// Groups by the groups that they contain.
+    parents: HashMap<String, Vec<String>>,
+    /// The groups of the policy that have members.
+    defined: HashSet<String>,
+    /// `robots.maxlife`
+    pub(super) secret_life_ms: Option<u64>,
     /// `ignorepulls`
     ignored: Vec<Subject>,
     /// `exempt` of all rules of trust
@@ -77,13 +91,19 @@ fn subjects<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<Subject> {
     let subject = |text: &String| match (text.as_str(), text.strip_prefix('@')) {
         (ANYONE, _) => Some(Subject::Anyone),
         (AUTHENTICATED, _) => Some(Subject::Authenticated),
-        (_, Some(group)) => Template::parse(group).map(Subject::Group),
-        (name, None) => Template::parse(name).map(Subject::Name),
+        (_, Some(group)) => Template::of_callers(group).map(Subject::Group),
+        (name, None) => Template::of_callers(name).map(Subject::Name),
     };
     names.into_iter().filter_map(subject).collect()
 }
 
 impl Prepared {
+    fn named_users(&self) -> impl Iterator<Item = &str> {
+        self.subjects
+            .iter()
+            .filter_map(|subject| if let Subject::Name(template) = subject { template.as_literal() } else { None })
+    }
+
     fn new(written: wire::PolicyRule, subjects: Vec<Subject>) -> Self {
         let repositories = written.repositories.iter().filter_map(|text| Template::parse(text));
         let repositories = repositories.map(|template| (template.clone(), template.with_all("*"))).collect();
@@ -115,8 +135,16 @@ impl Rules {
             Prepared::new(rule, subjects)
         };
         let mut groups = HashMap::<_, Vec<_>>::new();
+        let mut parents = HashMap::<_, Vec<_>>::new();
+        let defined =
+            policy.groups.iter().filter(|group| !group.members.is_empty()).map(|group| group.name.clone()).collect();
         for wire::PolicyGroup { name, members } in policy.groups {
-            members.into_iter().for_each(|member| groups.entry(member).or_default().push(name.clone()));
+            for member in members {
+                match member.strip_prefix('@') {
+                    Some(group) => parents.entry(group.to_owned()).or_default().push(name.clone()),
+                    None => groups.entry(member).or_default().push(name.clone()),
+                }
+            }
         }
         let ignored = subjects(policy.keep.iter().flat_map(|keep| &keep.ignore_pulls));
         let exempt = subjects(policy.trust.iter().flat_map(|trust| &trust.rules).flat_map(|rule| &rule.exempt));
@@ -125,6 +153,9 @@ impl Rules {
         Self {
             rules: policy.rules.into_iter().map(prepare).collect(),
             groups,
+            parents,
+            defined,
+            secret_life_ms: Some(policy.secret_life_ms).filter(|ms| *ms > 0),
             ignored,
             exempt,
             gives_scan,
@@ -137,15 +168,53 @@ impl Rules {
         self.rules.iter().map(|rule| &rule.written)
     }
 
-    /// All groups of a caller.
+    /// All groups of a caller, with those that contain them. Groups can contain each other.
     pub(super) fn groups<'a>(&'a self, caller: Identity<'a>) -> impl Iterator<Item = &'a String> {
-        caller.name.and_then(|name| self.groups.get(name)).into_iter().flatten().chain(caller.groups)
+        let listed = caller.name.and_then(|name| self.groups.get(name)).into_iter().flatten();
+        // The team of a robot may be a group that the policy no longer has.
+        let direct =
+            listed.chain(caller.groups.iter().filter(|group| group.contains(':') || self.defined.contains(*group)));
+        let mut outer = BTreeSet::new();
+        if !self.parents.is_empty() {
+            let mut open: Vec<&String> = direct.clone().collect();
+            while let Some(group) = open.pop() {
+                open.extend(self.parents.get(group).into_iter().flatten().filter(|parent| outer.insert(*parent)));
+            }
+            direct.clone().for_each(|group| _ = outer.remove(group));
+        }
+        direct.chain(outer)
     }
 
-    /// True if a rule, `ignorepulls` or `exempt` names the group.
+    /// The users whom rules and groups name in full.
+    pub(super) fn named_users(&self) -> impl Iterator<Item = &str> {
+        self.rules.iter().flat_map(Prepared::named_users).chain(self.groups.keys().map(String::as_str))
+    }
+
+    /// The users whom the rule at this position names in full.
+    pub(super) fn users_of(&self, number: usize) -> impl Iterator<Item = &str> {
+        self.rules[number].named_users()
+    }
+
+    /// The groups that groups of the policy contain.
+    pub(super) fn inner_groups(&self) -> impl Iterator<Item = &String> {
+        self.parents.keys()
+    }
+
+    /// True if `ignorepulls` or `exempt` has a name that a user must not give to a robot. With parts, as in `robot:{team}/ci`, the
+    /// operator means the robots of teams.
+    pub(super) fn reserves(&self, robot: &str) -> bool {
+        self.ignored.iter().chain(&self.exempt).any(|subject| match subject {
+            Subject::Name(template) if robot.contains('/') => template.as_literal() == Some(robot),
+            Subject::Name(template) => template.bind(robot).is_some(),
+            Subject::Anyone | Subject::Authenticated | Subject::Group(_) => false,
+        })
+    }
+
+    /// True if a rule, another group, `ignorepulls` or `exempt` names the group.
     pub(super) fn names_group(&self, group: &str) -> bool {
         let mut subjects = self.rules.iter().flat_map(|rule| &rule.subjects).chain(&self.ignored).chain(&self.exempt);
-        subjects.any(|subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some()))
+        self.parents.contains_key(group)
+            || subjects.any(|subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some()))
     }
 
     /// True if `ignorepulls` names the caller.
@@ -181,10 +250,22 @@ impl Rules {
 
     /// Patterns of the repositories on which the caller has `right` for all tags.
     pub(super) fn patterns(&self, caller: Identity<'_>, right: Right) -> BTreeSet<String> {
-        let mut all = BTreeSet::new();
-        for (_, rule) in self.giving(right).filter(|(_, rule)| right == Right::Pull || rule.written.tags.is_empty()) {
-            self.find(&rule.subjects, caller, |_, parts| {
-                all.extend(patterns(rule, parts).map(Cow::into_owned));
+        let given = self.given(caller, right).into_iter();
+        given
+            .filter(|(_, reason)| right == Right::Pull || reason.rule.tags.is_empty())
+            .map(|(pattern, _)| pattern)
+            .collect()
+    }
+
+    /// Patterns of the repositories on which the caller has `right` for any tags, each with its reason.
+    pub(super) fn given<'a>(&'a self, caller: Identity<'a>, right: Right) -> Vec<(String, Reason<'a>)> {
+        let mut all = Vec::new();
+        for (number, rule) in self.giving(right) {
+            self.find(&rule.subjects, caller, |group, parts| {
+                all.extend(
+                    patterns(rule, parts)
+                        .map(|pattern| (pattern.into_owned(), Reason { number, rule: &rule.written, group })),
+                );
                 None::<()>
             });
         }
@@ -205,7 +286,10 @@ impl Rules {
         subjects.iter().find_map(|subject| match subject {
             Subject::Anyone => visit(None, &Parts::new()),
             Subject::Authenticated => caller.is_person.then(|| visit(None, &Parts::new()))?,
-            Subject::Name(template) => visit(None, &template.bind(caller.name?)?),
+            Subject::Name(template) => {
+                let mut names = caller.name.into_iter().chain(caller.members.iter().map(String::as_str));
+                names.find_map(|name| visit(None, &template.bind(name)?))
+            }
             Subject::Group(template) => {
                 self.groups(caller).find_map(|group| visit(Some(group), &template.bind(group)?))
             }

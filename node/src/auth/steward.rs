@@ -1,34 +1,38 @@
-//! Operations of operators on the policy: read it, plan and apply a change, and ask what it permits.
+//! Operations of operators on access. This file reads, plans and applies the policy.
+//!
+//! `warnings` finds what a policy probably does not mean. `check` and `who` say what it permits. `accounts` shows and blocks people.
+
+mod accounts;
+mod check;
+mod warnings;
+mod who;
 
 use super::{
-    Access, Caller, Person, Policy, Right,
+    Access, StoredLogins,
     confirmation::{confirm, succeed, weigh},
-    document::{self, Document},
-    pattern::Template,
+    document::Document,
     records::{Error, Records},
-    robots::{self, Robot},
-    workloads::Workload,
+    robots::Robots,
 };
 use crate::{clock, keeping, metadata};
-use flotilla_client::words::duration;
+
 use flotilla_proto::{
-    admin::access::{self, CheckAccess, Mistake, Plan, Verdict},
+    admin::access::{self, Mistake, Plan},
     browse::Time,
-    metadata::HOUR_MS,
-    oci::RepositoryName,
+    metadata::ACCOUNTS_LEVEL,
     wire::metadata as wire,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Name of a client without credentials in [`CheckAccess`].
-const ANONYMOUS: &str = "$anonymous";
 /// Maximum number of warnings in a plan.
 const WARNINGS_MAX: usize = 100;
 
-/// Answers the requests of operators about the policy.
+/// Answers the requests of operators about the policy and accounts.
 pub struct Steward<'a> {
     pub(super) access: &'a Access,
     pub(super) records: &'a Records,
+    pub(super) robots: &'a Robots,
+    pub(super) logins: &'a StoredLogins,
 }
 
 impl Steward<'_> {
@@ -75,20 +79,17 @@ impl Steward<'_> {
     /// The plan, and the next version if there is to be one.
     async fn prepare(&self, text: &str) -> Result<(Plan, Option<wire::Policy>), Error> {
         let in_force = self.present().await?;
-        let wire::Policy { version, text: present, groups, rules, keep, trust, .. } = in_force.clone();
+        let version = in_force.version;
         let mut plan = Plan { version, ..Plan::default() };
         let document = match Document::read(text) {
             Ok(document) => document,
             Err(mistakes) => return Ok((Plan { mistakes, ..plan }, None)),
         };
-        let (before, after) = (
-            Document { version: None, groups, rules, keep: keep.unwrap_or_default(), trust: trust.unwrap_or_default() }
-                .facts(),
-            document.facts(),
-        );
+        let before = Document::of_record(in_force.clone()).facts();
+        let after = document.facts();
         plan.changes.extend(before.difference(&after).map(|fact| format!("- {fact}")));
         plan.changes.extend(after.difference(&before).map(|fact| format!("+ {fact}")));
-        plan.warnings = self.warnings(&document).await;
+        plan.warnings = self.warnings(&document).await?;
         let outdated = document.version.filter(|base| *base != version);
         // A file that is applied a second time still names the version before.
         let is_same = version > 0 && plan.changes.is_empty();
@@ -99,10 +100,14 @@ impl Steward<'_> {
                 fix: format!("take over what changed (flotillactl policy get), then write `version: {version}`"),
             });
         }
-        let mut record = document.record(text, version + 1);
         let cluster = self.records.metadata.view()?.cluster()?;
+        if cluster.feature_level < ACCOUNTS_LEVEL {
+            plan.mistakes.extend(document.needs_accounts());
+        }
+        let mut record = document.record(text, version + 1);
+        plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);
         plan.mistakes.extend(succeed(&mut record, &in_force, &cluster));
-        let has_same_text = record.text.lines().skip(1).eq(present.lines().skip(1));
+        let has_same_text = record.text.lines().skip(1).eq(in_force.text.lines().skip(1));
         plan.is_new = plan.mistakes.is_empty() && outdated.is_none() && !(is_same && has_same_text);
         if plan.mistakes.is_empty() {
             self.forecast(&record, &mut plan).await?;
@@ -126,53 +131,6 @@ impl Steward<'_> {
         Ok(())
     }
 
-    async fn warnings(&self, document: &Document) -> Vec<String> {
-        let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
-        let ignored = document.keep.ignore_pulls.iter().chain(exempt).filter(|name| !name.starts_with(robots::PREFIX));
-        let users = document.rules.iter().flat_map(|rule| &rule.users).chain(ignored);
-        let names: BTreeSet<&String> = users.chain(document.groups.iter().flat_map(|group| &group.members)).collect();
-        let mut warnings =
-            Vec::from_iter(document.rules.is_empty().then(|| "without rules, only robots have access".to_owned()));
-        if self.access.has_external_tokens() {
-            warnings.push("the policy does not apply to the tokens of auth.token".to_owned());
-        }
-        for (number, rule) in (1..).zip(&document.keep.retention) {
-            let short = [rule.pushed_ms, rule.pulled_ms, rule.untagged_ms]
-                .into_iter()
-                .filter(|ms| (60_000..HOUR_MS).contains(ms))
-                .min();
-            warnings.extend(
-                short.map(|ms| format!("retention rule {number} has only {}: `m` means minutes", duration(ms))),
-            );
-        }
-        for name in names.into_iter().filter(|name| !name.starts_with('$')) {
-            let group = name.strip_prefix('@');
-            let Some(template) = Template::parse(group.unwrap_or(name)) else { continue };
-            let source = group.unwrap_or(name).split_once(':').map(|(source, _)| source);
-            let flaw = match (source, group) {
-                (Some(source), _) if self.access.people().is_directory(source) => (name.to_lowercase() != *name
-                    || name.contains('='))
-                .then(|| "names from the directory are in lower case, and are not whole DNs".to_owned()),
-                (Some(source), _) => (!source.contains('{') && !self.has_source(source))
-                    .then(|| format!("`auth` of this node has no source named {source}")),
-                (None, Some(_)) => (!document.groups.iter().any(|group| template.bind(&group.name).is_some()))
-                    .then(|| format!("`groups` has no such group{}", self.prefix_advice())),
-                (None, None) if template.as_literal().is_none() || self.access.is_in_file(name).await => None,
-                (None, None) if self.is_robot(name) => Some(format!("the robot is called `{}{name}`", robots::PREFIX)),
-                (None, None) => {
-                    Some(format!("the password file of this node has no such user{}", self.prefix_advice()))
-                }
-            };
-            warnings.extend(flaw.map(|flaw| format!("`{name}` means nobody: {flaw}")));
-        }
-        warnings.truncate(WARNINGS_MAX);
-        warnings
-    }
-
-    fn is_robot(&self, name: &str) -> bool {
-        self.records.metadata.view().and_then(|view| view.robot(name)).is_ok_and(|robot| robot.is_some())
-    }
-
     fn has_source(&self, name: &str) -> bool {
         self.access.workloads().has(name) || self.access.people().has(name)
     }
@@ -183,80 +141,22 @@ impl Steward<'_> {
         source.map(|name| format!("; names from {name} begin with `{name}:`")).unwrap_or_default()
     }
 
-    /// Decides as for a request of the caller to `repository`.
-    pub async fn check(&self, asked: CheckAccess, repository: &RepositoryName) -> Result<Verdict, Error> {
-        let right = Right::named(&asked.action);
-        let right = right.ok_or_else(|| {
-            Error::Invalid("the action must be pull, push, delete, manage, scan or report".to_owned())
-        })?;
-        let (caller, notes) = self.caller(asked).await?;
-        let policy: Policy = self.access.policy();
-        let (entry, reason) =
-            (policy.entry(&caller, right, repository.as_str()), policy.reason(&caller, right, repository.as_str()));
-        let reason = reason.filter(|_| entry.is_none());
-        let limited = policy.tag_limits(&caller, right, repository).filter(|_| reason.is_some());
-        let limited = limited.map(|_| "this holds only for the tags that its rules name".to_owned());
-        Ok(Verdict {
-            allowed: policy.permits(&caller, right, repository),
-            user: caller.name().unwrap_or(ANONYMOUS).to_owned(),
-            version: policy.version(),
-            number: reason.as_ref().map(|reason| reason.number + 1),
-            rule: entry.map(ToString::to_string).or_else(|| Some(document::line(reason.as_ref()?.rule))),
-            group: reason.and_then(|reason| reason.group).map(str::to_owned),
-            groups: policy.rules().groups(caller.identity()).cloned().collect(),
-            notes: notes.into_iter().chain(limited).collect(),
-        })
+    /// A name as rules and records have it: the directory's are in lower case.
+    fn normal_name(&self, name: &str) -> String {
+        if self.is_from_directory(name) { name.to_lowercase() } else { name.to_owned() }
     }
 
-    /// The caller, and the reason why its requests may be decided differently.
-    async fn caller(&self, CheckAccess { user, groups, .. }: CheckAccess) -> Result<(Caller, Option<String>), Error> {
-        let view = self.records.view().await?;
-        let source = user.split_once(':').map(|(source, _)| source).filter(|_| !user.starts_with(robots::PREFIX));
-        let groups: Vec<String> = groups.iter().map(|group| group.trim_start_matches('@').to_owned()).collect();
-        if let Some(group) = groups.iter().find(|group| source.is_none() || group.split(':').next() != source) {
-            let form = "only a source brings groups; they begin with its name, like those of its users (ci:…)";
-            return Err(Error::Invalid(format!("{user} cannot have the group {group}: {form}")));
-        }
-        if source.is_some_and(|source| self.access.people().has(source)) {
-            let stored = view.person(&user)?;
-            let note = match &stored {
-                _ if !groups.is_empty() => None,
-                Some(record) => {
-                    self.access.people().still_accepts(record, view.mono()?).err().map(|why| why.to_string())
-                }
-                None => {
-                    Some("this user has no login: add the groups with --group, as `access test` shows them".to_owned())
-                }
-            };
-            let groups = if groups.is_empty() { stored.unwrap_or_default().groups } else { groups };
-            return Ok((Caller::Person(Arc::new(Person { name: user, groups, ..Person::default() })), note));
-        }
-        if let Some(source) = source {
-            let note =
-                (!self.access.workloads().has(source)).then(|| format!("this node has no source {source} in `auth`"));
-            let lacking =
-                "only a token has the groups of a workload: add them with --group, as `login list` shows them";
-            let note = note.or_else(|| groups.is_empty().then(|| lacking.to_owned()));
-            let workload = Workload { name: user, groups, source: String::new(), login: None };
-            return Ok((Caller::Workload(Arc::new(workload)), note));
-        }
-        if user == ANONYMOUS {
-            return Ok((Caller::Anonymous, None));
-        }
-        let (name, is_known) =
-            (user.strip_prefix(robots::PREFIX).unwrap_or(&user), self.access.is_in_file(&user).await);
-        match view.robot(name)?.filter(|_| !is_known) {
-            Some(record) => {
-                let (end, mono) = (record.secret.as_ref().and_then(|secret| secret.until_mono), view.mono()?);
-                let note = end.is_some_and(|end| end <= mono).then(|| "its secret has expired".to_owned());
-                Ok((Robot::of(name, &record, String::new()), note))
-            }
-            None if name != user => Err(robots::unknown(name)),
-            None => {
-                let note = (!is_known)
-                    .then(|| format!("the password file of this node has no user {user}{}", self.prefix_advice()));
-                Ok((Caller::User(user.into()), note))
-            }
-        }
+    fn is_from_directory(&self, name: &str) -> bool {
+        source_of(name).is_some_and(|source| self.access.people().is_directory(source))
     }
+
+    async fn users_of_file(&self) -> BTreeSet<String> {
+        let Some(users) = self.access.known_users() else { return BTreeSet::new() };
+        users.names().await.into_iter().collect()
+    }
+}
+
+/// The start of a name, up to its colon.
+fn source_of(name: &str) -> Option<&str> {
+    name.split_once(':').map(|(source, _)| source)
 }

@@ -3,25 +3,28 @@
 
 use super::{
     Caller, Logins, NotVerified, People, Person, Workload, Workloads,
-    people::Callback,
-    records::{Error, Records, hash},
+    people::{Callback, accounts},
+    records::{Error, Records, hash, unavailable},
 };
 use crate::{
     clock::{self, millis},
-    metadata::{self, View},
+    metadata::{self, View, state::accounts::has_present_password},
 };
 use bytes::Bytes;
 use flotilla_proto::{
     admin::access::{self, LoginKind as Kind},
     browse::Time,
-    metadata::{HOUR_MS, LOGINS_MAX, WORK_MAX},
+    metadata::{ACCOUNTS_LEVEL, HOUR_MS, LOGINS_MAX, SHARED_LOGINS_MAX, WORK_MAX},
     wire::metadata::{self as wire, LoginKind},
 };
 use std::{sync::Arc, time::Duration};
-use tracing::warn;
 
 /// Life of a workload's login in milliseconds of replicated time.
 const LIFE_MS: u64 = 6 * HOUR_MS;
+/// Life of a login for the API.
+const API_LIFE: Duration = Duration::from_secs(3_600);
+/// Number of records from which those of ended logins are removed.
+const CROWDED: u64 = SHARED_LOGINS_MAX / 2;
 /// Start of a secret, by which scanners find it. The id of the login, `_` and 64 hexadecimal digits follow.
 const SECRET_PREFIX: &str = "flotilla_login_";
 /// Maximum number of logins in an answer.
@@ -44,7 +47,14 @@ pub struct Begun {
     pub life: Duration,
 }
 
-type Record = (wire::LoginId, wire::Login);
+pub(super) type Record = (wire::LoginId, wire::Login);
+
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    Client,
+    Api,
+    Page(Option<&'a Callback>),
+}
 
 fn write_id(id: &wire::LoginId) -> String {
     format!("{}{:x}", hex::encode(&id.random), id.until_mono)
@@ -72,61 +82,103 @@ impl StoredLogins {
     /// Records a login for a workload.
     pub async fn begin_for_workload(&self, workload: &Workload) -> Result<Begun, Error> {
         let Workload { name, groups, source, .. } = workload.clone();
-        self.begin(random_id(), LIFE_MS, wire::Login { name, groups, source, ..wire::Login::default() }, None).await
+        let login = Some(wire::Login { name, groups, source, ..wire::Login::default() });
+        let full = || {
+            Error::Conflict(format!(
+                "there are {SHARED_LOGINS_MAX} logins already, and the remaining room is kept for people"
+            ))
+        };
+        // A cluster below feature level 5 would take the login.
+        if self.count()? >= SHARED_LOGINS_MAX && !self.records.metadata.view()?.has_accounts()? {
+            return Err(full());
+        }
+        self.begin(random_id(), Duration::from_millis(LIFE_MS), wire::BeginLogin { login, ..Default::default() })
+            .await?
+            .ok_or_else(full)
     }
 
     /// Records a login for a client of a person.
     pub async fn begin_for_client(&self, person: &Person) -> Result<Begun, Error> {
-        self.begin_for(person, LoginKind::Client, random_id()).await
+        self.begin_for(person, Purpose::Client).await
+    }
+
+    /// Records a short login with which a person can also manage robots.
+    pub(crate) async fn begin_for_api(&self, person: &Person) -> Result<Begun, Error> {
+        self.records.ensure_level(ACCOUNTS_LEVEL)?;
+        self.begin_for(person, Purpose::Api).await
     }
 
     /// Records a login for the web page. A `callback` of the provider gets only one.
     pub async fn begin_for_page(&self, person: &Person, callback: Option<&Callback>) -> Result<Begun, Error> {
-        self.begin_for(person, LoginKind::Page, callback.map_or_else(random_id, Callback::login)).await
+        self.begin_for(person, Purpose::Page(callback)).await
     }
 
-    async fn begin_for(&self, person: &Person, kind: LoginKind, random: Bytes) -> Result<Begun, Error> {
-        let life = self.people.life(&person.source).map_err(|error| Error::Conflict(error.to_string()))?;
-        let life = if kind == LoginKind::Page { life.min(Logins::LIFE) } else { life };
-        let Person { name, groups, source, account, lookup, login, .. } = person.clone();
-        let record = {
-            let view = self.records.metadata.view()?;
-            let before = view.person(&name)?;
-            if lookup.is_empty() && before.as_ref().is_some_and(|before| before.account != account) {
-                warn!(
-                    "another account of the provider has signed in as {name}, so the earlier logins end; see `userclaim`"
-                );
-            }
-            match before {
-                // The source was not asked again.
-                Some(record) if login.is_some() => wire::Person { logins: Vec::new(), ..record },
-                _ => {
-                    wire::Person { groups, source, account, lookup, confirmed_mono: view.mono()?, ..Default::default() }
-                }
-            }
+    async fn begin_for(&self, person: &Person, purpose: Purpose<'_>) -> Result<Begun, Error> {
+        let life = self.people.life_for(person).map_err(|error| Error::Conflict(error.to_string()))?;
+        let (kind, life, callback) = match purpose {
+            Purpose::Client => (LoginKind::Client, life, None),
+            Purpose::Api => (LoginKind::Client, life.min(API_LIFE), None),
+            Purpose::Page(callback) => (LoginKind::Page, life.min(Logins::LIFE), callback),
         };
-        self.begin(random, millis(life), wire::Login { name, kind: kind.into(), ..Default::default() }, Some(record))
-            .await
+        let login = wire::Login {
+            name: person.name.clone(),
+            kind: kind.into(),
+            manages: matches!(purpose, Purpose::Api),
+            ..Default::default()
+        };
+        let confirmed_mono =
+            if person.login.is_some() { person.asked.mono } else { self.records.metadata.view()?.mono()? };
+        let verified = wire::Person { account: person.password_stamp.clone(), confirmed_mono, ..Default::default() };
+        loop {
+            let had_accounts = self.records.metadata.view()?.has_accounts()?;
+            let mut command =
+                wire::BeginLogin { login: Some(login.clone()), person: Some(verified.clone()), ..Default::default() };
+            if had_accounts {
+                if person.login.is_none() {
+                    self.records.register(person, callback.is_some()).await?;
+                }
+                command.account_key.clone_from(&person.key);
+            } else {
+                let Person { groups, source, lookup, .. } = person.clone();
+                command.person = Some(wire::Person { groups, source, lookup, ..verified.clone() });
+            }
+            if let Some(begun) = self.begin(callback.map_or_else(random_id, Callback::login), life, command).await? {
+                return Ok(begun);
+            }
+            // Otherwise the feature level was raised meanwhile, which happens only once.
+            if had_accounts == self.records.metadata.view()?.has_accounts()? {
+                return Err(self.explain_refusal(person, callback.is_some())?);
+            }
+        }
     }
 
+    fn explain_refusal(&self, person: &Person, is_sign_in: bool) -> Result<Error, metadata::Error> {
+        Ok(match accounts::check(&self.records.metadata.view()?.person(&person.key)?.unwrap_or_default()) {
+            Err(reason) => Error::Beyond(reason.to_string()),
+            Ok(()) if self.count()? >= LOGINS_MAX => Error::Conflict(format!("there are {LOGINS_MAX} logins already")),
+            Ok(()) if is_sign_in => Error::Beyond("this sign-in was used before".to_owned()),
+            Ok(()) => Error::Conflict("this account has just changed: try again".to_owned()),
+        })
+    }
+
+    /// Adds an id and a secret to the command. `None` if the state refuses it.
     async fn begin(
         &self,
         random: Bytes,
-        life_ms: u64,
-        login: wire::Login,
-        person: Option<wire::Person>,
-    ) -> Result<Begun, Error> {
-        let id = wire::LoginId { random, until_mono: self.records.metadata.view()?.mono()? + life_ms };
-        let text = write_id(&id);
-        let secret = format!("{SECRET_PREFIX}{text}_{}", hex::encode(rand::random::<[u8; 32]>()));
-        let login = wire::Login { hash: Bytes::copy_from_slice(&hash(&secret)), began_wall: clock::wall_ms(), ..login };
-        if self.records.change(wire::BeginLogin { id: Some(id), login: Some(login), person }).await? > 0 {
-            return Ok(Begun { id: text, secret, life: Duration::from_millis(life_ms) });
-        }
-        Err(match self.records.metadata.view()?.cluster()?.access.unwrap_or_default().logins {
-            ..LOGINS_MAX => Error::Beyond("this sign-in was used before".to_owned()),
-            _ => Error::Conflict(format!("there are {LOGINS_MAX} logins already")),
-        })
+        life: Duration,
+        mut command: wire::BeginLogin,
+    ) -> Result<Option<Begun>, Error> {
+        let until_mono = self.records.metadata.view()?.mono()? + millis(life);
+        let id = write_id(command.id.insert(wire::LoginId { random, until_mono }));
+        let secret = format!("{SECRET_PREFIX}{id}_{}", hex::encode(rand::random::<[u8; 32]>()));
+        let login = command.login.get_or_insert_default();
+        login.hash = Bytes::copy_from_slice(&hash(&secret));
+        login.began_wall = clock::wall_ms();
+        Ok((self.records.change(command).await? > 0).then_some(Begun { id, secret, life }))
+    }
+
+    fn count(&self) -> Result<u64, metadata::Error> {
+        Ok(self.records.metadata.view()?.cluster()?.access.unwrap_or_default().logins)
     }
 
     /// The caller of a secret that a client has sent.
@@ -161,44 +213,50 @@ impl StoredLogins {
                     "an operator has ended this login"
                 }
                 Some(login) if login.revoked => {
+                    if let Some(Err(reason)) = view.person(&login.name)?.as_ref().map(accounts::check) {
+                        return Ok(Some(Err(reason)));
+                    }
                     "its user, an operator or a change of the account has ended this login: log in again"
                 }
                 Some(login) if cluster.access.is_some_and(|access| access.era == login.era) => {
-                    return Ok(Some(self.caller(write_id(&id), view.person(&login.name)?, login, cluster.mono)));
+                    return Ok(Some(self.caller(view, write_id(&id), login)));
                 }
                 Some(_) => "a restore of the registry has ended this login: log in again",
                 None => return Ok(None),
             };
             Ok(Some(Err(NotVerified::Ended(ended))))
         });
-        let unknown =
-            "the registry does not know this login; a restore or 100 newer ones may have ended it: log in again";
+        let unknown = "the registry does not know this login; an operator, a restore or 100 newer ones (1,000 for a job) may have ended it: log in again";
         found.await?.unwrap_or(Err(NotVerified::Ended(unknown)))
     }
 
-    fn caller(
-        &self,
-        id: String,
-        person: Option<wire::Person>,
-        login: wire::Login,
-        mono: u64,
-    ) -> Result<Caller, NotVerified> {
-        let (kind, wire::Login { name, groups, source, .. }, login) = (login.kind(), login, Some(id));
-        if kind == LoginKind::Workload {
+    fn caller(&self, view: &View, id: String, login: wire::Login) -> Result<Caller, NotVerified> {
+        if login.kind() == LoginKind::Workload {
+            let wire::Login { name, groups, source, .. } = login;
             self.workloads.still_accepts(&source)?;
-            return Ok(Caller::Workload(Arc::new(Workload { name, groups, source, login })));
+            return Ok(Caller::Workload(Arc::new(Workload { name, groups, source, login: Some(id) })));
         }
-        let person = person.ok_or(NotVerified::Wrong)?;
-        self.people.still_accepts(&person, mono)?;
-        let (wire::Person { groups, source, account, lookup, .. }, is_kept) = (person, kind == LoginKind::Client);
-        Ok(Caller::Person(Arc::new(Person { name, groups, source, account, lookup, login, is_kept })))
+        let account = view.account(&login.name).map_err(unavailable)?.ok_or(NotVerified::Wrong)?;
+        self.people.still_accepts(view, &account)?;
+        if !has_present_password(&account.record, &account.record.account) {
+            return Err(accounts::NEW_PASSWORD);
+        }
+        let is_kept = login.kind() == LoginKind::Client && !login.manages;
+        Ok(Caller::Person(Arc::new(Person {
+            login: Some(id),
+            login_began_wall: Some(login.began_wall),
+            is_kept,
+            ..Person::of(account)
+        })))
     }
 
     /// The logins of the callers whose names contain `text`.
     pub async fn list(&self, text: &str) -> Result<access::Logins, Error> {
         let view = self.records.view().await?;
         let mut logins = current(&view, view.logins()?)?;
-        logins.retain(|(_, login)| login.name.contains(text));
+        let is_shown_as =
+            |name: &str| view.person(name).is_ok_and(|person| person.is_some_and(|it| it.display_name.contains(text)));
+        logins.retain(|(_, login)| login.name.contains(text) || is_shown_as(&login.name));
         Ok(self.describe(&view, logins)?)
     }
 
@@ -213,7 +271,32 @@ impl StoredLogins {
         let view = self.records.view().await?;
         let mut logins = current(&view, view.logins()?)?;
         logins.retain(|(id, login)| login.name == which || write_id(id) == which);
-        self.revoke(view, logins, "no login has this id or this user: see flotillactl login list").await
+        let ended = self.revoke(view, logins, "no login has this id or this user: see flotillactl login list").await?;
+        self.make_room().await?;
+        Ok(ended)
+    }
+
+    /// Removes the records of ended logins if room is getting short. Returns their number.
+    pub(crate) async fn make_room(&self) -> Result<u64, Error> {
+        if self.count()? < CROWDED || !self.records.metadata.view()?.has_accounts()? {
+            return Ok(0);
+        }
+        let ended = self.records.scan(|view| {
+            let cluster = view.cluster()?;
+            Ok(Vec::from_iter(view.logins()?.into_iter().filter(|login| !is_open(&cluster, login)).map(|(id, _)| id)))
+        });
+        let mut count = 0;
+        for ids in ended.await?.chunks(WORK_MAX) {
+            count += self.records.change(wire::ForgetLogins { ids: ids.to_vec() }).await?;
+        }
+        Ok(count)
+    }
+
+    /// The problem of a cluster that has no room for logins.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let count = self.count().ok().filter(|count| *count >= SHARED_LOGINS_MAX)?;
+        let refused = if count >= LOGINS_MAX { "people and jobs" } else { "jobs" };
+        Some(format!("there are {count} logins, so further {refused} get none"))
     }
 
     /// Ends the login with this id, if it is one of this person. Returns it.
@@ -237,7 +320,7 @@ impl StoredLogins {
         Ok(ended)
     }
 
-    fn describe(&self, view: &View, mut logins: Vec<Record>) -> Result<access::Logins, metadata::Error> {
+    pub(super) fn describe(&self, view: &View, mut logins: Vec<Record>) -> Result<access::Logins, metadata::Error> {
         logins.sort_by_key(|(_, login)| std::cmp::Reverse(login.began_wall));
         let (count, mono) = (logins.len() as u64, view.mono()?);
         let describe = |(id, login): Record| {
@@ -248,8 +331,9 @@ impl StoredLogins {
                 LoginKind::Page => Kind::Page,
             };
             let (groups, expires) = (login.groups.clone(), Time(clock::wall_ms() + id.until_mono - mono));
-            let refused = self.caller(String::new(), person, login, mono).err().map(|reason| reason.to_string());
-            Ok(access::Login { id: write_id(&id), user, groups, began, expires, kind, refused })
+            let refused = self.caller(view, String::new(), login).err().map(|reason| reason.to_string());
+            let display_name = person.map(|person| person.display_name).filter(|name| !name.is_empty());
+            Ok(access::Login { id: write_id(&id), user, display_name, groups, began, expires, kind, refused })
         };
         Ok(access::Logins {
             count,
@@ -261,15 +345,23 @@ impl StoredLogins {
 /// Those of `logins` that have not ended.
 fn current(view: &View, mut logins: Vec<Record>) -> Result<Vec<Record>, metadata::Error> {
     let cluster = view.cluster()?;
-    let era = cluster.access.unwrap_or_default().era;
-    logins.retain(|(id, login)| id.until_mono > cluster.mono && !login.revoked && login.era == era);
+    logins.retain(|login| is_open(&cluster, login));
     Ok(logins)
 }
 
+fn is_open(cluster: &wire::Cluster, (id, login): &Record) -> bool {
+    id.until_mono > cluster.mono && !login.revoked && login.era == cluster.access.unwrap_or_default().era
+}
+
 fn own(view: &View, person: &Person) -> Result<Vec<Record>, metadata::Error> {
+    open_logins(view, &view.person(&person.name)?.unwrap_or_default())
+}
+
+/// The logins of an account that have not ended.
+pub(super) fn open_logins(view: &View, account: &wire::Person) -> Result<Vec<Record>, metadata::Error> {
     let mut logins = Vec::new();
-    for id in view.person(&person.name)?.unwrap_or_default().logins {
-        logins.extend(view.login(&id)?.map(|login| (id, login)));
+    for id in &account.logins {
+        logins.extend(view.login(id)?.map(|login| (id.clone(), login)));
     }
     current(view, logins)
 }

@@ -14,6 +14,11 @@ pub trait Users: Send + Sync {
     /// True if the user exists.
     async fn knows(&self, user: &str) -> bool;
 
+    /// The names of all users, if they can be listed.
+    async fn names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// A text that changes with the user's password; `None` if there is no such user. It goes into cookies, so it must not help to
     /// guess the password.
     async fn stamp(&self, user: &str) -> Option<String>;

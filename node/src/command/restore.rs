@@ -1,5 +1,7 @@
 //! `flotilla restore`: makes a new cluster of one node from the archived metadata in the blob store.
 
+mod access;
+
 use super::recover::{SETTLE, open_store, settle};
 use crate::{
     backup::{
@@ -13,13 +15,13 @@ use crate::{
     clock,
     config::Config,
     marker::Marker,
-    metadata::View,
     ownership::{self, NOTICE, call::Caller},
     raft::offline::Vacant,
 };
+use access::Later;
 use anyhow::{Context, ensure};
 use flotilla_client::{progress::Done, words};
-use flotilla_proto::{admin::Verification, time, wire::metadata as wire};
+use flotilla_proto::{admin::Verification, time};
 use std::{fmt::Write as _, sync::Arc};
 
 /// Age of the last entry in seconds from which a drill reports the archive as outdated. An idle cluster writes one a minute.
@@ -59,10 +61,9 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
                   add --force if you cannot. Nothing was changed";
     ownership::ensure_silent(&*blobs, owners, &Caller::new("`flotilla restore`"), allowed.force, advice).await?;
     let loaded = source.load(vacant.dir()).await?;
-    let has_policy = loaded.state.view()?.policy()?.is_some();
-    let (is_closed, later_policy) = match owner.as_ref().filter(|_| wanted.at.is_some() && !has_policy) {
-        Some(owner) => last_access(&blobs, owner, &source).await.unwrap_or_default(),
-        None => (false, None),
+    let later = match &wanted.at {
+        Some(_) => Some(Later::read(&blobs, owner.as_ref(), &source).await),
+        None => None,
     };
     let successor = Successor::announce(&*blobs, &source, &loaded, owner.as_ref(), ownership::kind_of(config)).await?;
     let ours = successor.marker();
@@ -73,11 +74,8 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
         settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
         let loaded = source.advance(loaded).await?;
         let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
-        if is_closed {
-            loaded.state.keep_closed(later_policy.as_ref())?;
-        }
-        if later_policy.is_some() {
-            notes.push("this moment is before the first policy, so the last one stays in force".to_owned());
+        if let Some(later) = later {
+            notes.extend(later.carry_over(&loaded.state)?);
         }
         let aside = vacant.make_room()?.map(|folder| {
             format!(
@@ -94,7 +92,7 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
     };
     let (state, reached, mut notes, aside) = ownership::while_answering(&*blobs, &ours, finish).await?;
     notes.extend(wanted.at.as_ref().and_then(|_| before_window(config, reached)));
-    let access = describe_access(config, &state.view()?)?;
+    let access = access::describe(config, &state.view()?)?;
     vacant.fill(state).await?;
     let (old, new) = (&source.archive.place.cluster_id, &ours.cluster_id);
     Ok(format!(
@@ -106,41 +104,6 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
          4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n",
         lines("warning: ", &notes)
     ))
-}
-
-/// True if the cluster that owns the store has closed the registry, and its last policy. Without them, a restore of an earlier
-/// moment could open it. `None` if the end of the archive cannot be read: that must not prevent the restore.
-async fn last_access(
-    blobs: &Arc<dyn BlobStore>,
-    owner: &Marker,
-    shown: &Source,
-) -> Option<(bool, Option<wire::Policy>)> {
-    shown.progress.set("looking for a later policy", Done::Unknown);
-    let newest = Source::find(blobs, owner.into(), Moment::Newest).await.ok()??;
-    drill::peek(&newest, |view| Ok((view.cluster()?.access.is_some(), view.policy()?))).await.ok()
-}
-
-/// Says who has access after the restore: robots that were deleted since, and their secrets, are back.
-fn describe_access(config: &Config, view: &View) -> anyhow::Result<String> {
-    if view.cluster()?.access.is_none() {
-        return Ok(format!(
-            "There is no policy and no robot, so the configuration decides: {}.\n",
-            config.permissions()
-        ));
-    }
-    let rules = match view.policy()? {
-        Some(policy) => format!("Version {} of the policy is in force", policy.version),
-        None => "There is no policy".to_owned(),
-    };
-    let robots: Vec<_> =
-        view.robots()?.iter().map(|(name, robot)| format!("{name}  {}", robot.allow.join(" "))).collect();
-    let advice = match robots.is_empty() {
-        true => "There is no robot.",
-        false => {
-            "These robots work with the secrets that they had then; delete or rotate again what you revoked since:"
-        }
-    };
-    Ok(format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots)))
 }
 
 /// Lists the moments that can be restored.

@@ -67,7 +67,9 @@ pub enum Error {
     #[error("only the users in access.observers may see the cluster")]
     NoObserver,
     /// The caller may create no robots.
-    #[error("only users with the right `manage` may see and change robots, with their password")]
+    #[error(
+        "only users with the right `manage` may see and change robots, with their password or one for the API from the web page"
+    )]
     NoManager,
     /// The caller has no logins to see.
     #[error(

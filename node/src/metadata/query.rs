@@ -25,6 +25,7 @@ use flotilla_proto::wire::metadata as wire;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use wire::manifest::Waits;
 
+pub(crate) use access::Account;
 pub use browse::Listed;
 pub use events::{Endpoint, Gap};
 pub use flotilla_proto::browse::Order;

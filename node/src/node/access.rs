@@ -13,8 +13,11 @@ use crate::{
     config::{self, Config, TokenAuth},
     files::Refusal,
     lifecycle::Lifecycle,
+    problems::kinds,
     workers::{
-        Worker as _, people,
+        Worker as _,
+        credentials::{self, Credentials},
+        people,
         robot_uses::{self, RobotUses},
         token_keys::{self, TokenKeys},
     },
@@ -84,7 +87,14 @@ impl Node {
         // Corrects the line about the configuration, which each start logs.
         self.access.policy();
         self.supervisor.run(RobotUses(self.access.clone()), robot_uses::INTERVAL);
-        if self.config.ldap.is_some() {
+        let worker = Credentials::new(self.access.clone());
+        let found = worker.problems.clone();
+        let raft = self.raft.clone();
+        self.raft
+            .problems()
+            .register(kinds::ROBOTS, move || if raft.is_leader() { found.lock().clone() } else { Vec::new() });
+        self.supervisor.run(worker, credentials::INTERVAL);
+        if !self.access.people().is_empty() {
             let (access, raft, round) = (self.access.clone(), self.raft.clone(), Round::default());
             self.supervisor
                 .run(people::People { access, leads: Box::new(move || raft.is_leader()), round }, people::INTERVAL);

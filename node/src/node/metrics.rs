@@ -76,6 +76,9 @@ impl Collector for Metrics {
         // Before the node belongs to a cluster, there are no further values.
         let cluster = self.raft.view().and_then(|view| view.cluster());
         let (Some(vitals), Ok(cluster)) = (self.raft.vitals(), cluster) else { return Ok(()) };
+        let ages = self.people.review_ages(cluster.mono);
+        let ages: Vec<_> = ages.iter().map(|(source, age)| (source.as_str(), *age)).collect();
+        family("flotilla_account_review_age_seconds", "Age of the oldest confirmation of an account", "source", &ages)?;
         let lags: Vec<_> = vitals.lags.iter().map(|(peer, lag)| (peer.as_str(), *lag)).collect();
         family(
             "flotilla_raft_peer_lag_entries",
@@ -87,6 +90,7 @@ impl Collector for Metrics {
             ("flotilla_disk_free_bytes", "Room on the disk of the data directory", vitals.disk_free),
             ("flotilla_disk_size_bytes", "Size of the disk of the data directory", vitals.disk_size),
             ("flotilla_policy_version", "Version of the policy", cluster.access.unwrap_or_default().policy_version),
+            ("flotilla_logins", "Logins that the cluster has a record of", cluster.access.unwrap_or_default().logins),
             ("flotilla_repositories", "Repositories", cluster.repositories),
             ("flotilla_store_blobs", "Blobs in the store", cluster.blobs),
             ("flotilla_store_bytes", "Bytes of the blobs in the store", cluster.blob_bytes),

@@ -1,7 +1,7 @@
 //! Registers the problems of the node's parts, and counts all problems of the status for the metrics.
 
 use super::{Node, open::Opened};
-use crate::{lifecycle::Readiness, operator::Reporter, problems::kinds, trust};
+use crate::{auth::robots::Robots, lifecycle::Readiness, operator::Reporter, problems::kinds, trust};
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
@@ -49,6 +49,14 @@ impl Node {
         }
         let people = self.access.people().clone();
         problems.register(kinds::LOGINS, move || people.problems());
+        let people = self.access.people().clone();
+        problems.register(kinds::ACCOUNTS, move || people.review_problem());
+        let access = self.access.clone();
+        problems
+            .register(kinds::ROBOTS, move || access.robots().map(Robots::former_secrets_in_use).unwrap_or_default());
+        let access = self.access.clone();
+        let raft = self.raft.clone();
+        problems.register(kinds::LOGIN_LIMIT, move || if raft.is_leader() { access.logins()?.problem() } else { None });
         let workloads = self.access.workloads().clone();
         problems.register(kinds::WORKLOADS, move || workloads.problems());
         let registry = self.registry.clone();

@@ -9,7 +9,9 @@ use anyhow::Context as _;
 use flotilla_proto::admin::{
     Refused,
     access::{CheckAccess, CreateRobot, Credentials, Verdict},
+    accounts::AccessList,
 };
+use flotilla_proto::oci::RepositoryName;
 
 const STATELESS: &str = "this node has no metadata";
 
@@ -35,9 +37,18 @@ impl Operators {
     }
 
     pub(super) async fn check_access(&self, asked: CheckAccess) -> anyhow::Result<Verdict> {
-        let name = repository_name(&asked.repository)?;
-        let cached = self.proxy.as_ref().and_then(|proxy| proxy.names().canonical(name.as_str()));
-        self.steward()?.check(asked, &cached.unwrap_or(name)).await.map_err(refused)
+        let repository = self.name_in_rules(&asked.repository)?;
+        self.steward()?.check(asked, &repository).await.map_err(refused)
+    }
+
+    pub(super) async fn list_access(&self, repository: &str) -> anyhow::Result<AccessList> {
+        self.steward()?.who(self.name_in_rules(repository)?).await.map_err(refused)
+    }
+
+    /// Images of upstreams have several names, and rules see only one.
+    fn name_in_rules(&self, repository: &str) -> anyhow::Result<RepositoryName> {
+        let name = repository_name(repository)?;
+        Ok(self.proxy.as_ref().and_then(|proxy| proxy.names().canonical(name.as_str())).unwrap_or(name))
     }
 
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.

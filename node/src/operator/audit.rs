@@ -68,6 +68,8 @@ struct Change {
     #[serde(skip_serializing_if = "Option::is_none")]
     login: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    account: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     removes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     run: Option<u64>,
@@ -217,6 +219,12 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         }
         Ask::RotateRobot(RotateRobot { name, .. }) => ("rotate", of_robot(name)),
         Ask::DeleteRobot(DeleteRobot { name }) => ("delete", of_robot(name)),
+        Ask::BlockAccount(asked) => {
+            let reason = Some(cut(&asked.reason).to_owned()).filter(|reason| !reason.is_empty());
+            ("block", Change { reason, mode: asked.ends_secrets.then_some("secrets"), ..of_account(&asked.account) })
+        }
+        Ask::UnblockAccount(asked) => ("unblock", of_account(&asked.account)),
+        Ask::ReleaseName(asked) => ("release", of_account(&asked.name)),
         Ask::EndLogins(EndLogins { which }) => {
             // Anything else may be a refresh token.
             let is_shown =
@@ -232,6 +240,9 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::TestAccess(_)
         | Ask::ListRobots(_)
         | Ask::ListLogins(_)
+        | Ask::ListAccounts(_)
+        | Ask::ShowAccount(_)
+        | Ask::ListAccess(_)
         | Ask::GetRetention(_)
         | Ask::GetUsage(_)
         | Ask::GetAdoption(_)
@@ -257,8 +268,14 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
     }
 }
 
+fn of_account(name: &str) -> Change {
+    // A secret may have been pasted in place of the name.
+    let account = (!name.starts_with("flotilla_")).then(|| cut(name).to_owned());
+    Change { object: Some("account"), account, ..Change::default() }
+}
+
 fn of_robot(name: &str) -> Change {
-    Change { object: Some("robot"), robot: robots::is_name(name).then(|| name.to_owned()), ..Change::default() }
+    Change { object: Some("robot"), robot: robots::is_full_name(name).then(|| name.to_owned()), ..Change::default() }
 }
 
 fn of_node(node: Option<&str>, by: Option<&str>) -> Change {

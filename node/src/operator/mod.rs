@@ -55,6 +55,7 @@ use flotilla_proto::{
             ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots,
             PlanPolicy, RotateRobot, TestAccess,
         },
+        accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
         adoption::{AcceptAdoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption},
         ask::{
@@ -274,6 +275,20 @@ impl Operators {
             }
             Ask::TestAccess(asked) => reply::<TestAccess>(self.access.test(asked).await),
             Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(asked).await?),
+            Ask::ListAccess(asked) => reply::<ListAccess>(self.list_access(&asked.repository).await?),
+            Ask::ListAccounts(asked) => {
+                reply::<ListAccounts>(self.steward()?.accounts(&asked.text).await.map_err(refused)?)
+            }
+            Ask::ShowAccount(asked) => {
+                reply::<ShowAccount>(self.steward()?.account(&asked.account).await.map_err(refused)?)
+            }
+            Ask::BlockAccount(asked) => reply::<BlockAccount>(self.steward()?.block(asked).await.map_err(refused)?),
+            Ask::UnblockAccount(asked) => {
+                reply::<UnblockAccount>(self.steward()?.unblock(&asked.account).await.map_err(refused)?)
+            }
+            Ask::ReleaseName(asked) => {
+                reply::<ReleaseName>(self.steward()?.release(&asked.name).await.map_err(refused)?)
+            }
             Ask::CreateRobot(asked) => reply::<CreateRobot>(self.create_robot(asked).await?),
             Ask::RotateRobot(asked) => {
                 reply::<RotateRobot>(self.robots()?.rotate(&Manager::of_operator(), asked).await.map_err(refused)?)

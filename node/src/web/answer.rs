@@ -13,6 +13,7 @@ pub trait Answer: Serialize {
     fn hide_users(&mut self) {
         for stamp in self.stamps().into_iter().filter(|stamp| stamp.is_user) {
             stamp.by = Some("a user".to_owned());
+            stamp.display_name = None;
         }
     }
 }

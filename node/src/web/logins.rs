@@ -26,6 +26,15 @@ pub fn page(frame: &Frame, list: &Logins, groups: &[String], own: Option<&str>) 
                         button.btn.main { "New login" }
                     }
                 }
+                @if frame.manages && frame.has_api {
+                    form.card method="post" action=(frame.path(PATH)) {
+                        h2 { "Use the API" }
+                        div.text {
+                            p { "You get a password for an hour, with which scripts can manage your robots." }
+                            button.btn name="for" value="api" { "Password for the API" }
+                        }
+                    }
+                }
                 section.card {
                     h2 { "Your groups" }
                     div.text {
@@ -73,4 +82,18 @@ pub fn secret(frame: &Frame, name: &str, secret: &str, life: Duration) -> Markup
         }
     };
     frame.page("Your new login", &content)
+}
+
+/// The same for a login for the API.
+pub(crate) fn api_secret(frame: &Frame, secret: &str, life: Duration) -> Markup {
+    let content = html! {
+        div.card.question {
+            h1 { "Your password for the API" }
+            p.note.warn { "Copy it now: it is not shown again." }
+            (command(secret))
+            p.soft { "Send it with any user name. It lasts " (duration(life.as_secs() * 1_000)) "." }
+            p { a href=(frame.path(PATH)) { "Back to your logins" } }
+        }
+    };
+    frame.page("Your password for the API", &content)
 }

@@ -177,7 +177,7 @@ paths:
   /robots/rotate:
     post:
       operationId: rotateRobot
-      summary: Give a robot a new secret
+      summary: Give a robot a new secret; the robot of a team may ask for its own
       security: [{basic: []}]
       requestBody: {required: true, content: {application/json: {schema: {$ref: '#/components/schemas/Rotation'}}}}
       responses:
@@ -264,6 +264,7 @@ components:
       properties:
         at: {type: string, format: date-time}
         by: {type: [string, 'null'], description: 'Name of the user, or `a user` for anonymous callers; null if it was not recorded.'}
+        display_name: {type: string, description: 'Name that the OpenID provider shows for this user.'}
     Named:
       description: A manifest.
       type: object
@@ -708,6 +709,7 @@ components:
         id: {type: string}
         user: {type: string}
         groups: {type: array, items: {type: string}, description: 'Empty for a person.'}
+        display_name: {type: string, description: 'Name that the OpenID provider shows.'}
         began: {type: string, format: date-time}
         expires: {type: string, format: date-time}
         kind: {type: string, enum: [client, page]}
@@ -729,7 +731,10 @@ components:
       type: object
       required: [name, allow, created, created_by, expires, expired, former_expires, last_used]
       properties:
-        name: {type: string, description: 'Also the user name to log in with.'}
+        name: {type: string, description: 'Also the user name to log in with. It has the namespace if you see another robot of this name.'}
+        namespace: {type: string, description: 'Only for the robot of a team.'}
+        team: {type: array, items: {type: string}, description: 'Groups and users whose rights limit those of the robot.'}
+        received_by: {type: string, description: 'User who has received its secret.'}
         secret: {type: string, description: 'Its password. Only in the answer that creates it.'}
         allow: {type: array, items: {type: string}}
         created: {type: string, format: date-time}

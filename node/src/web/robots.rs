@@ -17,7 +17,7 @@ const PATTERNS_MAX: usize = 10;
 pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobot, failure: Option<&str>) -> Markup {
     let example = format!("{}:pull,push", managed.first().map_or("team/**", String::as_str));
     let content = html! {
-        div.head { div { h1 { "Robots" } p.facts { "Accounts for machines. Each may do what its list says." } } }
+        div.head { div { h1 { "Robots" } p.facts { "Accounts for machines. A robot that you create never has more rights than your team." } } }
         @if let Some(failure) = failure { p.note.bad role="alert" { "Nothing was changed: " (failure) "." } }
         div.two {
             ul.card.plain {
@@ -27,20 +27,21 @@ pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobo
             form.card method="post" action=(frame.path(PATH)) {
                 h2 { "New robot" }
                 div.text {
-                    label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci-pay" spellcheck="false" required; }
+                    label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci" spellcheck="false" required; }
                     label {
                         "Rights"
                         input type="text" name="allow" value=(typed.allow.join(" ")) placeholder=(example) spellcheck="false" required;
                         small {
                             "Put a space between several entries. You manage "
                             (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
-                            @if managed.len() > PATTERNS_MAX { " and more" } "."
+                            @if managed.len() > PATTERNS_MAX { " and more" }
+                            ". It can also pull what your team may pull; if it pushes, it gets what every user may pull."
                         }
                     }
                     label {
                         "Life of its secret"
-                        input type="text" name="life" value=(typed.life.as_deref().unwrap_or(LIFE)) required;
-                        small { "Like 12h or 90d, or never." }
+                        input type="text" name="life" value=[&typed.life];
+                        small { "Like 12h or 30d, or never. By default " (LIFE) ", or less if the policy limits it." }
                     }
                     button.btn.main { "Create" }
                 }
@@ -53,9 +54,10 @@ pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobo
 fn row(frame: &Frame, robot: &Robot) -> Markup {
     html! { li {
         div {
-            b { (robot.name) } @if robot.expired { " " span.tag.bad { "expired" } }
+            b { (robot.full_name()) } @if robot.expired { " " span.tag.bad { "expired" } }
             @for entry in &robot.allow { small { code { (entry) } } }
             small { "created by " (robot.created_by.as_deref().unwrap_or("an operator")) ", " (ago(robot.created)) }
+            @if let Some(user) = &robot.received_by { small { "secret given to " (user) } }
             small {
                 @if let Some(day) = &robot.last_used { "last used on " (day) } @else { "never used" }
                 @if let Some(end) = robot.expires.filter(|_| !robot.expired) { "; expires in " (until(end)) }

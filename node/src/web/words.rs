@@ -7,8 +7,8 @@ use flotilla_client::words;
 use flotilla_proto::browse::{Stamp, Time};
 use maud::{Markup, html};
 
-pub(super) fn by(stamp: &Stamp) -> &str {
-    stamp.by.as_deref().unwrap_or("unknown")
+pub(super) fn by(stamp: &Stamp) -> String {
+    stamp.author().unwrap_or_else(|| "unknown".to_owned())
 }
 
 /// Time from now until a moment.

@@ -1,4 +1,4 @@
-//! Makes the logins of people follow their directory.
+//! Makes the accounts of people follow their sources.
 
 use super::{Report, Scope, Worker};
 use crate::auth::{Access, people::Round};
@@ -9,9 +9,9 @@ use tokio_util::sync::CancellationToken;
 /// Time between two checks if a round is due.
 pub const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Worker that looks up the users of `auth.ldap` who have logins.
+/// Worker that reviews the accounts of `auth.ldap` and `auth.oidc`.
 pub struct People {
-    /// Has the directory and the records.
+    /// Has the sources and the records.
     pub access: Arc<Access>,
     /// Returns true while this node leads the cluster.
     pub leads: Box<dyn Fn() -> bool + Send + Sync>,
@@ -27,6 +27,6 @@ impl Worker for People {
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let done =
             stop.run_until_cancelled(self.round.step(&self.access, (self.leads)())).await.transpose()?.unwrap_or(0);
-        Ok(Report { done, more: self.round.is_running() })
+        Ok(Report { done, more: false })
     }
 }

@@ -164,8 +164,17 @@ pub struct Robots {
 /// An account for a machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Robot {
-    /// Its name, which is also the user name to log in with.
+    /// The name to log in with, and to rotate or delete it by. It has the namespace only if the caller sees another robot of this name.
     pub name: String,
+    /// The namespace of a team's robot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
+    /// The groups and users whose rights limit those of a team's robot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub team: Option<Vec<String>>,
+    /// User who has received its secret; `None` for an operator, or if that was not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub received_by: Option<String>,
     /// Its rights.
     pub allow: Vec<String>,
     /// Time of its creation.
@@ -180,6 +189,16 @@ pub struct Robot {
     pub former_expires: Option<Time>,
     /// Day of its last use in UTC, like `2026-12-27`.
     pub last_used: Option<String>,
+}
+
+impl Robot {
+    /// Its name with the namespace, as logs and the policy have it after `robot:`.
+    pub fn full_name(&self) -> String {
+        match &self.namespace {
+            Some(namespace) if !self.name.contains('/') => format!("{namespace}/{}", self.name),
+            Some(_) | None => self.name.clone(),
+        }
+    }
 }
 
 /// A robot with its new secret, which is never shown again.
@@ -225,6 +244,9 @@ pub struct Login {
     pub id: String,
     /// Name of the caller.
     pub user: String,
+    /// The name that the OpenID provider shows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub display_name: Option<String>,
     /// Groups that the identity token gave to a workload. Empty for a person, whose groups [`TestAccess`] shows.
     pub groups: Vec<String>,
     /// Its start.

@@ -5,6 +5,7 @@ use super::access::{
     self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots, PlanPolicy,
     RotateRobot, TestAccess,
 };
+use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount};
 use super::addresses::{Addresses, GetAddresses};
 use super::adoption::{
     AcceptAdoption, Adoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption,
@@ -96,6 +97,12 @@ asks! {
     ListRobots => access::Robots,
     ListLogins => access::Logins,
     EndLogins => access::Logins,
+    ListAccounts => accounts::Accounts,
+    ShowAccount => accounts::Details,
+    BlockAccount => accounts::Details,
+    UnblockAccount => accounts::Details,
+    ReleaseName => u64,
+    ListAccess => accounts::AccessList,
     Rollback => (),
     GetRetention => keeping::Retention,
     UndoRun => keeping::Undone,
@@ -145,6 +152,9 @@ impl Ask {
             | Self::RotateRobot(_)
             | Self::DeleteRobot(_)
             | Self::EndLogins(_)
+            | Self::BlockAccount(_)
+            | Self::UnblockAccount(_)
+            | Self::ReleaseName(_)
             | Self::Rollback(_)
             | Self::UndoRun(_)
             | Self::RunAdoption(_)
@@ -176,6 +186,9 @@ impl Ask {
             | Self::TestAccess(_)
             | Self::ListRobots(_)
             | Self::ListLogins(_)
+            | Self::ListAccounts(_)
+            | Self::ShowAccount(_)
+            | Self::ListAccess(_)
             | Self::GetRetention(_)
             | Self::GetUsage(_)
             | Self::GetAdoption(_)

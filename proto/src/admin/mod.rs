@@ -1,6 +1,7 @@
 //! Operator API: the requests (`ask`) and the JSON of their responses, one file per topic.
 
 pub mod access;
+pub mod accounts;
 pub mod addresses;
 pub mod adoption;
 pub mod ask;

@@ -1,8 +1,8 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
 use super::{
-    ACCESS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL, REMOVAL_LEVEL,
-    REPLICATION_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
+    REMOVAL_LEVEL, REPLICATION_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -180,6 +180,11 @@ changes! {
     BeginLogin(ACCESS_LEVEL, Later, AnyNode) => Done;
     RevokeLogins(ACCESS_LEVEL, Awaited, AnyNode) => Done;
     ReviewPeople(ACCESS_LEVEL, Awaited, AnyNode) => Done;
+    UpdateAccounts(ACCOUNTS_LEVEL, Awaited, AnyNode) => Done;
+    BlockAccount(ACCOUNTS_LEVEL, Awaited, AnyNode) => Done;
+    ReleaseNames(ACCOUNTS_LEVEL, Awaited, AnyNode) => Done;
+    SetRefreshToken(ACCOUNTS_LEVEL, Later, AnyNode) => Done;
+    ForgetLogins(ACCOUNTS_LEVEL, Later, AnyNode) => Done;
     CacheManifest(CACHE_LEVEL, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
     UseManifests(CACHE_LEVEL, Later, AnyNode) => Done;
     EvictManifests(CACHE_LEVEL, Later, AnyNode) => Done;

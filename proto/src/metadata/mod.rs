@@ -72,7 +72,9 @@ pub const IMPROVEMENTS: &[&str] = &[
      replication run; images can be scanned, and the policy can have rules of trust",
     "whatever is removed goes to the trash for `undo`, also untagged images and repositories, and the breaker counts it \
      there; reported images that run are kept; retention can remove untagged images; images that are kept only for a rollback \
-     do not count for a quota; a name of registry:2 can be adopted again",
+     do not count for a quota; a name of registry:2 can be adopted again; people have accounts that keep their names, and \
+     that `flotillactl account block` shuts out; logins follow the OpenID provider; the robots of a team have its namespace and \
+     its rights; each CI job has a limit on logins",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -114,6 +116,9 @@ pub const TRUST_LEVEL: u32 = 4;
 /// Feature level from which every removal passes the trash, and running images may be reported.
 pub const REMOVAL_LEVEL: u32 = 5;
 
+/// Feature level from which accounts have ids, robots have teams, and the logins of each workload are limited.
+pub const ACCOUNTS_LEVEL: u32 = 5;
+
 /// Time for which a new manifest is listed as an arrival for scanners, in milliseconds of replicated time.
 pub const ARRIVAL_MS: u64 = 10 * 60 * 1_000;
 
@@ -130,6 +135,15 @@ pub const ROBOTS_MAX: u64 = 10_000;
 pub const LOGINS_MAX: u64 = 50_000;
 /// Maximum number of logins of one person.
 pub const PERSON_LOGINS_MAX: usize = 100;
+/// Maximum number of logins of one workload.
+pub const WORKLOAD_LOGINS_MAX: usize = 1_000;
+/// Number of logins from which the remaining room is kept for people.
+pub const SHARED_LOGINS_MAX: u64 = 40_000;
+
+/// Maximum number of names that are bound to accounts.
+pub const NAMES_MAX: u64 = 100_000;
+/// Maximum number of names that are bound to one account.
+pub const ACCOUNT_NAMES_MAX: usize = 16;
 
 /// Maximum number of endpoints of webhooks.
 pub const ENDPOINTS_MAX: usize = 100;

@@ -1,14 +1,15 @@
 //! Secrets in messages. Their fields have the option `debug_redact` in `metadata.proto`. They are not printed, and archives in the
 //! blob store do not contain them.
 
-use crate::wire::metadata::{Acme, AcmeCertificate, AcmeOrder, AddTokenKey, TokenKey};
+use crate::wire::metadata::{Acme, AcmeCertificate, AcmeOrder, AddTokenKey, RefreshToken, SetRefreshToken, TokenKey};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use std::fmt;
 
 /// Messages that are stored and contain secrets. Each has a path of field numbers for every secret. The test `generated` compares
 /// this list with `metadata.proto`.
 pub const SECRETS: &[(&str, &[&[u32]])] = &[
-    ("Batch", &[&[1, 3, 51, 2], &[1, 3, 53, 2, 3], &[1, 3, 53, 2, 4, 2], &[1, 3, 53, 2, 5, 2]]),
+    ("Batch", &[&[1, 3, 51, 2], &[1, 3, 53, 2, 3], &[1, 3, 53, 2, 4, 2], &[1, 3, 53, 2, 5, 2], &[1, 3, 113, 3]]),
+    ("RefreshToken", &[&[1]]),
     ("TokenKey", &[&[1]]),
     ("AcmeRecord", &[&[2, 3], &[2, 4, 2], &[2, 5, 2]]),
 ];
@@ -68,6 +69,18 @@ impl fmt::Debug for TokenKey {
             .field("made_mono", &self.made_mono)
             .field("replaced_mono", &self.replaced_mono)
             .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for SetRefreshToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SetRefreshToken").field("account_key", &self.account_key).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for RefreshToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RefreshToken").field("version", &self.version).finish_non_exhaustive()
     }
 }
 

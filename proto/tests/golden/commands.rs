@@ -136,8 +136,35 @@ fn commands() -> Vec<(&'static str, Command)> {
         Command::SetPolicy(wire::SetPolicy { policy: Some(policy()) }),
         Command::SetRobot(wire::SetRobot { name: "ci".to_owned(), expected: bytes(1, 32), robot: Some(robot()) }),
         Command::UseRobots(wire::UseRobots { names: vec!["ci".to_owned()], day: 20_000 }),
-        Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(login()), person: None }),
+        Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(login()), ..Default::default() }),
         Command::RevokeLogins(wire::RevokeLogins { ids: vec![login_id()] }),
+        Command::UpdateAccounts(wire::UpdateAccounts {
+            updates: vec![wire::AccountUpdate {
+                key: "id/a".to_owned(),
+                revision: 2,
+                mono: 3,
+                standing: wire::Standing::SignedOut.into(),
+                profile: Some(wire::Profile {
+                    name: "ldap:ann".to_owned(),
+                    display_name: "Ann".to_owned(),
+                    groups: vec!["ldap:pay".to_owned()],
+                    source: "5e".to_owned(),
+                    password_stamp: "ac".to_owned(),
+                    lookup: "ann".to_owned(),
+                }),
+                ends_logins: true,
+            }],
+        }),
+        Command::BlockAccount(wire::BlockAccount { account: "ann".to_owned(), block: block() }),
+        Command::ReleaseNames(wire::ReleaseNames { names: vec!["ldap:ann".to_owned()] }),
+        Command::SetRefreshToken(wire::SetRefreshToken {
+            account_key: "id/a".to_owned(),
+            expected_version: Some(2),
+            token: bytes(3, 3),
+            lease_ms: 4,
+            removes: true,
+        }),
+        Command::ForgetLogins(wire::ForgetLogins { ids: vec![login_id()] }),
         Command::ReviewPeople(wire::ReviewPeople {
             mono: 200,
             reviews: vec![wire::Review {
@@ -244,6 +271,11 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::BeginLogin(_) => "begin_login",
             Command::RevokeLogins(_) => "revoke_logins",
             Command::ReviewPeople(_) => "review_people",
+            Command::UpdateAccounts(_) => "update_accounts",
+            Command::BlockAccount(_) => "block_account",
+            Command::ReleaseNames(_) => "release_names",
+            Command::SetRefreshToken(_) => "set_refresh_token",
+            Command::ForgetLogins(_) => "forget_logins",
             Command::SaveReplication(_) => "save_replication",
             Command::SteerReplication(_) => "steer_replication",
             Command::RemoveTags(_) => "remove_tags",
@@ -278,8 +310,12 @@ fn commands_keep_their_bytes() {
         Command::DeleteTag(wire::DeleteTag { repository: name(), tag: "v1".to_owned(), expect: None, guard: None });
     let requested = wire::Operation { request: request(), ..operation(untag) };
     let page = wire::Login { kind: wire::LoginKind::Page.into(), ..login() };
-    let sign_in =
-        Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(page), person: Some(person()) });
+    let sign_in = Command::BeginLogin(wire::BeginLogin {
+        id: Some(login_id()),
+        login: Some(page),
+        person: Some(person()),
+        ..Default::default()
+    });
     batches.push(("with_person", wire::Batch { operations: vec![operation(sign_in)] }));
     let copy = Command::PutManifest(wire::PutManifest { pushed_wall: Some(300), ..Default::default() });
     batches.push(("with_time", wire::Batch { operations: vec![operation(copy)] }));
@@ -307,5 +343,7 @@ fn commands_keep_their_bytes() {
     let bases = vec![wire::AdoptBase { link: "link".to_owned(), digest: Some(digest(5)) }];
     let rebase = Command::SteerAdoption(wire::SteerAdoption { step: Some(Step::Rebase(wire::AdoptBases { bases })) });
     batches.push(("rebase_of_adoption", wire::Batch { operations: vec![operation(rebase)] }));
+    let with_account = Command::BeginLogin(wire::BeginLogin { account_key: "id/a".to_owned(), ..Default::default() });
+    batches.push(("with_account", wire::Batch { operations: vec![operation(with_account)] }));
     check("commands.txt", &batches);
 }

@@ -35,7 +35,7 @@ fn records_keep_their_bytes() {
     let events = wire::Events { settings: Some(event_settings()), last: 300, dropped: 200, bytes: 20_000 };
     let telling = wire::Cluster { events: Some(events), ..collecting.clone() };
     check_record("indexing_cluster", wire::Cluster { unindexed: bytes(2, 3), ..cluster.clone() });
-    let access = Some(wire::Access { policy_version: 1, robots: 2, logins: 3, era: 4 });
+    let access = Some(wire::Access { policy_version: 1, robots: 2, logins: 3, era: 4, ..Default::default() });
     check_record("cluster_with_access", wire::Cluster { access, ..cluster.clone() });
     let adoption = Some(wire::Adoption { wanted: 2, done: 1, deletes: true, committed_mono: Some(3), owns_tree: true });
     check_record("adopting_cluster", wire::Cluster { adoption, ..cluster.clone() });
@@ -270,4 +270,30 @@ fn records_of_level_5_keep_their_bytes() {
     check_record("loose_link", wire::Link { loose: true, ..Default::default() });
     check_record("loose_usage", wire::Usage { loose_bytes: 1, own_loose_bytes: 2, ..Default::default() });
     check_record("untagged_run", wire::Run { untagged: 1, restored_untagged: 2, ..Default::default() });
+}
+
+#[test]
+fn records_of_accounts_and_teams_keep_their_bytes() {
+    let list = |text: &str| vec![text.to_owned()];
+    check_record(
+        "account",
+        wire::Person {
+            name: "ldap:anna".to_owned(),
+            names: list("ldap:ann"),
+            display_name: "Ann".to_owned(),
+            password_stamp: "ad".to_owned(),
+            revision: 13,
+            block: block(),
+            generation: 15,
+            ..person()
+        },
+    );
+    check_record("refresh_token", wire::RefreshToken { token: bytes(1, 3), version: 2, leased_until_mono: 3 });
+    check_record("access_with_accounts", wire::Access { revision: 5, names: 6, ..Default::default() });
+    check_record("managing_login", wire::Login { manages: true, ..login() });
+    check_record("policy_for_robots", wire::Policy { secret_life_ms: 11, ..Default::default() });
+    let team = Some(wire::Team { groups: list("team-pay"), users: list("ann"), repositories: list("pay/**") });
+    let receiver = Some(wire::Receiver { name: "ann".to_owned(), account_key: "id/a".to_owned(), at_wall: 3 });
+    let secret = Some(wire::RobotSecret { receiver, ..Default::default() });
+    check_record("robot_of_team", wire::Robot { team, secret, ..robot() });
 }

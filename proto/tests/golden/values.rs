@@ -139,12 +139,13 @@ pub fn adoption_report() -> wire::AdoptionReport {
 pub fn robot() -> wire::Robot {
     wire::Robot {
         allow: vec!["pay/**:pull".to_owned()],
-        secret: Some(wire::RobotSecret { hash: bytes(2, 32), until_mono: None }),
-        former: Some(wire::RobotSecret { hash: bytes(1, 32), until_mono: Some(300) }),
+        secret: Some(wire::RobotSecret { hash: bytes(2, 32), until_mono: None, receiver: None }),
+        former: Some(wire::RobotSecret { hash: bytes(1, 32), until_mono: Some(300), receiver: None }),
         life_ms: 4,
         created_wall: 5,
         created_by: "ann".to_owned(),
         used_day: 7,
+        team: None,
     }
 }
 
@@ -154,7 +155,17 @@ pub fn login_id() -> wire::LoginId {
 
 pub fn login() -> wire::Login {
     let (name, groups, source) = ("ci:job".to_owned(), vec!["ci:acme/app".to_owned()], "5e".to_owned());
-    wire::Login { hash: bytes(1, 32), name, groups, source, began_wall: 5, era: 6, revoked: true, kind: 0 }
+    wire::Login {
+        hash: bytes(1, 32),
+        name,
+        groups,
+        source,
+        began_wall: 5,
+        era: 6,
+        revoked: true,
+        kind: 0,
+        manages: false,
+    }
 }
 
 pub fn task_change() -> wire::TaskChange {
@@ -234,7 +245,7 @@ pub fn person() -> wire::Person {
         confirmed_mono: 100,
         standing: wire::Standing::Replaced.into(),
         logins: vec![login_id()],
-        refused_mono: 0,
+        ..Default::default()
     }
 }
 
@@ -244,4 +255,8 @@ pub fn committed() -> wire::BlobCommitted {
 
 pub fn ended() -> wire::Ended {
     wire::Ended { repository: name(), result: Some(End::Committed(committed())), at_mono: 77 }
+}
+
+pub fn block() -> Option<wire::AccountBlock> {
+    Some(wire::AccountBlock { at_wall: 1, reason: "left".to_owned() })
 }

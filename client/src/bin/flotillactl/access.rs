@@ -1,11 +1,20 @@
 //! The command `access`.
 
-use crate::{Node, output, repository};
+use crate::{
+    Node,
+    output::{self, Table},
+    repository,
+};
 use anyhow::ensure;
 use clap::Subcommand;
 use flotilla_client::text;
 use flotilla_proto::admin::access::{CheckAccess, Password, TestAccess, Trial, Verdict};
+use flotilla_proto::{
+    admin::accounts::{AccessEntry, AccessList, ListAccess},
+    browse::with_display_name,
+};
 use std::{
+    collections::BTreeMap,
     io::{self, BufRead as _, Read as _},
     process::ExitCode,
 };
@@ -34,6 +43,12 @@ pub(crate) enum Access {
         /// A group that its source gives it; can be repeated
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
+    },
+    /// List the groups, robots and people that can reach a repository, with the rule
+    #[command(after_help = "flotillactl access who pay/api")]
+    Who {
+        /// Name of the repository
+        repository: String,
     },
     /// Try the password file, each LDAP server and the OpenID provider for a user, and show each step
     ///
@@ -65,6 +80,12 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
             node.show(&verdict, |verdict| describe(verdict, &what))?;
             Ok(verdict.allowed)
         }
+        Access::Who { repository } => {
+            let mut request = ListAccess::default();
+            request.repository = repository::name(&repository)?.to_string();
+            node.show(&node.open()?.ask(request).await?, list_access)?;
+            Ok(true)
+        }
         Access::Test { user, password_stdin } => {
             let password = password_stdin.then(read_password).transpose()?;
             let trial = node.open()?.ask(TestAccess { user, password }).await?;
@@ -72,6 +93,27 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
             Ok(trial.user.is_some())
         }
     }
+}
+
+fn list_access(list: &AccessList) -> anyhow::Result<()> {
+    let row = |entry: &AccessEntry| {
+        let rule =
+            entry.number.map_or_else(|| format!("its own list: {}", entry.rule), |number| format!("rule {number}"));
+        let group = entry.group.as_ref().map(|group| format!(", through @{group}")).unwrap_or_default();
+        [with_display_name(&entry.who, entry.display_name.as_deref()), entry.rights.join(","), rule + &group]
+    };
+    Table::new(["WHO", "RIGHTS", "BY"]).print(list.entries.iter().map(row))?;
+    match list.count.saturating_sub(list.entries.len() as u64) {
+        0 if list.entries.is_empty() => output::line("only operators can reach this repository")?,
+        0 => {}
+        more => output::line(&format!("and {more} more"))?,
+    }
+    let rules: BTreeMap<usize, &String> =
+        list.entries.iter().filter_map(|entry| Some((entry.number?, &entry.rule))).collect();
+    for (number, rule) in rules {
+        output::line(&format!("rule {number}: {rule}"))?;
+    }
+    output::lines("note: ", &list.notes)
 }
 
 fn read_password() -> anyhow::Result<Password> {
@@ -103,9 +145,10 @@ fn describe(verdict: &Verdict, what: &str) -> anyhow::Result<()> {
         if *version == 0 { "the node's configuration".to_owned() } else { format!("version {version} of the policy") };
     output::line(&if *allowed { format!("yes: {user} may {what}") } else { format!("no: {user} may not {what}") })?;
     output::line(&match (rule, number) {
+        (Some(rule), _) if !allowed => format!("the caller cannot log in; otherwise this would apply: {rule}"),
         (Some(rule), Some(number)) => format!("by rule {number} of {rules}: {rule}"),
         (Some(entry), None) => format!("by its own list: {entry}"),
-        (None, _) if user.starts_with("robot:") => "its list does not have this".to_owned(),
+        (None, _) if user.starts_with("robot:") => "its list does not have this, or its team does not".to_owned(),
         (None, _) => format!("no rule of {rules} gives this"),
     })?;
     match group {

@@ -6,6 +6,7 @@ use crate::{
 };
 use clap::Subcommand;
 use flotilla_proto::admin::access::{self, EndLogins, ListLogins, LoginKind, Logins};
+use flotilla_proto::browse::with_display_name;
 
 #[derive(Subcommand)]
 pub(crate) enum Login {
@@ -17,8 +18,8 @@ pub(crate) enum Login {
     },
     /// End a login, or all logins of a user
     ///
-    /// An identity token that has not expired can log in again, and so can a user whom the source still accepts. To keep them
-    /// out, change the policy.
+    /// An identity token that has not expired can log in again, and so can a user whom the source still accepts. To keep a
+    /// person out, use `account block`; for a job, change the policy.
     #[command(after_help = "flotillactl login end ci:repo:acme/api:ref:refs/heads/main")]
     End {
         /// The id of a login, or a user, as `list` shows them
@@ -37,13 +38,13 @@ pub(crate) async fn run(node: &Node, command: Login) -> anyhow::Result<()> {
     }
 }
 
-fn list(Logins { logins, count: all }: &Logins) -> anyhow::Result<()> {
+pub(crate) fn table(logins: &[access::Login]) -> anyhow::Result<()> {
     let row = |login: &access::Login| {
         [
             login.id.clone(),
             output::ago(login.began.0),
             format!("in {}", output::left(login.expires.0)),
-            login.user.clone(),
+            with_display_name(&login.user, login.display_name.as_deref()),
             login.groups.join(" "),
             login
                 .refused
@@ -51,7 +52,11 @@ fn list(Logins { logins, count: all }: &Logins) -> anyhow::Result<()> {
                 .unwrap_or_else(|| if login.kind == LoginKind::Page { "web page" } else { "" }.to_owned()),
         ]
     };
-    Table::new(["ID", "BEGAN", "EXPIRES", "USER", "GROUPS", "NOTE"]).print(logins.iter().map(row))?;
+    Table::new(["ID", "BEGAN", "EXPIRES", "USER", "GROUPS", "NOTE"]).print(logins.iter().map(row))
+}
+
+fn list(Logins { logins, count: all }: &Logins) -> anyhow::Result<()> {
+    table(logins)?;
     match all.saturating_sub(logins.len() as u64) {
         0 if logins.is_empty() => output::line("there are no logins"),
         0 => Ok(()),

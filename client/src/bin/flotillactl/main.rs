@@ -4,6 +4,7 @@
 //! found, asks it, and prints the answer with [`Node::show`]. `manual` writes `docs/flotillactl.md` from the arguments.
 
 mod access;
+mod account;
 mod adopt;
 mod audit;
 mod backup;
@@ -110,6 +111,9 @@ enum Command {
     /// Manage accounts for machines
     #[command(subcommand, alias = "robots")]
     Robot(robot::Robot),
+    /// Show and block the accounts of people, and release their names
+    #[command(subcommand, alias = "accounts")]
+    Account(account::Account),
     /// Show and end the logins of people and CI jobs
     #[command(subcommand, alias = "logins")]
     Login(login::Login),
@@ -186,6 +190,7 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Scan(command) => return scan::run(node, command).await,
         Command::Access(command) => return Ok(access::run(node, command).await),
         Command::Robot(command) => robot::run(node, command).await?,
+        Command::Account(command) => account::run(node, command).await?,
         Command::Login(command) => login::run(node, command).await?,
         Command::CredentialProvider(_) => kubelet::run()?,
         Command::Gc(command) => return gc::run(node, command).await,

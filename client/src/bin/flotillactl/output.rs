@@ -135,8 +135,8 @@ pub(crate) fn change(Change { by, time }: &Change) -> String {
 }
 
 /// For example `2 hours ago by ann`.
-pub(crate) fn stamp(Stamp { at, by, .. }: &Stamp) -> String {
-    format!("{}{}", ago(at.0), by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default())
+pub(crate) fn stamp(stamp: &Stamp) -> String {
+    format!("{}{}", ago(stamp.at.0), stamp.author().map(|by| format!(" by {by}")).unwrap_or_default())
 }
 
 /// Formats Unix milliseconds as an age.

@@ -5,9 +5,7 @@ use crate::{
     output::{self, Table, left},
 };
 use clap::Subcommand;
-use flotilla_proto::admin::access::{
-    self, CreateRobot, Credentials, DeleteRobot, LIFE, ListRobots, OVERLAP, RotateRobot,
-};
+use flotilla_proto::admin::access::{self, CreateRobot, Credentials, DeleteRobot, ListRobots, OVERLAP, RotateRobot};
 use serde_json::json;
 
 #[derive(Subcommand)]
@@ -22,14 +20,14 @@ pub(crate) enum Robot {
         /// A pattern of repositories with some of pull, push, delete, scan and report; can be repeated
         #[arg(long, required = true, value_name = "PATTERN:RIGHTS")]
         allow: Vec<String>,
-        /// Time after which its secret expires, or `never`
-        #[arg(long, default_value = LIFE, value_name = "TIME")]
-        life: String,
+        /// Time after which its secret expires, or `never`; by default 90d, or less if the policy limits it
+        #[arg(long, value_name = "TIME")]
+        life: Option<String>,
     },
     /// Give a robot a new secret; the present one works for a while
     #[command(after_help = "flotillactl robot rotate ci-pay\nflotillactl robot rotate ci-pay --overlap 0")]
     Rotate {
-        /// Its name
+        /// Its name, like ci-pay or pay/ci
         name: String,
         /// Time for which the present secret still works; 0 for one that has leaked
         #[arg(long, default_value = OVERLAP, value_name = "TIME")]
@@ -44,7 +42,7 @@ pub(crate) enum Robot {
     /// Delete a robot; its secrets and tokens stop working at once
     #[command(alias = "rm", after_help = "flotillactl robot delete ci-pay")]
     Delete {
-        /// Its name
+        /// Its name, like ci-pay or pay/ci
         name: String,
     },
 }
@@ -53,16 +51,15 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
     let (asked, plain) = (node.open()?, |name: &str| name.strip_prefix("robot:").unwrap_or(name).to_owned());
     match command {
         Robot::Create { name, allow, life } => {
-            node.show(&asked.ask(CreateRobot { name, allow, life: Some(life) }).await?, credentials)
+            node.show(&asked.ask(CreateRobot { name, allow, life }).await?, credentials)
         }
         Robot::Rotate { name, overlap, life } => {
             node.show(&asked.ask(RotateRobot { name: plain(&name), overlap: Some(overlap), life }).await?, credentials)
         }
         Robot::List => node.show(&asked.ask(ListRobots {}).await?, |list| match list.robots.is_empty() {
             true => output::line("there are no robots"),
-            false => {
-                Table::new(["NAME", "LAST USED", "EXPIRES", "CREATED BY", "RIGHTS"]).print(list.robots.iter().map(row))
-            }
+            false => Table::new(["NAME", "LAST USED", "EXPIRES", "CREATED BY", "GIVEN TO", "RIGHTS"])
+                .print(list.robots.iter().map(row)),
         }),
         Robot::Delete { name } => {
             asked.ask(DeleteRobot { name: plain(&name) }).await?;
@@ -79,13 +76,14 @@ fn expires(robot: &access::Robot) -> String {
     }
 }
 
-fn row(robot: &access::Robot) -> [String; 5] {
+fn row(robot: &access::Robot) -> [String; 6] {
     let or = |text: &Option<String>, other: &str| text.clone().unwrap_or_else(|| other.to_owned());
     [
-        robot.name.clone(),
+        robot.full_name(),
         or(&robot.last_used, "never"),
         expires(robot),
         or(&robot.created_by, "an operator"),
+        or(&robot.received_by, "-"),
         robot.allow.join(" "),
     ]
 }

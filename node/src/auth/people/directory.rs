@@ -2,11 +2,14 @@
 
 use super::{
     Person,
+    accounts::{Answer, Asked},
+    entry::User,
     groups::Groups,
-    ldap::{Connection, Error, Files, User, fill},
+    ldap::{Connection, Error, Files, fill},
 };
-use crate::config;
+use crate::{clock::millis, config, metadata::query::Account};
 use anyhow::{anyhow, ensure};
+use flotilla_proto::wire::metadata::Standing;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
@@ -56,10 +59,68 @@ impl Directory {
         format!("{}:{}", self.settings.name, user.to_lowercase())
     }
 
-    /// The person of an entry that was found for `lookup`.
-    pub(super) async fn person(&self, groups: &mut Groups<'_>, user: &User, lookup: &str) -> Result<Person, Error> {
-        let (name, groups, account) = (self.name(&user.name), groups.of(user).await?, user.account());
-        Ok(Person { name, groups, account, source: self.stamp.clone(), lookup: lookup.to_owned(), ..Person::default() })
+    /// A typed name as `userfilter` needs it: in lower case, and without the domain of `DOMAIN\ann` in Active Directory.
+    pub(super) fn lookup(&self, typed: &str) -> String {
+        let has_domains =
+            self.settings.comparisons().any(|(attribute, _)| attribute.eq_ignore_ascii_case("sAMAccountName"));
+        match typed.split_once('\\') {
+            Some((domain, user)) if has_domains && !domain.is_empty() && !user.is_empty() => user.to_lowercase(),
+            Some(_) | None => typed.to_lowercase(),
+        }
+    }
+
+    /// The person of an entry.
+    pub(super) async fn person(&self, groups: &mut Groups<'_>, user: &User, asked: Asked) -> Result<Person, Error> {
+        let overlap = millis(self.settings.old_password);
+        let password_set = if overlap > 0 { user.password_set_wall() } else { None };
+        Ok(Person {
+            name: self.name(&user.name),
+            groups: groups.of(user).await.map_err(Error::of_entry)?,
+            key: user.id(),
+            password_stamp: user.password_stamp(),
+            former_password_until_wall: password_set.map_or(0, |set| set.saturating_add(overlap)),
+            asked,
+            source: self.stamp.clone(),
+            lookup: user.lookup.clone(),
+            ..Person::default()
+        })
+    }
+
+    /// Looks up an account on one server. Fails only with [`Error::Entry`].
+    pub(super) async fn review_at(
+        &self,
+        groups: &mut Groups<'_>,
+        account: &Account,
+        asked: Asked,
+    ) -> Result<Answer, Error> {
+        let record = &account.record;
+        let found = match account.id() {
+            Some(id) => groups.connection.find_by_id(id, &record.lookup).await,
+            None => groups.connection.find(&record.lookup).await,
+        };
+        let user = match found {
+            Ok(user) => user,
+            Err(Error::Absent(reason)) => return Ok(Answer::Suspended(Standing::Absent, reason)),
+            Err(error) => return Err(error.of_entry()),
+        };
+        let replaced = Answer::Suspended(Standing::Replaced, "the password or the account is a new one".to_owned());
+        // Without an id, nothing else shows that this is the same account.
+        if account.id().is_none()
+            && (self.name(&user.name) != account.name() || user.password_stamp() != record.account)
+        {
+            return Ok(replaced);
+        }
+        match self.person(groups, &user, asked).await {
+            Ok(person) => Ok(Answer::Accepted(Box::new(person))),
+            Err(error @ Error::TooManyGroups) => Ok(Answer::Suspended(Standing::TooManyGroups, error.to_string())),
+            Err(_) if account.id().is_some() && user.password_stamp() != record.password_stamp => Ok(replaced),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Looks up an account on a connection of its own.
+    pub(super) async fn review(&self, account: &Account, asked: Asked) -> Result<Answer, Error> {
+        self.ask(|connection| async move { self.review_at(&mut Groups::new(&connection), account, asked).await }).await
     }
 
     /// Does some work on one server after the other, until one has an answer.
@@ -76,6 +137,7 @@ impl Directory {
         F: Future<Output = Result<T, Error>>,
     {
         let (urls, mut failures) = (&self.settings.urls, Vec::new());
+        let mut is_about_entry = false;
         for number in (first..urls.len()).chain(0..first) {
             let attempt = async {
                 let connection = Connection::open(self.settings.clone(), &urls[number]).await?;
@@ -86,6 +148,10 @@ impl Directory {
             let answer = AssertUnwindSafe(attempt).catch_unwind().await;
             match answer.unwrap_or_else(|_| Err(anyhow!("its answer is not LDAP").into())) {
                 Err(Error::Server(error)) => failures.push(format!("{}: {error:#}", urls[number])),
+                Err(Error::Entry(error)) => {
+                    is_about_entry = true;
+                    failures.push(format!("{}: {error:#}", urls[number]));
+                }
                 answer => {
                     self.note(Some(number).filter(|number| *number != first || first == 0), None);
                     return answer;
@@ -93,6 +159,9 @@ impl Directory {
             }
         }
         let failure = failures.join("; ");
+        if is_about_entry {
+            return Err(Error::Entry(anyhow!(failure)));
+        }
         self.note(None, Some(failure.clone()));
         Err(anyhow!(failure).into())
     }

@@ -2,11 +2,12 @@
 
 use super::{
     GROUPS_BYTES_MAX, GROUPS_MAX,
-    ldap::{Connection, Error, User, fill, values},
+    entry::User,
+    ldap::{Connection, Error, fill, values},
 };
-use crate::config::GroupSearch;
+use crate::config::{GroupSearch, Ldap};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use ldap3::{Scope, SearchEntry};
+use ldap3::{Scope, SearchEntry, ldap_escape};
 use std::collections::{BTreeSet, HashMap};
 
 /// Active Directory's matching rule that follows all levels.
@@ -16,82 +17,149 @@ const FOLLOWED_MAX: usize = 5_000;
 /// Number of searches that run at once.
 const PARALLEL: usize = 16;
 
-/// Finds groups, and remembers those of each group for further users.
+/// Bit in Active Directory's `groupType` that a distribution group lacks.
+const SECURITY_ENABLED: i64 = 0x8000_0000;
+
+/// Finds groups, and remembers each for further users.
 pub(super) struct Groups<'a> {
-    connection: &'a Connection,
-    parents: HashMap<String, Vec<String>>,
+    pub(super) connection: &'a Connection,
+    /// By their DNs.
+    known: HashMap<String, Group>,
+}
+
+#[derive(Default)]
+struct Group {
+    /// As rules write it; `None` if the group does not count.
+    name: Option<String>,
+    parents: Vec<Listed>,
+}
+
+/// A group that a search has found, or that `memberOf` names.
+#[derive(Clone)]
+struct Listed {
+    dn: String,
+    /// Only from a search.
+    entry: Option<SearchEntry>,
 }
 
 impl<'a> Groups<'a> {
     pub(super) fn new(connection: &'a Connection) -> Self {
-        Self { connection, parents: HashMap::new() }
+        Self { connection, known: HashMap::new() }
     }
 
-    /// The groups as rules name them, sorted.
+    /// The groups as rules name them, sorted. Follows one level after the other; groups can contain each other.
     pub(super) async fn of(&mut self, user: &User) -> Result<Vec<String>, Error> {
-        let (settings, dn) = (&self.connection.settings, &user.entry.dn);
-        let direct = match settings.groups {
+        let connection = self.connection;
+        let settings = &connection.settings;
+        let mut level = match settings.groups {
             GroupSearch::None => Vec::new(),
             GroupSearch::MemberOf => member_of(&user.entry)?,
-            GroupSearch::Member => having(self.connection, fill(&settings.group_filter, &user.name, dn)).await?,
-            GroupSearch::Chain => having(self.connection, fill(CHAIN, "", dn)).await?,
+            GroupSearch::Member => having(connection, fill(&settings.group_filter, &user.name, &user.entry.dn)).await?,
+            GroupSearch::Chain => having(connection, fill(CHAIN, "", &user.entry.dn)).await?,
         };
-        let is_nested = settings.is_nested && settings.groups != GroupSearch::Chain;
-        let all = if is_nested { self.with_parents(direct).await? } else { direct.into_iter().collect() };
-        let base = parts(&settings.group_base);
-        let name = |dn: &String| {
-            let parts = parts(dn);
-            let (_, name) = parts.first().filter(|_| parts.ends_with(&base))?;
-            (!name.is_empty() && !name.contains(char::is_control)).then(|| format!("{}:{name}", settings.name))
-        };
-        let names: BTreeSet<String> = all.iter().filter_map(name).collect();
+        let needs_entries = settings.is_nested || settings.group_attribute.is_some() || user.is_in_active_directory();
+        let mut all = BTreeSet::new();
+        while !level.is_empty() {
+            level.retain(|group| all.insert(group.dn.clone()));
+            if all.len() > FOLLOWED_MAX {
+                return Err(Error::TooManyGroups);
+            }
+            let unknown: Vec<Listed> =
+                level.iter().filter(|group| !self.known.contains_key(&group.dn)).cloned().collect();
+            let found = stream::iter(unknown)
+                .map(|group| describe(connection, group, needs_entries))
+                .buffer_unordered(PARALLEL);
+            self.known.extend(found.try_collect::<Vec<_>>().await?);
+            level = level.iter().flat_map(|group| &self.known[&group.dn].parents).cloned().collect();
+        }
+        let names: BTreeSet<String> = all.iter().filter_map(|dn| self.known[dn].name.clone()).collect();
         if names.len() > GROUPS_MAX || names.iter().map(String::len).sum::<usize>() > GROUPS_BYTES_MAX {
             return Err(Error::TooManyGroups);
         }
         Ok(names.into_iter().collect())
     }
+}
 
-    /// Follows one level after the other. Groups can contain each other.
-    async fn with_parents(&mut self, mut level: Vec<String>) -> Result<BTreeSet<String>, Error> {
-        let (mut all, connection) = (BTreeSet::new(), self.connection);
-        loop {
-            level.retain(|dn| all.insert(dn.clone()));
-            if all.len() > FOLLOWED_MAX {
-                return Err(Error::TooManyGroups);
-            }
-            if level.is_empty() {
-                return Ok(all);
-            }
-            let unknown: Vec<String> = level.iter().filter(|dn| !self.parents.contains_key(*dn)).cloned().collect();
-            let found = stream::iter(unknown).map(|dn| parents(connection, dn)).buffer_unordered(PARALLEL);
-            self.parents.extend(found.try_collect::<Vec<_>>().await?);
-            level = level.iter().flat_map(|dn| &self.parents[dn]).cloned().collect();
+/// Number of the groups that count and have this name, without that of the source.
+pub(super) async fn count_named(connection: &Connection, name: &str) -> Result<usize, Error> {
+    let settings = &connection.settings;
+    let value = ldap_escape(name);
+    let filter = settings
+        .group_attribute
+        .as_ref()
+        .map_or_else(|| format!("(cn={value})"), |attribute| format!("({attribute}={value})"));
+    let wanted = Some(format!("{}:{name}", settings.name));
+    let found = having(connection, filter).await?;
+    Ok(found.iter().filter(|group| !group.is_left_out(settings) && group.name(settings) == wanted).count())
+}
+
+impl Listed {
+    /// True for a mailing list: users can often create and join one.
+    fn is_left_out(&self, settings: &Ldap) -> bool {
+        let mut kinds = self.entry.iter().flat_map(|entry| values(entry, "groupType"));
+        !settings.has_distribution_groups
+            && kinds.any(|kind| kind.parse().is_ok_and(|kind: i64| kind & SECURITY_ENABLED == 0))
+    }
+
+    fn name(&self, settings: &Ldap) -> Option<String> {
+        let mut own = parts(&self.dn);
+        if !own.ends_with(&parts(&settings.group_base)) {
+            return None;
         }
+        let name = match &settings.group_attribute {
+            Some(attribute) => {
+                let [value] = values(self.entry.as_ref()?, attribute).collect::<Vec<_>>()[..] else { return None };
+                value.to_lowercase()
+            }
+            None => own.swap_remove(0).1,
+        };
+        (!name.is_empty() && !name.contains(char::is_control)).then(|| format!("{}:{name}", settings.name))
     }
 }
 
-/// A group with the groups that contain it.
-async fn parents(connection: &Connection, dn: String) -> Result<(String, Vec<String>), Error> {
-    let parents = match connection.settings.groups {
+fn attributes(settings: &Ldap) -> Vec<&str> {
+    let member_of = (settings.groups == GroupSearch::MemberOf).then_some("memberOf");
+    ["groupType"].into_iter().chain(member_of).chain(settings.group_attribute.as_deref()).collect()
+}
+
+/// The DN of a group, with its name and the groups that contain it.
+async fn describe(connection: &Connection, mut group: Listed, needs_entry: bool) -> Result<(String, Group), Error> {
+    let settings = &connection.settings;
+    if needs_entry && group.entry.is_none() {
+        group.entry = connection.read(&group.dn, &attributes(settings)).await?;
+    }
+    if group.is_left_out(settings) {
+        return Ok((group.dn, Group::default()));
+    }
+    let parents = match (settings.groups, &group.entry) {
         // A group has no user name. Its DN stands in, which no user has as a name.
-        GroupSearch::Member => having(connection, fill(&connection.settings.group_filter, &dn, &dn)).await?,
-        _ => connection.read(&dn, &["memberOf"]).await?.as_ref().map_or(Ok(Vec::new()), member_of)?,
+        (GroupSearch::Member, _) if settings.is_nested => {
+            having(connection, fill(&settings.group_filter, &group.dn, &group.dn)).await?
+        }
+        (GroupSearch::MemberOf, Some(entry)) if settings.is_nested => member_of(entry)?,
+        _ => Vec::new(),
     };
-    Ok((dn, parents))
+    let name = group.name(settings);
+    Ok((group.dn, Group { name, parents }))
 }
 
 /// Active Directory names the attribute `memberOf;range=0-1499` if it lists only a part.
-fn member_of(entry: &SearchEntry) -> Result<Vec<String>, Error> {
+fn member_of(entry: &SearchEntry) -> Result<Vec<Listed>, Error> {
     match entry.attrs.keys().any(|name| name.to_ascii_lowercase().starts_with("memberof;range=")) {
         true => Err(Error::TooManyGroups),
-        false => Ok(values(entry, "memberOf").cloned().collect()),
+        false => Ok(values(entry, "memberOf").map(|dn| Listed { dn: dn.clone(), entry: None }).collect()),
     }
 }
 
-async fn having(connection: &Connection, filter: String) -> Result<Vec<String>, Error> {
-    let found =
-        connection.below(&connection.settings.group_base, Scope::Subtree, &filter, &["1.1"], GROUPS_MAX).await?;
-    Ok(found.ok_or(Error::TooManyGroups)?.into_iter().map(|entry| entry.dn).collect())
+async fn having(connection: &Connection, filter: String) -> Result<Vec<Listed>, Error> {
+    let found = connection
+        .below(&connection.settings.group_base, Scope::Subtree, &filter, &attributes(&connection.settings), GROUPS_MAX)
+        .await?;
+    Ok(found
+        .ok_or(Error::TooManyGroups)?
+        .into_iter()
+        .map(|entry| Listed { dn: entry.dn.clone(), entry: Some(entry) })
+        .collect())
 }
 
 /// The attributes and values of a DN (RFC 4514), in lower case and without escapes.

@@ -1,14 +1,14 @@
-//! A connection to one server of the directory, and the entries of users.
+//! A connection to one server of the directory.
 
-use super::{groups::parts, reveal};
-use crate::{clock, config, files::PEM_BYTES_MAX};
+use super::{entry::User, reveal};
+use crate::{config, files::PEM_BYTES_MAX};
 use anyhow::{Context as _, anyhow, ensure};
 use flotilla_client::{http::tls_config, text};
 use ldap3::{
     Ldap, LdapConnAsync, LdapConnSettings, LdapResult, Scope, SearchEntry, SearchOptions, SearchResult, ldap_escape,
 };
 use rustls::ClientConfig;
-use sha2::{Digest as _, Sha256};
+
 use std::sync::Arc;
 use tokio::{
     task::{JoinSet, spawn_blocking},
@@ -23,22 +23,6 @@ const NO_ACCESS: u32 = 50;
 const NEEDS_TLS: [u32; 2] = [8, 13];
 /// Codes with which servers refuse a password or a locked account.
 const REFUSALS: [u32; 5] = [19, 48, 49, NO_ACCESS, 53];
-/// Attributes that differ between two accounts with the same name, and between two passwords of one account.
-const IDENTITY: [&str; 5] = ["entryUUID", "objectGUID", "nsUniqueId", "pwdChangedTime", "pwdLastSet"];
-/// Attributes that disable an account, each with a test of its value.
-type Switch = (&'static str, fn(&str) -> bool);
-const SWITCHES: [Switch; 4] = [
-    ("userAccountControl", |flags| flags.parse().is_ok_and(|flags: i64| flags & 2 != 0)),
-    ("accountExpires", |end| {
-        end.parse().is_ok_and(|end: u64| end > 0 && end / 10_000 < clock::wall_ms() + MS_1601_TO_1970)
-    }),
-    ("nsAccountLock", |value| value.eq_ignore_ascii_case("true")),
-    // Other times mean a lock after wrong passwords, which anybody can cause.
-    ("pwdAccountLockedTime", |time| time.starts_with("00000101")),
-];
-const MS_1601_TO_1970: u64 = 11_644_473_600_000;
-/// Longest name of a user in bytes.
-pub(super) const USER_BYTES_MAX: usize = 256;
 
 /// Reasons why a user is not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +37,19 @@ pub(super) enum Error {
     /// The server has given no answer about the user. Another one may.
     #[error("{0:#}")]
     Server(#[from] anyhow::Error),
+    /// Like [`Error::Server`], but the server may well answer about other users.
+    #[error("{0:#}")]
+    Entry(anyhow::Error),
+}
+
+impl Error {
+    /// Blames a missing answer on the entry, not on the server.
+    pub(super) fn of_entry(self) -> Self {
+        match self {
+            Self::Server(error) => Self::Entry(error),
+            other => other,
+        }
+    }
 }
 
 /// The files of the section, read.
@@ -68,13 +65,6 @@ pub(super) struct Connection {
     password: String,
     /// Reads and writes the socket until it is dropped.
     _driver: JoinSet<ldap3::result::Result<()>>,
-}
-
-/// The entry of a user who may log in.
-pub(super) struct User {
-    pub(super) entry: SearchEntry,
-    /// As the directory writes it.
-    pub(super) name: String,
 }
 
 impl Files {
@@ -103,19 +93,6 @@ pub(super) fn values<'a>(entry: &'a SearchEntry, attribute: &'a str) -> impl Ite
 /// A result in one line. Active Directory ends its texts with a NUL.
 fn said(result: &LdapResult) -> String {
     result.to_string().replace(", dn: \"\"", "").replace(", text: \"\"", "").replace(char::is_control, "")
-}
-
-impl User {
-    /// See `account` in the record `Person`.
-    pub(super) fn account(&self) -> String {
-        let mut hasher = Sha256::new();
-        for attribute in IDENTITY {
-            let binary = self.entry.bin_attrs.iter().filter(|(name, _)| name.eq_ignore_ascii_case(attribute));
-            binary.flat_map(|(_, values)| values).for_each(|value| hasher.update(value));
-            values(&self.entry, attribute).for_each(|value| hasher.update(value));
-        }
-        hex::encode(&hasher.finalize()[..16])
-    }
 }
 
 impl Connection {
@@ -167,7 +144,7 @@ impl Connection {
     }
 
     /// Fails if the server shows no user at all, like a new replica. Then its answer about one user means nothing.
-    async fn check_users(&self) -> anyhow::Result<()> {
+    pub(super) async fn check_users(&self) -> anyhow::Result<()> {
         let (base, filter) = (&self.settings.user_base, self.settings.user_filter.replace("{user}", "*"));
         // Matching rules take no star.
         let filter = if ldap3::parse_filter(&filter).is_ok() { filter.as_str() } else { "(objectClass=*)" };
@@ -177,46 +154,6 @@ impl Connection {
             "no user at all: nothing that `binddn` can read below {base} matches {filter}"
         );
         Ok(())
-    }
-
-    /// Finds the user who has typed this name.
-    pub(super) async fn find(&self, typed: &str) -> Result<User, Error> {
-        let config::Ldap { user_base, user_filter, name_attribute, groups, .. } = &*self.settings;
-        let mut attributes: Vec<&str> = self.settings.comparisons().map(|(attribute, _)| attribute).collect();
-        attributes.extend(IDENTITY.into_iter().chain(SWITCHES.map(|(name, _)| name)).chain([name_attribute.as_str()]));
-        attributes.extend((*groups == config::GroupSearch::MemberOf).then_some("memberOf"));
-        let (filter, absent) = (fill(user_filter, typed, ""), |reason: String| Err(Error::Absent(reason)));
-        let entry = match self.below(user_base, Scope::Subtree, &filter, &attributes, 1).await?.map(|mut one| one.pop())
-        {
-            Some(Some(entry)) => entry,
-            Some(None) => {
-                self.check_users().await?;
-                return absent(format!("no entry below {user_base} matches {filter}"));
-            }
-            None => return absent(format!("several entries below {user_base} match {filter}")),
-        };
-        // Servers ignore spaces and other differences. Each spelling would get its own guesses.
-        let is_spelt = |(attribute, value): (&str, &str)| {
-            let wanted = value.replace("{user}", typed).to_lowercase();
-            values(&entry, attribute).any(|value| value.to_lowercase() == wanted)
-        };
-        if !self.settings.comparisons().any(is_spelt) {
-            return absent(format!("{} matches {filter}, but shows no attribute with this spelling", entry.dn));
-        }
-        if let Some((name, _)) = SWITCHES.iter().find(|(name, is_off)| values(&entry, name).any(|value| is_off(value)))
-        {
-            return absent(format!("{} is disabled by its attribute {name}", entry.dn));
-        }
-        // With several values, any of them may also be the name of somebody else.
-        let (names, in_dn): (Vec<&String>, _) =
-            (values(&entry, name_attribute).collect(), parts(&entry.dn).swap_remove(0));
-        let is_meant =
-            |name: &&&String| names.len() == 1 || in_dn == (name_attribute.to_lowercase(), name.to_lowercase());
-        let name = names.iter().find(is_meant).map(|name| (*name).clone());
-        match name.filter(|name| (1..=USER_BYTES_MAX).contains(&name.len()) && !name.contains(char::is_control)) {
-            Some(name) => Ok(User { entry, name }),
-            None => absent(format!("{} has not exactly one usable {name_attribute}: see `nameattribute`", entry.dn)),
-        }
     }
 
     /// The entries that match, or `None` if there are more than `most`, or than the server lists. `base` must exist.

@@ -1,30 +1,43 @@
 //! People who log in with their company account: users of a directory (`auth.ldap`) or of an OpenID provider (`auth.oidc`).
 //!
-//! `ldap` speaks to one server, `directory` to all of them, `passwords` verifies what users type, and `review` looks up those who
-//! have logins. `provider` has the code flow. `trial` tries all sources for an operator.
+//! `accounts` stores what the sources say, and decides with it who still gets in. `review` asks the sources again and again.
+//!
+//! `ldap` speaks to one server, `directory` to all of them, and `passwords` verifies what users type. `provider` has the code flow,
+//! and `refresh` the refresh tokens. `trial` tries all sources for an operator.
 
+pub(super) mod accounts;
 mod directory;
+mod entry;
 mod groups;
 mod ldap;
 mod passwords;
 mod provider;
+mod refresh;
 mod review;
+mod search;
 mod trial;
 
 pub use passwords::Freshness;
 pub use provider::{Callback, Provider, SignInError};
 pub use review::Round;
 
-use super::{NotVerified, Policy, token::Proof};
-use crate::{
-    clock::millis,
-    config::{Config, Secret},
+use super::{
+    NotVerified, Policy,
+    records::{Records, unavailable},
+    token::Proof,
 };
+use crate::{
+    clock::{self, millis},
+    config::{Config, Secret},
+    metadata::{View, query::Account},
+};
+use accounts::Asked;
 use anyhow::{Context as _, ensure};
 use directory::Directory;
 use flotilla_client::text;
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::admin::access::Password;
 use futures_util::future::{BoxFuture, OptionFuture};
+use parking_lot::Mutex;
 use passwords::Passwords;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
@@ -39,12 +52,25 @@ pub struct Person {
     /// Begins with the name of the source and a colon, like the groups.
     pub(super) name: String,
     pub(super) groups: Vec<String>,
-    /// These three are explained in the record `Person`.
+    /// Key of the account. Empty in a token that was issued below feature level 5.
+    pub(super) key: String,
+    pub(super) display_name: String,
+    /// Hash that changes with the password, and differs between two accounts of one name.
+    pub(super) password_stamp: String,
+    /// Time until which the directory may accept the former password, too.
+    pub(super) former_password_until_wall: u64,
+    /// Moment of the source's answer that all this is from.
+    pub(super) asked: Asked,
+    /// Only set during a sign-in.
+    pub(super) refresh_token: Option<Password>,
+    /// These two are explained in the record `Person`.
     pub(super) source: String,
-    pub(super) account: String,
+
     pub(super) lookup: String,
     /// Id of the login, if there is one.
     pub(super) login: Option<String>,
+    /// Start of that login.
+    pub(super) login_began_wall: Option<u64>,
     /// True if the credentials are a login that a client keeps.
     pub(super) is_kept: bool,
 }
@@ -54,9 +80,27 @@ pub struct Person {
 pub struct People {
     passwords: Option<Arc<Passwords>>,
     provider: Option<Arc<Provider>>,
+    reviews: Arc<Mutex<review::Results>>,
 }
 
 impl Person {
+    /// The person as the record of their account has them.
+    pub(super) fn of(account: Account) -> Self {
+        let name = account.name().to_owned();
+        let Account { key, record } = account;
+        Self {
+            name,
+            key,
+            groups: record.groups,
+            display_name: record.display_name,
+            password_stamp: if record.password_stamp.is_empty() { record.account } else { record.password_stamp },
+            asked: Asked { revision: Some(record.revision), mono: record.confirmed_mono },
+            source: record.source,
+            lookup: record.lookup,
+            ..Self::default()
+        }
+    }
+
     /// The name, which begins with that of the source.
     pub fn name(&self) -> &str {
         &self.name
@@ -70,9 +114,17 @@ impl Person {
     /// A token without a login has only the groups that the policy names, because it must fit into a header.
     pub(super) fn proof(&self, policy: &Policy) -> Proof {
         let named = || self.groups.iter().filter(|group| policy.rules().names_group(group)).cloned().collect();
-        match self.login.clone() {
-            Some(id) => Proof::Login { id },
-            None => Proof::Person { source: self.source.clone(), groups: named() },
+        let source = self.source.clone();
+        match (self.login.clone(), self.asked.revision) {
+            (Some(id), _) => Proof::Login { id },
+            (None, Some(revision)) => Proof::Account {
+                key: self.key.clone(),
+                stamp: self.password_stamp.clone(),
+                revision,
+                source,
+                groups: named(),
+            },
+            (None, None) => Proof::Person { source, groups: named() },
         }
     }
 }
@@ -82,7 +134,11 @@ impl People {
     pub fn open(config: &Config) -> anyhow::Result<Self> {
         let directory = config.ldap.as_ref().map(Directory::open).transpose().context("auth.ldap")?;
         let provider = config.oidc.as_ref().map(Provider::open).transpose().context("auth.oidc")?;
-        Ok(Self { passwords: directory.map(Passwords::new).map(Arc::new), provider: provider.map(Arc::new) })
+        Ok(Self {
+            passwords: directory.map(Passwords::new).map(Arc::new),
+            provider: provider.map(Arc::new),
+            reviews: Arc::default(),
+        })
     }
 
     /// An endless task that notices if a source fails.
@@ -144,12 +200,13 @@ impl People {
     /// The user of the directory with this name and password.
     pub(super) async fn verify(
         &self,
+        records: Option<Arc<Records>>,
         user: &str,
         password: &str,
         client: Option<IpAddr>,
         freshness: Freshness,
     ) -> Result<Arc<Person>, NotVerified> {
-        self.passwords.as_ref().ok_or(NotVerified::Wrong)?.verify(user, password, client, freshness).await
+        self.passwords.as_ref().ok_or(NotVerified::Wrong)?.verify(records, user, password, client, freshness).await
     }
 
     /// The name of a user for whom the directory has recently refused a password.
@@ -164,22 +221,38 @@ impl People {
         life.ok_or(NotVerified::Ended("the registry's settings for this kind of account have changed: log in again"))
     }
 
-    /// Fails unless the logins of this person work at the replicated time `mono`.
-    pub(super) fn still_accepts(&self, person: &wire::Person, mono: u64) -> Result<(), NotVerified> {
-        self.life(&person.source)?;
-        let directory = self.directory().filter(|directory| directory.stamp == person.source);
-        let is_old = directory.is_some_and(|it| person.confirmed_mono + millis(it.settings.outage) <= mono);
-        match person.standing() {
-            wire::Standing::Absent => Err(NotVerified::Ended("the directory has disabled or removed this account")),
-            wire::Standing::Replaced => {
-                Err(NotVerified::Ended("the directory has a new password or a new account for this name: log in again"))
+    /// Life of a login that begins now. It is short if the person may have typed their former password, which may have leaked.
+    pub(super) fn life_for(&self, person: &Person) -> Result<Duration, NotVerified> {
+        let life = self.life(&person.source)?;
+        let typed_wall = person.login_began_wall.unwrap_or_else(clock::wall_ms);
+        Ok(match self.directory() {
+            Some(directory) if typed_wall < person.former_password_until_wall => {
+                life.min(directory.settings.old_password)
             }
-            wire::Standing::TooManyGroups => Err(NotVerified::Ended(TOO_MANY_GROUPS)),
-            wire::Standing::Good if is_old => {
-                Err(NotVerified::Source("the directory has not answered for too long, so this login does not work now"))
-            }
-            wire::Standing::Good => Ok(()),
+            Some(_) | None => life,
+        })
+    }
+
+    /// Fails unless the account is in good standing, and its source has confirmed that recently enough.
+    pub(super) fn still_accepts(&self, view: &View, account: &Account) -> Result<(), NotVerified> {
+        let record = &account.record;
+        accounts::check(record)?;
+        self.life(&record.source)?;
+        let mono = view.mono().map_err(unavailable)?;
+        let is_older_than = |outage| record.confirmed_mono + millis(outage) <= mono;
+        if self.directory().is_some_and(|it| it.stamp == record.source && is_older_than(it.settings.outage)) {
+            return Err(NotVerified::Source(
+                "the directory has not answered for too long, so this login does not work now",
+            ));
         }
+        if self.provider().is_some_and(|it| it.settings.refreshes && is_older_than(it.settings.outage))
+            && view.refresh_token(&account.key).map_err(unavailable)?.is_some()
+        {
+            return Err(NotVerified::Source(
+                "the provider has not confirmed this account for too long: sign in on the web page, then this login works again",
+            ));
+        }
+        Ok(())
     }
 }
 

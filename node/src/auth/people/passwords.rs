@@ -3,20 +3,26 @@
 
 use super::{
     Person, TOO_MANY_GROUPS,
+    accounts::{Answer, Asked, Stored},
     directory::Directory,
+    entry::USER_BYTES_MAX,
     groups::Groups,
-    ldap::{Connection, Error, USER_BYTES_MAX},
+    ldap::{Connection, Error},
 };
 use crate::auth::{
     NotVerified,
     delay::{Delays, MEMORY},
-    records::fingerprint,
+    records::{Records, fingerprint, unavailable},
 };
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
-use std::{collections::HashMap, net::IpAddr, sync::Arc};
-use tokio::{sync::Semaphore, task::JoinSet, time::Instant};
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use tokio::{
+    sync::Semaphore,
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 use tracing::{debug, warn};
 
 /// Maximum number of passwords that are being verified, each on its own connection.
@@ -27,6 +33,11 @@ const ASKING_MAX: usize = 256;
 const REMEMBERED_MAX: usize = 20_000;
 /// Longest password in bytes.
 const PASSWORD_BYTES_MAX: usize = 1_024;
+
+/// Longest wait until the cluster has stored an answer. Pulls must go on without a leader.
+const STORE_WAIT: Duration = Duration::from_secs(2);
+/// Number of times that the directory is asked if other answers about the account keep arriving in between.
+const ROUNDS_MAX: usize = 3;
 
 const AWAY: NotVerified =
     NotVerified::Source("the directory does not answer, so nobody can log in with its passwords now");
@@ -69,6 +80,15 @@ struct Typed {
     client: Option<IpAddr>,
     /// False if it was right before. Then the guesses of others do not hold it up.
     is_guess: bool,
+    /// `None` on a node without a state.
+    records: Option<Arc<Records>>,
+}
+
+fn admit(records: Option<&Records>, person: Arc<Person>) -> Verified {
+    match records {
+        Some(records) => records.admit(person),
+        None => Ok(person),
+    }
 }
 
 impl Passwords {
@@ -86,11 +106,12 @@ impl Passwords {
     }
 
     pub(super) fn guessed_name(&self, user: &str) -> Option<String> {
-        Some(self.directory.name(user)).filter(|name| self.guesses.contains_key(name))
+        Some(self.directory.name(&self.directory.lookup(user))).filter(|name| self.guesses.contains_key(name))
     }
 
     pub(super) async fn verify(
         self: &Arc<Self>,
+        records: Option<Arc<Records>>,
         user: &str,
         password: &str,
         client: Option<IpAddr>,
@@ -99,16 +120,25 @@ impl Passwords {
         if !(1..=USER_BYTES_MAX).contains(&user.len()) || !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
             return Err(NotVerified::Wrong);
         }
-        let (user, settings) = (user.to_lowercase(), &self.directory.settings);
+        let user = self.directory.lookup(user);
+        let settings = &self.directory.settings;
         let key = fingerprint(&self.key, &[&user, password]);
         let right = self.right.get(&key).map(|(at, person)| (at.elapsed(), person));
-        let typed = Typed { key, user, password: password.to_owned(), client, is_guess: right.is_none() };
+        let typed = Typed {
+            key,
+            user,
+            password: password.to_owned(),
+            client,
+            is_guess: right.is_none(),
+            records: records.clone(),
+        };
         let right = right.filter(|(age, _)| freshness == Freshness::Recent && *age < settings.outage);
         let is_wrong = self.wrong.get(&key).is_some_and(|at| at.elapsed() < settings.interval / 10);
-        match right.clone() {
-            Some((age, person)) if age < settings.interval / 10 => return Ok(person),
+        // If the record refuses a remembered password, the directory may know better by now.
+        match right.clone().map(|(age, person)| (age, admit(records.as_deref(), person))) {
+            Some((age, Ok(person))) if age < settings.interval / 10 => return Ok(person),
             // Half of the interval is left for the token that the client gets.
-            Some((age, person)) if age < settings.interval / 2 || self.directory.failure().is_some() => {
+            Some((age, Ok(person))) if age < settings.interval / 2 || self.directory.failure().is_some() => {
                 let _in_the_background = self.begin(typed);
                 return Ok(person);
             }
@@ -116,7 +146,7 @@ impl Passwords {
             Some(_) | None => {}
         }
         match (self.wait(typed).await, right) {
-            (Err(NotVerified::Source(_)), Some((_, person))) => Ok(person),
+            (Err(NotVerified::Source(_)), Some((_, person))) => admit(records.as_deref(), person),
             (verified, _) => verified,
         }
     }
@@ -150,9 +180,9 @@ impl Passwords {
 
     async fn attempt(&self, typed: &Typed) -> Verified {
         let asked = Instant::now();
-        let error = match self.directory.ask(|connection| self.log_in(connection, typed)).await {
+        let error = match self.ask_and_store(typed).await? {
             Ok(Some(person)) => {
-                let person = Arc::new(person);
+                let person = admit(typed.records.as_deref(), Arc::new(person))?;
                 self.delays.succeeded(&typed.user);
                 self.wrong.remove(&typed.key);
                 self.right.insert(typed.key, (asked, person.clone()));
@@ -161,9 +191,18 @@ impl Passwords {
             // Like an unknown user, so that the limit does not show who exists.
             Ok(None) => Error::Password("it was not asked".to_owned()),
             Err(Error::Server(_)) => return Err(AWAY),
+            Err(Error::Entry(error)) => {
+                warn!("the groups of {} cannot be read: {error:#}", self.directory.name(&typed.user));
+                return Err(NotVerified::Source("the directory does not answer about the groups of this account"));
+            }
             Err(error) => error,
         };
-        self.right.remove(&typed.key);
+        if let Some((_, (_, person))) = self.right.remove(&typed.key)
+            && let Some(records) = &typed.records
+        {
+            // Other nodes may remember this password, too. If this fails, the next review tells them.
+            _ = timeout(STORE_WAIT, self.review(records, &person.key)).await;
+        }
         if let Error::TooManyGroups = error {
             warn!("{} cannot log in: {error}; set a narrower auth.ldap.groupbase", self.directory.name(&typed.user));
             return Err(NotVerified::Ended(TOO_MANY_GROUPS));
@@ -177,8 +216,36 @@ impl Passwords {
         Err(NotVerified::Wrong)
     }
 
+    /// The answer of the directory. Fails if the cluster refuses the account that it has accepted.
+    async fn ask_and_store(&self, typed: &Typed) -> Result<Result<Option<Person>, Error>, NotVerified> {
+        let ask = |asked| self.directory.ask(move |connection| self.log_in(connection, typed, asked));
+        let Some(records) = &typed.records else { return Ok(ask(Asked::default()).await) };
+        for _ in 0..ROUNDS_MAX {
+            let answer = ask(records.metadata.view().and_then(|view| Asked::of(&view)).map_err(unavailable)?).await;
+            let Ok(Some(person)) = &answer else { return Ok(answer) };
+            match timeout(STORE_WAIT, records.store_person(person)).await {
+                Ok(Ok(Stored::Overtaken)) => {}
+                Ok(Ok(Stored::Refused(reason))) => return Err(reason),
+                Ok(Ok(Stored::Yes) | Err(_)) | Err(_) => return Ok(answer),
+            }
+        }
+        Err(NotVerified::Busy)
+    }
+
+    /// Looks up an account, and stores the answer. Returns the person if the directory accepts them.
+    pub(super) async fn review(&self, records: &Records, key: &str) -> anyhow::Result<Option<Box<Person>>> {
+        for _ in 0..ROUNDS_MAX {
+            let (asked, Some(account)) = records.read_account(key)? else { return Ok(None) };
+            let answer = self.directory.review(&account, asked).await?;
+            if records.store_answers(asked, &[(&account, answer.clone())]).await? > 0 {
+                return Ok(if let Answer::Accepted(person) = answer { Some(person) } else { None });
+            }
+        }
+        anyhow::bail!("the account keeps changing")
+    }
+
     /// `None` if the user has no attempts left.
-    async fn log_in(&self, connection: Connection, typed: &Typed) -> Result<Option<Person>, Error> {
+    async fn log_in(&self, connection: Connection, typed: &Typed, asked: Asked) -> Result<Option<Person>, Error> {
         let user = connection.find(&typed.user).await?;
         let name = self.directory.name(&user.name);
         if typed.is_guess && !self.count_guess(&name) {
@@ -186,7 +253,7 @@ impl Passwords {
         }
         connection.bind(&user, &typed.password).await?;
         self.guesses.remove(&name);
-        self.directory.person(&mut Groups::new(&connection), &user, &typed.user).await.map(Some)
+        self.directory.person(&mut Groups::new(&connection), &user, asked).await.map(Some)
     }
 
     /// Counts a guess before it is made. False if `auth.ldap.attempts` allows no more.

@@ -3,7 +3,9 @@
 //! The browser keeps one random secret in a cookie. `state`, `nonce`, the verifier and the id of the login are hashes of it, so any
 //! node can finish what another has begun, and nothing is stored before somebody has signed in.
 
-use super::{GROUPS_BYTES_MAX, GROUPS_MAX, Person, reveal};
+mod endpoints;
+
+use super::{GROUPS_BYTES_MAX, GROUPS_MAX, Person, accounts::Answer, reveal};
 use crate::{
     auth::{
         records::hash,
@@ -17,27 +19,34 @@ use crate::{
     clock, config,
 };
 use anyhow::{Context as _, anyhow, ensure};
-use base64::{
-    Engine as _,
-    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
-};
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use flotilla_client::http::Body;
-use http::{Request, header, request::Builder};
-use serde_json::Value;
+use endpoints::{endpoint, form};
+use flotilla_proto::{admin::access::Password, wire::metadata::Standing};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
 use std::time::Duration;
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
-use url::form_urlencoded::{Serializer, byte_serialize};
+use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 
-/// Time limit of the requests for one sign-in.
-const LIMIT: Duration = Duration::from_secs(15);
+/// Time limit of the requests for one sign-in, and of each request for a review.
+pub(super) const LIMIT: Duration = Duration::from_secs(15);
 /// Maximum number of sign-ins that wait for the provider. Anybody can invent codes.
 const WAITING_MAX: usize = 64;
 
+const REFRESH_TOKEN_BYTES_MAX: usize = 16 << 10;
+const SUBJECT_BYTES_MAX: usize = 1_024;
+/// Longest display name in characters.
+const DISPLAY_NAME_MAX: usize = 100;
+/// Claims that describe a sign-in, not the account. A refresh need not repeat them.
+const SIGN_IN_CLAIMS: [&str; 3] = ["acr", "amr", "idp"];
+const SILENT: &str = "the provider does not answer";
+
 /// An OpenID provider.
 pub struct Provider {
-    settings: config::Oidc,
-    stamp: String,
+    pub(super) settings: config::Oidc,
+    pub(super) stamp: String,
+    /// Refreshes go on without their callers, so that no new refresh token is lost.
+    pub(super) refreshes: Mutex<JoinSet<()>>,
     keys: Keys,
     waiting: Semaphore,
 }
@@ -70,6 +79,24 @@ pub enum SignInError {
     Away(#[from] anyhow::Error),
 }
 
+/// An account that has signed in at the provider.
+pub(super) struct Subject {
+    pub(super) id: String,
+    pub(super) name: Option<String>,
+    /// See [`subject_stamp`].
+    pub(super) stamp: String,
+    /// An error if its claims do not allow a sign-in.
+    pub(super) person: Result<Person, SignInError>,
+}
+
+impl SignInError {
+    /// The answer about an account whose claims have this flaw.
+    pub(super) fn answer(&self) -> Answer {
+        let standing = if matches!(self, Self::TooManyGroups) { Standing::TooManyGroups } else { Standing::Refused };
+        Answer::Ended(standing, self.to_string())
+    }
+}
+
 /// The value for one purpose of a sign-in.
 fn derive(secret: &str, purpose: &str) -> String {
     URL_SAFE_NO_PAD.encode(hash(&format!("{purpose} {secret}")))
@@ -86,7 +113,13 @@ impl Provider {
     pub(super) fn open(settings: &config::Oidc) -> anyhow::Result<Self> {
         settings.secret.as_ref().map(reveal).transpose()?;
         let (stamp, keys) = (stamp(&settings.source)?, Keys::open(&settings.source, "auth.oidc")?);
-        Ok(Self { settings: settings.clone(), stamp, keys, waiting: Semaphore::new(WAITING_MAX) })
+        Ok(Self {
+            settings: settings.clone(),
+            stamp,
+            keys,
+            refreshes: Mutex::default(),
+            waiting: Semaphore::new(WAITING_MAX),
+        })
     }
 
     /// Text after "Sign in with".
@@ -126,7 +159,7 @@ impl Provider {
         let secret = hex::encode(rand::random::<[u8; 32]>());
         let others = self.settings.scopes.iter().flat_map(|scope| scope.split_whitespace());
         let scopes: Vec<&str> = ["openid"].into_iter().chain(others.filter(|scope| *scope != "openid")).collect();
-        let query = form(&[
+        let mut query = form(&[
             ("response_type", "code"),
             ("client_id", &self.settings.source.audience),
             ("redirect_uri", callback),
@@ -136,11 +169,19 @@ impl Provider {
             ("code_challenge", &URL_SAFE_NO_PAD.encode(hash(&derive(&secret, "verifier")))),
             ("code_challenge_method", "S256"),
         ]);
+        for (name, value) in &self.settings.parameters {
+            query = format!("{query}&{}", form(&[(name, value)]));
+        }
         Ok((format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' }), secret))
     }
 
-    /// The person who has signed in. No token of the provider is kept.
+    /// The person who has signed in. Nothing is stored.
     pub async fn finish(&self, callback: &Callback) -> Result<Person, SignInError> {
+        self.identify(callback).await?.person
+    }
+
+    /// Fails unless the answer proves who has signed in.
+    pub(super) async fn identify(&self, callback: &Callback) -> Result<Subject, SignInError> {
         let source = &self.settings.source;
         if callback.state != Self::state(&callback.secret)
             || callback.issuer.as_ref().is_some_and(|it| *it != source.issuer)
@@ -148,10 +189,75 @@ impl Provider {
             return Err(SignInError::Refused("`state` or `iss` belongs to another sign-in".to_owned()));
         }
         let _place = self.waiting.try_acquire().context("too many sign-ins are waiting for the provider")?;
-        let claims = timeout(LIMIT, self.claims(callback)).await.context("the provider does not answer")??;
-        let (name, mut groups) = claims::read(source, &claims, clock::wall_ms()).map_err(SignInError::Refused)?;
-        let is_email = source.user.slots.iter().any(|slot| slot.claim == "email");
-        if is_email && claims::values(&claims, "email_verified") == ["false"] {
+
+        timeout(LIMIT, self.redeem(callback)).await.context(SILENT)?
+    }
+
+    async fn redeem(&self, callback: &Callback) -> Result<Subject, SignInError> {
+        let issuer = self.keys.issuer().await?;
+        let verifier = derive(&callback.secret, "verifier");
+        let grant = [
+            ("grant_type", "authorization_code"),
+            ("code", &callback.code),
+            ("redirect_uri", &callback.url),
+            ("code_verifier", &verifier),
+        ];
+        let tokens = self.exchange(&issuer, &grant).await?;
+        let mut claims = self.verify(tokens["id_token"].as_str().unwrap_or_default()).await?;
+        if claims["nonce"] != derive(&callback.secret, "nonce") {
+            return Err(SignInError::Refused("the identity token has a wrong `nonce`".to_owned()));
+        }
+        self.complete(&issuer, &tokens, &mut claims).await?;
+        let source = &self.settings.source;
+        let person =
+            self.person(source, &claims).map(|person| Person { refresh_token: self.refresh_token(&tokens), ..person });
+        Ok(Subject { id: self.id(&claims), name: claims::name(source, &claims), stamp: subject_stamp(&claims), person })
+    }
+
+    /// New tokens for a refresh token. Fails with [`SignInError::Refused`] if the provider has ended it.
+    pub(super) async fn refresh(&self, token: &str) -> Result<Value, SignInError> {
+        let grant = [("grant_type", "refresh_token"), ("refresh_token", token)];
+        timeout(LIMIT, async { self.exchange(&*self.keys.issuer().await?, &grant).await }).await.context(SILENT)?
+    }
+
+    /// The refresh token among the provider's tokens, if it is to be kept.
+    pub(super) fn refresh_token(&self, tokens: &Value) -> Option<Password> {
+        let token = tokens["refresh_token"].as_str()?;
+        (self.settings.refreshes && (1..=REFRESH_TOKEN_BYTES_MAX).contains(&token.len()))
+            .then(|| Password(token.to_owned()))
+    }
+
+    /// The meaning of the tokens of a refresh for the account `id`. They need not include an identity token.
+    pub(super) async fn review(&self, id: &str, tokens: &Value) -> anyhow::Result<Answer> {
+        let mut claims = match tokens["id_token"].as_str() {
+            Some(token) => self.verify(token).await?,
+            None => json!({}),
+        };
+        timeout(LIMIT, self.complete(&*self.keys.issuer().await?, tokens, &mut claims)).await.context(SILENT)??;
+        ensure!(claims.get("sub").is_none() || self.id(&claims) == id, "the refresh describes another user");
+        let mut source = self.settings.source.clone();
+        if claims.get("sub").is_none() || claims::name(&source, &claims).is_none() {
+            return Ok(Answer::Confirmed);
+        }
+        source.claims.retain(|claim, _| !SIGN_IN_CLAIMS.contains(&claim.as_str()));
+        Ok(self
+            .person(&source, &claims)
+            .map_or_else(|error| error.answer(), |person| Answer::Accepted(Box::new(person))))
+    }
+
+    fn id(&self, claims: &Value) -> String {
+        format!("id/oidc:{}#{}", self.settings.source.issuer, claims::values(claims, "sub").concat())
+    }
+
+    fn is_named_by_email(&self) -> bool {
+        self.settings.source.user.slots.iter().any(|slot| slot.claim == "email")
+    }
+
+    /// Fails if somebody with these claims may not sign in.
+    fn person(&self, source: &config::WorkloadSource, claims: &Value) -> Result<Person, SignInError> {
+        self.check_overage(claims)?;
+        let (name, mut groups) = claims::identify(source, claims).map_err(SignInError::Refused)?;
+        if self.is_named_by_email() && claims::values(claims, "email_verified") == ["false"] {
             return Err(SignInError::Refused(format!("the provider has not verified the address of {name}")));
         }
         groups.sort();
@@ -159,34 +265,42 @@ impl Provider {
         if groups.len() > GROUPS_MAX || groups.iter().map(String::len).sum::<usize>() > GROUPS_BYTES_MAX {
             return Err(SignInError::TooManyGroups);
         }
-        let account = hex::encode(&hash(&claims["sub"].to_string())[..16]);
-        Ok(Person { name, groups, account, source: self.stamp.clone(), ..Person::default() })
+
+        let shown = claims::values(claims, &self.settings.display_claim).join(" ");
+        // Other characters could hide or reorder the text around the name.
+        let is_plain = |letter: &char| letter.is_alphanumeric() || letter.is_ascii_graphic() || " ’".contains(*letter);
+        Ok(Person {
+            name,
+            groups,
+            key: self.id(claims),
+            display_name: shown.chars().filter(is_plain).take(DISPLAY_NAME_MAX).collect(),
+            password_stamp: subject_stamp(claims),
+            source: self.stamp.clone(),
+            ..Person::default()
+        })
     }
 
-    /// The claims of the identity token for a code. Some providers put those of the scopes only into their endpoint `userinfo`.
-    async fn claims(&self, callback: &Callback) -> Result<Value, SignInError> {
-        let (source, issuer) = (&self.settings.source, self.keys.issuer().await?);
-        let tokens = self.exchange(&issuer, callback).await?;
-        let mut claims = self.verify(tokens["id_token"].as_str().unwrap_or_default(), callback).await?;
+    /// Adds the claims of `userinfo` if some are missing. Some providers put those of the scopes only there.
+    async fn complete(&self, issuer: &Issuer, tokens: &Value, claims: &mut Value) -> Result<(), SignInError> {
+        let source = &self.settings.source;
         let slots = source.groups.iter().chain([&source.user]).flat_map(|template| &template.slots);
-        let mut wanted = slots.map(|slot| &slot.claim).chain(source.claims.keys());
-        let lacks = wanted.any(|claim| claims::find(&claims, claim).is_none());
-        self.check_overage(&claims)?;
-        if lacks && issuer.document["userinfo_endpoint"].is_string() {
-            let request = Request::get(endpoint(&issuer, "userinfo_endpoint")?);
-            let bearer = format!("Bearer {}", tokens["access_token"].as_str().unwrap_or_default());
-            let more = send(&issuer, request.header(header::AUTHORIZATION, bearer), String::new()).await?;
-            if more["sub"] != claims["sub"] {
-                return Err(SignInError::Refused("`userinfo` describes another user".to_owned()));
-            }
-            self.check_overage(&more)?;
-            for (name, value) in more.as_object().into_iter().flatten() {
-                if claims.get(name).is_none() {
-                    claims[name] = value.clone();
-                }
+        let wanted = slots.map(|slot| &slot.claim).chain(source.claims.keys()).map(String::as_str);
+        if wanted
+            .chain(self.is_named_by_email().then_some("email_verified"))
+            .all(|claim| claims::find(claims, claim).is_some())
+        {
+            return Ok(());
+        }
+        let Some(more) = self.userinfo(issuer, tokens).await? else { return Ok(()) };
+        if claims.get("sub").is_some_and(|subject| *subject != more["sub"]) {
+            return Err(SignInError::Refused("`userinfo` describes another user".to_owned()));
+        }
+        for (name, value) in more.as_object().into_iter().flatten() {
+            if claims.get(name).is_none() {
+                claims[name] = value.clone();
             }
         }
-        Ok(claims)
+        Ok(())
     }
 
     /// Entra leaves the groups out if there are too many, and says so in other claims.
@@ -199,45 +313,21 @@ impl Provider {
         if is_elsewhere { Err(SignInError::TooManyGroups) } else { Ok(()) }
     }
 
-    async fn exchange(&self, issuer: &Issuer, callback: &Callback) -> Result<Value, SignInError> {
-        let (id, secret) = (&self.settings.source.audience, self.settings.secret.clone());
-        let secret = spawn_blocking(move || secret.as_ref().map(reveal).transpose())
-            .await
-            .context("cannot read the secret")??;
-        let verifier = derive(&callback.secret, "verifier");
-        let mut fields: Vec<(&str, &str)> = vec![
-            ("grant_type", "authorization_code"),
-            ("code", &callback.code),
-            ("redirect_uri", &callback.url),
-            ("code_verifier", &verifier),
-        ];
-        let mut request = Request::post(endpoint(issuer, "token_endpoint")?)
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let methods = claims::values(&issuer.document, "token_endpoint_auth_methods_supported");
-        match &secret {
-            Some(secret) if methods.is_empty() || methods.iter().any(|method| method == "client_secret_basic") => {
-                let [id, secret] = [id, secret].map(|text| byte_serialize(text.as_bytes()).collect::<String>());
-                request = request
-                    .header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
-            }
-            Some(secret) => fields.extend([("client_id", id.as_str()), ("client_secret", secret)]),
-            None => fields.push(("client_id", id)),
-        }
-        send(issuer, request, form(&fields)).await
-    }
-
-    async fn verify(&self, token: &str, callback: &Callback) -> Result<Value, SignInError> {
+    async fn verify(&self, token: &str) -> Result<Value, SignInError> {
         let (source, refused) = (&self.settings.source, |error: TokenError| match error {
             TokenError::Unavailable => SignInError::Away(anyhow!("the keys of the provider cannot be read")),
             error => SignInError::Refused(format!("the identity token is refused: {error}")),
         });
         let token = Identified::read_up_to(token, DOCUMENT_BYTES_MAX).map_err(refused)?;
         let claims = self.keys.verify(&token).await.map_err(refused)?;
+        claims::check_validity(source, claims, clock::wall_ms()).map_err(SignInError::Refused)?;
         let flaws = [
             (!token.is_from(&source.issuer), "iss"),
-            (claims["nonce"] != derive(&callback.secret, "nonce"), "nonce"),
             (claims.get("azp").is_some_and(|party| *party != source.audience), "azp"),
-            (claims::values(claims, "sub").len() != 1, "sub"),
+            (
+                !matches!(&claims::values(claims, "sub")[..], [sub] if sub.len() <= SUBJECT_BYTES_MAX && !sub.contains(char::is_control)),
+                "sub",
+            ),
         ];
         match flaws.into_iter().find(|(is_wrong, _)| *is_wrong) {
             Some((_, claim)) => Err(SignInError::Refused(format!("the identity token has a wrong `{claim}`"))),
@@ -246,33 +336,7 @@ impl Provider {
     }
 }
 
-fn endpoint(issuer: &Issuer, name: &str) -> anyhow::Result<String> {
-    let url = issuer.document[name].as_str().unwrap_or_default();
-    ensure!(config::is_safe_url(url), "the provider names no `{name}` with https");
-    Ok(url.to_owned())
-}
-
-fn form(fields: &[(&str, &str)]) -> String {
-    Serializer::new(String::new()).extend_pairs(fields).finish()
-}
-
-/// The JSON object of a successful answer.
-async fn send(issuer: &Issuer, request: Builder, body: String) -> Result<Value, SignInError> {
-    let request = request.header(header::ACCEPT, "application/json").header(header::USER_AGENT, "flotilla");
-    let request = request.body(Body::from(Bytes::from(body))).context("the provider has sent an unusable token")?;
-    let url = request.uri().to_string();
-    let answer = async { issuer.client.send(request).await?.read(DOCUMENT_BYTES_MAX).await };
-    let answer = answer.await.with_context(|| url.clone())?;
-    let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let said = format!(
-        "{url} answers {}: {:.100} {:.300}",
-        answer.status,
-        json["error"].to_string(),
-        json["error_description"].to_string()
-    );
-    match json["error"].as_str() {
-        None if answer.status.is_success() && json.is_object() => Ok(json),
-        Some("invalid_grant") => Err(SignInError::Refused(said)),
-        _ => Err(anyhow!(said).into()),
-    }
+/// The value by which records without an id know the account.
+fn subject_stamp(claims: &Value) -> String {
+    hex::encode(&hash(&claims["sub"].to_string())[..16])
 }

@@ -1,113 +1,359 @@
-//! Looks up the users of the directory who have logins, and stores what has changed.
+//! Asks the sources about their accounts, once in each interval and before a person gets a new secret.
+//!
+//! Each source has two lanes that run side by side: one for the accounts whose last review has failed, and one for all others.
+//! So neither a slow entry nor a source that hangs delays anybody else.
 
 use super::{
-    Person,
+    People, Person, Provider,
+    accounts::{Answer, Asked},
     directory::Directory,
     groups::Groups,
-    ldap::{Connection, Error},
+    ldap::Connection,
+    passwords::Passwords,
 };
-use crate::{auth::Access, clock::millis};
+use crate::{
+    auth::{
+        Access, NotVerified,
+        records::{Records, unavailable},
+        stored_logins::open_logins,
+    },
+    clock::millis,
+    metadata::{self, View, query::Account},
+};
+use anyhow::Context as _;
+use flotilla_client::words::count;
 use flotilla_proto::wire::metadata::{self as wire, Standing};
-use tokio::time::Instant;
-use tracing::info;
+use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{
+    task::{JoinSet, yield_now},
+    time::Instant,
+};
+use tracing::warn;
 
-/// Number of people in one step. With all their groups, they fit into one entry of the log.
+/// Number of accounts in one step. With all their groups, they fit into one entry of the log.
 const STEP: usize = 25;
+/// Number of accounts that a lane reviews at once, if each needs its own request.
+const PARALLEL: usize = 8;
+/// Longest pause after a walk that has failed as a whole.
+const RETRY: Duration = Duration::from_secs(10);
+/// Maximum number of failing accounts that a problem names.
+const NAMED_MAX: usize = 5;
+/// Longest time for which a sign-in without a refresh token counts as a fresh answer.
+const FRESH_SIGN_IN: Duration = Duration::from_secs(5 * 60);
+/// Replicated time moves in steps of this length.
+const TICK: Duration = Duration::from_secs(5);
+const STALE: NotVerified = NotVerified::Ended("a new secret needs a recent sign-in: sign in on the web page again");
 
-/// Progress of the walk over all people.
+/// Progress of the reviews.
 #[derive(Default)]
 pub struct Round {
-    began: Option<Instant>,
-    /// The last name that was looked up; `None` between two rounds.
-    last: Option<String>,
-    /// True if this node has led at the last step. A new leader begins a round at once.
+    /// By the name of the source, and true for the lane of its failing accounts.
+    lanes: BTreeMap<(String, bool), Lane>,
+    /// True if this node has led at the last step. A new leader begins at once.
     led: bool,
+    /// True if accounts had ids at the last step. Older records get theirs at once.
+    had_accounts: bool,
 }
 
-type Record = (String, wire::Person);
+#[derive(Default)]
+struct Lane {
+    /// Start of the next walk; `None` for now.
+    due: Option<Instant>,
+    /// Has at most one task.
+    walk: JoinSet<anyhow::Result<u64>>,
+}
+
+/// Results of this node's reviews.
+#[derive(Default)]
+pub(super) struct Results {
+    /// The reason for each failed review, by the name of the account.
+    failing: BTreeMap<String, String>,
+    /// For each source, the time of the oldest confirmation among the accounts that it reviews.
+    oldest_mono: BTreeMap<String, Option<u64>>,
+}
+
+#[derive(Clone)]
+enum Source {
+    Directory(Arc<Passwords>),
+    Provider(Arc<Provider>),
+}
+
+/// One pass of a lane over all accounts.
+struct Walk {
+    source: Source,
+    records: Arc<Records>,
+    results: Arc<Mutex<Results>>,
+    takes_failing: bool,
+    leads: bool,
+}
 
 impl Round {
-    /// True if the next step should follow at once.
+    /// True while accounts are being reviewed.
     pub fn is_running(&self) -> bool {
-        self.last.is_some()
+        self.lanes.values().any(|lane| !lane.walk.is_empty())
     }
 
-    /// Looks up the next people, if a round is due. Returns their number. A node that does not lead takes only those whom the
-    /// leader has not confirmed, because it may lack the settings or the way to the directory.
+    /// Begins the reviews that are due, and returns the number of finished ones. A node that does not lead takes only the accounts
+    /// that the leader has not confirmed, because it may lack the settings or the way to the source.
     pub async fn step(&mut self, access: &Access, leads: bool) -> anyhow::Result<u64> {
-        let Some((directory, records)) = access.people().directory().zip(access.records()) else { return Ok(0) };
-        if leads && !self.led {
-            (self.began, self.last) = (None, None);
+        let Some(records) = access.records() else { return Ok(0) };
+        let has_accounts = records.metadata.view()?.has_accounts()?;
+        if leads && (!self.led || has_accounts != self.had_accounts) {
+            self.lanes.clear();
         }
         self.led = leads;
-        // A little early, so that the lookup and its write are within the interval.
-        let is_due = self.began.is_none_or(|began| began.elapsed() >= directory.settings.interval.mul_f64(0.9));
-        let last = match self.last.take() {
-            Some(last) => last,
-            None if is_due => {
-                self.began = Some(Instant::now());
-                String::new()
-            }
-            None => return Ok(0),
-        };
-        self.last = Some(last.clone());
-        let (people, mono) = {
-            let view = records.metadata.view()?;
-            (view.people(&directory.name(""), &last, STEP)?, view.mono()?)
-        };
-        let next = people.last().filter(|_| people.len() == STEP).map(|(name, _)| name.clone());
-        let is_neglected = |person: &wire::Person| {
-            person.standing() == Standing::Good
-                && mono >= person.confirmed_mono + 2 * millis(directory.settings.interval)
-        };
-        let people = people
-            .into_iter()
-            .filter(|(_, person)| person.source == directory.stamp && (leads || is_neglected(person)));
-        let (people, ended): (Vec<_>, Vec<_>) = people.partition(|(_, person)| {
-            person.standing() == Standing::Good || mono < person.refused_mono + millis(directory.settings.outage)
-        });
-        // Until then a mistake of the directory can be corrected, and the logins work again.
-        for (_, person) in ended {
-            let view = records.metadata.view()?;
-            let is_open =
-                |id: &wire::LoginId| view.login(id).is_ok_and(|login| login.is_some_and(|login| !login.revoked));
-            if person.logins.iter().any(is_open) {
-                drop(view);
-                records.change(wire::RevokeLogins { ids: person.logins }).await?;
+        self.had_accounts = has_accounts;
+        let mut done = 0;
+        for source in access.people().sources() {
+            for takes_failing in [false, true] {
+                let lane = self.lanes.entry((source.name().to_owned(), takes_failing)).or_default();
+                let results = access.people().reviews.clone();
+                done += lane.step(Walk {
+                    source: source.clone(),
+                    records: records.clone(),
+                    results,
+                    takes_failing,
+                    leads,
+                })?;
             }
         }
-        let mut count = 0;
-        if !people.is_empty() {
-            let Ok(reviews) = directory.ask(|connection| look_up(directory, connection, &people)).await else {
-                // The node reports the reason. The round goes on when the directory answers again.
-                anyhow::bail!("the users of auth.ldap cannot be looked up");
-            };
-            count = records.change(wire::ReviewPeople { mono, reviews }).await?;
-        }
-        self.last = next;
-        Ok(count)
+        Ok(done)
     }
 }
 
-async fn look_up(directory: &Directory, connection: Connection, people: &[Record]) -> Result<Vec<wire::Review>, Error> {
-    let (mut groups, mut reviews) = (Groups::new(&connection), Vec::new());
-    for (name, before) in people {
-        let found =
-            async { directory.person(&mut groups, &connection.find(&before.lookup).await?, &before.lookup).await };
-        let (standing, groups, reason) = match found.await {
-            Ok(Person { name: now, account, groups, .. }) if now == *name && account == before.account => {
-                (Standing::Good, Some(groups), "work again".to_owned())
-            }
-            Ok(_) => (Standing::Replaced, None, "are refused: the password or the account is a new one".to_owned()),
-            Err(error @ Error::Server(_)) => return Err(error),
-            Err(error @ Error::TooManyGroups) => (Standing::TooManyGroups, None, format!("are refused: {error}")),
-            Err(error) => (Standing::Absent, None, format!("are refused: {error}")),
-        };
-        if standing != before.standing() {
-            info!("the logins of {name} {reason}");
+impl Lane {
+    fn step(&mut self, next: Walk) -> anyhow::Result<u64> {
+        let now = Instant::now();
+        let finished = self.walk.try_join_next().transpose()?.unwrap_or(Ok(0));
+        if finished.is_err() {
+            self.due = self.due.min(Some(now + RETRY));
         }
-        let groups = groups.filter(|groups| *groups != before.groups).map(|names| wire::Groups { names });
-        reviews.push(wire::Review { name: name.clone(), standing: standing.into(), groups });
+        let has_work = !next.takes_failing || !next.results.lock().failing.is_empty();
+        if has_work && self.walk.is_empty() && self.due <= Some(now) {
+            // A little early, so that the lookup and its write are within the interval.
+            self.due = Some(now + next.source.interval().mul_f64(0.9));
+            self.walk.spawn(next.run());
+        }
+        finished
     }
-    Ok(reviews)
+}
+
+impl Source {
+    fn name(&self) -> &str {
+        match self {
+            Self::Directory(passwords) => &passwords.directory.settings.name,
+            Self::Provider(provider) => provider.name(),
+        }
+    }
+
+    fn interval(&self) -> Duration {
+        match self {
+            Self::Directory(passwords) => passwords.directory.settings.interval,
+            Self::Provider(provider) => provider.settings.interval,
+        }
+    }
+
+    fn owns(&self, account: &Account) -> bool {
+        match self {
+            Self::Directory(passwords) => account.record.source == passwords.directory.stamp,
+            Self::Provider(provider) => account.record.source == provider.stamp,
+        }
+    }
+
+    /// True if the directory has refused the account for so long that this is no mistake.
+    fn has_given_up(&self, record: &wire::Person, mono: u64) -> bool {
+        let Self::Directory(passwords) = self else { return false };
+        record.standing() != Standing::Good && mono >= record.refused_mono + millis(passwords.directory.settings.outage)
+    }
+
+    /// True if the account is to be reviewed. That of a directory needs no login for this: nodes may remember its password.
+    fn reviews(&self, view: &View, account: &Account) -> Result<bool, metadata::Error> {
+        let record = &account.record;
+        Ok(match self {
+            _ if !self.owns(account) || record.standing() == Standing::Released => false,
+            Self::Directory(_) => !self.has_given_up(record, view.mono()?),
+            Self::Provider(provider) => {
+                provider.can_review(view, &account.key)? && !open_logins(view, record)?.is_empty()
+            }
+        })
+    }
+
+    /// Reviews one account, and stores the answer. Returns the person if the directory accepts them.
+    async fn review(&self, records: &Arc<Records>, key: &str) -> anyhow::Result<Option<Box<Person>>> {
+        match self {
+            Self::Directory(passwords) => passwords.review(records, key).await,
+            Self::Provider(provider) => provider.review_account(records, key).await.map(|()| None),
+        }
+    }
+
+    fn oldest_confirmation(&self, view: &View) -> Result<Option<u64>, metadata::Error> {
+        let mut times = Vec::new();
+        view.each_account(|account| {
+            if account.record.standing() == Standing::Good && self.reviews(view, &account)? {
+                times.push(account.record.confirmed_mono);
+            }
+            Ok(())
+        })?;
+        Ok(times.into_iter().min())
+    }
+}
+
+impl Walk {
+    async fn run(self) -> anyhow::Result<u64> {
+        self.forget_settled()?;
+        let reviewed = self.review_all().await;
+        let source = self.source.clone();
+        let oldest = self.records.scan(move |view| source.oldest_confirmation(view)).await?;
+        self.results.lock().oldest_mono.insert(self.source.name().to_owned(), oldest);
+        reviewed
+    }
+
+    async fn review_all(&self) -> anyhow::Result<u64> {
+        let mut last = String::new();
+        let mut done = 0;
+        loop {
+            let view = self.records.metadata.view()?;
+            let asked = Asked::of(&view)?;
+            let page = view.accounts(&last, STEP)?;
+            let Some(end) = page.last() else { return Ok(done) };
+            last.clone_from(&end.key);
+            let mut due = Vec::new();
+            let mut ended = Vec::new();
+            for account in page.into_iter().filter(|account| self.source.owns(account)) {
+                let is_failing = self.results.lock().failing.contains_key(account.name());
+                if is_failing == self.takes_failing && self.is_ours(&view, &account)? {
+                    due.push(account);
+                } else if self.leads
+                    && self.source.has_given_up(&account.record, asked.mono)
+                    && !open_logins(&view, &account.record)?.is_empty()
+                {
+                    ended.push(wire::RevokeLogins { ids: account.record.logins });
+                }
+            }
+            drop(view);
+            for logins in ended {
+                self.records.change(logins).await?;
+            }
+            done += self.review_page(&due, asked).await?;
+            yield_now().await;
+        }
+    }
+
+    /// True if this node should review the account.
+    fn is_ours(&self, view: &View, account: &Account) -> Result<bool, metadata::Error> {
+        let is_neglected = account.record.standing() == Standing::Good
+            && view.mono()? >= account.record.confirmed_mono + 2 * millis(self.source.interval());
+        Ok((self.leads || is_neglected) && self.source.reviews(view, account)?)
+    }
+
+    /// Forgets the failures of names that this node no longer reviews.
+    fn forget_settled(&self) -> Result<(), metadata::Error> {
+        let view = self.records.metadata.view()?;
+        let prefix = format!("{}:", self.source.name());
+        let names: Vec<String> =
+            self.results.lock().failing.keys().filter(|name| name.starts_with(&prefix)).cloned().collect();
+        for name in names {
+            match view.account(&name)? {
+                Some(account) if account.name() == name && self.is_ours(&view, &account)? => {}
+                Some(_) | None => _ = self.results.lock().failing.remove(&name),
+            }
+        }
+        Ok(())
+    }
+
+    async fn review_page(&self, due: &[Account], asked: Asked) -> anyhow::Result<u64> {
+        let mut rest = due;
+        let mut done = 0;
+        if let Source::Directory(passwords) = &self.source
+            && !self.takes_failing
+            && !due.is_empty()
+        {
+            let directory = &passwords.directory;
+            let answers = directory
+                .ask(|connection| async move { Ok(review_together(directory, connection, due, asked).await) })
+                .await;
+            // The node reports the reason.
+            let answers = answers.ok().context("the users of auth.ldap cannot be looked up")?;
+            done = self.records.store_answers(asked, &answers).await?;
+            rest = &due[answers.len()..];
+        }
+        let reviews: Vec<_> = rest.iter().map(|account| self.review_alone(account)).collect();
+        let results: Vec<bool> = stream::iter(reviews).buffer_unordered(PARALLEL).collect().await;
+        Ok(done + results.into_iter().map(u64::from).sum::<u64>())
+    }
+
+    /// False if the review has failed.
+    async fn review_alone(&self, account: &Account) -> bool {
+        let name = account.name();
+        let Err(error) = self.source.review(&self.records, &account.key).await else {
+            self.results.lock().failing.remove(name);
+            return true;
+        };
+        if self.results.lock().failing.insert(name.to_owned(), format!("{error:#}")).is_none() {
+            warn!("failed to review the account {name}: {error:#}");
+        }
+        false
+    }
+}
+
+/// Looks up accounts on one connection, up to the first one that fails: the server may still be busy with it.
+async fn review_together<'a>(
+    directory: &Directory,
+    connection: Connection,
+    accounts: &'a [Account],
+    asked: Asked,
+) -> Vec<(&'a Account, Answer)> {
+    let mut groups = Groups::new(&connection);
+    let mut answers = Vec::new();
+    for account in accounts {
+        let Ok(answer) = directory.review_at(&mut groups, account, asked).await else { break };
+        answers.push((account, answer));
+    }
+    answers
+}
+
+impl People {
+    fn sources(&self) -> impl Iterator<Item = Source> + use<> {
+        self.passwords.clone().map(Source::Directory).into_iter().chain(self.provider.clone().map(Source::Provider))
+    }
+
+    /// Asks the source about a person who has a login, and stores the answer. Returns the person if the directory accepts them.
+    pub(in crate::auth) async fn review_now(
+        &self,
+        records: &Arc<Records>,
+        key: &str,
+    ) -> Result<Option<Box<Person>>, NotVerified> {
+        let view = records.metadata.view().map_err(unavailable)?;
+        let account = view.account(key).map_err(unavailable)?.ok_or(STALE)?;
+        let source = self.sources().find(|source| source.owns(&account)).ok_or(STALE)?;
+        if !source.reviews(&view, &account).map_err(unavailable)? {
+            let until = account.record.confirmed_mono + millis(FRESH_SIGN_IN.min(source.interval()) + 2 * TICK);
+            return if view.mono().map_err(unavailable)? < until { Ok(None) } else { Err(STALE) };
+        }
+        drop(view);
+        source.review(records, key).await.map_err(|error| {
+            warn!("{} gets no new secret, because the review of the account has failed: {error:#}", account.name());
+            NotVerified::Source("a new secret needs an answer of the directory or the provider, and there is none now")
+        })
+    }
+
+    /// The problem of accounts whose last review has failed.
+    pub(crate) fn review_problem(&self) -> Option<String> {
+        let failing = &self.reviews.lock().failing;
+        let reason = failing.values().next()?;
+        let names: Vec<&str> = failing.keys().take(NAMED_MAX).map(String::as_str).collect();
+        let all = count(failing.len() as u64, "account");
+        Some(format!(
+            "the review of {all} fails, so changes at the source have no effect ({}): {reason}",
+            names.join(", ")
+        ))
+    }
+
+    /// For each source, the age in seconds of the oldest confirmation of an account at the replicated time `mono`.
+    pub(crate) fn review_ages(&self, mono: u64) -> Vec<(String, u64)> {
+        let age = |oldest: &Option<u64>| oldest.map_or(0, |oldest| mono.saturating_sub(oldest) / 1_000);
+        self.reviews.lock().oldest_mono.iter().map(|(source, oldest)| (source.clone(), age(oldest))).collect()
+    }
 }

@@ -1,18 +1,20 @@
-//! `flotillactl access test`: tries each source for a user, and reports every step.
+//! Questions of operators to the sources. `flotillactl access test` tries each source for a user, and reports every step.
 
 use super::{
-    Provider,
+    People, Person, Provider,
+    accounts::{self, Asked},
     directory::Directory,
-    groups::Groups,
+    groups::{Groups, count_named},
     ldap::{Connection, Error, values},
 };
 use crate::{auth::Access, config::GroupSearch};
+use anyhow::Context as _;
 use flotilla_proto::{
     admin::access::{Step, TestAccess, Trial},
     wire::metadata as wire,
 };
 use futures_util::future::join_all;
-use std::{convert::Infallible, fmt::Display};
+use std::{convert::Infallible, fmt::Display, sync::Arc};
 
 /// The steps at one source, or at one of its servers.
 struct Steps {
@@ -41,6 +43,32 @@ impl Steps {
     }
 }
 
+impl People {
+    /// The user of the directory whom rules call `name`; the inner error says why there is none.
+    pub(in crate::auth) async fn find_user(&self, name: &str) -> anyhow::Result<Result<Person, String>> {
+        let directory = self.directory().context("there is no directory")?;
+        let (_, name) = name.split_once(':').unwrap_or_default();
+        let find = |connection: Connection| async move {
+            let user = connection.find_by_name(name).await.map_err(Error::of_entry)?;
+            directory.person(&mut Groups::new(&connection), &user, Asked::default()).await
+        };
+        match directory.ask(find).await {
+            Ok(person) => Ok(Ok(person)),
+            Err(Error::Absent(reason)) => Ok(Err(reason)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Number of the directory's groups that rules call `name`.
+    pub(in crate::auth) async fn count_groups(&self, name: &str) -> anyhow::Result<usize> {
+        let directory = self.directory().context("there is no directory")?;
+        let (_, name) = name.split_once(':').unwrap_or_default();
+        Ok(directory
+            .ask(|connection| async move { count_named(&connection, name).await.map_err(Error::of_entry) })
+            .await?)
+    }
+}
+
 impl Access {
     /// Tries all sources of this node. The first one that accepts the user decides, as for a login.
     pub async fn test(&self, TestAccess { user, password }: TestAccess) -> Trial {
@@ -66,8 +94,12 @@ impl Access {
         }
         let (user, mut groups) = tried.iter().find_map(|(found, _)| found.clone()).unzip();
         let policy = self.policy();
-        let identity = crate::auth::rules::Identity { name: user.as_deref(), groups: &[], is_person: true };
-        groups.get_or_insert_default().extend(policy.rules().groups(identity).cloned());
+        let own: Vec<String> = groups.clone().unwrap_or_default();
+        let identity =
+            crate::auth::rules::Identity { name: user.as_deref(), groups: &own, is_person: true, members: &[] };
+        groups
+            .get_or_insert_default()
+            .extend(policy.rules().groups(identity).filter(|group| !own.contains(group)).cloned());
         let steps = tried.into_iter().flat_map(|(_, steps)| steps.all).collect();
         Trial { user, groups: groups.unwrap_or_default(), steps }
     }
@@ -82,6 +114,9 @@ impl Access {
                 "it is right".to_owned()
             })?;
         }
+        if let Err(refusal) = self.admit_user(user.into()) {
+            steps.note("check the account", Err(refusal), |()| String::new())?;
+        }
         Some((user.to_owned(), Vec::new()))
     }
 
@@ -92,7 +127,7 @@ impl Access {
             steps.note("connect", Connection::open(settings.clone(), &url).await, |_| encryption.to_owned())?;
         let account = settings.account.as_ref().map_or("anonymous", |(dn, _)| dn);
         steps.note("bind", connection.bind_for_searches().await, |()| account.to_owned())?;
-        let user = match connection.find(&typed.to_lowercase()).await {
+        let user = match connection.find(&directory.lookup(typed)).await {
             Ok(user) if self.is_in_file(typed).await || self.is_in_file(&user.name.to_lowercase()).await => {
                 Err(Error::Absent(format!("{} is not used, because the password file has this name", user.entry.dn)))
             }
@@ -110,7 +145,9 @@ impl Access {
                 format!("only Active Directory has `chain`; it searches below {}", settings.group_base)
             }
         };
-        let person = directory.person(&mut Groups::new(&connection), &user, typed).await;
+        let asked =
+            self.records().and_then(|records| Asked::of(&records.metadata.view().ok()?).ok()).unwrap_or_default();
+        let person = directory.person(&mut Groups::new(&connection), &user, asked).await;
         let person = steps.note("find the groups", person, |person| match person.groups.len() {
             0 => format!("none: {advice}"),
             count => format!("{count} below {}", settings.group_base),
@@ -118,6 +155,11 @@ impl Access {
         if let Some(password) = password {
             steps.note("verify the password", connection.bind(&user, password).await, |()| "it is right".to_owned())?;
         }
+        let admitted = self.admit(Arc::new(person.clone()));
+        steps.note("check the account", admitted, |_| match user.blind_spots().as_slice() {
+            [] => user.id(),
+            changes => format!("{}; the registry will not notice {}", user.id(), changes.join(", or ")),
+        })?;
         Some((person.name, person.groups))
     }
 
@@ -127,11 +169,12 @@ impl Access {
         let name = format!("{}:{user}", provider.name());
         let record = self.records().and_then(|records| records.metadata.view().ok()?.person(&name).ok()?);
         let describe = |record: &Option<wire::Person>| match record.as_ref().map(|record| record.groups.len()) {
-            None => format!("{name} has no login; a provider names a user only at a sign-in on the web page"),
+            None => format!("{name} is not known; a provider names a user only at a sign-in on the web page"),
             Some(0) => "the last one had no groups: check `groupsclaim` and `scopes`".to_owned(),
             Some(count) => format!("the last one had {count} of the groups"),
         };
         let record = steps.note("look for a sign-in", Ok::<_, Infallible>(record), describe)??;
+        steps.note("check the account", accounts::check(&record), |()| "it is active".to_owned())?;
         Some((name, record.groups))
     }
 }

@@ -44,7 +44,7 @@ pub enum Proof {
         /// Groups of the caller.
         groups: Vec<String>,
     },
-    /// The password of a user of the directory.
+    /// The password of a user of the directory, below feature level 5.
     Person {
         /// Identifies the source.
         source: String,
@@ -55,6 +55,20 @@ pub enum Proof {
     Login {
         /// Its id.
         id: String,
+    },
+    /// The password of a user of the directory. A newer record of the account overrules it.
+    #[non_exhaustive]
+    Account {
+        /// Id of the account.
+        key: String,
+        /// Changes with the password.
+        stamp: String,
+        /// Revision of all accounts when the directory was asked.
+        revision: u64,
+        /// Identifies the source.
+        source: String,
+        /// The groups of the caller that the policy named.
+        groups: Vec<String>,
     },
 }
 

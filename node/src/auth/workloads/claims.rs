@@ -14,6 +14,12 @@ pub(in crate::auth) fn read(
     claims: &Value,
     now_ms: u64,
 ) -> Result<(String, Vec<String>), String> {
+    check_validity(source, claims, now_ms)?;
+    identify(source, claims)
+}
+
+/// Fails unless a token is for this registry, and valid now.
+pub(in crate::auth) fn check_validity(source: &WorkloadSource, claims: &Value, now_ms: u64) -> Result<(), String> {
     let audiences = values(claims, "aud");
     if !audiences.contains(&source.audience) {
         return Err(format!("it is for the audience {audiences:?}, not for {:?}", source.audience));
@@ -25,6 +31,11 @@ pub(in crate::auth) fn read(
     if ["nbf", "iat"].into_iter().filter_map(|name| claims[name].as_f64()).any(|start| start > now + AHEAD_S) {
         return Err("it is not valid yet".to_owned());
     }
+    Ok(())
+}
+
+/// The name and the groups, or the reason why a caller with these claims is refused.
+pub(in crate::auth) fn identify(source: &WorkloadSource, claims: &Value) -> Result<(String, Vec<String>), String> {
     for (claim, allowed) in &source.claims {
         let found = values(claims, claim);
         let fits = |value: &String, allowed: &String| {
@@ -34,10 +45,15 @@ pub(in crate::auth) fn read(
             return Err(format!("its claim {claim} is {found:?}, not one of {allowed:?}"));
         }
     }
-    let Ok([name]) = <[String; 1]>::try_from(fill(source, &source.user, claims)) else {
+    let Some(name) = name(source, claims) else {
         return Err(format!("its claims make no name of the form {:?}", source.user.written));
     };
     Ok((name, source.groups.iter().flat_map(|template| fill(source, template, claims)).collect()))
+}
+
+/// The name of the caller, if the claims make exactly one.
+pub(in crate::auth) fn name(source: &WorkloadSource, claims: &Value) -> Option<String> {
+    <[String; 1]>::try_from(fill(source, &source.user, claims)).ok().map(|[name]| name)
 }
 
 /// The names that a template makes: none if a claim is missing, and several if its only claim is a list. Beside another claim, a

@@ -37,6 +37,12 @@ pub struct Ldap {
     pub group_base: String,
     /// `groupfilter`
     pub group_filter: String,
+    /// `groupattribute`
+    pub group_attribute: Option<String>,
+    /// `distributiongroups`
+    pub has_distribution_groups: bool,
+    /// `oldpassword`
+    pub old_password: Duration,
     /// `attempts`
     pub attempts: Option<usize>,
     /// `life`
@@ -99,12 +105,18 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// filter for `groups: member`. `{dn}` is the entry of the member, and `{user}` the name of a user. By default, it
     /// compares `member`, `uniqueMember` and `memberUid`
     key("auth.ldap.groupfilter");
+    /// attribute with the name of a group, like `sAMAccountName`. By default, the first part of its DN
+    key("auth.ldap.groupattribute");
+    /// the distribution groups (mailing lists) of Active Directory count, too
+    key("auth.ldap.distributiongroups", "false");
+    /// time for which Active Directory accepts the former password after a change. A login that begins then lasts only this long
+    key("auth.ldap.oldpassword", "1h");
     /// number of wrong passwords for one user that each node passes to the directory, until 15 minutes have passed without
     /// one. By default, guesses are only delayed
     key("auth.ldap.attempts");
     /// life of a login
     key("auth.ldap.life", "30d");
-    /// time within which each user with a login is looked up again
+    /// time within which each account is looked up again
     key("auth.ldap.interval", "10m");
     /// time for which users stay logged in while the directory does not answer
     key("auth.ldap.outage", "24h");
@@ -170,10 +182,7 @@ impl Loader {
         let [life, interval, outage, timeout] =
             ["auth.ldap.life", "auth.ldap.interval", "auth.ldap.outage", "auth.ldap.timeout"]
                 .map(|path| self.span(path));
-        if outage < interval * 2 && !self.has_mistake("auth.ldap.interval") {
-            let fix = "make it at least twice as long as `interval`";
-            self.mistake("auth.ldap.outage", "users would be locked out between two lookups", fix);
-        }
+        self.check_outage("auth.ldap", interval, outage);
         let ldap = Ldap {
             name: self.read("auth.ldap.name"),
             urls: self.read::<Vec<String>>(URLS).iter().map(|url| url.trim_end_matches('/').to_owned()).collect(),
@@ -186,6 +195,9 @@ impl Loader {
             group_base: group_base.unwrap_or_else(|| domain(&user_base)),
             group_filter: group_filter
                 .unwrap_or_else(|| "(|(member={dn})(uniqueMember={dn})(memberUid={user}))".to_owned()),
+            group_attribute: self.read("auth.ldap.groupattribute"),
+            has_distribution_groups: self.read("auth.ldap.distributiongroups"),
+            old_password: self.read("auth.ldap.oldpassword"),
             attempts: self.read("auth.ldap.attempts"),
             user_base,
             user_filter,

@@ -21,12 +21,45 @@ pub struct Oidc {
     pub title: String,
     /// `life`
     pub life: Duration,
+    /// `displayclaim`
+    pub display_claim: String,
+    /// `parameters`
+    pub parameters: Vec<(String, String)>,
+    /// `userinfo`
+    pub asks_userinfo: bool,
+    /// `refresh`
+    pub refreshes: bool,
+    /// `interval`
+    pub interval: Duration,
+    /// `outage`
+    pub outage: Duration,
 }
 
 const ISSUER: &str = "auth.oidc.issuer";
 const CLAIMS: &str = "auth.oidc.claims";
 /// Issuers at which anybody can get an account.
-const PUBLIC: [&str; 2] = ["https://accounts.google.com", "https://gitlab.com"];
+const PUBLIC: [&str; 6] = [
+    "https://accounts.google.com",
+    "https://appleid.apple.com",
+    "https://codeberg.org",
+    "https://gitlab.com",
+    // Personal accounts of Microsoft.
+    "https://login.microsoftonline.com/9188040d-6c67-4c5b-b112-36a304b66dad/v2.0",
+    "https://slack.com",
+];
+const PARAMETERS: &str = "auth.oidc.parameters";
+/// Parameters of a sign-in that the registry decides.
+const OWN_PARAMETERS: [&str; 9] = [
+    "client_id",
+    "code_challenge",
+    "code_challenge_method",
+    "nonce",
+    "redirect_uri",
+    "response_mode",
+    "response_type",
+    "scope",
+    "state",
+];
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// URL of the provider, exactly as its tokens name it; required. See [people.md](people.md#openid-connect)
@@ -43,7 +76,7 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key("auth.oidc.clientsecretfile");
     /// PEM file with the CAs of the provider. By default, those of the system
     key("auth.oidc.ca");
-    /// list of scopes to request beside `openid`, like `[profile, email, groups]`
+    /// list of scopes to request beside `openid`, like `[profile, groups, offline_access]`
     key("auth.oidc.scopes");
     /// claim with the name of a user. Users must not be able to change it. `|lower` after it makes its value lower case
     key("auth.oidc.userclaim", "sub");
@@ -51,8 +84,20 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key("auth.oidc.groupsclaim", "groups");
     /// map of claims to the values, one of which a user must have to sign in, like `{hd: example.com}`
     key(CLAIMS);
-    /// life of a login for docker. Within this time, changes at the provider have no effect
+    /// claim with a name that lists show beside the user. Rules do not see it
+    key("auth.oidc.displayclaim", "name");
+    /// list of further parameters of a sign-in, like `[prompt=consent]`
+    key(PARAMETERS);
+    /// ask the endpoint `userinfo` for claims that the identity token lacks
+    key("auth.oidc.userinfo", "true");
+    /// life of a login for docker
     key("auth.oidc.life", "7d");
+    /// keep the provider's refresh tokens, and review the accounts with them
+    key("auth.oidc.refresh", "true");
+    /// time within which each account with a login and a refresh token is reviewed
+    key("auth.oidc.interval", "10m");
+    /// time for which these accounts stay logged in while the provider does not answer
+    key("auth.oidc.outage", "24h");
     [refused("auth.oidc.*", always, "unknown setting", "correct or remove it, or indent it below `claims`; see docs/config.md")]
 };
 
@@ -89,11 +134,48 @@ impl Loader {
             (self.read("auth.oidc.name"), self.read("auth.oidc.title"), self.span("auth.oidc.life"));
         let secret = self.secret("auth.oidc.clientsecret", "auth.oidc.clientsecretfile");
         let scopes = self.read("auth.oidc.scopes");
+        let display_claim = self.read("auth.oidc.displayclaim");
+        let parameters = self.sign_in_parameters();
+        let asks_userinfo = self.read("auth.oidc.userinfo");
+        let refreshes = self.read("auth.oidc.refresh");
+        let interval = self.span("auth.oidc.interval");
+        let outage = self.span("auth.oidc.outage");
+        self.check_outage("auth.oidc", interval, outage);
         self.get("auth.oidc")?;
         if !has_page {
             self.mistake("auth.oidc", "its users sign in on the web page, which is off", "remove `ui.enabled: false`");
         }
         let source = WorkloadSource { name, issuer, audience, claims, user: user?, groups: vec![groups?], keys };
-        Some(Oidc { source, secret, scopes, title, life })
+        Some(Oidc {
+            source,
+            secret,
+            scopes,
+            title,
+            life,
+            display_claim,
+            parameters,
+            asks_userinfo,
+            refreshes,
+            interval,
+            outage,
+        })
+    }
+
+    fn sign_in_parameters(&self) -> Vec<(String, String)> {
+        let mut parameters = Vec::new();
+        for text in self.read::<Vec<String>>(PARAMETERS) {
+            match text.split_once('=') {
+                Some((name, _)) if OWN_PARAMETERS.contains(&name) => {
+                    self.mistake(PARAMETERS, format!("the registry sets `{name}` itself"), "remove it")
+                }
+                Some((name, value)) if !name.is_empty() => parameters.push((name.to_owned(), value.to_owned())),
+                _ => self.mistake(
+                    PARAMETERS,
+                    format!("`{text}` is no parameter"),
+                    "write a list like `[prompt=consent]`",
+                ),
+            }
+        }
+        parameters
     }
 }

@@ -42,6 +42,14 @@ impl Loader {
         })
     }
 
+    /// Checks that the `outage` of a section outlasts the time between two reviews.
+    pub(super) fn check_outage(&self, section: &str, interval: Duration, outage: Duration) {
+        if outage < interval * 2 && !self.has_mistake(&format!("{section}.interval")) {
+            let fix = "make it at least twice as long as `interval`";
+            self.mistake(&format!("{section}.outage"), "users would be locked out between two lookups", fix);
+        }
+    }
+
     /// The value of a key that its section needs, if that is there.
     pub(super) fn required(&self, path: &'static str, fix: &str) -> String {
         let (text, section): (String, _) = (self.read(path), path.rsplit_once('.').unwrap_or_default().0);

@@ -72,7 +72,7 @@ const ITEMS_MAX: usize = 64;
 /// Claims that say nothing about whose job it is.
 const EMPTY_CLAIMS: [&str; 6] = ["iss", "aud", "exp", "iat", "nbf", "jti"];
 /// Issuers that sign for anybody, with the claims that name an owner.
-const PUBLIC: [(&str, &[&str]); 2] = [
+const PUBLIC: [(&str, &[&str]); 6] = [
     (
         "https://token.actions.githubusercontent.com",
         &[
@@ -86,6 +86,23 @@ const PUBLIC: [(&str, &[&str]); 2] = [
         ],
     ),
     ("https://gitlab.com", &["namespace_id", "namespace_path", "project_id", "project_path", "sub"]),
+    ("https://agent.buildkite.com", &["organization_id", "organization_slug", "pipeline_id", "cluster_id", "sub"]),
+    (
+        "https://app.terraform.io",
+        &[
+            "terraform_organization_id",
+            "terraform_organization_name",
+            "terraform_project_id",
+            "terraform_workspace_id",
+            "terraform_full_workspace",
+            "sub",
+        ],
+    ),
+    ("https://oidc.codefresh.io", &["account_id", "account_name", "pipeline_id", "sub"]),
+    (
+        "https://accounts.google.com",
+        &["sub", "azp", "email", "hd", "google/compute_engine/project_id", "google/compute_engine/project_number"],
+    ),
 ];
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
@@ -117,6 +134,12 @@ pub fn is_safe_url(url: &str) -> bool {
     let host = authority.host().trim_matches(['[', ']']);
     let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
     uri.scheme_str() == Some("https") || uri.scheme_str() == Some("http") && is_local
+}
+
+/// False for a value that fits everybody, like `repo:*`, unlike `repo:acme/*` and `organization:acme:*`.
+fn is_narrow(value: &str) -> bool {
+    let owner = ["organization:", "account:"].into_iter().find_map(|start| value.strip_prefix(start));
+    !value.ends_with('*') || value.contains('/') || owner.is_some_and(|owner| owner != "*")
 }
 
 /// A value or a list of values, as texts.
@@ -196,10 +219,10 @@ impl Loader {
         let owners = PUBLIC.iter().find(|(url, _)| *url == issuer.trim_end_matches('/')).map(|(_, owners)| *owners);
         let claims = self.claims(path);
         let names_owner = claims.iter().any(|(claim, values)| {
-            // `repo:*` is everybody, and `repo:acme/*` is not.
-            let is_narrow = values.iter().all(|value| !value.ends_with('*') || value.contains('/'));
-            owners
-                .map_or(!EMPTY_CLAIMS.contains(&claim.as_str()), |owners| is_narrow && owners.contains(&claim.as_str()))
+            let is_narrow = values.iter().all(|value| is_narrow(value));
+            owners.map_or(!EMPTY_CLAIMS.contains(&claim.as_str()), |owners| {
+                is_narrow && owners.contains(&claim.replace('.', "/").as_str())
+            })
         });
         let are_all_usable =
             self.get(path).and_then(Value::as_object).map_or(0, |written| written.len()) == claims.len();

@@ -1,5 +1,8 @@
 //! Tests of robots, workloads and their logins that need control over time. `tests/it/access` has real clients and nodes.
 
+mod limits;
+mod teams;
+
 use super::{
     access::{passwords, seed},
     identity::{self, AUDIENCE, GITHUB, GITLAB, Signer, github, gitlab, with},
@@ -48,6 +51,10 @@ pub(super) fn basic(user: &str, password: &str) -> String {
 
 impl Stage {
     pub(super) async fn new(users: &[&str]) -> Self {
+        Self::at_level(users, FEATURE_LEVEL).await
+    }
+
+    async fn at_level(users: &[&str], level: u32) -> Self {
         let (signer, file) = (Signer::rsa("one"), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(file.path(), json!({"keys": [signer.jwk()]}).to_string()).unwrap();
         let source = |fields| with(json!({"audience": AUDIENCE, "jwks": file.path()}), &fields);
@@ -61,7 +68,7 @@ impl Stage {
         let workloads = Workloads::open(&config::from_yaml(&text, []).unwrap().config.workloads).unwrap();
         let access = Access::new(Policy::authenticated(), Some(passwords(users)), None).with_workloads(workloads);
         let cluster = Cluster::accessed(1, access).await;
-        cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+        cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level })).unwrap();
         cluster
             .access
             .add_issuer(Arc::new(Issuer::new(cluster.metadata.clone(), TokenSettings::new("c", "flotilla"))), true);
@@ -309,6 +316,38 @@ async fn a_job_reaches_only_its_project_and_is_no_person() {
             assert_eq!(stage.pull(&stage.job(&claims), repository).await.status, status, "{repository}: {claims}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_rule_can_name_all_branches_and_groups_within_groups() {
+    let stage = Stage::usual().await;
+    stage
+        .apply(
+            r#"
+groups: {inner: ["@ci:acme/web:refs/heads/main", "@team-web"], team-web: ["@inner"]}
+rules:
+  - {repositories: ["{project}/**"], users: ["@ci:acme/{project}:refs/heads/**"], rights: [pull]}
+  - {repositories: ["base/**"], users: ["@team-web"], rights: [pull]}"#,
+        )
+        .await;
+    for (claims, statuses) in [
+        (github("pay", "feature/x"), [200, 401]),
+        (github("pay", "PAY-12"), [200, 401]),
+        (github("pay", ""), [401, 401]),
+        (with(github("pay", "x"), &json!({"ref": "refs/tags/x"})), [401, 401]),
+        (github("web", "main"), [401, 200]),
+    ] {
+        for (repository, status) in ["pay/api", "base/os"].into_iter().zip(statuses) {
+            assert_eq!(stage.pull(&stage.job(&claims), repository).await.status, status, "{repository}: {claims}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_token_needs_no_key_id_if_there_is_one_key() {
+    let stage = Stage::usual().await;
+    let token = stage.signer.sign_without_id(&github("pay", "main"));
+    stage.pull(&basic("any", &token), "pay/api").await.expect(200);
 }
 
 #[tokio::test]

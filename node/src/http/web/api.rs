@@ -5,7 +5,7 @@ use super::{
     call::json,
     target::{Read, RobotAction, Target},
 };
-use crate::auth::{Caller, Resource};
+use crate::auth::{Caller, Resource, people::Freshness};
 use crate::http::error::{self, Error};
 use crate::http::{body::Body, challenge, query::Query, route::is_read, v2::endpoint::PathError};
 use crate::web::assets::OPENAPI;
@@ -25,7 +25,10 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         return Ok(json(&*OPENAPI));
     }
     let target = Target::of_api(path)?;
-    let caller = call.front.caller(call.head, call.who).await;
+    let gives_secret =
+        call.head.method == Method::POST && matches!(target, Target::Robots(RobotAction::All | RobotAction::Rotate));
+    let freshness = if gives_secret { Freshness::Now } else { Freshness::Recent };
+    let caller = call.front.caller_as_of(call.head, call.who, freshness).await;
     let error = match async { run(call, &caller.clone()?, &target).await }.await {
         Ok(response) => return Ok(response),
         Err(error) => error,

@@ -41,13 +41,23 @@ impl Call<'_> {
         Ok(html(StatusCode::OK, logins::page(frame, &all.list_own(person).await?, person.groups(), caller.login())))
     }
 
-    /// Begins a login for a client, and shows the command that uses it.
-    pub(super) async fn new_login_as_page(&self, caller: &Caller, frame: &Frame) -> Result<Response<Body>, Error> {
-        let (all, person) = self.person(caller)?;
-        let begun = all.begin_for_client(person).await.map_err(Error::from);
+    /// Begins a login for a client or for the API, and shows the command that uses it.
+    pub(super) async fn new_login_as_page(
+        &self,
+        caller: &Caller,
+        is_for_api: bool,
+        frame: &Frame,
+    ) -> Result<Response<Body>, Error> {
+        let caller = self.front.access().afresh(caller).await?;
+        let (all, person) = self.person(&caller)?;
+        let begun = if is_for_api { all.begin_for_api(person).await } else { all.begin_for_client(person).await };
+        let begun = begun.map_err(Error::from);
         self.who.has_login(begun.as_ref().ok().map(|begun| begun.id.as_str()));
         self.audit_login("login", begun.as_ref().err(), Some("page")).await;
         let begun = begun?;
+        if is_for_api {
+            return Ok(html(StatusCode::OK, logins::api_secret(frame, &begun.secret, begun.life)));
+        }
         Ok(html(StatusCode::OK, logins::secret(frame, person.name(), &begun.secret, begun.life)))
     }
 

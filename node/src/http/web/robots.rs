@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     auth::{
-        Caller,
+        Caller, NotVerified,
         robots::{Manager, Robots},
     },
     http::{
@@ -33,9 +33,13 @@ enum Change {
 impl Call<'_> {
     /// Answers a request to the API.
     pub(super) async fn robots_as_json(&self, caller: &Caller, action: RobotAction) -> Result<Response<Body>, Error> {
-        let (all, manager) = self.manager(caller)?;
-        if action == RobotAction::All && is_read(&self.head.method) {
-            return Ok(json(&all.list(&manager).await?));
+        let rotates_itself =
+            action == RobotAction::Rotate && matches!(caller, Caller::Robot(robot) if robot.has_team());
+        if !rotates_itself {
+            let (all, manager) = self.manager(caller)?;
+            if action == RobotAction::All && is_read(&self.head.method) {
+                return Ok(json(&all.list(&manager).await?));
+            }
         }
         let change = match action {
             RobotAction::All => {
@@ -46,7 +50,7 @@ impl Call<'_> {
             }
             RobotAction::Delete => Change::Delete(self.json(r#"expected a body like {"name": "ci"}"#).await?),
         };
-        Ok(self.change_robot(all, &manager, change, None).await?.map_or_else(|| json(&json!({})), |given| json(&given)))
+        Ok(self.change_robot(caller, change, None).await?.map_or_else(|| json(&json!({})), |given| json(&given)))
     }
 
     /// Answers a request for the page. `form` is set for a `POST`.
@@ -77,9 +81,10 @@ impl Call<'_> {
         };
         let mut failure = None;
         if let Some(change) = change {
-            match self.change_robot(all, &manager, change, Some("page")).await {
+            match self.change_robot(caller, change, Some("page")).await {
                 Ok(Some(given)) => return Ok(html(StatusCode::OK, robots::secret(frame, &given))),
                 Ok(None) => return Ok(see_other(&frame.path(robots::PATH))),
+                Err(Error::NotVerified(NotVerified::Ended(reason))) => return Ok(self.sign_in_again(frame, reason)),
                 Err(error) => failure = Some(Failure::of(&error)),
             }
         }
@@ -97,26 +102,47 @@ impl Call<'_> {
     /// Makes a change, and writes it to the audit log. Returns the new secret, if there is one.
     async fn change_robot(
         &self,
-        all: &Robots,
-        manager: &Manager,
+        caller: &Caller,
         change: Change,
         auth: Option<&'static str>,
     ) -> Result<Option<Credentials>, Error> {
-        let (event, name, allow, result) = match &change {
-            Change::Create(asked) => {
-                ("create", &asked.name, &*asked.allow, all.create(manager, asked.clone()).await.map(Some))
-            }
-            Change::Rotate(asked) => {
-                ("rotate", &asked.name, &[][..], all.rotate(manager, asked.clone()).await.map(Some))
-            }
-            Change::Delete(asked) => {
-                ("delete", &asked.name, &[][..], all.delete(manager, &asked.name).await.map(|()| None))
-            }
+        let (event, mut name, allow) = match &change {
+            Change::Create(asked) => ("create", asked.name.clone(), asked.allow.clone()),
+            Change::Rotate(asked) => ("rotate", asked.name.clone(), Vec::new()),
+            Change::Delete(asked) => ("delete", asked.name.clone(), Vec::new()),
         };
-        let result = result.map_err(Error::from);
+        let result = self.make_change(caller, change).await.map(|(full_name, given)| {
+            name = full_name;
+            given
+        });
         let status = result.as_ref().map_or_else(|error| error::classify(error).0, |_| StatusCode::OK);
         let act = Act { event, status, repository: None, reference: None, auth };
-        self.write_audit(|id| audit::robot_line(self.head, self.who, id, &act, name, allow)).await;
+        self.write_audit(|id| audit::robot_line(self.head, self.who, id, &act, &name, &allow)).await;
         result
+    }
+
+    /// Returns the full name of the robot, and its new secret.
+    async fn make_change(&self, caller: &Caller, change: Change) -> Result<(String, Option<Credentials>), Error> {
+        let access = self.front.access();
+        let given = match (change, caller) {
+            (Change::Rotate(asked), Caller::Robot(robot)) => {
+                access.robots().ok_or(Error::NoManager)?.rotate_own(robot, asked).await?
+            }
+            (Change::Rotate(asked), _) => {
+                let (all, manager) = self.manager(&access.afresh(caller).await?)?;
+                all.rotate(&manager, asked).await?
+            }
+            (Change::Create(asked), _) => {
+                let (all, manager) = self.manager(&access.afresh(caller).await?)?;
+                all.create(&manager, asked).await?
+            }
+            (Change::Delete(asked), _) => {
+                let (all, manager) = self.manager(caller)?;
+                let name = all.full_name(&manager, &asked.name).await?;
+                all.delete(&manager, &name).await?;
+                return Ok((name, None));
+            }
+        };
+        Ok((given.robot.full_name(), Some(given)))
     }
 }

@@ -128,6 +128,7 @@ impl Call<'_> {
     /// The value and the life of the cookie for a password.
     async fn by_password(&self, user: &str, password: &str) -> Result<(String, Duration), Refusal> {
         let (access, client) = (self.front.access(), self.front.client(self.head));
+        access.confirm().await;
         if let Some(person) = access.person(user, password, client, Freshness::Now).await {
             return self.begin(person.map_err(refusal)?, None).await;
         }
@@ -181,7 +182,7 @@ impl Call<'_> {
             }
             Some(code) => {
                 let callback = Callback { secret: secret.to_owned(), state, code, issuer: query.get("iss"), url };
-                match provider.finish(&callback).await {
+                match self.front.access().sign_in(provider, &callback).await {
                     Ok(person) => self.begin(Arc::new(person), Some(&callback)).await,
                     Err(error) => Err(refusal_of_provider(&error)),
                 }
@@ -203,6 +204,11 @@ impl Call<'_> {
         self.audit(Act { event: "login", status: response.status(), repository: None, reference: None, auth: AUTH })
             .await;
         response
+    }
+
+    /// The form for a reader whose sign-in is too old for a new secret, or has just ended.
+    pub(super) fn sign_in_again(&self, frame: &Frame, reason: &str) -> Response<Body> {
+        self.form(frame, Some((StatusCode::FORBIDDEN, format!("Nothing was changed: {reason}."))))
     }
 
     fn form(&self, frame: &Frame, refusal: Option<Refusal>) -> Response<Body> {

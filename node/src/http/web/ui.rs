@@ -8,7 +8,7 @@ use super::{
     target::{Change, Read, Target},
 };
 use crate::{
-    auth::Caller,
+    auth::{Caller, NotVerified},
     http::{
         body::Body,
         error::{self, Error},
@@ -95,7 +95,7 @@ impl Visit<'_> {
         call.front.access().confirm().await;
         let reader = call.reader().await?;
         let caller = reader.caller.clone();
-        (self.frame.user, self.frame.has_logins) = (caller.name().map(Into::into), caller.login().is_some());
+        (self.frame.user, self.frame.has_logins) = (caller.shown_name().map(Into::into), caller.login().is_some());
         call.who.is(&caller);
         if path == SIGN_OUT && self.is_post {
             return Ok(call.sign_out(&mut self.frame, reader).await);
@@ -119,7 +119,10 @@ impl Visit<'_> {
                 call.robots_as_page(&caller, action, self.is_post.then_some(form), &self.frame).await
             }
             Target::Scan(_) | Target::Running(_) => Err(PathError::NotFound.into()),
-            Target::Logins if self.is_post => call.new_login_as_page(&caller, &self.frame).await,
+            Target::Logins if self.is_post => {
+                call.new_login_as_page(&caller, form.get("for").is_some_and(|purpose| purpose == "api"), &self.frame)
+                    .await
+            }
             Target::EndLogin if self.is_post => {
                 call.end_login_as_page(&caller, &form.get("id").unwrap_or_default(), &self.frame).await
             }
@@ -171,6 +174,9 @@ impl Visit<'_> {
         }
         if must_sign_in {
             return see_other(&self.frame.sign_in());
+        }
+        if let Error::NotVerified(NotVerified::Ended(reason)) = error {
+            return self.call.sign_in_again(&self.frame, reason);
         }
         let Failure { mut status, message, .. } = Failure::of(error);
         if status == StatusCode::UNAUTHORIZED {

@@ -7,6 +7,7 @@
 //!
 //! A check scans all records. It is used by tests, by the worker `recount` and by `flotillactl verify`.
 
+mod access;
 mod events;
 mod keeping;
 mod pushes;
@@ -15,7 +16,7 @@ mod walk;
 
 use super::cached::is_cached;
 use super::keys::{Table, key, segment};
-use super::records::{decode, get};
+use super::records::decode;
 use super::tables::{Tables, TablesError};
 use flotilla_proto::metadata::{TOKEN_KEYS_MAX, TOKEN_SECRET_BYTES};
 use flotilla_proto::wire::metadata as wire;
@@ -446,28 +447,6 @@ impl Check<'_> {
             self.expect(sound && key.made_mono <= replaced && !newer, || {
                 "a token key has a wrong length or inconsistent times".to_owned()
             });
-        }
-        Ok(())
-    }
-
-    fn access(&mut self) -> Checked {
-        let cluster: Option<wire::Cluster> = get(self.tables, &key(Table::Cluster, &[]))?;
-        let noted = cluster.and_then(|cluster| cluster.access).unwrap_or_default();
-        let policy: Option<wire::Policy> = get(self.tables, &key(Table::Policy, &[]))?;
-        let found = wire::Access {
-            policy_version: policy.map_or(0, |policy| policy.version),
-            robots: count(self.tables, Table::Robot, &[])?,
-            logins: count(self.tables, Table::Login, &[])?,
-            era: noted.era,
-        };
-        self.expect(noted == found, || format!("the cluster has noted {noted:?}, but its records are {found:?}"));
-        for (entry, value) in super::records::scan(self.tables, Table::Person, &[], usize::MAX)? {
-            let (name, person): (_, wire::Person) = (String::from_utf8_lossy(&entry[1..]), decode(&entry, value)?);
-            self.expect(!person.logins.is_empty(), || format!("the person {name} has no login"));
-            for id in &person.logins {
-                let login: Option<wire::Login> = get(self.tables, &super::login_key(id))?;
-                self.expect(login.is_some_and(|login| login.name == name), || format!("a login of {name} is missing"));
-            }
         }
         Ok(())
     }

@@ -96,8 +96,16 @@ pub(crate) enum Table {
     Robot = 0x64,
     /// mono at which it expires, login → `Login`
     Login = 0x65,
-    /// name → `Person`
+    /// id or name → `Person`
     Person = 0x66,
+    /// name → id of the account that it is bound to
+    AccountName = 0x67,
+    /// id of an account → `RefreshToken`
+    RefreshToken = 0x68,
+    /// name of a workload, 0, key of its login → nothing
+    WorkloadLogin = 0x69,
+    /// hash of a secret of a team's robot → the robot's name
+    RobotSecret = 0x6a,
     /// mono, repository, digest → nothing: cached manifests by their last use
     Used = 0x70,
     /// repository, digest → `Link`: blobs that cached manifests reference, but the repository does not have

@@ -7,6 +7,7 @@
 //! [`invariants`] checks that the records are consistent.
 
 mod access;
+pub(crate) mod accounts;
 mod acme;
 mod adoption;
 mod apply;
@@ -43,18 +44,21 @@ mod running;
 mod scans;
 mod sessions;
 mod signatures;
+mod stored_logins;
 pub mod tables;
 mod tags;
 mod token_keys;
 mod trash;
 mod usage;
 
-pub(crate) use access::{keep_closed, login_key, person_key};
+pub(crate) use access::keep_closed;
+pub(crate) use accounts::person_key;
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};
 pub(crate) use recovery::{change_cluster, hand_over};
 pub(crate) use repository_trash::trashed_id;
 pub(crate) use retention::{last_pull, run_entry};
+pub(crate) use stored_logins::login_key;
 pub use tables::{MemoryTables, Tables, TablesError, TablesMut};
 pub use token_keys::TokenKeyId;
 pub(crate) use token_keys::token_keys;

@@ -6,7 +6,7 @@ use crate::{
     config::Config,
     metadata::{
         View,
-        state::{change_cluster, keep_closed},
+        state::{TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed},
     },
     raft::{
         error::{Error, is_damage},
@@ -208,9 +208,18 @@ impl Restored {
     /// Keeps a state without a policy closed, with the policy of a later moment if there is one.
     pub fn keep_closed(&self, policy: Option<&meta::Policy>) -> Result<(), Error> {
         let (index, _) = self.position()?;
+        self.change_tables(|tables| keep_closed(tables, index, policy))
+    }
+
+    /// Gives the state the accounts of a later moment.
+    pub(crate) fn replace_accounts(&self, later: &[(String, meta::Person)]) -> Result<(), Error> {
+        self.change_tables(|tables| replace_accounts(tables, later))
+    }
+
+    fn change_tables(&self, write: impl FnOnce(&mut dyn TablesMut) -> Result<(), TablesError>) -> Result<(), Error> {
         let change = || {
             let txn = self.state.begin_write(false)?;
-            keep_closed(&mut WriteTables::new(&txn)?, index, policy).map_err(io::Error::other)?;
+            write(&mut WriteTables::new(&txn)?).map_err(io::Error::other)?;
             txn.commit().map_err(io_error)
         };
         change().map_err(|error| Error::Io("the restored state could not be changed", error))

@@ -8,7 +8,7 @@ use crate::{
     keeping::{Rules, runs_in},
     metadata::View,
 };
-use flotilla_proto::browse::{self, Content, Former, Image, Layer, Platform, Stamp};
+use flotilla_proto::browse::{self, Content, Former, Image, Layer, Platform};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
 
 /// Number of layers that are shown.
@@ -68,7 +68,7 @@ fn describe(
     let record = view.manifest(id, &digest)?.ok_or_else(|| Error::ManifestUnknown(reference.clone()))?;
     let tag = match reference {
         Reference::Tag(tag) => {
-            view.tag(id, tag)?.map(|tagged| (tag.to_string(), Stamp::new(tagged.at_wall, tagged.by)))
+            view.tag(id, tag)?.map(|tagged| (tag.to_string(), view.stamp(tagged.at_wall, tagged.by)))
         }
         Reference::Digest(_) => None,
     };
@@ -101,7 +101,7 @@ fn describe(
         tag,
         digest: digest.to_string(),
         media_type: record.media_type,
-        pushed: pushed.unwrap_or_else(|| Stamp::new(record.created_wall, record.by)),
+        pushed: pushed.unwrap_or_else(|| view.stamp(record.created_wall, record.by)),
         platforms: platforms.collect(),
         content: shown.map(|(digest, manifest)| content(view, &digest, manifest, sees_all)).transpose()?,
         annotations: top.annotations.pairs(),
@@ -131,7 +131,7 @@ fn describe_tag(
     image.kept = rules.kept(view, (name.as_str(), &found), &[tag.as_str()])?.into_values().next();
     for former in view.history(found.id, tag)? {
         let Some(digest) = Digest::from_bytes(&former.digest) else { continue };
-        let (set, exists) = (Stamp::new(former.at_wall, former.by), view.manifest(found.id, &digest)?.is_some());
+        let (set, exists) = (view.stamp(former.at_wall, former.by), view.manifest(found.id, &digest)?.is_some());
         image.history.push(Former { digest: digest.to_string(), set, exists });
     }
     Ok(())

@@ -142,7 +142,7 @@ impl Browser {
 fn describe(view: &View, name: &RepositoryName, found: Repository) -> Result<browse::Repository, Error> {
     let usage = view.usage(name.as_str())?;
     let (used, pulled) = (view.has_usage()?.then_some(usage.own_bytes), last_pull(usage.pulled_wall));
-    let (created, pushed) = (Time(found.created_wall), Stamp::new(found.pushed_wall, found.pushed_by));
+    let (created, pushed) = (Time(found.created_wall), view.stamp(found.pushed_wall, found.pushed_by));
     Ok(browse::Repository {
         name: name.to_string(),
         tags: found.tags,
@@ -176,25 +176,25 @@ fn untagged(view: &View, id: RepositoryId, after: &[u8], limit: usize) -> Result
 
 /// At most `limit` deleted items after a tag or a digest.
 fn deleted(view: &View, id: RepositoryId, after: &[u8], limit: usize) -> Result<Vec<Trashed>, Error> {
-    fn item<T>(tag: Option<String>, deleted: Deleted<T>, mono: u64) -> Trashed {
+    fn item<T>(view: &View, tag: Option<String>, deleted: Deleted<T>, mono: u64) -> Trashed {
         let until = Time(clock::wall_ms().saturating_add(deleted.until.saturating_sub(mono)));
-        Trashed { tag, digest: deleted.digest.to_string(), deleted: Stamp::new(deleted.at_wall, deleted.by), until }
+        Trashed { tag, digest: deleted.digest.to_string(), deleted: view.stamp(deleted.at_wall, deleted.by), until }
     }
     let (mono, last) = (view.mono()?, String::from_utf8_lossy(after));
     let digest = last.parse::<Digest>().ok();
     let tags = view.deleted_tags(id, Some(&last), if digest.is_some() { 0 } else { limit })?;
     let manifests = view.deleted_manifests(id, digest.as_ref(), limit - tags.len())?;
-    let tags = tags.into_iter().map(|tag| item(Some(tag.item.to_string()), tag, mono));
-    Ok(tags.chain(manifests.into_iter().map(|manifest| item(None, manifest, mono))).collect())
+    let tags = tags.into_iter().map(|tag| item(view, Some(tag.item.to_string()), tag, mono));
+    Ok(tags.chain(manifests.into_iter().map(|manifest| item(view, None, manifest, mono))).collect())
 }
 
 /// Tag, digest and push of the image that a tag or a digest names.
 fn row(view: &View, id: RepositoryId, name: String) -> Result<Option<(Option<String>, Digest, Stamp)>, Error> {
     if let Ok(digest) = name.parse() {
-        return Ok(view.manifest(id, &digest)?.map(|found| (None, digest, Stamp::new(found.created_wall, found.by))));
+        return Ok(view.manifest(id, &digest)?.map(|found| (None, digest, view.stamp(found.created_wall, found.by))));
     }
     let tagged = name.parse().ok().map(|tag| view.tag(id, &tag)).transpose()?.flatten();
-    Ok(tagged.map(|tagged| (Some(name), tagged.digest, Stamp::new(tagged.at_wall, tagged.by))))
+    Ok(tagged.map(|tagged| (Some(name), tagged.digest, view.stamp(tagged.at_wall, tagged.by))))
 }
 
 /// The row of a manifest without its tag. For a single image also its config, which has the platform.

@@ -1,6 +1,7 @@
-//! Signatures of identity tokens (OpenID Connect). Their key is always one of the issuer's set, named by `kid`.
+//! Signatures of identity tokens (OpenID Connect). Their key is always one of the issuer's set, named by `kid`
+//! unless it is the only one.
 
-use super::{keys::Keys, object};
+use super::{key::PublicKey, keys::Keys, object};
 use crate::{
     auth::token::{Parts, TOKEN_BYTES_MAX, TokenError},
     config::SigningAlgorithm,
@@ -64,10 +65,17 @@ impl KeySet {
     /// The claims of a token, if a key of the set has signed it.
     pub fn verify<'t>(&self, token: &'t Identified<'_>) -> Result<&'t Value, TokenError> {
         let algorithm = token.header["alg"].as_str().and_then(SigningAlgorithm::named).ok_or(TokenError::Algorithm)?;
-        let is_plain = REFUSED.iter().all(|field| token.header.get(field).is_none());
-        let id = token.key_id().filter(|_| is_plain).ok_or(TokenError::Malformed)?;
-        let key = self.0.named(id).find(|key| key.fits(algorithm)).ok_or(TokenError::UnknownKey)?;
-        key.verify(algorithm, token.parts.signed.as_bytes(), token.parts.signature)?;
+        if REFUSED.iter().any(|field| token.header.get(field).is_some()) {
+            return Err(TokenError::Malformed);
+        }
+        let verify = |key: &PublicKey| key.verify(algorithm, token.parts.signed.as_bytes(), token.parts.signature);
+        if token.header.get("kid").is_none() {
+            // If the signature is wrong, the issuer may have replaced its key.
+            self.0.only().filter(|key| key.fits(algorithm) && verify(key).is_ok()).ok_or(TokenError::UnknownKey)?;
+        } else {
+            let id = token.key_id().ok_or(TokenError::Malformed)?;
+            verify(self.0.named(id).find(|key| key.fits(algorithm)).ok_or(TokenError::UnknownKey)?)?;
+        }
         Ok(&token.claims)
     }
 }

@@ -112,6 +112,14 @@ impl Keys {
         self.keys.iter().filter(move |key| key.names.iter().any(|own| own == name)).map(|key| &key.public)
     }
 
+    /// The key, if there is exactly one.
+    pub(super) fn only(&self) -> Option<&PublicKey> {
+        match self.keys.as_slice() {
+            [key] => Some(&key.public),
+            _ => None,
+        }
+    }
+
     /// This key, if it is trusted.
     pub(super) fn find(&self, wanted: &PublicKey) -> Option<&PublicKey> {
         self.keys.iter().map(|key| &key.public).find(|key| *key == wanted)

@@ -1,0 +1,181 @@
+//! The command `account`.
+
+use crate::{
+    Node, login,
+    output::{self, Table, ago, count, left},
+};
+use clap::Subcommand;
+use flotilla_proto::{
+    admin::accounts::{
+        self, Accounts, BlockAccount, Details, ListAccounts, ReceivedSecret, ReleaseName, ShowAccount, UnblockAccount,
+    },
+    browse::with_display_name,
+};
+use serde_json::json;
+
+#[derive(Subcommand)]
+pub(crate) enum Account {
+    /// List the users of the password file, and those of LDAP and OpenID Connect who have logged in
+    #[command(alias = "ls", after_help = "flotillactl account list\nflotillactl account list ann")]
+    List {
+        /// Only accounts whose name or display name contains this text
+        text: Option<String>,
+    },
+    /// Show an account with its groups, its logins, and the robot secrets that the person has received
+    #[command(after_help = "flotillactl account show ldap:ann")]
+    Show {
+        /// Its name or its id
+        account: String,
+    },
+    /// Refuse the password of an account on all nodes, and end its logins
+    ///
+    /// Robot secrets that the person has received are listed. They keep working, unless you add --secrets.
+    #[command(after_help = "flotillactl account block ldap:ann --reason 'left the company'")]
+    Block {
+        /// Its name or its id
+        account: String,
+        /// A note for other operators
+        #[arg(long, value_name = "TEXT")]
+        reason: Option<String>,
+        /// Also end these robot secrets; jobs that use them fail until they get new ones
+        #[arg(long)]
+        secrets: bool,
+        /// Block a name that has never logged in, and that no source confirms
+        #[arg(long)]
+        force: bool,
+    },
+    /// Let a blocked account log in again; its earlier logins stay ended
+    #[command(after_help = "flotillactl account unblock ldap:ann")]
+    Unblock {
+        /// Its name or its id
+        account: String,
+    },
+    /// Free a name for another account
+    ///
+    /// The next account that logs in with this name gets the rights that the policy gives to the name.
+    #[command(after_help = "flotillactl account release ldap:ann\nflotillactl account release 'oidc:*'")]
+    Release {
+        /// The name, or `SOURCE:*` for all accounts of a source that are not blocked
+        name: String,
+    },
+}
+
+pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
+    let connection = node.open()?;
+    match command {
+        Account::List { text } => {
+            let mut request = ListAccounts::default();
+            request.text = text.unwrap_or_default();
+            node.show(&connection.ask(request).await?, list)
+        }
+        Account::Show { account } => {
+            let mut request = ShowAccount::default();
+            request.account = account;
+            node.show(&connection.ask(request).await?, show)
+        }
+        Account::Block { account, reason, secrets, force } => {
+            let mut request = BlockAccount::default();
+            request.account = account;
+            request.reason = reason.unwrap_or_default();
+            request.ends_secrets = secrets;
+            request.force = force;
+            node.show(&connection.ask(request).await?, blocked)
+        }
+        Account::Unblock { account } => {
+            let mut request = UnblockAccount::default();
+            request.account = account;
+            node.show(&connection.ask(request).await?, |details| {
+                output::line(&format!(
+                    "{} is not blocked; its state is {}",
+                    name(&details.account),
+                    state(&details.account)
+                ))
+            })
+        }
+        Account::Release { name } => {
+            let mut request = ReleaseName::default();
+            request.name = name;
+            let released = connection.ask(request).await?;
+            node.show(&json!({ "released": released }), |_| {
+                output::line(&format!("released {}", count(released, "name")))?;
+                output::line(
+                    "The next account with a released name gets the rights that the policy gives to that name.",
+                )
+            })
+        }
+    }
+}
+
+fn name(account: &accounts::Account) -> String {
+    with_display_name(&account.name, account.display_name.as_deref())
+}
+
+fn state(account: &accounts::Account) -> String {
+    let since = account.blocked.map(|since| format!(" {}", ago(since.0))).unwrap_or_default();
+    let reason = account.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    format!("{}{since}{reason}", account.state)
+}
+
+fn list(list: &Accounts) -> anyhow::Result<()> {
+    let row = |account: &accounts::Account| {
+        [name(account), account.confirmed.map_or_else(|| "-".to_owned(), |at| ago(at.0)), state(account)]
+    };
+    Table::new(["NAME", "CONFIRMED", "STATE"]).print(list.accounts.iter().map(row))?;
+    match list.count.saturating_sub(list.accounts.len() as u64) {
+        0 if list.accounts.is_empty() => output::line("there are no such accounts"),
+        0 => Ok(()),
+        more => output::line(&format!("and {}: add a part of the name", count(more, "further account"))),
+    }
+}
+
+fn show(details: &Details) -> anyhow::Result<()> {
+    let account = &details.account;
+    let fields = [
+        ("name:", name(account)),
+        ("id:", account.id.clone().unwrap_or_default()),
+        ("former names:", account.former_names.join(", ")),
+        ("state:", state(account)),
+        ("confirmed:", account.confirmed.map(|at| ago(at.0)).unwrap_or_default()),
+        ("groups:", details.groups.join(", ")),
+        ("logins:", details.logins.len().to_string()),
+        ("robot secrets:", details.secrets.len().to_string()),
+    ];
+    for (label, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
+        output::line(&format!("{label:<15} {value}"))?;
+    }
+    output::lines("note:           ", &details.notes)?;
+    if !details.logins.is_empty() {
+        output::line("")?;
+        login::table(&details.logins)?;
+    }
+    secrets(&details.secrets)
+}
+
+fn blocked(details: &Details) -> anyhow::Result<()> {
+    output::line(&format!("{} is blocked, and its logins have ended", name(&details.account)))?;
+    secrets(&details.secrets)?;
+    if details.secrets.iter().any(|secret| !secret.expired) {
+        output::line("")?;
+        output::line(
+            "The person may still know these secrets. Replace them with `flotillactl robot rotate`, or end them with --secrets.",
+        )?;
+    }
+    Ok(())
+}
+
+fn secrets(secrets: &[ReceivedSecret]) -> anyhow::Result<()> {
+    let row = |secret: &ReceivedSecret| {
+        let end = match secret.expires {
+            _ if secret.expired => "ended".to_owned(),
+            Some(end) => format!("in {}", left(end.0)),
+            None => "never".to_owned(),
+        };
+        let which = if secret.is_former { "former" } else { "present" };
+        let received = secret.received.map_or_else(|| "maybe, as its creator".to_owned(), |at| ago(at.0));
+        [secret.robot.clone(), which.to_owned(), received, end, secret.allow.join(" ")]
+    };
+    if !secrets.is_empty() {
+        output::line("")?;
+    }
+    Table::new(["ROBOT", "SECRET", "RECEIVED", "EXPIRES", "RIGHTS"]).print(secrets.iter().map(row))
+}

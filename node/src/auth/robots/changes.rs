@@ -1,0 +1,292 @@
+//! Lists, creates, rotates and deletes robots.
+
+use super::{
+    ALLOWED_MAX, Allowed, DAY_MS, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots, SECRET_PREFIX, end_of,
+    has_ended, is_full_name, problems::leaver, short_name, stamp, unknown,
+};
+use crate::{
+    auth::records::{Error, Stored, hash},
+    clock,
+    metadata::View,
+};
+use bytes::Bytes;
+use flotilla_client::words::duration;
+use flotilla_proto::{
+    admin::access::{self, CreateRobot, Credentials, LIFE, OVERLAP, RotateRobot},
+    browse::Time,
+    metadata::ROBOTS_MAX,
+    time,
+    wire::metadata as wire,
+};
+use std::collections::{BTreeMap, HashMap};
+
+/// Maximum number of robots in a namespace, so that one team leaves room for the others.
+const NAMESPACE_ROBOTS_MAX: usize = 1_000;
+
+/// The robots that a manager sees, by their full names.
+struct Seen(BTreeMap<String, wire::Robot>);
+
+impl Seen {
+    fn read(view: &View, manager: &Manager) -> Result<Self, Error> {
+        Ok(Self(view.robots()?.into_iter().filter(|(_, record)| manager.sees(record)).collect()))
+    }
+
+    /// The full name for a name that may lack its namespace.
+    fn resolve(&self, name: &str) -> Result<String, Error> {
+        if self.0.contains_key(name) {
+            return Ok(name.to_owned());
+        }
+        match self.0.keys().filter(|full| short_name(full) == name).collect::<Vec<_>>()[..] {
+            [] => Err(unknown(name)),
+            [full] => Ok(full.clone()),
+            [one, other, ..] => Err(Error::Conflict(format!(
+                "several robots are named {name}: add the namespace, like {one} or {other}"
+            ))),
+        }
+    }
+
+    /// True if another robot has the same short name.
+    fn has_namesake(&self, name: &str) -> bool {
+        self.0.keys().any(|other| other != name && short_name(other) == short_name(name))
+    }
+}
+
+impl Robots {
+    /// The robots whose repositories the manager manages.
+    pub async fn list(&self, manager: &Manager) -> Result<access::Robots, Error> {
+        let view = self.records.view().await?;
+        let mono = view.mono()?;
+        let Seen(seen) = Seen::read(&view, manager)?;
+        let mut namesakes = HashMap::<&str, usize>::new();
+        seen.keys().for_each(|name| *namesakes.entry(short_name(name)).or_default() += 1);
+        let robots =
+            seen.iter().map(|(name, record)| describe(name, namesakes[short_name(name)] > 1, record.clone(), mono));
+        Ok(access::Robots { robots: robots.collect() })
+    }
+
+    /// The name with its namespace of a robot that the manager sees.
+    pub(crate) async fn full_name(&self, manager: &Manager, name: &str) -> Result<String, Error> {
+        Seen::read(&self.records.view().await?, manager)?.resolve(name)
+    }
+
+    /// Creates a robot. That of a user belongs to their team.
+    pub async fn create(&self, manager: &Manager, asked: CreateRobot) -> Result<Credentials, Error> {
+        let CreateRobot { name, allow, life } = asked;
+        if !is_full_name(&name) {
+            let form = "lower-case letters and digits, with `-`, `_` or `.` between them";
+            return Err(Error::Invalid(format!("the name of a robot has up to {NAME_BYTES_MAX} {form}, like ci-pay")));
+        }
+        if !(1..=ALLOWED_MAX).contains(&allow.len()) {
+            return Err(Error::Invalid(format!("a robot needs 1 to {ALLOWED_MAX} entries like pay/**:pull,push")));
+        }
+        let allowed = allow.iter().map(|text| Allowed::parse(text)).collect::<Result<Vec<_>, _>>()?;
+
+        let view = self.records.view().await?;
+        let (full_name, team) = place(&view, manager, &name, &allowed)?;
+        let seen = Seen::read(&view, manager)?;
+        if view.robot(&full_name)?.is_some() || seen.0.contains_key(&name) {
+            return Err(Error::Conflict(format!(
+                "there is a robot named {name} already: rotate it, or choose another name"
+            )));
+        }
+        ensure_room(&view, &full_name)?;
+        let receiver = manager.receiver();
+        let record = wire::Robot {
+            allow: allowed.iter().map(ToString::to_string).collect(),
+            life_ms: self.choose_life(life.as_deref(), life_ms(LIFE)?)?,
+            created_wall: clock::wall_ms(),
+            created_by: receiver.name.clone(),
+            team,
+            ..wire::Robot::default()
+        };
+        self.give_secret(view, &full_name, seen.has_namesake(&full_name), record, receiver).await
+    }
+
+    /// Gives a robot a new secret. The present one works for a while; one from before that ends at once.
+    pub async fn rotate(&self, manager: &Manager, asked: RotateRobot) -> Result<Credentials, Error> {
+        let view = self.records.view().await?;
+        let seen = Seen::read(&view, manager)?;
+        let name = seen.resolve(&asked.name)?;
+        let mut record = self.retire_secret(seen.0[&name].clone(), &asked, view.mono()?)?;
+        let allowed = Allowed::of(&record);
+        match (&manager.user, &record.team) {
+            (None, _) => {}
+            (Some(user), Some(team)) => record.team = Some(user.team_after_rotation(team, &allowed)?),
+            (Some(user), None) => {
+                user.may_give(&allowed)?;
+                if record.created_by.is_empty() {
+                    user.may_take(&name)?;
+                }
+            }
+        }
+        self.give_secret(view, &name, seen.has_namesake(&name), record, manager.receiver()).await
+    }
+
+    /// Gives the robot of a team a new secret for its present one. Whoever has received that counts as the receiver of the new one.
+    pub(crate) async fn rotate_own(&self, robot: &Robot, asked: RotateRobot) -> Result<Credentials, Error> {
+        let beyond = |text: &str| Err(Error::Beyond(text.to_owned()));
+        let name = &robot.name[PREFIX.len()..];
+        if ![name, short_name(name)].contains(&asked.name.as_str()) || asked.life.is_some() {
+            return beyond("a robot can rotate only its own secret, and cannot choose the life");
+        }
+        let view = self.records.view().await?;
+        let record = view.robot(name)?.ok_or_else(|| unknown(name))?;
+        let Some(secret) = record.secret.clone().filter(|secret| stamp(&secret.hash) == robot.stamp) else {
+            return beyond("this secret was replaced already: only the newest one can be rotated");
+        };
+        if leaver(&view, &secret)?.is_some() {
+            return beyond(
+                "the person who received this secret has lost their access: a member of the team must rotate it",
+            );
+        }
+        let record = self.retire_secret(record, &asked, view.mono()?)?;
+        self.give_secret(view, name, asked.name == name, record, secret.receiver.unwrap_or_default()).await
+    }
+
+    /// Deletes a robot.
+    pub async fn delete(&self, manager: &Manager, name: &str) -> Result<(), Error> {
+        let seen = Seen::read(&self.records.view().await?, manager)?;
+        let name = seen.resolve(name)?;
+        self.set(&name, seen.0[&name].secret.clone(), None).await
+    }
+
+    /// The longest life that the policy allows for a new secret.
+    fn life_limit_ms(&self) -> Option<u64> {
+        let Stored::Policy(policy) = self.records.stored() else { return None };
+        policy.rules().secret_life_ms
+    }
+
+    /// The life of a new secret; 0 for no end. The policy shortens the `usual` one, and refuses a longer one that was `wanted`.
+    fn choose_life(&self, wanted: Option<&str>, usual: u64) -> Result<u64, Error> {
+        let life = wanted.map_or(Ok(usual), life_ms)?;
+        match self.life_limit_ms().filter(|limit| life == 0 || life > *limit) {
+            Some(limit) if wanted.is_some() => {
+                Err(Error::Beyond(format!("the policy limits the life of a secret to {}", duration(limit))))
+            }
+            limit => Ok(limit.unwrap_or(life)),
+        }
+    }
+
+    /// Makes the present secret the former one, and sets the life of the next.
+    fn retire_secret(&self, record: wire::Robot, asked: &RotateRobot, mono: u64) -> Result<wire::Robot, Error> {
+        let overlap = asked.overlap.as_deref().unwrap_or(OVERLAP);
+        let overlap = time::span(overlap).or((overlap == "0").then_some(0)).filter(|ms| *ms <= LIFE_MS_MAX);
+        let overlap =
+            overlap.ok_or_else(|| Error::Invalid("the overlap must be a time like 0, 1h or 7d".to_owned()))?;
+        let end = |secret: wire::RobotSecret| {
+            // Nodes whose time lags must refuse it, too.
+            let end = if overlap == 0 { 0 } else { mono + overlap };
+            wire::RobotSecret { until_mono: Some(secret.until_mono.map_or(end, |until| until.min(end))), ..secret }
+        };
+        let life_ms = self.choose_life(asked.life.as_deref(), record.life_ms)?;
+        Ok(wire::Robot { former: record.secret.clone().map(end), life_ms, ..record })
+    }
+
+    async fn give_secret(
+        &self,
+        view: View,
+        name: &str,
+        shows_namespace: bool,
+        mut record: wire::Robot,
+        receiver: wire::Receiver,
+    ) -> Result<Credentials, Error> {
+        let mono = view.mono()?;
+        let receiver = view.has_accounts()?.then_some(receiver);
+        drop(view);
+        let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
+        let until_mono = (record.life_ms > 0).then_some(mono + record.life_ms);
+        let before = record.secret.replace(wire::RobotSecret {
+            hash: Bytes::copy_from_slice(&hash(&secret)),
+            until_mono,
+            receiver,
+        });
+        self.set(name, before, Some(record.clone())).await?;
+        Ok(Credentials { robot: describe(name, shows_namespace, record, mono), secret })
+    }
+
+    /// Replaces or deletes a robot whose present secret is `before`.
+    pub(in crate::auth) async fn set(
+        &self,
+        name: &str,
+        before: Option<wire::RobotSecret>,
+        robot: Option<wire::Robot>,
+    ) -> Result<(), Error> {
+        let change = wire::SetRobot { name: name.to_owned(), expected: before.unwrap_or_default().hash, robot };
+        match self.records.change(change).await? {
+            0 => Err(Error::Conflict(format!("somebody else has just changed the robot {name}: try again"))),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The full name and the team of a new robot.
+fn place(
+    view: &View,
+    manager: &Manager,
+    name: &str,
+    allowed: &[Allowed],
+) -> Result<(String, Option<wire::Team>), Error> {
+    let mut full_name = short_name(name).to_owned();
+    let mut team = None;
+    if let Some(user) = &manager.user {
+        let own = user.team_for(allowed)?;
+        if view.has_accounts()? {
+            if let Some(namespace) = user.namespace(&own) {
+                full_name = format!("{namespace}/{full_name}");
+            }
+            team = Some(own);
+        } else {
+            user.may_give(allowed).map_err(|error| {
+                Error::Beyond(format!("{error} before an operator runs flotillactl cluster upgrade"))
+            })?;
+        }
+        user.may_take(&full_name)?;
+    }
+    if name.contains('/') && name != full_name {
+        return Err(Error::Invalid(format!(
+            "a robot gets its namespace from the team that creates it, so this one would be {full_name}: leave out the namespace"
+        )));
+    }
+    Ok((full_name, team))
+}
+
+fn namespace(name: &str) -> Option<&str> {
+    name.rsplit_once('/').map(|(namespace, _)| namespace)
+}
+
+fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
+    if view.cluster()?.access.is_some_and(|access| access.robots >= ROBOTS_MAX) {
+        return Err(Error::Conflict(format!("there are {ROBOTS_MAX} robots already: delete some")));
+    }
+    if let Some(own) = namespace(name)
+        && view.robots()?.iter().filter(|(other, _)| namespace(other) == Some(own)).count() >= NAMESPACE_ROBOTS_MAX
+    {
+        return Err(Error::Conflict(format!("{own} has {NAMESPACE_ROBOTS_MAX} robots already: delete some")));
+    }
+    Ok(())
+}
+
+/// 0 for `never`.
+fn life_ms(text: &str) -> Result<u64, Error> {
+    let life = time::span(text).filter(|ms| (1..=LIFE_MS_MAX).contains(ms)).or((text == "never").then_some(0));
+    life.ok_or_else(|| Error::Invalid("the life must be a time like 12h or 90d, at most 3650d, or `never`".to_owned()))
+}
+
+fn describe(name: &str, shows_namespace: bool, record: wire::Robot, mono: u64) -> access::Robot {
+    let end = |secret: &wire::RobotSecret| end_of(secret, mono);
+    let day = |day: u64| time::rfc3339(day * DAY_MS).split('T').next().map(str::to_owned);
+    let receiver = record.secret.as_ref().and_then(|secret| secret.receiver.as_ref());
+    access::Robot {
+        name: if shows_namespace { name } else { short_name(name) }.to_owned(),
+        namespace: namespace(name).map(str::to_owned),
+        team: record.team.map(|team| team.groups.iter().map(|group| format!("@{group}")).chain(team.users).collect()),
+        received_by: receiver.map(|receiver| receiver.name.clone()).filter(|name| !name.is_empty()),
+        created: Time(record.created_wall),
+        expires: record.secret.as_ref().and_then(end),
+        expired: record.secret.as_ref().is_none_or(|secret| has_ended(secret, mono)),
+        former_expires: record.former.as_ref().filter(|secret| !has_ended(secret, mono)).and_then(end),
+        last_used: Some(record.used_day).filter(|day| *day > 0).and_then(day),
+        created_by: Some(record.created_by).filter(|user| !user.is_empty()),
+        allow: record.allow,
+    }
+}

@@ -1,0 +1,209 @@
+//! The robots that a user may have, and their teams.
+//!
+//! The team of a robot consists of the groups and names through which its creator had the rights in its list. So the robot stays
+//! when its creator leaves, and loses what the policy takes from the team.
+
+use super::{Allowed, PREFIX};
+use crate::auth::{
+    Caller, Policy, Right,
+    pattern::covers,
+    records::Error,
+    rules::{Identity, Reason, Rules},
+};
+use crate::clock;
+use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
+use std::collections::BTreeSet;
+
+/// Maximum number of users who stand for a team, if its rule names no group.
+const USERS_MAX: usize = 100;
+
+/// A permission to see and change robots.
+pub struct Manager {
+    /// `None` for an operator.
+    pub(super) user: Option<User>,
+}
+
+pub(super) struct User {
+    policy: Policy,
+    caller: Caller,
+    /// Patterns of the repositories that they manage.
+    managed: BTreeSet<String>,
+}
+
+/// True if one rule gives the right on all of `pattern`, at least for some tags.
+fn has(rules: &Rules, identity: Identity<'_>, right: Right, pattern: &str) -> bool {
+    rules.given(identity, right).iter().any(|(own, _)| covers(own, pattern))
+}
+
+/// The first right in a list that the rules do not give for all repositories and tags of its entry.
+pub(in crate::auth) fn first_missing<'a>(
+    rules: &Rules,
+    identity: Identity<'_>,
+    allowed: &'a [Allowed],
+) -> Option<(Right, &'a Allowed)> {
+    let mut rights = allowed.iter().flat_map(|entry| entry.rights.iter().map(move |right| (*right, entry)));
+    rights.find(|(right, entry)| !rules.patterns(identity, *right).iter().any(|own| covers(own, &entry.pattern)))
+}
+
+fn lacking(right: Right, entry: &Allowed) -> Error {
+    Error::Beyond(format!("you lack the right `{}` for {}, so you cannot give {entry}", right.as_str(), entry.pattern))
+}
+
+/// The name with which all repositories of a pattern begin; it may be empty.
+fn stem(pattern: &str) -> &str {
+    pattern.split('*').next().unwrap_or_default().trim_end_matches(['/', '-', '_', '.'])
+}
+
+impl Manager {
+    /// Only for the requests of operators, who may do everything.
+    pub(crate) fn of_operator() -> Self {
+        Self { user: None }
+    }
+
+    /// The caller's permission; `None` if it manages no repository.
+    pub fn of(policy: &Policy, caller: &Caller) -> Option<Self> {
+        let user =
+            || User { policy: policy.clone(), caller: caller.clone(), managed: policy.patterns(caller, Right::Manage) };
+        policy.manages(caller).then(|| Self { user: Some(user()) })
+    }
+
+    /// Patterns of the repositories that a user manages.
+    pub fn patterns(&self) -> Vec<String> {
+        self.user.iter().flat_map(|user| user.managed.iter().cloned()).collect()
+    }
+
+    /// The manager as the receiver of a new secret.
+    pub(super) fn receiver(&self) -> wire::Receiver {
+        let caller = self.user.as_ref().map(|user| &user.caller);
+        let name = caller.and_then(Caller::name).unwrap_or_default().to_owned();
+        let account_key = if let Some(Caller::Person(person)) = caller { person.key.clone() } else { name.clone() };
+        wire::Receiver { name, account_key, at_wall: clock::wall_ms() }
+    }
+
+    pub(super) fn sees(&self, record: &wire::Robot) -> bool {
+        let Some(user) = &self.user else { return true };
+        match &record.team {
+            Some(team) => team.repositories.iter().all(|pattern| user.manages(pattern)),
+            None => {
+                record.allow.iter().all(|text| Allowed::parse(text).is_ok_and(|entry| user.manages(&entry.pattern)))
+            }
+        }
+    }
+}
+
+impl User {
+    fn manages(&self, pattern: &str) -> bool {
+        self.managed.iter().any(|own| covers(own, pattern))
+    }
+
+    /// Fails if the policy treats the robot of this name specially.
+    pub(super) fn may_take(&self, name: &str) -> Result<(), Error> {
+        if self.policy.rules().reserves(&format!("{PREFIX}{name}")) {
+            return Err(Error::Beyond(format!(
+                "the policy names {PREFIX}{name}, so you cannot get a secret for it: choose another name, or ask an operator"
+            )));
+        }
+        Ok(())
+    }
+
+    /// For a robot without a team: fails unless the user manages and has all that its secret gives.
+    pub(super) fn may_give(&self, allowed: &[Allowed]) -> Result<(), Error> {
+        let unmanaged = allowed.iter().find(|entry| !self.manages(&entry.pattern)).map(|entry| (Right::Manage, entry));
+        let missing = unmanaged.or_else(|| first_missing(self.policy.rules(), self.caller.identity(), allowed));
+        missing.map_or(Ok(()), |(right, entry)| Err(lacking(right, entry)))
+    }
+
+    /// The team for a robot with this list, which must not be empty.
+    pub(super) fn team_for(&self, allowed: &[Allowed]) -> Result<wire::Team, Error> {
+        let mut team = wire::Team::default();
+        let (mut pulls, others): (Vec<_>, Vec<_>) = allowed.iter().partition(|entry| entry.rights == [Right::Pull]);
+        for entry in others {
+            self.own(&mut team, entry)?;
+        }
+        pulls.sort_by_key(|entry| !self.manages(&entry.pattern));
+        for entry in pulls {
+            if team.repositories.is_empty() {
+                self.own(&mut team, entry)?;
+            } else if !self.add_pulls(&mut team, entry) {
+                let beyond =
+                    |_| Error::Beyond(format!("your team may not pull {}, so its robot cannot", entry.pattern));
+                self.own(&mut team, entry).map_err(beyond)?;
+            }
+        }
+        Ok(team)
+    }
+
+    /// Makes the team the owner of an entry.
+    fn own(&self, team: &mut wire::Team, entry: &Allowed) -> Result<(), Error> {
+        for right in [Right::Manage].iter().chain(&entry.rights) {
+            if !self.add_right(team, *right, &entry.pattern, |_| true) {
+                return Err(lacking(*right, entry));
+            }
+        }
+        team.repositories.push(entry.pattern.clone());
+        Ok(())
+    }
+
+    /// False unless the team may pull the entry. Groups that push to its repositories belong to it, even if only its leads manage.
+    fn add_pulls(&self, team: &mut wire::Team, entry: &Allowed) -> bool {
+        let home = team.repositories[0].clone();
+        let pushes_there = |group: &str| {
+            let identity = Identity { groups: &[group.to_owned()], ..Identity::default() };
+            has(self.policy.rules(), identity, Right::Push, &home)
+        };
+        self.add_right(team, Right::Pull, &entry.pattern, |reason| reason.group.is_some_and(pushes_there))
+    }
+
+    /// Unless the team has a right, adds the group or the names through which the user has it. False if there are none.
+    fn add_right(
+        &self,
+        team: &mut wire::Team,
+        right: Right,
+        pattern: &str,
+        is_fit: impl Fn(&Reason<'_>) -> bool,
+    ) -> bool {
+        let rules = self.policy.rules();
+        if has(rules, Identity::of_team(team), right, pattern) {
+            return true;
+        }
+        let given = rules
+            .given(self.caller.identity(), right)
+            .into_iter()
+            .filter(|(own, reason)| covers(own, pattern) && is_fit(reason));
+        // The narrowest rule is that of the team, and a wider one that of administrators.
+        let Some((_, reason)) = given.max_by_key(|(own, reason)| (stem(own).len(), reason.group.is_some())) else {
+            return false;
+        };
+        if let Some(group) = reason.group {
+            team.groups.push(group.to_owned());
+        } else {
+            let name = self.caller.name().unwrap_or_default();
+            let colleagues = rules.users_of(reason.number).filter(|other| *other != name);
+            team.users = [name].into_iter().chain(colleagues).take(USERS_MAX).map(str::to_owned).collect();
+        }
+        true
+    }
+
+    /// The team of a robot that gets a new secret. It changes if it no longer manages the robot, or has more than this user.
+    pub(super) fn team_after_rotation(&self, team: &wire::Team, allowed: &[Allowed]) -> Result<wire::Team, Error> {
+        let rules = self.policy.rules();
+        let identity = self.caller.identity();
+        let is_member =
+            team.users.is_empty() && team.groups.iter().all(|group| rules.groups(identity).any(|own| own == group));
+        let still_manages =
+            team.repositories.iter().all(|pattern| has(rules, Identity::of_team(team), Right::Manage, pattern));
+        if still_manages && (is_member || first_missing(rules, identity, allowed).is_none()) {
+            Ok(team.clone())
+        } else {
+            self.team_for(allowed)
+        }
+    }
+
+    /// The namespace of a team's robot; `None` if its first repositories have no common one.
+    pub(super) fn namespace<'a>(&'a self, team: &'a wire::Team) -> Option<&'a str> {
+        let home = team.repositories.first()?;
+        let managed = self.managed.iter().filter(|own| covers(own, home)).map(|own| stem(own));
+        let candidates = managed.chain(stem(home).split('/').next());
+        candidates.filter(|name| name.parse::<RepositoryName>().is_ok()).max_by_key(|name| name.len())
+    }
+}

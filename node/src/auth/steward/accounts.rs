@@ -1,0 +1,259 @@
+//! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
+
+use super::{Steward, source_of};
+use crate::{
+    auth::{NotVerified, People, records::Error, robots, rules::Identity, stored_logins::open_logins},
+    clock,
+    metadata::{self, View, query::Account},
+};
+use flotilla_proto::{
+    admin::accounts::{self, Accounts, BlockAccount, Details, LISTED_MAX, ReceivedSecret},
+    browse::Time,
+    metadata::{ACCOUNTS_LEVEL, WORK_MAX},
+    wire::metadata::{self as wire, Standing},
+};
+
+/// Longest name, and longest reason for a block, in bytes.
+const TEXT_BYTES_MAX: usize = 512;
+
+impl Steward<'_> {
+    /// The accounts whose names contain `text`.
+    pub(crate) async fn accounts(&self, text: &str) -> Result<Accounts, Error> {
+        self.records.view().await?;
+        let mut users = self.users_of_file().await;
+        let people = self.access.people().clone();
+        let text = text.to_lowercase();
+        let find = move |view: &View| {
+            let mut list = Accounts::default();
+            let mut add = |account: Account, is_in_file| {
+                let mut names = account
+                    .record
+                    .names
+                    .iter()
+                    .map(String::as_str)
+                    .chain([account.name(), &account.record.display_name]);
+                if names.any(|name| name.to_lowercase().contains(&text)) {
+                    list.accounts.push(describe(view, &people, &account, is_in_file)?);
+                }
+                Ok(())
+            };
+            view.each_account(|account| {
+                let is_in_file = users.remove(&account.key);
+                add(account, is_in_file)
+            })?;
+            users.into_iter().try_for_each(|key| add(Account { key, ..Account::default() }, true))?;
+            list.accounts.sort_by(|left, right| left.name.cmp(&right.name));
+            list.count = list.accounts.len() as u64;
+            list.accounts.truncate(LISTED_MAX);
+            Ok(list)
+        };
+        Ok(self.records.scan(find).await?)
+    }
+
+    /// The account with this name or id.
+    pub(crate) async fn account(&self, name: &str) -> Result<Details, Error> {
+        let account = self.find(name).await?;
+        let is_in_file = self.access.is_in_file(&account.key).await;
+        let view = self.records.metadata.view()?;
+        let people = self.access.people();
+        let mut details = Details::default();
+        details.account = describe(&view, people, &account, is_in_file)?;
+        let identity = Identity { name: Some(account.name()), groups: &account.record.groups, ..Identity::default() };
+        details.groups = self.access.policy().rules().groups(identity).cloned().collect();
+        details.logins = self.logins.describe(&view, open_logins(&view, &account.record)?)?.logins;
+        details.secrets = received_secrets(&view, &account)?;
+        if is_in_file {
+            details
+                .notes
+                .push("docker keeps this user's password, and sign-ins on the page are not recorded".to_owned());
+        } else if let Some(provider) = people.provider()
+            && !details.logins.is_empty()
+            && !self.is_from_directory(account.name())
+            && !provider.can_review(&view, &account.key)?
+        {
+            details
+                .notes
+                .push("there is no refresh token, so changes at the provider show only at the next sign-in".to_owned());
+        }
+        Ok(details)
+    }
+
+    pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, Error> {
+        self.records.view().await?;
+        self.records.ensure_level(ACCOUNTS_LEVEL)?;
+        if asked.reason.len() > TEXT_BYTES_MAX {
+            return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")));
+        }
+        let name = self.normal_name(&asked.account);
+        let key = match self.find(&name).await {
+            Ok(account) => account.key,
+            Err(Error::Unknown(unknown)) if self.could_log_in(&name) => {
+                let is_in_directory = !asked.force
+                    && self.is_from_directory(&name)
+                    && matches!(self.access.people().find_user(&name).await, Ok(Ok(_)));
+                if !asked.force && !is_in_directory {
+                    return Err(Error::Unknown(format!("{unknown}; to block the name anyway, add --force")));
+                }
+                name
+            }
+            Err(error) => return Err(error),
+        };
+        let block = Some(wire::AccountBlock { at_wall: clock::wall_ms(), reason: asked.reason });
+        self.records.change(wire::BlockAccount { account: key.clone(), block }).await?;
+        if asked.ends_secrets {
+            self.end_secrets(&self.find(&key).await?).await?;
+        }
+        self.account(&key).await
+    }
+
+    async fn end_secrets(&self, account: &Account) -> Result<(), Error> {
+        for (name, before) in self.records.scan(View::robots).await? {
+            let mut robot = before.clone();
+            for secret in
+                robot.secret.iter_mut().chain(&mut robot.former).filter(|secret| has_received(account, &before, secret))
+            {
+                secret.until_mono = Some(0);
+            }
+            if robot != before {
+                self.robots.set(&name, before.secret, Some(robot)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn unblock(&self, name: &str) -> Result<Details, Error> {
+        let key = self.find(name).await?.key;
+        self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;
+        self.account(&key).await
+    }
+
+    /// Releases a name, or those of a source. Returns their number.
+    pub(crate) async fn release(&self, name: &str) -> Result<u64, Error> {
+        let name = self.normal_name(name);
+        let names = match name.strip_suffix(":*").map(str::to_owned) {
+            Some(source) => {
+                self.records.view().await?;
+                self.records.scan(move |view| bound_names(view, &source)).await?
+            }
+            None => {
+                let account = self.find(&name).await?;
+                if self.access.is_in_file(&name).await {
+                    let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
+                    return Err(Error::Conflict(format!("the password file still has {name}: {next}")));
+                }
+                if account.id() == Some(&name) { account.record.names } else { vec![name] }
+            }
+        };
+        let mut count = 0;
+        // Each name can end 100 logins.
+        for some in names.chunks(WORK_MAX / 10) {
+            count += self.records.change(wire::ReleaseNames { names: some.to_vec() }).await?;
+        }
+        if count == 0 {
+            Err(Error::Unknown("no such name is bound: see flotillactl account list".to_owned()))
+        } else {
+            Ok(count)
+        }
+    }
+
+    /// True if a source of this node could give the name to a person.
+    fn could_log_in(&self, name: &str) -> bool {
+        let has_source =
+            source_of(name).map_or(self.access.known_users().is_some(), |source| self.access.people().has(source));
+        has_source
+            && (1..=TEXT_BYTES_MAX).contains(&name.len())
+            && !name.contains(|letter: char| letter == '*' || letter.is_control())
+    }
+
+    /// A user of the password file needs no record, and neither does somebody who is only known by the robots.
+    async fn find(&self, name: &str) -> Result<Account, Error> {
+        let name = self.normal_name(name);
+        let is_in_file = self.access.is_in_file(&name).await;
+        let view = self.records.view().await?;
+        if let Some(account) = view.account(&name)? {
+            return Ok(account);
+        }
+        let account = Account { key: name, ..Account::default() };
+        if is_in_file || !account.key.is_empty() && !received_secrets(&view, &account)?.is_empty() {
+            return Ok(account);
+        }
+        Err(Error::Unknown(match source_of(&account.key) {
+            Some("robot") => "a robot has no account: use flotillactl robot".to_owned(),
+            Some(source) if self.access.workloads().has(source) => {
+                "a job has no account: change the policy, and use flotillactl login end".to_owned()
+            }
+            Some(_) => "no account has this name: see flotillactl account list".to_owned(),
+            None => format!("no account has this name: see flotillactl account list{}", self.prefix_advice()),
+        }))
+    }
+}
+
+/// The names from a source that belong to accounts without a block.
+fn bound_names(view: &View, source: &str) -> Result<Vec<String>, metadata::Error> {
+    let mut names = Vec::new();
+    view.each_account(|account| {
+        match account.id() {
+            _ if account.record.block.is_some() => {}
+            Some(_) => names.extend(account.record.names),
+            None if account.record.standing() != Standing::Released => names.push(account.key),
+            None => {}
+        }
+        Ok(())
+    })?;
+    names.retain(|name| source_of(name) == Some(source));
+    Ok(names)
+}
+
+fn describe(
+    view: &View,
+    people: &People,
+    account: &Account,
+    is_in_file: bool,
+) -> Result<accounts::Account, metadata::Error> {
+    let record = &account.record;
+    let (state, reason) = match (&record.block, people.still_accepts(view, account)) {
+        (Some(block), _) => ("blocked", block.reason.clone()),
+        _ if is_in_file => ("active", String::new()),
+        _ if record.standing() == Standing::Released => ("released", String::new()),
+        _ if source_of(account.name()).is_none() => ("refused", "the password file does not have this user".to_owned()),
+        _ if record.source.is_empty() => ("unconfirmed", "no login is recorded".to_owned()),
+        (None, Ok(())) => ("active", String::new()),
+        (None, Err(NotVerified::Ended(reason))) => ("refused", reason.to_owned()),
+        (None, Err(reason)) => ("unconfirmed", reason.to_string()),
+    };
+    let age = view.mono()?.saturating_sub(record.confirmed_mono);
+    let mut described = accounts::Account::default();
+    described.name = account.name().to_owned();
+    described.id = account.id().map(str::to_owned);
+    described.display_name = Some(record.display_name.clone()).filter(|name| !name.is_empty());
+    described.former_names = record.names.iter().filter(|name| **name != record.name).cloned().collect();
+    described.state = state.to_owned();
+    described.reason = Some(reason).filter(|reason| !reason.is_empty());
+    described.blocked = record.block.as_ref().map(|block| Time(block.at_wall));
+    described.confirmed = (!record.source.is_empty()).then(|| Time(clock::wall_ms().saturating_sub(age)));
+    Ok(described)
+}
+
+/// Below feature level 5, only the creator of a robot was recorded.
+fn has_received(account: &Account, robot: &wire::Robot, secret: &wire::RobotSecret) -> bool {
+    let receiver = secret.receiver.as_ref().map_or(&robot.created_by, |receiver| &receiver.account_key);
+    *receiver == account.key || receiver == account.name() || account.record.names.contains(receiver)
+}
+
+fn received_secrets(view: &View, account: &Account) -> Result<Vec<ReceivedSecret>, metadata::Error> {
+    let mono = view.mono()?;
+    let mut all = Vec::new();
+    for (name, robot) in view.robots()? {
+        for secret in robot.secret.iter().chain(&robot.former).filter(|secret| has_received(account, &robot, secret)) {
+            let mut received = ReceivedSecret::default();
+            received.robot.clone_from(&name);
+            received.allow.clone_from(&robot.allow);
+            received.received = secret.receiver.as_ref().map(|receiver| Time(receiver.at_wall));
+            received.is_former = robot.former.as_ref() == Some(secret);
+            received.expired = robots::has_ended(secret, mono);
+            received.expires = if received.expired { None } else { robots::end_of(secret, mono) };
+            all.push(received);
+        }
+    }
+    Ok(all)
+}

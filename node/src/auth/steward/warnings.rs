@@ -1,0 +1,211 @@
+//! Warnings of a plan: names that mean nobody, and robots that the rules do not cover.
+
+use super::{Steward, WARNINGS_MAX, source_of};
+use crate::{
+    auth::{
+        Right,
+        document::Document,
+        pattern::{Template, covers},
+        people::accounts,
+        records::Error,
+        robots::{self, Allowed, first_missing},
+        rules::{Identity, Rules},
+    },
+    metadata::{self, View},
+};
+use flotilla_client::words::{count, duration};
+use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
+use futures_util::{StreamExt as _, stream};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::time::sleep;
+
+/// Time for which a plan asks the directory about names, and the number of requests at once.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
+const PARALLEL: usize = 8;
+/// Maximum number of warnings about robots.
+const ROBOT_WARNINGS_MAX: usize = 50;
+
+impl Steward<'_> {
+    pub(super) async fn warnings(&self, document: &Document) -> Result<Vec<String>, Error> {
+        let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
+        let ignored = document.keep.ignore_pulls.iter().chain(exempt);
+        let users = document.rules.iter().flat_map(|rule| &rule.users).chain(ignored);
+        let names: BTreeSet<&String> = users.chain(document.groups.iter().flat_map(|group| &group.members)).collect();
+        let mut warnings = Vec::from_iter(
+            document.rules.is_empty().then(|| "without rules, only the robots of operators have access".to_owned()),
+        );
+        if self.access.has_external_tokens() {
+            warnings.push("the policy does not apply to the tokens of auth.token".to_owned());
+        }
+        for (number, rule) in (1..).zip(&document.keep.retention) {
+            let short = [rule.pushed_ms, rule.pulled_ms, rule.untagged_ms]
+                .into_iter()
+                .filter(|ms| (60_000..HOUR_MS).contains(ms))
+                .min();
+            warnings.extend(
+                short.map(|ms| format!("retention rule {number} has only {}: `m` means minutes", duration(ms))),
+            );
+        }
+        let mut people = Vec::new();
+        for name in names.into_iter().filter(|name| !name.starts_with('$')) {
+            let group = name.strip_prefix('@');
+            let Some(template) = Template::of_callers(group.unwrap_or(name)) else { continue };
+            let source = source_of(group.unwrap_or(name));
+            let flaw = match (source, group) {
+                (Some("robot"), None) => (template.as_literal().is_some()
+                    && !self.is_robot(&name[robots::PREFIX.len()..]))
+                .then(|| "there is no such robot; that of a team is called like `robot:pay/ci`".to_owned()),
+                (Some(source), _) if self.access.people().is_directory(source) => (name.to_lowercase() != *name
+                    || name.contains('='))
+                .then(|| "names from the directory are in lower case, and are not whole DNs".to_owned()),
+                (Some(source), _) => (!source.contains('{') && !self.has_source(source))
+                    .then(|| format!("`auth` of this node has no source named {source}")),
+                (None, Some(_)) => (!document.groups.iter().any(|group| template.bind(&group.name).is_some()))
+                    .then(|| format!("`groups` has no such group{}", self.prefix_advice())),
+                (None, None) if template.as_literal().is_none() || self.access.is_in_file(name).await => None,
+                (None, None) if self.is_robot(name) => Some(format!("the robot is called `{}{name}`", robots::PREFIX)),
+                (None, None) => {
+                    Some(format!("the password file of this node has no such user{}", self.prefix_advice()))
+                }
+            };
+            match flaw {
+                Some(flaw) => warnings.push(format!("`{name}` means nobody: {flaw}")),
+                None if template.as_literal().is_some()
+                    && source.is_some_and(|source| self.access.people().has(source)) =>
+                {
+                    people.push(name)
+                }
+                None if name.ends_with("/{any}") && name.contains("refs/") => warnings.push(format!(
+                    "`{name}` matches no name with a slash or a capital letter: write `**` in place of `{{any}}`"
+                )),
+                None => {}
+            }
+        }
+        warnings.extend(self.people_warnings(people).await?);
+        warnings.truncate(WARNINGS_MAX - ROBOT_WARNINGS_MAX);
+        Ok(warnings)
+    }
+
+    fn is_robot(&self, name: &str) -> bool {
+        self.records.metadata.view().and_then(|view| view.robot(name)).is_ok_and(|robot| robot.is_some())
+    }
+
+    /// Warnings about the users and groups of the directory and of the provider among `names`.
+    async fn people_warnings(&self, names: Vec<&String>) -> Result<Vec<String>, Error> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let known = self.records.scan(names_in_use).await?;
+        let unknown = names.into_iter().filter(|name| !known.contains(*name));
+        let (of_directory, of_provider): (Vec<_>, Vec<_>) =
+            unknown.partition(|name| self.is_from_directory(name.trim_start_matches('@')));
+        let lookups: Vec<_> = of_directory.iter().map(|name| self.look_up(name)).collect();
+        let answers: Vec<_> = stream::iter(lookups).buffered(PARALLEL).take_until(sleep(LOOKUP_LIMIT)).collect().await;
+        let unanswered = of_directory.len() - answers.iter().flatten().count();
+        let mut warnings: Vec<String> = answers.into_iter().flatten().flatten().collect();
+        if unanswered > 0 {
+            warnings.push(format!("the directory has not answered about {} in time", count(unanswered as u64, "name")));
+        }
+        warnings.extend(
+            of_provider.iter().map(|name| format!("`{name}` may mean nobody: no active account has signed in with it")),
+        );
+        Ok(warnings)
+    }
+
+    async fn look_up(&self, name: &str) -> anyhow::Result<Option<String>> {
+        let people = self.access.people();
+        let flaw = match name.strip_prefix('@') {
+            Some(group) => (people.count_groups(group).await? == 0)
+                .then(|| "the directory has no such group that counts".to_owned()),
+            None => people.find_user(name).await?.err(),
+        };
+        Ok(flaw.map(|flaw| format!("`{name}` means nobody: {flaw}")))
+    }
+
+    /// Warnings about the robots that lose rights by the next policy, or that exceed it.
+    pub(super) async fn robot_warnings(
+        &self,
+        in_force: wire::Policy,
+        next: wire::Policy,
+    ) -> Result<Vec<String>, Error> {
+        let find = move |view: &View| {
+            let before = Rules::of_policy(in_force);
+            let after = Rules::of_policy(next);
+            let mono = view.mono()?;
+            let mut losses = Vec::new();
+            let mut excesses = Vec::new();
+            for (name, robot) in view.robots()? {
+                losses.extend(loss(&before, &after, &name, &robot));
+                excesses.extend(excess(view, &after, &name, &robot)?);
+                if let Some(limit) = after.secret_life_ms
+                    && robot.secret.iter().any(|secret| !robots::has_ended(secret, mono + limit))
+                {
+                    excesses
+                        .push(format!("the secret of robot:{name} lasts longer than `maxlife`, until it is rotated"));
+                }
+            }
+            Ok([losses, excesses].concat())
+        };
+        let mut warnings = self.records.scan(find).await?;
+        if warnings.len() > ROBOT_WARNINGS_MAX {
+            let rest = warnings.split_off(ROBOT_WARNINGS_MAX);
+            warnings.push(format!("and {} about robots", count(rest.len() as u64, "further warning")));
+        }
+        Ok(warnings)
+    }
+}
+
+/// The names and `@groups` of all accounts in good standing.
+fn names_in_use(view: &View) -> Result<BTreeSet<String>, metadata::Error> {
+    let mut names = BTreeSet::new();
+    view.each_account(|account| {
+        if accounts::check(&account.record).is_ok() {
+            names.extend(account.record.groups.iter().map(|group| format!("@{group}")));
+            names.insert(account.name().to_owned());
+        }
+        Ok(())
+    })?;
+    Ok(names)
+}
+
+/// The warning about a team's robot for which the rules become stricter.
+fn loss(before: &Rules, after: &Rules, name: &str, robot: &wire::Robot) -> Option<String> {
+    let team = Identity::of_team(robot.team.as_ref()?);
+    let is_lost = |right: Right, pattern: &str| {
+        let kept = after.given(team, right);
+        before.given(team, right).iter().any(|(own, had)| {
+            let reached = if covers(own, pattern) { pattern } else { own };
+            let has_tags = |rule: &wire::PolicyRule| {
+                right == Right::Pull
+                    || rule.tags.is_empty()
+                    || rule.tags == had.rule.tags && rule.except == had.rule.except
+            };
+            covers(pattern, reached) && !kept.iter().any(|(own, has)| covers(own, reached) && has_tags(has.rule))
+        })
+    };
+    let entry = Allowed::of(robot)
+        .into_iter()
+        .find(|entry| entry.rights.iter().any(|right| is_lost(*right, &entry.pattern)))?;
+    Some(format!("robot:{name} loses all or a part of {entry}, because its team does"))
+}
+
+/// The warning about a robot that a user has created below feature level 5, and that no rule limits.
+fn excess(view: &View, rules: &Rules, name: &str, robot: &wire::Robot) -> Result<Option<String>, metadata::Error> {
+    let creator = &robot.created_by;
+    if robot.team.is_some() || creator.is_empty() {
+        return Ok(None);
+    }
+    if rules.reserves(&format!("{}{name}", robots::PREFIX)) {
+        return Ok(Some(format!("the policy names robot:{name}, which {creator} has created, not an operator")));
+    }
+    let record = view.person(creator)?;
+    let doubt = if record.is_none() && source_of(creator).is_some() { ", whose groups are not known" } else { "" };
+    let record = record.unwrap_or_default();
+    let identity = match accounts::check(&record) {
+        Ok(()) => Identity { name: Some(creator), groups: &record.groups, is_person: true, members: &[] },
+        Err(_) => Identity::default(),
+    };
+    Ok(first_missing(rules, identity, &Allowed::of(robot)).map(|(_, entry)| {
+        format!("robot:{name} has no team, and keeps {entry}; that is more than the rules give to its creator {creator}{doubt}")
+    }))
+}

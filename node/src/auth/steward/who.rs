@@ -1,0 +1,188 @@
+//! `flotillactl access who`: everybody who can reach a repository.
+
+use super::{Steward, source_of};
+use crate::{
+    auth::{
+        Policy, Right, document,
+        pattern::{Template, matches},
+        people::accounts,
+        records::Error,
+        robots::{self, Robot},
+        rules::{Identity, Reason},
+    },
+    metadata::{self, View},
+};
+use flotilla_proto::{
+    admin::accounts::{AccessEntry, AccessList, LISTED_MAX},
+    oci::RepositoryName,
+    wire::metadata::{self as wire, Standing},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+const RIGHTS: [Right; 6] = [Right::Pull, Right::Push, Right::Delete, Right::Manage, Right::Scan, Right::Report];
+
+/// Collects the entries for one repository.
+struct Search {
+    policy: Policy,
+    repository: RepositoryName,
+    list: AccessList,
+}
+
+impl Steward<'_> {
+    pub(crate) async fn who(&self, repository: RepositoryName) -> Result<AccessList, Error> {
+        self.records.view().await?;
+        let mut search = Search { policy: self.access.policy(), repository, list: AccessList::default() };
+        search.list.version = search.policy.version();
+        if !self.access.people().is_empty() || !self.access.workloads().is_empty() {
+            search.list.notes.push("jobs, and people who have never logged in, are shown only by their groups and by the names in the policy".to_owned());
+        }
+        if self.access.has_external_tokens() {
+            search.list.notes.push("the server of auth.token decides about its own users".to_owned());
+        }
+        let users = self.users_of_file().await;
+        let people = self.access.people().clone();
+        let find = move |view: &View| {
+            search.add_groups();
+            search.add_robots(view)?;
+            search.add_users(view, users, |source| people.has(source))?;
+            Ok(search.list)
+        };
+        Ok(self.records.scan(find).await?)
+    }
+}
+
+fn entry(who: &str, reason: &Reason<'_>) -> AccessEntry {
+    let mut entry = AccessEntry::default();
+    who.clone_into(&mut entry.who);
+    entry.rights.clone_from(&reason.rule.rights);
+    entry.number = Some(reason.number + 1);
+    entry.rule = document::line(reason.rule);
+    entry.group = reason.group.map(str::to_owned);
+    entry
+}
+
+impl Search {
+    fn add(&mut self, entries: impl IntoIterator<Item = AccessEntry>) {
+        for entry in entries {
+            self.list.count += 1;
+            if self.list.entries.len() < LISTED_MAX {
+                self.list.entries.push(entry);
+            }
+        }
+    }
+
+    /// One entry for each rule that gives any right to a caller.
+    fn entries(&self, who: &str, identity: Identity<'_>) -> Vec<AccessEntry> {
+        // All other rights include `pull`.
+        let reasons = [Right::Pull, Right::Report]
+            .into_iter()
+            .flat_map(|right| self.policy.rules().reasons(identity, right, self.repository.as_str()));
+        let by_rule: BTreeMap<usize, Reason<'_>> = reasons.map(|reason| (reason.number, reason)).collect();
+        by_rule.values().map(|reason| entry(who, reason)).collect()
+    }
+
+    /// Adds the users of rules that are no single names, and the groups within groups.
+    fn add_groups(&mut self) {
+        let policy = self.policy.clone();
+        for (number, rule) in policy.rules().written().enumerate() {
+            let reason = Reason { number, rule, group: None };
+            self.add(subjects(rule, self.repository.as_str()).iter().map(|who| entry(who, &reason)));
+        }
+        for group in BTreeSet::from_iter(policy.rules().inner_groups()) {
+            let entries = self
+                .entries(&format!("@{group}"), Identity { groups: std::slice::from_ref(group), ..Identity::default() });
+            self.add(entries.into_iter().filter(|entry| entry.group.as_ref().is_some_and(|outer| outer != group)));
+        }
+    }
+
+    fn add_robots(&mut self, view: &View) -> Result<(), metadata::Error> {
+        let mono = view.mono()?;
+        for (name, record) in view.robots()?.iter().filter(|(_, record)| robots::has_working_secret(record, mono)) {
+            let robot = Robot::of(name, record, String::new());
+            let who = robot.name().unwrap_or_default();
+            let repository = self.repository.as_str();
+            let mut by_rule = BTreeMap::<String, AccessEntry>::new();
+            for right in RIGHTS {
+                let listed = self.policy.entry(&robot, right, repository);
+                let reason = match (listed, robot.team()) {
+                    (Some(_), Some(team)) => self.policy.rules().reasons(team, right, repository).next(),
+                    (Some(_), None) => None,
+                    (None, _) => self.policy.reason(&robot, right, repository),
+                };
+                let mut found = AccessEntry::default();
+                match (reason, listed) {
+                    (Some(reason), _) => found = entry(who, &reason),
+                    (None, Some(listed)) => found.rule = listed.to_string(),
+                    (None, None) => continue,
+                }
+                who.clone_into(&mut found.who);
+                found.rights.clear();
+                by_rule.entry(found.rule.clone()).or_insert(found).rights.push(right.as_str().to_owned());
+            }
+            self.add(by_rule.into_values());
+        }
+        Ok(())
+    }
+
+    /// Adds the users of the password file, which are `names`, those of the accounts, and those whom the policy names.
+    fn add_users(
+        &mut self,
+        view: &View,
+        mut names: BTreeSet<String>,
+        has_people: impl Fn(&str) -> bool,
+    ) -> Result<(), metadata::Error> {
+        names.extend(self.policy.rules().named_users().filter(|name| source_of(name).is_some()).map(str::to_owned));
+        view.each_account(|account| {
+            if source_of(account.name()).is_some_and(&has_people) && account.record.standing() != Standing::Released {
+                names.insert(account.name().to_owned());
+            }
+            Ok(())
+        })?;
+        for name in names {
+            let record = view.person(&name)?.unwrap_or_default();
+            // These only have to log in again.
+            let may_return = matches!(record.standing(), Standing::SignedOut | Standing::Replaced | Standing::Released)
+                && record.block.is_none();
+            let is_renamed = !record.name.is_empty() && record.name != name;
+            if is_renamed || accounts::check(&record).is_err() && !may_return {
+                continue;
+            }
+            let is_person = source_of(&name).is_none_or(&has_people);
+            let mut entries =
+                self.entries(&name, Identity { name: Some(&name), groups: &record.groups, is_person, members: &[] });
+            for entry in &mut entries {
+                entry.display_name = Some(record.display_name.clone()).filter(|name| !name.is_empty());
+            }
+            self.add(entries);
+        }
+        Ok(())
+    }
+}
+
+/// The users of a rule that are no single names, if it applies to the repository. Parts that the repository decides are filled in.
+fn subjects(rule: &wire::PolicyRule, repository: &str) -> BTreeSet<String> {
+    let mut subjects = BTreeSet::new();
+    let templates = rule.repositories.iter().filter_map(|text| Template::parse(text));
+    for template in templates.filter(|template| matches(&template.with_all("*"), repository)) {
+        let parts: Vec<_> =
+            template.names().filter_map(|name| Some((name, only_value(&template, name, repository)?))).collect();
+        for user in rule.users.iter().filter(|user| user.starts_with(['@', '$']) || user.contains(['{', '*'])) {
+            subjects.insert(
+                parts.iter().fold(user.clone(), |user, (name, value)| user.replace(&format!("{{{name}}}"), value)),
+            );
+        }
+    }
+    subjects
+}
+
+/// The value of a part, if the template matches the repository with exactly one.
+fn only_value<'a>(template: &Template, name: &str, repository: &'a str) -> Option<&'a str> {
+    let fits = |value: &&str| {
+        let parts: Vec<_> = template.names().map(|part| (part, if part == name { *value } else { "*" })).collect();
+        template.fill(&parts).is_some_and(|pattern| matches(&pattern, repository))
+    };
+    let tails = repository.split('/').flat_map(|piece| (0..piece.len()).map(move |start| &piece[start..]));
+    let mut values = tails.flat_map(|tail| (1..=tail.len()).map(move |end| &tail[..end])).filter(fits);
+    let first = values.next()?;
+    values.all(|other| other == first).then_some(first)
+}

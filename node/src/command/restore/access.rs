@@ -1,0 +1,79 @@
+//! Access after a restore. An earlier moment must not open the registry, or let in people who have left since.
+
+use super::{Arc, BlobStore, Config, Marker, Moment, Source, drill, lines};
+use crate::{metadata::View, raft::offline::Restored};
+use flotilla_client::progress::Done;
+use flotilla_proto::wire::metadata as wire;
+
+/// Access at the end of the archive of the cluster that owns the store.
+#[derive(Default)]
+pub(super) struct Later {
+    /// False if the end of the archive cannot be read. That must not prevent the restore.
+    is_known: bool,
+    is_closed: bool,
+    policy: Option<wire::Policy>,
+    accounts: Vec<(String, wire::Person)>,
+}
+
+impl Later {
+    pub(super) async fn read(blobs: &Arc<dyn BlobStore>, owner: Option<&Marker>, shown: &Source) -> Self {
+        shown.progress.set("looking for later changes of access", Done::Unknown);
+        let place = owner.map_or_else(|| shown.archive.place.clone(), Into::into);
+        let Ok(Some(newest)) = Source::find(blobs, place, Moment::Newest).await else { return Self::default() };
+        let read = |view: &View| {
+            let accounts = if view.has_accounts()? { view.people("", "", usize::MAX)? } else { Vec::new() };
+            Ok(Self { is_known: true, is_closed: view.cluster()?.access.is_some(), policy: view.policy()?, accounts })
+        };
+        drill::peek(&newest, read).await.unwrap_or_default()
+    }
+
+    /// Changes the restored state. Returns warnings for the operator.
+    pub(super) fn carry_over(self, state: &Restored) -> anyhow::Result<Vec<String>> {
+        let mut warnings = Vec::new();
+        if !self.is_known && state.view()?.cluster()?.access.is_some() {
+            let warning =
+                "the end of the archive cannot be read: block again the accounts that you blocked after this moment";
+            warnings.push(warning.to_owned());
+        }
+        if self.is_closed && state.view()?.policy()?.is_none() {
+            state.keep_closed(self.policy.as_ref())?;
+            if self.policy.is_some() {
+                warnings.push("this moment is before the first policy, so the last one stays in force".to_owned());
+            }
+        }
+        if !self.accounts.is_empty() && state.view()?.has_accounts()? {
+            state.replace_accounts(&self.accounts)?;
+            return Ok(warnings);
+        }
+        for (key, person) in self.accounts.iter().filter(|(_, person)| person.block.is_some()) {
+            let name = if person.name.is_empty() { key } else { &person.name };
+            warnings.push(format!(
+                "{name} is no longer blocked: run `flotillactl cluster upgrade`, then `account block` again"
+            ));
+        }
+        Ok(warnings)
+    }
+}
+
+/// Says who has access after the restore: robots that were deleted since, and their secrets, are back.
+pub(super) fn describe(config: &Config, view: &View) -> anyhow::Result<String> {
+    if view.cluster()?.access.is_none() {
+        return Ok(format!(
+            "There is no policy and no robot, so the configuration decides: {}.\n",
+            config.permissions()
+        ));
+    }
+    let rules = match view.policy()? {
+        Some(policy) => format!("Version {} of the policy is in force", policy.version),
+        None => "There is no policy".to_owned(),
+    };
+    let robots: Vec<_> =
+        view.robots()?.iter().map(|(name, robot)| format!("{name}  {}", robot.allow.join(" "))).collect();
+    let advice = match robots.is_empty() {
+        true => "There is no robot.",
+        false => {
+            "These robots work with the secrets that they had then; delete or rotate again what you revoked since:"
+        }
+    };
+    Ok(format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots)))
+}

@@ -1,0 +1,230 @@
+//! The robots of teams, and the people who receive their secrets.
+
+use super::*;
+use crate::auth::{Caller, Push};
+use flotilla_proto::admin::accounts::BlockAccount;
+
+const TEAMS: &str = r#"
+groups: {team-pay: [ann, cy], team-web: [bob], admins: [root]}
+rules:
+  - {repositories: ["{team}/**"], users: ["@team-{team}"], rights: [manage]}
+  - {repositories: ["{team}/**"], users: ["@team-{team}"], rights: [push]}
+  - {repositories: ["base/**"], users: [$authenticated], rights: [pull]}
+  - {repositories: ["shared/**"], users: ["@team-pay"], rights: [pull]}
+  - {repositories: ["web/**"], users: [ann], rights: [pull]}
+  - {repositories: ["**"], users: ["@admins"], rights: [manage, push]}
+"#;
+
+fn user(name: &str) -> String {
+    basic(name, "secret")
+}
+
+fn credentials(answer: Answer) -> String {
+    let robot = answer.expect(200).json();
+    basic(robot["name"].as_str().unwrap(), robot["secret"].as_str().unwrap())
+}
+
+impl Stage {
+    async fn with_teams(level: u32) -> Self {
+        let stage = Self::at_level(&["ann", "bob", "cy", "root"], level).await;
+        stage.apply(TEAMS).await;
+        stage
+    }
+
+    async fn create(&self, by: &str, name: &str, allow: &[&str]) -> Answer {
+        self.post(&user(by), "robots", json!({"name": name, "allow": allow})).await
+    }
+
+    async fn rotate(&self, authorization: &str, name: &str) -> Answer {
+        self.post(authorization, "robots/rotate", json!({ "name": name })).await
+    }
+
+    async fn caller(&self, authorization: &str) -> Caller {
+        self.cluster.access.caller(Some(authorization), None).await.unwrap()
+    }
+
+    /// The folders from which a caller pulls. Lists must agree.
+    async fn reach(&self, authorization: &str) -> String {
+        let scope = self.cluster.access.policy().listing(&self.caller(authorization).await).unwrap().scope();
+        let mut folders = Vec::new();
+        for folder in ["base", "pay", "shared", "web"] {
+            let repository = format!("{folder}/x");
+            let pulls = self.pull(authorization, &repository).await.status == 404;
+            assert_eq!(scope.contains(&repository), pulls, "{folder}");
+            folders.extend(pulls.then_some(folder));
+        }
+        folders.join(" ")
+    }
+
+    async fn sets_tag(&self, authorization: &str, tag: &str) -> bool {
+        let grant =
+            self.cluster.access.policy().grant::<Push>(&self.caller(authorization).await, &"pay/api".parse().unwrap());
+        grant.is_ok_and(|grant| grant.has_tag(tag))
+    }
+
+    /// Applies a policy, and returns the warnings of its plan.
+    async fn change_policy(&self, text: &str) -> String {
+        let warnings = self.cluster.access.steward().unwrap().plan(text).await.unwrap().warnings;
+        self.apply(text).await;
+        warnings.join("\n")
+    }
+
+    async fn problems(&self) -> String {
+        let robots = self.cluster.access.robots().unwrap();
+        robots.note_uses().await.unwrap();
+        [robots.problems().await.unwrap(), robots.former_secrets_in_use()].concat().join("\n")
+    }
+}
+
+#[tokio::test]
+async fn each_team_has_its_own_names_and_none_that_the_policy_uses() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    stage.robot("mirror", &["pay/**:pull"]).await;
+    stage.apply(&format!("{TEAMS}ignorepulls: ['robot:ci', 'robot:pay/scan', 'robot:mirror']")).await;
+    for (by, team) in [("ann", "pay"), ("bob", "web")] {
+        let robot = credentials(stage.create(by, "ci", &[&format!("{team}/**:pull")]).await);
+        let caller = stage.caller(&robot).await;
+        assert_eq!(caller.name().unwrap(), format!("robot:{team}/ci"));
+        assert!(stage.cluster.access.policy().counts_pulls(&caller));
+        assert_eq!(stage.reach(&robot).await, team);
+    }
+    for (by, name, allow, status) in
+        [("ann", "scan", "pay/**:pull", 403), ("ann", "web/x", "pay/**:pull", 400), ("root", "ci", "**:pull", 403)]
+    {
+        stage.create(by, name, &[allow]).await.expect(status);
+    }
+    for (by, name, status) in [
+        ("cy", "ci", 200),
+        ("bob", "pay/ci", 404),
+        ("root", "ci", 409),
+        ("root", "web/ci", 200),
+        ("ann", "mirror", 403),
+    ] {
+        stage.rotate(&user(by), name).await.expect(status);
+    }
+    stage.post(&user("bob"), "robots/delete", json!({"name": "ci"})).await.expect(200);
+    stage.is_consistent();
+}
+
+#[tokio::test]
+async fn a_robot_has_no_more_than_its_team_has_now() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    // ann pulls from `web` in person.
+    stage.create("ann", "ci", &["pay/**:push", "web/**:pull"]).await.expect(403);
+    stage.create("ann", "ci", &["shared/**:pull", "pay/**:push"]).await.expect(200);
+    // The wider rights of an administrator do not pass to the robot.
+    let robot = credentials(stage.rotate(&user("root"), "ci").await);
+    assert_eq!(stage.change_policy(&TEAMS.replace("ann, cy", "cy")).await, "");
+    assert_eq!(stage.reach(&robot).await, "base pay shared");
+    assert!(stage.sets_tag(&robot, "latest").await);
+
+    let stricter = TEAMS.replace("[push]", "[push], tags: ['*'], except: [latest]");
+    assert!(stage.change_policy(&stricter).await.contains("robot:pay/ci loses all or a part of pay/**:push"));
+    assert!(!stage.sets_tag(&robot, "latest").await && stage.sets_tag(&robot, "v1").await);
+    stage.apply(&TEAMS.replace("shared/**", "shared/other")).await;
+    assert_eq!(stage.reach(&robot).await, "base pay");
+
+    assert!(stage.change_policy(&TEAMS.replace("team-", "crew-")).await.contains("robot:pay/ci loses"));
+    assert_eq!(stage.reach(&robot).await, "base");
+    let robot = credentials(stage.rotate(&user("cy"), "ci").await);
+    assert_eq!(stage.reach(&robot).await, "base pay shared");
+    stage.apply(&TEAMS.replace("team-", "crew-").replace("[ann, cy]", "[]")).await;
+    assert_eq!(stage.reach(&robot).await, "base");
+}
+
+#[tokio::test]
+async fn a_robot_from_before_the_upgrade_keeps_its_name_and_its_rights() {
+    let stage = Stage::with_teams(4).await;
+    let robot = credentials(stage.create("ann", "ci", &["pay/**:push"]).await);
+    for text in [
+        "rules: []\nrobots: {maxlife: 1d}",
+        "rules: []\ngroups: {a: ['@b']}",
+        "rules: [{repositories: a, users: 'ci:a/**', rights: pull}]",
+    ] {
+        let plan = stage.cluster.access.steward().unwrap().plan(text).await.unwrap();
+        assert!(plan.mistakes[0].problem.contains("needs feature level 5"), "{text}");
+    }
+    stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+    assert_eq!(stage.change_policy(TEAMS).await, "");
+    assert!(stage.change_policy("rules: []").await.contains("robot:ci has no team, and keeps pay/**:push"));
+    assert_eq!(stage.caller(&robot).await.name(), Some("robot:ci"));
+    assert_eq!(stage.reach(&robot).await, "pay");
+    stage.rotate(&robot, "ci").await.expect(401);
+}
+
+#[tokio::test]
+async fn secrets_have_a_limited_life_and_their_end_is_announced() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    stage.robot("unused", &["pay/**:pull"]).await;
+    assert!(
+        stage.change_policy(&format!("{TEAMS}robots: {{maxlife: 4d}}")).await.contains("robot:unused lasts longer")
+    );
+    for life in ["never", "5d"] {
+        stage.post(&user("ann"), "robots/rotate", json!({"name": "unused", "life": life})).await.expect(403);
+    }
+    stage.rotate(&user("ann"), "unused").await.expect(200);
+    let first = credentials(stage.create("ann", "ci", &["pay/**:pull"]).await);
+    assert_eq!(stage.reach(&first).await, "pay");
+    assert_eq!(stage.problems().await, "");
+    stage.cluster.metadata.advance(HOUR * 73).unwrap();
+    assert_eq!(stage.problems().await, "the robot pay/ci is in use, and its secret expires in 23 hours");
+
+    stage.rotate(&first, "unused").await.expect(403);
+    stage.post(&first, "robots/rotate", json!({"name": "ci", "life": "2d"})).await.expect(403);
+    stage.rotate(&bearer(&stage.login(&first).await), "ci").await.expect(401);
+    let second = credentials(stage.rotate(&first, "ci").await);
+    stage.rotate(&first, "ci").await.expect(403);
+    assert_eq!(stage.problems().await, "");
+    stage.cluster.metadata.advance(HOUR * 20).unwrap();
+    assert_eq!(stage.reach(&first).await, stage.reach(&second).await);
+    assert!(stage.problems().await.contains("still uses the former secret of the robot pay/ci"));
+    stage.cluster.metadata.advance(HOUR * 76).unwrap();
+    assert!(stage.problems().await.contains("pay/ci was in use, and its secret has expired"));
+    stage.is_consistent();
+}
+
+#[tokio::test]
+async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let steward = stage.cluster.access.steward().unwrap();
+    let of_operator = basic("deploy", &stage.robot("deploy", &["pay/api:pull"]).await);
+    stage.rotate(&user("ann"), "deploy").await.expect(200);
+    let robot = credentials(stage.rotate(&credentials(stage.create("ann", "ci", &["pay/**:push"]).await), "ci").await);
+    let token = bearer(&stage.login(&user("ann")).await);
+    let cookie = sign_in(&stage.cluster, "ann").await;
+    let page = async |cookie: &str| stage.cluster.send(Method::GET, "/ui/-/robots", &[("cookie", cookie)], "").await;
+
+    let mut block = BlockAccount::default();
+    block.account = "anne".to_owned();
+    assert!(steward.block(block.clone()).await.unwrap_err().to_string().contains("--force"));
+    block.account = "ann".to_owned();
+    let secrets = steward.block(block.clone()).await.unwrap().secrets;
+    let secrets: Vec<_> = secrets.iter().map(|secret| (secret.robot.as_str(), secret.is_former)).collect();
+    assert_eq!(secrets, [("deploy", false), ("pay/ci", false), ("pay/ci", true)]);
+    for caller in [&user("ann"), &token] {
+        assert_eq!(message(stage.pull(caller, "pay/api").await), "an operator has blocked this account");
+    }
+    page(&cookie).await.expect(303);
+    stage.cluster.send(Method::POST, "/ui/-/sign-in", &[OURS], "user=ann&password=secret").await.expect(403);
+    stage.rotate(&robot, "ci").await.expect(403);
+    assert_eq!(stage.problems().await.matches("ann has lost their access").count(), 2);
+    let states: Vec<_> =
+        steward.accounts("").await.unwrap().accounts.into_iter().map(|account| account.state).collect();
+    assert_eq!(states, ["blocked", "active", "active", "active"]);
+    let entries = steward.who("pay/api".parse().unwrap()).await.unwrap().entries;
+    let entries: Vec<_> = entries.iter().map(|entry| format!("{} {}", entry.who, entry.number.unwrap_or(0))).collect();
+    assert_eq!(
+        entries.join(", "),
+        "@team-pay 1, @team-pay 2, @admins 6, robot:deploy 0, robot:pay/ci 1, robot:pay/ci 2, cy 1, cy 2, root 6"
+    );
+
+    block.ends_secrets = true;
+    steward.block(block).await.unwrap();
+    stage.pull(&robot, "pay/api").await.expect(401);
+    stage.pull(&of_operator, "pay/api").await.expect(404);
+    assert!(steward.release("ann").await.unwrap_err().to_string().contains("still has ann"));
+    steward.unblock("ann").await.unwrap();
+    page(&cookie).await.expect(303);
+    page(&sign_in(&stage.cluster, "ann").await).await.expect(200);
+    stage.is_consistent();
+}

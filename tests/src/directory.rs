@@ -153,6 +153,11 @@ impl Directory {
         self.process.log_text().matches(&format!("BIND dn=\"{}\" method", person(user))).count()
     }
 
+    /// Runs `samba-tool` on Active Directory, with arguments that are separated by spaces.
+    pub async fn samba_tool(&self, arguments: &str) -> Result<()> {
+        samba_tool(&self.dir, &arguments.split(' ').collect::<Vec<_>>()).await
+    }
+
     /// Disables a user in the way of this directory.
     pub async fn disable(&self, user: &str) -> Result<()> {
         match self.network {

@@ -77,8 +77,7 @@ impl Stage {
 
     async fn a_login_outlasts_its_token(&self, docker: &Tool<'_>, skopeo: &Tool<'_>) {
         let end = now() + 15;
-        let (account, image) =
-            (self.job(&with(github("slow", "main"), &json!({ "exp": end }))), self.image("slow/app"));
+        let (account, image) = (self.job(&with(github("api", "main"), &json!({ "exp": end }))), self.image("api/slow"));
         docker.login(&account, &self.registry).await.unwrap();
         assert!(self.refresh_token(&account).unwrap().starts_with("flotilla_login_"));
         wait_for("the end of the token", LIMIT, || async { (now() > end).then_some(()) }).await;
@@ -89,7 +88,7 @@ impl Stage {
         node.ask(&[
             "login",
             "end",
-            ask_json(node, &["login", "list", "acme/slow"]).await["logins"][0]["id"].as_str().unwrap(),
+            ask_json(node, &["login", "list", "acme/api"]).await["logins"][0]["id"].as_str().unwrap(),
         ])
         .await;
         let said = is_refused(docker.pull(&account, &image).await);
@@ -140,7 +139,7 @@ impl Stage {
         ] {
             assert!(logs.contains(line), "the audit log lacks {line}");
         }
-        assert!(logs.contains(r#""user":"ci:repo:acme/slow:ref:refs/heads/main","auth":"basic","login":""#));
+        assert!(logs.contains(r#""user":"ci:repo:acme/api:ref:refs/heads/main","auth":"basic","login":""#));
         assert!(logs.contains(r#"its claim repository_owner_id is [\"666\"]"#));
         let bucket = Store::of(&self.cluster.storage, None);
         let archive = bucket.archive().await.unwrap();

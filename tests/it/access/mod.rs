@@ -3,7 +3,7 @@
 mod clients;
 mod issuers;
 mod nodes;
-mod people;
+pub mod people;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{

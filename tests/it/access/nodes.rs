@@ -6,12 +6,12 @@ use flotilla_tests::{identity::github, in_time};
 use rustix::process::Signal;
 use std::time::Instant;
 
-fn bearer(login: &Value) -> String {
+pub(super) fn bearer(login: &Value) -> String {
     format!("Bearer {}", login["token"].as_str().unwrap())
 }
 
 /// Waits until the archive has all changes so far, and returns this moment.
-async fn archived(node: &Node) -> String {
+pub(super) async fn archived(node: &Node) -> String {
     let applied = node.status().await.unwrap().applied_index;
     let end = async || ask_json(node, &["backup", "status"]).await["spans"][0]["to"]["index"].as_u64();
     wait_for("the archive", LIMIT, || async { end().await.filter(|end| *end >= applied) }).await.to_string()

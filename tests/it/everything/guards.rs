@@ -8,7 +8,7 @@ use super::{
 use anyhow::Result;
 
 /// A repository with one image, which is immutable and has no signature.
-const UNSIGNED: &str = "prod/unsigned";
+pub const UNSIGNED: &str = "prod/unsigned";
 const TAG: Option<&str> = Some("v1");
 
 impl Story {

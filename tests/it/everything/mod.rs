@@ -13,6 +13,7 @@ mod content;
 mod guards;
 mod image;
 mod incidents;
+mod leaver;
 mod oracle;
 mod policy;
 mod registry;
@@ -48,6 +49,8 @@ struct Story {
     now: Duration,
     /// Credentials of the robot that reports running images, unless the server has refused to create it.
     reporter: Option<String>,
+    /// Credentials of the robot that the leaver has created.
+    team_robot: String,
     /// True while the story itself keeps the breaker tripped.
     expects_breaker: bool,
     verdict: Verdict,
@@ -87,6 +90,7 @@ impl Story {
             images,
             now: Duration::ZERO,
             reporter: None,
+            team_robot: String::new(),
             expects_breaker: false,
             verdict: Verdict::default(),
         };
@@ -94,6 +98,7 @@ impl Story {
         story.create_reporter().await;
         story.fill_cache().await;
         story.push_guarded_image().await;
+        story.offboard_leaver().await;
         story
     }
 
@@ -107,6 +112,7 @@ impl Story {
             self.play_for(CALM).await;
             self.suffer(incident).await;
             self.check_guards().await;
+            self.check_leaver().await;
         }
     }
 

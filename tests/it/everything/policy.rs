@@ -2,7 +2,7 @@
 
 use super::{
     Story,
-    registry::{ADMIN, BUILDER, DEPLOYER, OBSERVER},
+    registry::{ADMIN, BUILDER, DEPLOYER, LEAVER, OBSERVER},
     site::{GRACE, seconds, suggested_option},
 };
 use anyhow::Result;
@@ -83,7 +83,10 @@ impl Policy {
                 {"repositories": ["**"], "users": [DEPLOYER, OBSERVER], "rights": ["pull"]},
                 {"repositories": ["**"], "users": [BUILDER], "rights": ["push", "delete"]},
                 {"repositories": ["**"], "users": [ADMIN], "rights": ["push", "delete", "manage", "scan"]},
+                {"repositories": ["prod/**"], "users": ["@prod"], "rights": ["manage"]},
             ],
+            "groups": {"prod": [LEAVER]},
+            "robots": {"maxlife": "30d"},
             "ignorepulls": [OBSERVER],
             "immutable": [{"repositories": ["**"], "tags": [format!("{RELEASE_PREFIX}*")]}],
             "retention": self.retention(),
@@ -93,7 +96,7 @@ impl Policy {
                 {"namespace": SMALL, "bytes": SMALL_BYTES},
             ],
             "keys": {"release": public_key},
-            "trust": [{"repositories": ["prod/**"], "signedby": ["release"], "exempt": [BUILDER]}],
+            "trust": [{"repositories": ["prod/**"], "signedby": ["release"], "exempt": [BUILDER, "robot:ci"]}],
         })
     }
 }

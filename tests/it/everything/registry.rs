@@ -24,7 +24,9 @@ pub const DEPLOYER: &str = "deployer";
 pub const ADMIN: &str = "admin";
 /// The user of the oracle, who is in `ignorepulls`.
 pub const OBSERVER: &str = "observer";
-pub const USERS: [&str; 4] = [BUILDER, DEPLOYER, ADMIN, OBSERVER];
+/// Creates the robot of a team, and is then blocked.
+pub const LEAVER: &str = "leaver";
+pub const USERS: [&str; 5] = [BUILDER, DEPLOYER, ADMIN, OBSERVER, LEAVER];
 
 impl Site {
     /// Sends a request with credentials like `user:password`. Repeats it only while the node has no leader.

@@ -118,3 +118,11 @@ async fn pack(release: Release, nodes: usize) {
     }
     store_files(&cluster, &golden(release, &format!("{nodes}.tar.gz")));
 }
+
+#[tokio::test]
+#[ignore = "needs releases, slapd"]
+async fn logins_and_robots_of_each_release_work_through_a_rolling_upgrade() {
+    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {
+        crate::access::people::upgrade::keep_credentials(&built(release).join("bin/flotilla")).await;
+    }
+}

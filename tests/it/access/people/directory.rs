@@ -10,23 +10,23 @@ use futures_util::{StreamExt as _, future::join_all, stream};
 use rustix::process::Signal;
 use std::time::Instant;
 
-const LOGIN: &str = "/auth/token?offline_token=true";
+pub(super) const LOGIN: &str = "/auth/token?offline_token=true";
 
-fn own(user: &str) -> String {
+pub(super) fn own(user: &str) -> String {
     basic(user, &password(user))
 }
 
-fn open_ldap(directory: &Directory, more: Value) -> Value {
+pub(super) fn open_ldap(directory: &Directory, more: Value) -> Value {
     with(settings(&book().yaml("openldap"), directory), &more)
 }
 
 /// The credentials of a new login.
-async fn log_in(node: &Node, authorization: &str) -> String {
+pub(super) async fn log_in(node: &Node, authorization: &str) -> String {
     basic("x", login(node, authorization).await["refresh_token"].as_str().unwrap())
 }
 
 /// Waits until a pull from `pay/api` has this status, and returns the message.
-async fn becomes(node: &Node, authorization: &str, status: u16) -> String {
+pub(super) async fn becomes(node: &Node, authorization: &str, status: u16) -> String {
     let has_it =
         || async { Some(get(node, authorization, "/v2/pay/api/tags/list").await).filter(|it| it.status == status) };
     text(&wait_for(&format!("status {status}"), LIMIT, has_it).await)
@@ -184,6 +184,8 @@ async fn logins_follow_the_directory_on_all_nodes() {
     // The name goes to somebody else.
     let removal = format!("dn: uid=bob,ou=people,{BASE}\nchangetype: delete\n\n");
     directory.change(&(removal + &user_entry("bob"))).await.unwrap();
+    assert!(text(&get(node, &own("bob"), LOGIN).await.expect(401).unwrap()).contains("belongs to another account"));
+    node.ask(&["account", "release", "ldap:bob"]).await;
     log_in(node, &own("bob")).await;
     assert!(!may_pull(node, &bob).await);
 }
@@ -261,14 +263,10 @@ async fn people_see_and_end_their_own_logins_and_only_those() {
     let directory = Directory::open_ldap().await.unwrap();
     let cluster = start(1, json!({"ldap": open_ldap(&directory, json!({}))})).await;
     let node = &cluster.nodes[0];
-    let form = format!("user=ann&password={}", password("ann"));
-    let page = cookie(&visit(node, "", "/ui/-/sign-in", Some(&form)).await.expect(303).unwrap());
+    let page = sign_in_with(node, "ann", &password("ann")).await;
     let (first, bob) = (log_in(node, &own("ann")).await, log_in(node, &own("bob")).await);
     assert!(text(&visit(node, &page, "/ui/-/logins", None).await).contains("ldap:team-pay"));
-    let post = async |authorization: &str, path: &str, body: Value| {
-        let fields = [("authorization", authorization), ("content-type", "application/json")];
-        node.client().send_body(Method::POST, path, &fields, full(body.to_string().into())).await.unwrap().status
-    };
+    let post = async |authorization: &str, path: &str, body: Value| post(node, authorization, path, body).await.status;
     let list: Value = serde_json::from_slice(&get(node, &first, "/api/v1/logins").await.body).unwrap();
     assert_eq!(
         [&list["count"], &list["logins"][0]["kind"], &list["logins"][1]["kind"]],

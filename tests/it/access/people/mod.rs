@@ -1,11 +1,21 @@
 //! Users of a directory and of an OpenID provider, with the examples of `docs/people.md`.
 
+mod accounts;
+mod active_directory;
 mod clients;
 mod directory;
+mod histories;
+mod offboarding;
+mod provider;
 mod sign_in;
+pub mod upgrade;
 
-use super::*;
+use super::{
+    nodes::{archived, bearer},
+    *,
+};
 use crate::auth_docs::Book;
+use directory::{becomes, log_in, open_ldap, own};
 use flotilla_tests::{
     directory::{Directory, password},
     identity::with,
@@ -47,6 +57,39 @@ fn cookie(response: &Response) -> String {
 
 fn text(response: &Response) -> String {
     String::from_utf8_lossy(&response.body).into_owned()
+}
+
+/// The cookie for a password.
+async fn sign_in_with(node: &Node, user: &str, password: &str) -> String {
+    cookie(
+        &visit(node, "", "/ui/-/sign-in", Some(&format!("user={user}&password={password}"))).await.expect(303).unwrap(),
+    )
+}
+
+async fn post(node: &Node, authorization: &str, path: &str, body: Value) -> Response {
+    let fields = [("authorization", authorization), ("content-type", "application/json")];
+    node.client().send_body(Method::POST, path, &fields, full(body.to_string().into())).await.unwrap()
+}
+
+/// Asks for a robot for `pay`.
+async fn create_robot(node: &Node, authorization: &str, name: &str) -> Response {
+    post(node, authorization, "/api/v1/robots", json!({"name": name, "allow": ["pay/**:push"]})).await
+}
+
+/// The credentials of `user` with the new secret in an answer.
+fn secret_in(response: Response, user: &str) -> String {
+    let body = text(&response.expect(200).unwrap());
+    let mut words = body.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+    basic(user, words.find(|word| word.starts_with("flotilla_") && word.len() > 64).unwrap())
+}
+
+/// Waits until `flotillactl status` has this text.
+async fn status_says(node: &Node, wanted: &str) {
+    wait_for(wanted, LIMIT, || async {
+        let status = node.operate(&["status"], LIMIT).await.ok()?;
+        String::from_utf8_lossy(&status.stdout).contains(wanted).then_some(())
+    })
+    .await;
 }
 
 async fn assert_closed(node: &Node) {

@@ -10,12 +10,12 @@ struct Lax {
 }
 
 /// A sign-in that has reached the provider.
-struct Flow {
+pub(super) struct Flow {
     cookie: String,
-    asked: HashMap<String, String>,
+    pub(super) asked: HashMap<String, String>,
 }
 
-fn fields(query: &[u8]) -> HashMap<String, String> {
+pub(super) fn fields(query: &[u8]) -> HashMap<String, String> {
     url::form_urlencoded::parse(query).into_owned().collect()
 }
 
@@ -53,12 +53,12 @@ impl Lax {
 }
 
 impl Flow {
-    async fn begin(node: &Node, next: &str) -> Self {
+    pub(super) async fn begin(node: &Node, next: &str) -> Self {
         let answer = visit(node, "", &format!("/ui/-/provider?next={next}"), None).await.expect(303).unwrap();
         Self { cookie: cookie(&answer), asked: fields(answer.header("location").split_once('?').unwrap().1.as_bytes()) }
     }
 
-    async fn finish(&self, node: &Node, code: &str) -> Response {
+    pub(super) async fn finish(&self, node: &Node, code: &str) -> Response {
         visit(node, &self.cookie, &format!("/ui/-/callback?state={}&code={code}", self.asked["state"]), None).await
     }
 }

@@ -1,0 +1,214 @@
+//! Accounts of an OpenID provider whose users a test can change. It accepts each refresh token only once.
+
+use super::{
+    sign_in::{Flow, fields},
+    *,
+};
+use flotilla_tests::{
+    identity::now,
+    mock::{Asked, header},
+    process::output,
+};
+use futures_util::future::join_all;
+use std::{collections::HashMap, process::Command};
+
+const TOKEN_PREFIX: &str = "secret-refresh-token-";
+
+#[derive(Default)]
+struct State {
+    /// Claims by `sub`.
+    users: HashMap<String, Value>,
+    /// `sub` by each refresh token that was not used yet.
+    tokens: HashMap<String, String>,
+    is_down: bool,
+    /// The answer of `userinfo`; without one, it refuses the token.
+    userinfo: Option<Value>,
+}
+
+pub(super) struct Provider {
+    server: Mock,
+    state: Arc<Mutex<State>>,
+}
+
+impl State {
+    /// A code consists of `sub` and the nonce.
+    fn answer(&mut self, signer: &Signer, asked: &Asked) -> (u16, Value) {
+        let url = format!("http://{}", header(asked, "host"));
+        let form = fields(asked.body());
+        match asked.uri().path() {
+            "/keys" => (200, json!({"keys": [signer.jwk()]})),
+            "/userinfo" => self.userinfo.clone().map_or((401, json!({})), |claims| (200, claims)),
+            "/token" if self.is_down => (503, json!({})),
+            "/token" => {
+                let code = form
+                    .get("code")
+                    .cloned()
+                    .or_else(|| self.tokens.remove(&form["refresh_token"]))
+                    .unwrap_or_default();
+                let (sub, nonce) = code.split_once('.').unwrap_or((&code, ""));
+                let Some(user) = self.users.get(sub) else {
+                    return (400, json!({"error": "invalid_grant", "error_description": form["refresh_token"]}));
+                };
+                let claims =
+                    with(json!({"iss": url, "aud": "flotilla", "sub": sub, "exp": now() + 600, "nonce": nonce}), user);
+                let next = format!("{TOKEN_PREFIX}{}", rand::random::<u64>());
+                self.tokens.insert(next.clone(), sub.to_owned());
+                (200, json!({"id_token": signer.sign(&claims), "access_token": "a", "refresh_token": next}))
+            }
+            _ => (
+                200,
+                json!({"issuer": url, "jwks_uri": format!("{url}/keys"), "token_endpoint": format!("{url}/token"),
+                "authorization_endpoint": format!("{url}/auth"), "userinfo_endpoint": format!("{url}/userinfo")}),
+            ),
+        }
+    }
+}
+
+impl Provider {
+    pub(super) async fn start() -> Self {
+        let signer = Signer::fresh("first");
+        let state = Arc::new(Mutex::new(State::default()));
+        let shared = state.clone();
+        let server = Mock::start(move |asked| {
+            let (status, answer) = shared.lock().answer(&signer, &asked);
+            std::future::ready(reply(status, &[], answer.to_string()))
+        });
+        Self { server: server.await.unwrap(), state }
+    }
+
+    /// The section `auth`.
+    pub(super) fn auth(&self, more: Value) -> Value {
+        json!({"oidc": with(json!({"issuer": self.server.url, "clientid": "flotilla", "userclaim": "email"}), &more)})
+    }
+
+    pub(super) fn set(&self, sub: &str, email: &str, groups: &[&str]) {
+        self.state
+            .lock()
+            .users
+            .insert(sub.to_owned(), json!({"email": email, "groups": groups, "name": "Ann\u{202e} Lee"}));
+    }
+
+    pub(super) async fn sign_in(&self, node: &Node, sub: &str) -> Response {
+        let flow = Flow::begin(node, "").await;
+        flow.finish(node, &format!("{sub}.{}", flow.asked["nonce"])).await
+    }
+
+    /// A cookie, and the credentials of a new login.
+    pub(super) async fn log_in(&self, node: &Node, sub: &str) -> (String, String) {
+        let page = cookie(&self.sign_in(node, sub).await.expect(303).unwrap());
+        let login = secret_in(new_login(node, &page).await, "x");
+        (page, login)
+    }
+}
+
+async fn new_login(node: &Node, page: &str) -> Response {
+    visit(node, page, "/ui/-/logins", Some("")).await
+}
+
+#[tokio::test]
+async fn logins_follow_the_provider_by_a_refresh_token_that_stays_secret() {
+    let provider = Provider::start().await;
+    let cluster = start(3, provider.auth(json!({"interval": "1s"}))).await;
+    let node = &cluster.nodes[cluster.leader().await];
+    provider.set("1", "ann", &["team-pay"]);
+    let (page, login) = provider.log_in(node, "1").await;
+    // All nodes and the review want the one token.
+    for answer in join_all(cluster.nodes.iter().cycle().take(6).map(|node| new_login(node, &page))).await {
+        assert!(may_pull(node, &secret_in(answer, "x")).await);
+    }
+    provider.set("1", "ann", &[]);
+    becomes(node, &login, 401).await;
+    provider.set("1", "anna", &["team-pay"]);
+    becomes(node, &login, 404).await;
+    assert!(node.ask(&["login", "list", "Lee"]).await.contains("oidc:anna (Ann Lee)"));
+
+    provider.state.lock().is_down = true;
+    status_says(node, "(oidc:anna)").await;
+    assert!(may_pull(node, &login).await);
+    new_login(node, &page).await.expect(503).unwrap();
+    provider.state.lock().users.clear();
+    provider.state.lock().is_down = false;
+    for node in &cluster.nodes {
+        assert!(becomes(node, &login, 401).await.contains("the provider has ended"));
+    }
+    node.wait_healthy().await;
+
+    archived(node).await;
+    assert!(cluster.nodes.iter().all(|node| !node.log_text().contains(TOKEN_PREFIX)));
+    for (text, is_archived) in [("oidc:anna", true), (TOKEN_PREFIX, false)] {
+        let found =
+            output(Command::new("grep").args(["-rqs", text]).arg(cluster.dir().join("store")), LIMIT).await.unwrap();
+        assert_eq!(found.status.success(), is_archived, "{text}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_refresh_token_each_sign_in_counts() {
+    let provider = Provider::start().await;
+    let cluster =
+        start(1, provider.auth(json!({"refresh": false, "interval": "1s", "claims": {"groups": "staff"}}))).await;
+    let node = &cluster.nodes[0];
+    provider.set("1", "ann", &["staff", "team-pay"]);
+    let (_, login) = provider.log_in(node, "1").await;
+
+    // A namesake gets nothing, and takes nothing away.
+    for groups in [&["staff"][..], &[]] {
+        provider.set("2", "ann", groups);
+        provider.sign_in(node, "2").await.expect(403).unwrap();
+        assert!(may_pull(node, &login).await);
+    }
+    provider.set("1", "ann", &["team-pay"]);
+    provider.sign_in(node, "1").await.expect(403).unwrap();
+    assert!(!may_pull(node, &login).await);
+
+    provider.set("1", "ann", &["staff", "team-pay"]);
+    provider.state.lock().userinfo = Some(json!({"sub": "1", "email_verified": false}));
+    provider.sign_in(node, "1").await.expect(403).unwrap();
+    provider.state.lock().userinfo = None;
+    let (page, again) = provider.log_in(node, "1").await;
+    assert!(may_pull(node, &again).await && !may_pull(node, &login).await);
+    node.wait_metric("flotilla_logins", |count| count == 4.0).await;
+    visit(node, &page, "/ui/-/robots", Some("name=ci&allow=pay/**:pull")).await.expect(200).unwrap();
+    let rotate =
+        || async { visit(node, &page, "/ui/-/robots/rotate", Some("name=ci&overlap=0")).await.expect(403).ok() };
+    assert!(text(&wait_for("an old sign-in", LIMIT, rotate).await).contains("needs a recent sign-in"));
+    new_login(node, &page).await.expect(403).unwrap();
+}
+
+#[tokio::test]
+async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
+    let provider = Provider::start().await;
+    let mut cluster = start(1, provider.auth(json!({}))).await;
+    let node = &cluster.nodes[0];
+    for (sub, name) in [("1", "ann"), ("2", "bob"), ("3", "bob"), ("4", "ann")] {
+        provider.set(sub, name, &["team-pay"]);
+    }
+    let (page, login) = provider.log_in(node, "1").await;
+    let for_api = secret_in(visit(node, &page, "/ui/-/logins", Some("for=api")).await, "x");
+    create_robot(node, &login, "ci").await.expect(401).unwrap();
+    let robot = secret_in(create_robot(node, &for_api, "ci").await, "ci");
+    let moment = archived(node).await;
+
+    // The open page of a removed user buys no secret, long before the next review.
+    let (page, _) = provider.log_in(node, "2").await;
+    provider.state.lock().users.remove("2");
+    visit(node, &page, "/ui/-/robots", Some("name=late&allow=pay/**:pull")).await.expect(403).unwrap();
+    node.ask(&["account", "block", "oidc:ann"]).await;
+    cluster.nodes[0].stop().await.unwrap();
+    let (code, said) = cluster.nodes[0].command("restore", &["--set-aside", "--at", &moment]).await;
+    assert_eq!(code, 0, "{said}");
+    cluster.restart(0).await.unwrap();
+
+    let node = &cluster.nodes[0];
+    assert!(!may_pull(node, &login).await && may_pull(node, &robot).await);
+    status_says(node, "oidc:ann has lost their access, but has received the secret of the robot pay/ci").await;
+    assert!(text(&provider.sign_in(node, "1").await.expect(403).unwrap()).contains("has blocked"));
+    assert!(text(&provider.sign_in(node, "3").await.expect(403).unwrap()).contains("belongs to another account"));
+    assert_eq!(ask_json(node, &["account", "release", "oidc:*"]).await["released"], 1);
+    provider.log_in(node, "3").await;
+    provider.sign_in(node, "4").await.expect(403).unwrap();
+    node.ask(&["account", "release", "oidc:ann"]).await;
+    provider.sign_in(node, "1").await.expect(403).unwrap();
+    provider.log_in(node, "4").await;
+    node.ask(&["verify"]).await;
+}

@@ -239,10 +239,10 @@ fn a_mistake_in_a_source_of_people_stops_the_start() {
 }
 
 #[tokio::test]
-async fn a_person_stays_as_long_as_their_last_login_and_a_late_review_changes_nothing() {
+async fn at_level_4_a_person_stays_as_long_as_their_last_login_and_a_late_review_changes_nothing() {
     let yaml = "{storage: filesystem, auth: {ldap: {urls: 'ldap://localhost:1', userbase: a, outage: 60d}}}";
     let (config, metadata) = (from_yaml(yaml, []).unwrap().config, Arc::new(LocalStore::new()));
-    metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+    metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: 4 })).unwrap();
     let access = Access::open().with_people(People::open(&config).unwrap()).with_state(metadata.clone());
     let (logins, hours) = (access.logins().unwrap(), |count: u64| std::time::Duration::from_secs(count * 3600));
     let ann = Person { name: "ldap:ann".to_owned(), source: "directory ldap".to_owned(), ..Person::default() };

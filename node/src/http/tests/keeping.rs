@@ -126,10 +126,15 @@ async fn a_rule_can_give_rights_for_some_tags() {
     cluster.by("ann", Method::GET, &path("latest"), "").await.expect(200);
     cluster.by("ann", Method::DELETE, &path("dev"), "").await.expect(202);
     cluster.by("release", Method::PUT, &path("latest"), &body).await.expect(201);
-    cluster
-        .by("ann", Method::POST, "/api/v1/robots", r#"{"name": "mine", "allow": ["pay/**:push"]}"#)
-        .await
-        .expect(403);
+    let robot =
+        cluster.by("ann", Method::POST, "/api/v1/robots", r#"{"name": "mine", "allow": ["pay/**:push"]}"#).await;
+    let robot = basic("mine", robot.expect(200).json()["secret"].as_str().unwrap());
+    for (tag, status) in [("dev", 201), ("latest", 403)] {
+        cluster
+            .send(Method::PUT, &path(tag), &[("authorization", &robot), ("content-type", MANIFEST)], body.clone())
+            .await
+            .expect(status);
+    }
 }
 
 #[tokio::test]

@@ -11,6 +11,7 @@ use crate::metadata::MetadataStore;
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{
+    collections::BTreeSet,
     net::IpAddr,
     sync::{Arc, LazyLock, OnceLock},
 };
@@ -219,6 +220,11 @@ impl Access {
             Some(users) => users.knows(user).await,
             None => false,
         }
+    }
+
+    pub(super) async fn users_of_file(&self) -> BTreeSet<String> {
+        let Some(users) = self.known_users() else { return BTreeSet::new() };
+        users.names().await.into_iter().collect()
     }
 
     /// The policy in force. Once the state has had a record about access, it is never the open one.

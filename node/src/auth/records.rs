@@ -1,11 +1,11 @@
 //! The records about access in the cluster's state, as this node reads and changes them.
 
-use super::{NotVerified, Policy};
+use super::{NotVerified, Person, Policy};
 use crate::metadata::{self, MetadataStore, View};
 use flotilla_proto::{metadata::changes::Change, wire::metadata as wire};
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest as _, Sha256};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{sync::Semaphore, task::spawn_blocking, time::Instant};
 use tracing::{debug, info};
 
@@ -59,6 +59,8 @@ pub(super) struct Records {
     /// Time of the last barrier that failed.
     failed: Mutex<Option<Instant>>,
     asking: Semaphore,
+    /// The people whom this node has refused because their name is taken, by that name.
+    pub(super) namesakes: Mutex<BTreeMap<String, (Person, Instant)>>,
 }
 
 /// The answer to credentials while the state cannot be read.
@@ -86,7 +88,13 @@ impl Records {
     pub(super) fn new(metadata: Arc<dyn MetadataStore>) -> Self {
         // Nothing is permitted until the state was read.
         let known = RwLock::new((Stored::Policy(Policy::new(Vec::new())), None));
-        Self { metadata, known, failed: Mutex::default(), asking: Semaphore::new(ASKING_MAX) }
+        Self {
+            metadata,
+            known,
+            failed: Mutex::default(),
+            asking: Semaphore::new(ASKING_MAX),
+            namesakes: Mutex::default(),
+        }
     }
 
     /// The records as they were read a moment ago.

@@ -22,7 +22,7 @@ use flotilla_proto::{
     metadata::ACCOUNTS_LEVEL,
     wire::metadata as wire,
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 /// Maximum number of warnings in a plan.
 const WARNINGS_MAX: usize = 100;
@@ -148,11 +148,6 @@ impl Steward<'_> {
 
     fn is_from_directory(&self, name: &str) -> bool {
         source_of(name).is_some_and(|source| self.access.people().is_directory(source))
-    }
-
-    async fn users_of_file(&self) -> BTreeSet<String> {
-        let Some(users) = self.access.known_users() else { return BTreeSet::new() };
-        users.names().await.into_iter().collect()
     }
 }
 

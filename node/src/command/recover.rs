@@ -173,8 +173,11 @@ pub(crate) async fn accept_loss(
         catch_up(&mut survivor, store).await?;
     }
     let Found { node_id, term, index, has_access, .. } = survivor.found;
-    let access =
-        if has_access { format!("5. {CHECK_ACCESS}. All logins of jobs have ended.\n") } else { String::new() };
+    let access = if has_access {
+        format!("5. {CHECK_ACCESS}. All logins of jobs and people have ended.\n")
+    } else {
+        String::new()
+    };
     survivor.finish().await?;
     Ok(format!(
         "Node {node_id} is now the only member of the new cluster {}, which continues after term {term}, index {index}. Next:\n\

@@ -49,8 +49,10 @@ impl Node {
         }
         let people = self.access.people().clone();
         problems.register(kinds::LOGINS, move || people.problems());
-        let people = self.access.people().clone();
-        problems.register(kinds::ACCOUNTS, move || people.review_problem());
+        let access = self.access.clone();
+        problems.register(kinds::ACCOUNTS, move || {
+            access.people().review_problem().into_iter().chain(access.name_problem())
+        });
         let access = self.access.clone();
         problems
             .register(kinds::ROBOTS, move || access.robots().map(Robots::former_secrets_in_use).unwrap_or_default());

@@ -32,7 +32,7 @@ kinds! {
     UPGRADE = "upgrade", Warning, "follow docs/runbooks/upgrade.md";
     FILES = "files", Warning, "correct the file; the node reloads it by itself";
     WORKLOADS = "workloads", Warning, "check that the node reaches the issuer; see docs/workloads.md";
-    ACCOUNTS = "accounts", Warning, "run flotillactl access test for this user; see docs/accounts.md";
+    ACCOUNTS = "accounts", Warning, "remove the cause, or block these accounts; see docs/accounts.md";
     LOGIN_LIMIT = "logins", Warning, "find the caller in flotillactl login list, and end its logins; see docs/workloads.md";
     ROBOTS = "robots", Warning, "run flotillactl robot rotate and store the new secret, or delete the robot; see docs/robots.md";
     REPLICATION = "replication", Warning, "run flotillactl replication status; see docs/replication.md";

@@ -33,7 +33,7 @@ impl Worker for Credentials {
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let mut report = Report::default();
         let Some((robots, logins)) = self.access.robots().zip(self.access.logins()) else { return Ok(report) };
-        let problems = robots.problems().await?;
+        let problems = robots.problems(&self.access).await?;
         *self.problems.lock() = problems;
         if self.passes.is_multiple_of(PASSES_PER_SEARCH) {
             report.done = stop.run_until_cancelled(logins.make_room()).await.transpose()?.unwrap_or(0);

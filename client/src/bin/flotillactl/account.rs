@@ -30,7 +30,7 @@ pub(crate) enum Account {
     /// Refuse the password of an account on all nodes, and end its logins
     ///
     /// Robot secrets that the person has received are listed. They keep working, unless you add --secrets.
-    #[command(after_help = "flotillactl account block ldap:ann --reason 'left the company'")]
+    #[command(after_help = "flotillactl account block ldap:ann --reason HR-1234")]
     Block {
         /// Its name or its id
         account: String,
@@ -99,7 +99,7 @@ pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
             node.show(&json!({ "released": released }), |_| {
                 output::line(&format!("released {}", count(released, "name")))?;
                 output::line(
-                    "The next account with a released name gets the rights that the policy gives to that name.",
+                    "The next account with a released name gets the rights that the policy gives to that name, even if its former holder is blocked.",
                 )
             })
         }
@@ -153,11 +153,12 @@ fn show(details: &Details) -> anyhow::Result<()> {
 
 fn blocked(details: &Details) -> anyhow::Result<()> {
     output::line(&format!("{} is blocked, and its logins have ended", name(&details.account)))?;
+    output::lines("note: ", &details.notes)?;
     secrets(&details.secrets)?;
     if details.secrets.iter().any(|secret| !secret.expired) {
         output::line("")?;
         output::line(
-            "The person may still know these secrets. Replace them with `flotillactl robot rotate`, or end them with --secrets.",
+            "The person may still know these secrets. Replace them with `flotillactl robot rotate` and a short --overlap, or end them with --secrets.",
         )?;
     }
     Ok(())

@@ -7,13 +7,14 @@
 use super::{Person, TOO_MANY_GROUPS};
 use crate::{
     auth::{
-        NotVerified,
+        Access, NotVerified,
         records::{Error, Records, unavailable},
     },
     metadata::{self, View, query::Account, state::accounts::has_present_password},
 };
 use flotilla_proto::wire::metadata::{self as wire, Standing};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 use tracing::{info, warn};
 
 pub(in crate::auth) const BLOCKED: NotVerified = NotVerified::Ended("an operator has blocked this account");
@@ -23,6 +24,10 @@ const NAME_TAKEN: NotVerified = NotVerified::Ended(
     "this name belongs to another account; an operator can free it with `flotillactl account release`",
 );
 const NO_ROOM: NotVerified = NotVerified::Ended("the registry has no room for further accounts: ask its operator");
+
+/// Maximum number of taken names that a problem lists, and the time for which it does so after a refusal.
+const NAMESAKES_MAX: usize = 10;
+const NAMESAKE_REPORTED: Duration = Duration::from_secs(3_600);
 
 /// The moment before a source was asked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -149,6 +154,23 @@ impl Answer {
     }
 }
 
+impl Access {
+    /// The problem of people who were refused lately, because their name belongs to another account that is not blocked.
+    pub(crate) fn name_problem(&self) -> Option<String> {
+        let records = self.records()?;
+        let view = records.metadata.view().ok()?;
+        let mut namesakes = records.namesakes.lock().clone();
+        namesakes.retain(|name, (person, refused)| {
+            refused.elapsed() < NAMESAKE_REPORTED
+                && view.is_name_taken(&person.key, name, &person.password_stamp).unwrap_or(true)
+                && !matches!(view.person(name), Ok(Some(holder)) if holder.block.is_some())
+        });
+        records.namesakes.lock().retain(|name, _| namesakes.contains_key(name));
+        let names = Vec::from_iter(namesakes.into_keys()).join(", ");
+        (!names.is_empty()).then(|| format!("people cannot log in, because their names belong to other accounts until `flotillactl account release`: {names}"))
+    }
+}
+
 impl Records {
     /// The caller of an answer that a node or a token has kept.
     pub(in crate::auth) fn admit(&self, person: Arc<Person>) -> Result<Arc<Person>, NotVerified> {
@@ -192,7 +214,8 @@ impl Records {
         if record.is_some_and(|record| record.block.is_some()) { Err(BLOCKED) } else { Ok(()) }
     }
 
-    /// Stores the answer that a password or a sign-in has brought, unless the record has it.  
+    /// Stores the answer that a password or a sign-in has brought, unless the record has it.
+
     pub(super) async fn store_person(&self, person: &Person) -> Result<Stored, Error> {
         let Some(revision) = person.asked.revision else { return Ok(Stored::Yes) };
 
@@ -207,6 +230,7 @@ impl Records {
                     "{} is refused, because its name belongs to another account: see flotillactl account show {}",
                     person.key, person.name
                 );
+                self.note_namesake(person);
                 if own.is_none_or(|own| own.record.standing() != Standing::Good) {
                     return Ok(Stored::Refused(NAME_TAKEN));
                 }
@@ -221,6 +245,13 @@ impl Records {
             (None, Some(_)) => Stored::Refused(NAME_TAKEN),
             (None, None) => Stored::Refused(NO_ROOM),
         })
+    }
+
+    fn note_namesake(&self, person: &Person) {
+        let mut namesakes = self.namesakes.lock();
+        if namesakes.len() < NAMESAKES_MAX {
+            namesakes.insert(person.name.clone(), (Person { refresh_token: None, ..person.clone() }, Instant::now()));
+        }
     }
 
     /// Stores the account of a person who begins a login with a password or a sign-in.

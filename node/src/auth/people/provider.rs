@@ -76,7 +76,14 @@ pub enum SignInError {
     TooManyGroups,
     /// The provider cannot be asked.
     #[error("{0:#}")]
-    Away(#[from] anyhow::Error),
+    Away(anyhow::Error),
+}
+
+/// Not derived: as a source, the error would be printed twice.
+impl From<anyhow::Error> for SignInError {
+    fn from(error: anyhow::Error) -> Self {
+        Self::Away(error)
+    }
 }
 
 /// An account that has signed in at the provider.

@@ -12,7 +12,7 @@ use crate::{
         records::{Error, Records},
     },
     clock::millis,
-    metadata::{self, View},
+    metadata::{self, View, query::Account},
 };
 use anyhow::{Context as _, bail, ensure};
 use flotilla_proto::{
@@ -75,6 +75,7 @@ impl Records {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             let kept = self.metadata.view()?.refresh_token(id)?.context("its refresh token has ended")?;
+            ensure!(!is_erased(&kept.token), "a restore has lost the refresh token, so the user must sign in again");
             if kept.leased_until_mono > self.metadata.view()?.mono()? {
                 sleep(POLL).await;
                 continue;
@@ -97,6 +98,13 @@ impl Provider {
     /// True if the provider can be asked about the account with this key.
     pub(in crate::auth) fn can_review(&self, view: &View, key: &str) -> Result<bool, metadata::Error> {
         Ok(self.settings.refreshes && view.refresh_token(key)?.is_some_and(|kept| !is_erased(&kept.token)))
+    }
+
+    /// The same, but also true while logins go on whose token a restore has lost. Their review fails, which makes them a problem.
+    pub(super) fn must_review(&self, view: &View, account: &Account) -> Result<bool, metadata::Error> {
+        let goes_on = view.mono()? < account.record.confirmed_mono + millis(self.settings.outage);
+        Ok(self.settings.refreshes
+            && view.refresh_token(&account.key)?.is_some_and(|kept| goes_on || !is_erased(&kept.token)))
     }
 
     /// Asks the provider about an account, and stores the answer.

@@ -174,9 +174,7 @@ impl Source {
         Ok(match self {
             _ if !self.owns(account) || record.standing() == Standing::Released => false,
             Self::Directory(_) => !self.has_given_up(record, view.mono()?),
-            Self::Provider(provider) => {
-                provider.can_review(view, &account.key)? && !open_logins(view, record)?.is_empty()
-            }
+            Self::Provider(provider) => provider.must_review(view, account)? && !open_logins(view, record)?.is_empty(),
         })
     }
 

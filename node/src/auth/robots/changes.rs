@@ -5,6 +5,7 @@ use super::{
     has_ended, is_full_name, problems::leaver, short_name, stamp, unknown,
 };
 use crate::{
+    auth::Access,
     auth::records::{Error, Stored, hash},
     clock,
     metadata::View,
@@ -123,18 +124,24 @@ impl Robots {
     }
 
     /// Gives the robot of a team a new secret for its present one. Whoever has received that counts as the receiver of the new one.
-    pub(crate) async fn rotate_own(&self, robot: &Robot, asked: RotateRobot) -> Result<Credentials, Error> {
+    pub(crate) async fn rotate_own(
+        &self,
+        access: &Access,
+        robot: &Robot,
+        asked: RotateRobot,
+    ) -> Result<Credentials, Error> {
         let beyond = |text: &str| Err(Error::Beyond(text.to_owned()));
         let name = &robot.name[PREFIX.len()..];
         if ![name, short_name(name)].contains(&asked.name.as_str()) || asked.life.is_some() {
             return beyond("a robot can rotate only its own secret, and cannot choose the life");
         }
+        let users = access.users_of_file().await;
         let view = self.records.view().await?;
         let record = view.robot(name)?.ok_or_else(|| unknown(name))?;
         let Some(secret) = record.secret.clone().filter(|secret| stamp(&secret.hash) == robot.stamp) else {
             return beyond("this secret was replaced already: only the newest one can be rotated");
         };
-        if leaver(&view, &secret)?.is_some() {
+        if leaver(&view, &users, &record, &secret)?.is_some() {
             return beyond(
                 "the person who received this secret has lost their access: a member of the team must rotate it",
             );

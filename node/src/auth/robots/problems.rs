@@ -1,16 +1,21 @@
 //! Secrets that need an operator: those in use that end soon, and those that a leaver has received.
 
-use super::{DAY_MS, Robots, has_ended};
+use super::{Allowed, DAY_MS, Robots, has_ended};
 use crate::{
+    auth::{
+        Access,
+        pattern::covers,
+        rules::{Identity, Rules},
+    },
     clock,
-    metadata::{self, View},
+    metadata::{self, View, query::Account},
 };
 use flotilla_client::words::duration;
 use flotilla_proto::{
     metadata::HOUR_MS,
     wire::metadata::{self as wire, Standing},
 };
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
 /// A secret ends soon in the last quarter of its life, but not earlier than this.
@@ -23,20 +28,44 @@ const FORMER_IN_USE: Duration = Duration::from_secs(3_600);
 /// Time after a rotation in which tokens and running jobs still have the former secret.
 const HANDOVER_MS: u64 = 15 * 60_000;
 
-/// The name of the person who has received a secret, if they are blocked or their source refuses them.
-pub(super) fn leaver(view: &View, secret: &wire::RobotSecret) -> Result<Option<String>, metadata::Error> {
-    let Some(receiver) = &secret.receiver else { return Ok(None) };
-    let Some(account) = view.account(&receiver.account_key)? else { return Ok(None) };
-    let has_left = account.record.block.is_some()
-        || matches!(account.record.standing(), Standing::Absent | Standing::Refused | Standing::Released)
-            && account.id().is_some();
-    Ok(has_left.then(|| account.name().to_owned()))
+/// The name of the person who has received a secret, if they are blocked or their source refuses them. `users` are those of the
+/// password file. Below feature level 5, only the creator of a robot was recorded.
+pub(super) fn leaver(
+    view: &View,
+    users: &BTreeSet<String>,
+    robot: &wire::Robot,
+    secret: &wire::RobotSecret,
+) -> Result<Option<String>, metadata::Error> {
+    let key = secret.receiver.as_ref().map_or(&robot.created_by, |receiver| &receiver.account_key);
+    if key.is_empty() {
+        return Ok(None);
+    }
+    let account = view.account(key)?.unwrap_or_else(|| Account { key: key.clone(), ..Account::default() });
+    let is_removed = if key.contains(':') {
+        matches!(account.record.standing(), Standing::Absent | Standing::Refused | Standing::Released)
+    } else {
+        !users.contains(key)
+    };
+    Ok((is_removed || account.record.block.is_some()).then(|| account.name().to_owned()))
+}
+
+fn is_in_use(record: &wire::Robot) -> bool {
+    record.used_day + IN_USE_DAYS >= clock::wall_ms() / DAY_MS
+}
+
+/// True if the robot has a team, and the rules give it nothing of the robot's list.
+fn has_lost_all_rights(rules: &Rules, record: &wire::Robot) -> bool {
+    let Some(team) = &record.team else { return false };
+    let is_kept = |entry: &Allowed| {
+        let mut given = entry.rights.iter().flat_map(|right| rules.given(Identity::of_team(team), *right));
+        given.any(|(own, _)| covers(&own, &entry.pattern) || covers(&entry.pattern, &own))
+    };
+    !Allowed::of(record).iter().filter(|entry| team.repositories.contains(&entry.pattern)).any(is_kept)
 }
 
 fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
     let left = record.secret.as_ref()?.until_mono?.saturating_sub(mono);
-    let is_in_use = record.used_day + IN_USE_DAYS >= clock::wall_ms() / DAY_MS;
-    if !is_in_use || left > WARNING_MS_MAX.min(record.life_ms / 4) {
+    if !is_in_use(record) || left > WARNING_MS_MAX.min(record.life_ms / 4) {
         return None;
     }
     Some(match left {
@@ -47,21 +76,26 @@ fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
 
 impl Robots {
     /// The problems that the records show.
-    pub(crate) async fn problems(&self) -> Result<Vec<String>, metadata::Error> {
-        let find = |view: &View| {
+    pub(crate) async fn problems(&self, access: &Access) -> Result<Vec<String>, metadata::Error> {
+        let users = access.users_of_file().await;
+        let policy = access.policy();
+        let find = move |view: &View| {
             let mono = view.mono()?;
             let mut problems = Vec::new();
             for (name, record) in view.robots()? {
                 problems.extend(ending(&name, &record, mono));
-                if let Some(secret) = &record.secret
-                    && !has_ended(secret, mono)
-                    && let Some(leaver) = leaver(view, secret)?
-                {
+                if is_in_use(&record) && has_lost_all_rights(policy.rules(), &record) {
                     problems.push(format!(
-                        "{leaver} has lost their access, but has received the secret of the robot {name}"
+                        "the robot {name} is in use, but the policy no longer gives its rights to its team"
                     ));
                 }
+                for secret in record.secret.iter().chain(&record.former).filter(|secret| !has_ended(secret, mono)) {
+                    if let Some(leaver) = leaver(view, &users, &record, secret)? {
+                        problems.push(format!("{leaver} has lost their access, but has received a secret of the robot {name} that still works"));
+                    }
+                }
             }
+            problems.dedup();
             Ok(problems)
         };
         self.records.scan(find).await

@@ -20,7 +20,7 @@ impl Steward<'_> {
     /// The accounts whose names contain `text`.
     pub(crate) async fn accounts(&self, text: &str) -> Result<Accounts, Error> {
         self.records.view().await?;
-        let mut users = self.users_of_file().await;
+        let mut users = self.access.users_of_file().await;
         let people = self.access.people().clone();
         let text = text.to_lowercase();
         let find = move |view: &View| {
@@ -66,6 +66,8 @@ impl Steward<'_> {
             details
                 .notes
                 .push("docker keeps this user's password, and sign-ins on the page are not recorded".to_owned());
+        } else if account.record.source.is_empty() && details.secrets.is_empty() {
+            details.notes.push("nobody is known by this name, so check it with `flotillactl access test`".to_owned());
         } else if let Some(provider) = people.provider()
             && !details.logins.is_empty()
             && !self.is_from_directory(account.name())
@@ -87,14 +89,19 @@ impl Steward<'_> {
         let name = self.normal_name(&asked.account);
         let key = match self.find(&name).await {
             Ok(account) => account.key,
+            Err(Error::Unknown(_)) if self.could_log_in(&name) && asked.force => name,
             Err(Error::Unknown(unknown)) if self.could_log_in(&name) => {
-                let is_in_directory = !asked.force
-                    && self.is_from_directory(&name)
-                    && matches!(self.access.people().find_user(&name).await, Ok(Ok(_)));
-                if !asked.force && !is_in_directory {
-                    return Err(Error::Unknown(format!("{unknown}; to block the name anyway, add --force")));
-                }
-                name
+                let found = if self.is_from_directory(&name) {
+                    self.access.people().find_user(&name).await
+                } else {
+                    Ok(Err(unknown))
+                };
+                let person = found.unwrap_or_else(|error| Err(format!("the directory cannot be asked: {error:#}"))).map_err(|reason| {
+                    Error::Unknown(format!("{reason}; `flotillactl access test` shows the name of a user, and --force blocks a name that nobody has yet"))
+                })?;
+                // With an id, the block follows a rename.
+                self.records.register(&person, false).await?;
+                person.key
             }
             Err(error) => return Err(error),
         };
@@ -141,6 +148,14 @@ impl Steward<'_> {
                     let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
                     return Err(Error::Conflict(format!("the password file still has {name}: {next}")));
                 }
+                // Afterwards, nothing would tell this person's secrets from those of the successor.
+                if account.id().is_none()
+                    && received_secrets(&self.records.metadata.view()?, &account)?.iter().any(|secret| !secret.expired)
+                {
+                    return Err(Error::Conflict(format!(
+                        "{name} has received robot secrets that still work: rotate or end them first"
+                    )));
+                }
                 if account.id() == Some(&name) { account.record.names } else { vec![name] }
             }
         };
@@ -182,6 +197,7 @@ impl Steward<'_> {
             Some(source) if self.access.workloads().has(source) => {
                 "a job has no account: change the policy, and use flotillactl login end".to_owned()
             }
+            Some(source) if !self.has_source(source) => format!("`auth` of this node has no source named {source}"),
             Some(_) => "no account has this name: see flotillactl account list".to_owned(),
             None => format!("no account has this name: see flotillactl account list{}", self.prefix_advice()),
         }))
@@ -234,10 +250,13 @@ fn describe(
     Ok(described)
 }
 
-/// Below feature level 5, only the creator of a robot was recorded.
+/// Below feature level 5, only the creator of a robot was recorded. The name counts, too: a person can get another id.
 fn has_received(account: &Account, robot: &wire::Robot, secret: &wire::RobotSecret) -> bool {
-    let receiver = secret.receiver.as_ref().map_or(&robot.created_by, |receiver| &receiver.account_key);
-    *receiver == account.key || receiver == account.name() || account.record.names.contains(receiver)
+    let known_as =
+        secret.receiver.as_ref().map_or([&robot.created_by; 2], |receiver| [&receiver.account_key, &receiver.name]);
+    known_as
+        .into_iter()
+        .any(|label| *label == account.key || label == account.name() || account.record.names.contains(label))
 }
 
 fn received_secrets(view: &View, account: &Account) -> Result<Vec<ReceivedSecret>, metadata::Error> {

@@ -39,7 +39,7 @@ impl Steward<'_> {
         if self.access.has_external_tokens() {
             search.list.notes.push("the server of auth.token decides about its own users".to_owned());
         }
-        let users = self.users_of_file().await;
+        let users = self.access.users_of_file().await;
         let people = self.access.people().clone();
         let find = move |view: &View| {
             search.add_groups();

@@ -126,7 +126,7 @@ impl Call<'_> {
         let access = self.front.access();
         let given = match (change, caller) {
             (Change::Rotate(asked), Caller::Robot(robot)) => {
-                access.robots().ok_or(Error::NoManager)?.rotate_own(robot, asked).await?
+                access.robots().ok_or(Error::NoManager)?.rotate_own(access, robot, asked).await?
             }
             (Change::Rotate(asked), _) => {
                 let (all, manager) = self.manager(&access.afresh(caller).await?)?;

@@ -201,9 +201,10 @@ async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
 
     let node = &cluster.nodes[0];
     assert!(!may_pull(node, &login).await && may_pull(node, &robot).await);
-    status_says(node, "oidc:ann has lost their access, but has received the secret of the robot pay/ci").await;
+    status_says(node, "oidc:ann has lost their access, but has received a secret of the robot pay/ci").await;
     assert!(text(&provider.sign_in(node, "1").await.expect(403).unwrap()).contains("has blocked"));
     assert!(text(&provider.sign_in(node, "3").await.expect(403).unwrap()).contains("belongs to another account"));
+    status_says(node, "until `flotillactl account release`: oidc:bob").await;
     assert_eq!(ask_json(node, &["account", "release", "oidc:*"]).await["released"], 1);
     provider.log_in(node, "3").await;
     provider.sign_in(node, "4").await.expect(403).unwrap();
@@ -211,4 +212,21 @@ async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
     provider.sign_in(node, "1").await.expect(403).unwrap();
     provider.log_in(node, "4").await;
     node.ask(&["verify"]).await;
+}
+
+#[tokio::test]
+async fn logins_whose_refresh_token_was_lost_are_a_problem() {
+    let provider = Provider::start().await;
+    let mut cluster = start(1, provider.auth(json!({"interval": "1s"}))).await;
+    provider.set("1", "ann", &["team-pay"]);
+    let (_, login) = provider.log_in(&cluster.nodes[0], "1").await;
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.wipe(0).unwrap();
+    cluster.restart(0).await.unwrap();
+
+    let node = &cluster.nodes[0];
+    assert!(may_pull(node, &login).await);
+    status_says(node, "(oidc:ann): a restore has lost the refresh token").await;
+    provider.log_in(node, "1").await;
+    node.wait_healthy().await;
 }

@@ -90,12 +90,13 @@ impl Reply {
 
     /// A text for the log. Some providers repeat the secrets of the request in their errors.
     fn describe<'a>(&self, secrets: impl IntoIterator<Item = &'a str>) -> String {
-        let said = format!("{} {}", self.json["error"], self.json["error_description"]);
+        let parts = [&self.json["error"], &self.json["error_description"]].into_iter().filter(|part| !part.is_null());
+        let said: String = parts.map(|part| format!(": {part}")).collect();
         let said = secrets
             .into_iter()
             .filter(|secret| !secret.is_empty())
             .fold(said, |said, secret| said.replace(secret, "***"));
-        format!("{} answers {}: {said:.400}", self.url, self.status)
+        format!("{} answers {}{said:.400}", self.url, self.status)
     }
 }
 

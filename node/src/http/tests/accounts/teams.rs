@@ -72,7 +72,7 @@ impl Stage {
     async fn problems(&self) -> String {
         let robots = self.cluster.access.robots().unwrap();
         robots.note_uses().await.unwrap();
-        [robots.problems().await.unwrap(), robots.former_secrets_in_use()].concat().join("\n")
+        [robots.problems(&self.cluster.access).await.unwrap(), robots.former_secrets_in_use()].concat().join("\n")
     }
 }
 
@@ -227,4 +227,31 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     page(&cookie).await.expect(303);
     page(&sign_in(&stage.cluster, "ann").await).await.expect(200);
     stage.is_consistent();
+}
+
+#[tokio::test]
+async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems() {
+    let mut stage = Stage::with_teams(4).await;
+    stage.create("ann", "old", &["pay/**:pull"]).await.expect(200);
+    stage.cluster.metadata.apply(Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: FEATURE_LEVEL })).unwrap();
+    let robot = credentials(stage.create("ann", "ci", &["pay/**:push", "base/**:pull"]).await);
+    stage.pull(&robot, "pay/api").await.expect(404);
+    stage.apply(&TEAMS.replace("@team-{team}", "@taem-{team}")).await;
+    assert_eq!(
+        stage.problems().await,
+        "the robot pay/ci is in use, but the policy no longer gives its rights to its team"
+    );
+    stage.apply(TEAMS).await;
+
+    stage.rotate(&user("cy"), "ci").await.expect(200);
+    let without_ann = Access::new(Policy::authenticated(), Some(passwords(&["cy"])), None);
+    stage.cluster.access = Arc::new(without_ann.with_state(stage.cluster.metadata.clone()));
+    assert_eq!(stage.problems().await.matches("ann has lost their access").count(), 2);
+    let refusal = stage.cluster.access.steward().unwrap().release("ann").await.unwrap_err();
+    assert!(refusal.to_string().contains("robot secrets that still work"));
+    stage.cluster.metadata.advance(HOUR * 25).unwrap();
+    assert_eq!(
+        stage.problems().await,
+        "ann has lost their access, but has received a secret of the robot old that still works"
+    );
 }

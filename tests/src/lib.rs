@@ -41,6 +41,7 @@ pub mod receiver;
 pub mod relay;
 pub mod replay;
 pub mod seed;
+pub mod sigstore;
 pub mod slow_store;
 #[cfg(test)]
 mod spec_coverage;

@@ -1,15 +1,11 @@
 //! What a manifest contains, and which tags belong to an image. Quotas, retention, replication, trust and the page ask here.
 
+mod runnable;
+
+pub use runnable::{Probe, Runnability};
+
 use super::{Digest, Tag, cosign};
 use serde::Deserialize;
-
-/// Media types of the configs that engines run.
-const RUNNABLE_CONFIGS: [&str; 4] = [
-    "application/vnd.oci.image.config.v1+json",
-    "application/vnd.docker.container.image.v1+json",
-    "application/octet-stream",
-    "",
-];
 
 /// Words in media types and artifact types, with the content that they stand for. The first match wins.
 const WORDS: [(Kind, &[&str]); 8] = [
@@ -124,13 +120,9 @@ impl Kind {
     }
 }
 
-/// True if an engine may run a manifest, whatever its [`Kind`]: engines ignore `artifactType`, annotations and `subject`. Signatures
-/// and attestations may have the config of an image, but their layers are documents. What cannot be read counts as runnable.
+/// True unless the manifest alone shows that no engine runs it, whatever its [`Kind`]. [`Runnability`] also considers the blobs.
 pub fn is_runnable(body: &[u8]) -> bool {
-    let Ok(Parts { config, layers, .. }) = serde_json::from_slice(body) else { return true };
-    let is_document = |kind: &str| kind.ends_with("json") || kind.ends_with("xml") || kind.starts_with("text/");
-    config.is_some_and(|config| RUNNABLE_CONFIGS.contains(&config.media_type()))
-        && layers.is_none_or(|layers| layers.is_empty() || !layers.iter().map(Part::media_type).all(is_document))
+    Runnability::of(body) != Runnability::Inert
 }
 
 /// The tag `sha256-<hex>`, under which notation and oras list the referrers of an image. A sha512 is too long for a tag.
@@ -153,7 +145,8 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    const CONFIG: &str = RUNNABLE_CONFIGS[0];
+    const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+    const DOCKER_CONFIG: &str = "application/vnd.docker.container.image.v1+json";
     const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
     const CACHE: &str = "application/vnd.buildkit.cacheconfig.v0";
     const SIGNING: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
@@ -163,23 +156,21 @@ mod tests {
     }
 
     #[test]
-    fn a_manifest_has_a_kind_and_no_label_keeps_an_engine_from_running_it() {
-        for (config, layers, kind, runs) in [
-            (CONFIG, &[LAYER][..], Kind::Image, true),
-            (RUNNABLE_CONFIGS[1], &[], Kind::Image, true),
-            (RUNNABLE_CONFIGS[1], &["application/vnd.ollama.image.model", LAYER], Kind::Model, true),
-            ("application/vnd.docker.ai.model.config.v0.1+json", &[], Kind::Model, false),
-            (CONFIG, &[SIGNING, LAYER], Kind::Signature, true),
-            (CONFIG, &[SIGNING], Kind::Signature, false),
-            (CONFIG, &["application/vnd.in-toto+json", "text/spdx"], Kind::Attestation, false),
-            ("application/vnd.cncf.helm.config.v1+json", &[LAYER], Kind::Chart, false),
-            (CACHE, &[LAYER], Kind::BuildCache, false),
-            ("application/vnd.oci.empty.v1+json", &[LAYER], Kind::Other, false),
+    fn media_types_state_the_kind_of_a_manifest() {
+        for (config, layers, kind) in [
+            (CONFIG, &[LAYER][..], Kind::Image),
+            (DOCKER_CONFIG, &[], Kind::Image),
+            (DOCKER_CONFIG, &["application/vnd.ollama.image.model", LAYER], Kind::Model),
+            ("application/vnd.docker.ai.model.config.v0.1+json", &[], Kind::Model),
+            (CONFIG, &[SIGNING, LAYER], Kind::Signature),
+            (CONFIG, &[SIGNING], Kind::Signature),
+            (CONFIG, &["application/vnd.in-toto+json", "text/spdx"], Kind::Attestation),
+            ("application/vnd.cncf.helm.config.v1+json", &[LAYER], Kind::Chart),
+            (CACHE, &[LAYER], Kind::BuildCache),
+            ("application/vnd.oci.empty.v1+json", &[LAYER], Kind::Other),
         ] {
-            let mut body = json!({"config": {"mediaType": config}, "layers": parts(layers)});
+            let body = json!({"config": {"mediaType": config}, "layers": parts(layers)});
             assert_eq!(Kind::of(body.to_string().as_bytes()), kind, "{body}");
-            body["artifactType"] = "text/plain".into();
-            assert_eq!(is_runnable(body.to_string().as_bytes()), runs, "{body}");
         }
     }
 

@@ -203,6 +203,7 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         },
         Error::Upstream(error, unknown) => match error {
             proxy::Error::Absent { .. } | proxy::Error::Denied(_) => (StatusCode::NOT_FOUND, *unknown),
+            proxy::Error::Untrusted { .. } => (StatusCode::FORBIDDEN, ErrorCode::Untrusted),
             proxy::Error::Away { limited: true, .. } => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
             proxy::Error::Away { limited: false, .. } => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
             proxy::Error::Wrong(_) | proxy::Error::Unusable(..) => (StatusCode::BAD_GATEWAY, ErrorCode::Unavailable),

@@ -38,6 +38,14 @@ pub enum Error {
     /// The cache could not be read or written.
     #[error(transparent)]
     Registry(Arc<registry::Error>),
+    /// A trust rule of the upstream blocks the image.
+    #[error("{upstream} refuses the pull: {reason}")]
+    Untrusted {
+        /// Name of the upstream.
+        upstream: Arc<str>,
+        /// Message of the upstream, with a limited length and without control characters.
+        reason: Arc<str>,
+    },
 }
 
 impl Error {

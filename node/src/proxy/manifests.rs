@@ -87,6 +87,8 @@ impl Proxy {
         }
         match latest {
             Ok(Ok(found)) => Ok(found),
+            // The previous image would hide that the tag has moved to a blocked one.
+            Ok(Err(error @ Error::Untrusted { .. })) => Err(error),
             Ok(Err(error @ Error::Absent { is_stated: true, .. }))
                 if !is_whole(&self.0.parts.metadata.view()?, image.repository(), &cached.manifest.digest)? =>
             {
@@ -129,8 +131,12 @@ impl Proxy {
             && self.is_held(&self.0.parts.metadata.view()?, image.repository(), tag, &digest)?
         {
             // The record of the new manifest has its age, so it must not be evicted meanwhile.
-            self.by_digest(grant, image, digest).await?;
-            self.0.parts.registry.note_pull(grant, digest);
+            match self.by_digest(grant, image, digest).await {
+                Ok(_) => self.0.parts.registry.note_pull(grant, digest),
+                // The client does not get the new image anyway.
+                Err(Error::Untrusted { .. }) => {}
+                Err(error) => return Err(error),
+            }
             return Ok(Found { is_held: true, ..cached.clone() });
         }
         let found = match is_head {

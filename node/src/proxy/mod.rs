@@ -187,7 +187,7 @@ impl Proxy {
     /// Time for which a result of an upstream is valid.
     fn life<T>(&self, result: &Result<T, Error>) -> Duration {
         match result {
-            Ok(_) | Err(Error::Denied(_) | Error::Absent { .. }) => self.0.config.recheck,
+            Ok(_) | Err(Error::Denied(_) | Error::Absent { .. } | Error::Untrusted { .. }) => self.0.config.recheck,
             Err(_) => Duration::ZERO,
         }
     }

@@ -211,6 +211,8 @@ fn refusal(error: &Error) -> Response<Content> {
     let (status, seconds) = match error {
         Error::Absent { .. } => (StatusCode::NOT_FOUND, None),
         Error::Denied(_) => (StatusCode::FORBIDDEN, None),
+        // The other node then asks the upstream itself, and so gets the reason.
+        Error::Untrusted { .. } => (StatusCode::SERVICE_UNAVAILABLE, None),
         Error::Wrong(_) => (StatusCode::BAD_GATEWAY, None),
         Error::Away { limited: true, retry_after, .. } => (StatusCode::TOO_MANY_REQUESTS, Some(retry_after.as_secs())),
         Error::Away { limited: false, .. } | Error::Unusable(..) | Error::Registry(_) => {

@@ -21,7 +21,7 @@ use flotilla_client::{
     registry::{Blob, Credentials, Manifest, Referrer, digest_of},
     text,
 };
-use flotilla_proto::oci::{Digest, Reference, RepositoryName};
+use flotilla_proto::oci::{Digest, ErrorCode, Reference, RepositoryName};
 use http::{HeaderMap, header::CONTENT_TYPE};
 use limits::{Kind, Limits};
 use login::Password;
@@ -44,6 +44,8 @@ const OUTAGE_MAX: Duration = Duration::from_secs(10);
 const SUSPECTS_MAX: usize = 1_000;
 /// Time after a pause during which requests for cached tags do not wait for the registry.
 const DOUBT: Duration = Duration::from_secs(60);
+/// Maximum number of characters that are passed on from a refusal.
+const REASON_CHARS_MAX: usize = 1_000;
 const STRANGE: &str = "sent a response that is incomplete, too long, or not that of a registry";
 const SILENT: &str = "does not respond";
 
@@ -231,6 +233,9 @@ impl Upstream {
             return Err(self.limit(image, kind, reference, refusal).await);
         }
         self.metrics.asked("absent");
+        if let Some(reason) = untrusted_reason(&error) {
+            return Err(Error::Untrusted { upstream: self.name.clone(), reason: reason.into() });
+        }
         Err(match status {
             Some(status @ (404 | 410)) => {
                 let is_stated = status == 410 || error.refusal().is_some_and(|refusal| !refusal.errors.is_empty());
@@ -358,6 +363,13 @@ fn is_blocked(error: &client::Error) -> bool {
         let kind = refusal.headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         refusal.status == 407 || refusal.status == 403 && (kind.contains("/html") || kind.contains("/xml"))
     })
+}
+
+/// The message of a refusal by a trust rule, made safe for terminals and logs.
+fn untrusted_reason(error: &client::Error) -> Option<String> {
+    let refusal = error.refusal().filter(|refusal| refusal.status == 403)?;
+    let entry = refusal.errors.iter().find(|entry| entry.code == ErrorCode::Untrusted.as_str())?;
+    Some(text::visible(&entry.message).chars().take(REASON_CHARS_MAX).collect())
 }
 
 /// The result of a `HEAD` request. The inner error is for one that `GET` may not have.

@@ -5,7 +5,7 @@ use crate::{
     metadata::local::LocalStore,
     proxy::{Names, Place, UPSTREAM_WAIT},
 };
-use flotilla_client::error::Refusal;
+use flotilla_client::error::{OciError, Refusal};
 use http::{Method, StatusCode};
 use std::future::{pending, ready};
 use tokio::time::sleep;
@@ -92,4 +92,20 @@ async fn only_not_found_means_that_content_is_absent() {
         let answer = upstream.request(&image, Kind::Other, "v1", ready(refused(status.try_into().unwrap()))).await;
         assert_eq!(matches!(answer, Err(Error::Absent { .. })), [404, 410].contains(&status), "{status}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_refusal_of_a_trust_rule_is_passed_on_as_bounded_text() {
+    let (upstream, image) = upstream();
+    let ask = async |code: &str| {
+        let Err(client::Error::Refused(mut refusal)) = refused(StatusCode::FORBIDDEN) else { unreachable!() };
+        let message = format!("trust rule 1 blocks\n\u{1b}[2J{}", "ü".repeat(5_000));
+        refusal.errors.push(OciError { code: code.to_owned(), message });
+        let answer: Answer = Err(client::Error::Refused(refusal));
+        upstream.request(&image, Kind::Pull, "v1", ready(answer)).await.unwrap_err()
+    };
+    let Error::Untrusted { reason, .. } = ask("UNTRUSTED").await else { panic!("the reason is lost") };
+    assert!(reason.starts_with("trust rule 1 blocks") && !reason.contains(char::is_control), "{reason}");
+    assert_eq!(reason.chars().count(), REASON_CHARS_MAX);
+    assert!(matches!(ask("DENIED").await, Error::Denied(_)));
 }

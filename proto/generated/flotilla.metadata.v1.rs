@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -202,6 +202,10 @@ pub mod command {
         SetRefreshToken(super::SetRefreshToken),
         #[prost(message, tag = "114")]
         ForgetLogins(super::ForgetLogins),
+        #[prost(message, tag = "115")]
+        RecordReport(super::RecordReport),
+        #[prost(message, tag = "116")]
+        NoteBlock(super::NoteBlock),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -2224,6 +2228,9 @@ pub struct Event {
     pub from: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "11")]
     pub request: ::core::option::Option<RequestInfo>,
+    /// the new findings, or the reason for a block
+    #[prost(string, tag = "12")]
+    pub detail: ::prost::alloc::string::String,
 }
 /// Progress of the deliveries to an endpoint, key (name of the endpoint).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2523,13 +2530,43 @@ pub struct TrustRules {
     pub rules: ::prost::alloc::vec::Vec<TrustRule>,
     #[prost(message, repeated, tag = "3")]
     pub exceptions: ::prost::alloc::vec::Vec<TrustException>,
+    #[prost(message, repeated, tag = "4")]
+    pub roots: ::prost::alloc::vec::Vec<TrustedRoot>,
+    #[prost(message, repeated, tag = "5")]
+    pub blocked: ::prost::alloc::vec::Vec<BlockedDigest>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SigningKey {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    /// SubjectPublicKeyInfo; empty for a keyless signer
     #[prost(bytes = "bytes", tag = "2")]
     pub der: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub keyless: ::core::option::Option<KeylessSigner>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeylessSigner {
+    #[prost(string, tag = "1")]
+    pub root: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub identity: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrustedRoot {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub json: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockedDigest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub reason: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustRule {
@@ -2552,7 +2589,12 @@ pub struct TrustRule {
     pub exempt: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(bool, tag = "8")]
     pub warns: bool,
+    #[prost(bool, tag = "9")]
+    pub blocks_uncovered: bool,
+    #[prost(bool, tag = "10")]
+    pub blocks_end_of_life: bool,
 }
+/// It has either `finding` or `digest`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustException {
     #[prost(string, repeated, tag = "1")]
@@ -2563,6 +2605,8 @@ pub struct TrustException {
     pub until_wall: u64,
     #[prost(string, tag = "4")]
     pub reason: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub digest: ::prost::bytes::Bytes,
 }
 /// A scanner has asked for work. From the first such command on, new manifests are listed as arrivals. Outcome: `Done`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2579,9 +2623,43 @@ pub struct RecordScan {
     pub digest: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "3")]
     pub scan: ::core::option::Option<Scan>,
-    /// absent if they have not changed
+    /// absent if they have not changed; their report must exist
     #[prost(message, optional, tag = "4")]
     pub findings: ::core::option::Option<Findings>,
+    /// detail of the event about new findings; empty if there are none
+    #[prost(string, tag = "5")]
+    pub news: ::prost::alloc::string::String,
+}
+/// Commits an upload as a report, and stores its first result. A report is deleted with the last result that has it. Outcome: that
+/// of `RecordScan`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordReport {
+    #[prost(message, optional, tag = "1")]
+    pub commit: ::core::option::Option<CommitBlob>,
+    /// with the times of a first scan
+    #[prost(message, optional, tag = "2")]
+    pub summary: ::core::option::Option<Findings>,
+    /// sorted: the first 4 bytes of the SHA-256 of each id and package in lower case
+    #[prost(bytes = "bytes", tag = "3")]
+    pub terms: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "4")]
+    pub result: ::core::option::Option<RecordScan>,
+}
+/// Stores an event, unless the image was known to be blocked. An empty `reason` ends the block. Outcome: `Done`, with 1 for a change.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoteBlock {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub repository_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
+/// All findings of a scan are in a blob, key (its digest). This record counts as one link of the blob.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Report {
+    #[prost(uint64, tag = "1")]
+    pub results: u64,
 }
 /// The last scanner that was heard, and the time at which its database was made.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2613,13 +2691,43 @@ pub struct Scan {
     /// the image is not due earlier
     #[prost(uint64, tag = "7")]
     pub retry_mono: u64,
+    #[prost(string, tag = "8")]
+    pub system: ::prost::alloc::string::String,
+    #[prost(enumeration = "Coverage", tag = "9")]
+    pub coverage: i32,
 }
 /// The worst findings of an image, key (repository, digest). Entries without `id` follow: each stands for the `more` others of one
 /// severity, with or without a fix.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Findings {
+    /// empty if there is a `report`, whose summary has them
     #[prost(message, repeated, tag = "1")]
     pub worst: ::prost::alloc::vec::Vec<Finding>,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub report: ::prost::bytes::Bytes,
+    /// time of the first scan
+    #[prost(uint64, tag = "3")]
+    pub first_wall: u64,
+    /// entries of the summary whose times are not those of the first scan
+    #[prost(message, repeated, tag = "4")]
+    pub late: ::prost::alloc::vec::Vec<LateFinding>,
+    /// patterns of the scanner's repositories; copies of the image there get this result
+    #[prost(string, repeated, tag = "5")]
+    pub scope: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// a scanner with another scope has influenced `late`, so copies do not get it
+    #[prost(bool, tag = "6")]
+    pub has_other_scanner: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LateFinding {
+    #[prost(uint32, tag = "1")]
+    pub position: u32,
+    #[prost(uint64, repeated, tag = "2")]
+    pub since_mono: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, optional, tag = "3")]
+    pub fixable_mono: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "4")]
+    pub seen_wall: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Finding {
@@ -2875,6 +2983,9 @@ pub enum EventKind {
     PullBlob = 11,
     /// with all its content, for which there are no events
     UndeleteRepository = 12,
+    /// one for each scan result with new findings
+    NewFinding = 13,
+    BlockImage = 14,
 }
 impl EventKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -2896,6 +3007,8 @@ impl EventKind {
             Self::PullManifest => "EVENT_KIND_PULL_MANIFEST",
             Self::PullBlob => "EVENT_KIND_PULL_BLOB",
             Self::UndeleteRepository => "EVENT_KIND_UNDELETE_REPOSITORY",
+            Self::NewFinding => "EVENT_KIND_NEW_FINDING",
+            Self::BlockImage => "EVENT_KIND_BLOCK_IMAGE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2914,6 +3027,8 @@ impl EventKind {
             "EVENT_KIND_PULL_MANIFEST" => Some(Self::PullManifest),
             "EVENT_KIND_PULL_BLOB" => Some(Self::PullBlob),
             "EVENT_KIND_UNDELETE_REPOSITORY" => Some(Self::UndeleteRepository),
+            "EVENT_KIND_NEW_FINDING" => Some(Self::NewFinding),
+            "EVENT_KIND_BLOCK_IMAGE" => Some(Self::BlockImage),
             _ => None,
         }
     }
@@ -2945,6 +3060,36 @@ impl TaskState {
             "TASK_STATE_WAITING" => Some(Self::Waiting),
             "TASK_STATE_HELD" => Some(Self::Held),
             "TASK_STATE_REPORTED" => Some(Self::Reported),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Coverage {
+    /// also if the scanner does not say
+    Covered = 0,
+    EndOfLife = 1,
+    Uncovered = 2,
+}
+impl Coverage {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Covered => "COVERAGE_COVERED",
+            Self::EndOfLife => "COVERAGE_END_OF_LIFE",
+            Self::Uncovered => "COVERAGE_UNCOVERED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "COVERAGE_COVERED" => Some(Self::Covered),
+            "COVERAGE_END_OF_LIFE" => Some(Self::EndOfLife),
+            "COVERAGE_UNCOVERED" => Some(Self::Uncovered),
             _ => None,
         }
     }

@@ -4,7 +4,7 @@
 #![expect(missing_docs, reason = "docs/openapi.yaml describes the types and their fields")]
 
 use crate::time;
-use crate::trust::{Counts, Trust};
+use crate::trust::{Counts, ImageState, Trust};
 use crate::wire::metadata::{Actor, ActorKind};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::collections::BTreeMap;
@@ -162,6 +162,7 @@ pub struct Summary {
     pub pushed: Stamp,
     pub pulled: Option<Time>,
     pub findings: Option<Counts>,
+    pub state: Option<ImageState>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -216,6 +217,7 @@ pub struct Image {
     #[serde(default)]
     pub history: Vec<Former>,
     pub trust: Option<Trust>,
+    pub state: Option<ImageState>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -236,6 +238,7 @@ pub struct Former {
 pub struct Platform {
     pub name: String,
     pub digest: String,
+    pub state: Option<ImageState>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -293,6 +296,8 @@ pub struct Doomed {
     pub selected_tags: Vec<String>,
     pub other_tags: Vec<String>,
     pub other_tag_count: u64,
+    #[serde(default)]
+    pub immutable_tags: Vec<String>,
     #[serde(default)]
     pub runs: Vec<String>,
     pub indexes: Vec<Named>,

@@ -2,6 +2,12 @@
 
 #![expect(missing_docs, reason = "docs/openapi.yaml describes the types and their fields")]
 
+mod report;
+mod state;
+
+pub use report::{Coverage, DetailedFinding, DetailedReport, FindingList, LINK_BYTES_MAX, System, TITLE_BYTES_MAX};
+pub use state::{Admission, ImageState, ScanState};
+
 use crate::browse::{Holder, Time};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -149,6 +155,19 @@ pub struct Ruling {
     pub reason: String,
 }
 
+impl Ruling {
+    /// The value of `rule` for the policy's list of blocked digests.
+    pub const BLOCKED_DIGEST: usize = 0;
+
+    /// The name of the rule in a sentence.
+    pub fn source(&self) -> String {
+        match self.rule {
+            Self::BLOCKED_DIGEST => "the policy".to_owned(),
+            number => format!("trust rule {number}"),
+        }
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
@@ -170,6 +189,7 @@ pub struct Scan {
     pub counts: Counts,
     pub findings: Vec<Finding>,
     pub unlisted: u64,
+    pub system: Option<System>,
 }
 
 /// Images with a finding.
@@ -177,6 +197,8 @@ pub struct Scan {
 pub struct Affected {
     pub images: Vec<Case>,
     pub uncertain: u64,
+    #[serde(default)]
+    pub unscanned: u64,
     pub next: Option<String>,
 }
 
@@ -185,6 +207,7 @@ pub struct Case {
     #[serde(flatten)]
     pub holder: Holder,
     pub finding: Finding,
+    pub state: Option<ImageState>,
 }
 
 /// Images that a new policy would block, and the present one does not.

@@ -123,7 +123,7 @@ impl Document {
     }
 
     /// The first part that nodes below feature level 5 would not understand.
-    pub(super) fn needs_accounts(&self) -> Option<Mistake> {
+    pub(super) fn needs_level_5(&self) -> Option<Mistake> {
         let (place, feature) = if self.secret_life_ms > 0 {
             ("robots", "`maxlife`")
         } else if self.groups.iter().flat_map(|group| &group.members).any(|member| member.starts_with('@')) {
@@ -131,7 +131,7 @@ impl Document {
         } else if self.rules.iter().flat_map(|rule| &rule.users).any(|user| user.ends_with("/**")) {
             ("rules", "`/**` in `users`")
         } else {
-            return None;
+            trust::needs_reports(&self.trust)?
         };
         Some(Mistake {
             place: place.to_owned(),

@@ -178,6 +178,10 @@ impl Scope {
         Self(patterns.into_iter().map(|pattern| (pattern.find('*').unwrap_or(pattern.len()), pattern)).collect())
     }
 
+    pub(crate) fn patterns(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(_, pattern)| pattern.as_str())
+    }
+
     /// True if the set contains the name.
     pub fn contains(&self, name: &str) -> bool {
         self.0.iter().any(|(fixed, pattern)| {

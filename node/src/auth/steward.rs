@@ -102,7 +102,7 @@ impl Steward<'_> {
         }
         let cluster = self.records.metadata.view()?.cluster()?;
         if cluster.feature_level < ACCOUNTS_LEVEL {
-            plan.mistakes.extend(document.needs_accounts());
+            plan.mistakes.extend(document.needs_level_5());
         }
         let mut record = document.record(text, version + 1);
         plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);

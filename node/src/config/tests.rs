@@ -366,6 +366,7 @@ fn endpoints_of_notifications_are_those_of_registry_2() {
     assert_eq!(endpoint.backoff, Duration::from_secs(1));
     assert_eq!(notices[0].key, "notifications.endpoints.0.backoff");
     let wanted = |action: &str, media_type: &str| endpoint.wants(action, media_type);
+    assert!(!wanted("finding", "") && !wanted("blocked", ""));
     assert!(wanted("push", "application/json") && wanted("delete", ""));
     assert!(!wanted("pull", "application/json") && !wanted("push", "x") && !wanted("push", "application/octet-stream"));
     assert!(config.events.enabled && config.events.size == 256 << 20);

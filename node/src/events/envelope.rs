@@ -52,6 +52,9 @@ struct Event<'a> {
     request: Request<'a>,
     actor: Actor<'a>,
     source: Source,
+    /// Only for the actions to which an endpoint must subscribe.
+    #[serde(skip_serializing_if = "str::is_empty")]
+    detail: &'a str,
 }
 
 #[derive(Serialize)]
@@ -97,7 +100,7 @@ fn is_zero(size: &u64) -> bool {
     *size == 0
 }
 
-/// Action of an event, and the media type by which an endpoint can ignore it. `None` if registry:2 has no such events.
+/// Action of an event, and the media type by which an endpoint can ignore it. `None` if no endpoint gets such events.
 pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
     let of_manifest = event.media_type.as_str();
     Some(match event.kind() {
@@ -106,6 +109,8 @@ pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
         EventKind::MountBlob => ("mount", BLOB),
         EventKind::PullManifest => ("pull", of_manifest),
         EventKind::PullBlob => ("pull", BLOB),
+        EventKind::NewFinding => ("finding", of_manifest),
+        EventKind::BlockImage => ("blocked", of_manifest),
         EventKind::DeleteManifest | EventKind::DeleteTag | EventKind::DeleteBlob | EventKind::DeleteRepository => {
             ("delete", "")
         }
@@ -113,7 +118,7 @@ pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
     })
 }
 
-/// Writes the body for an event; `None` if registry:2 has no such events.
+/// Writes the body for an event; `None` if no endpoint gets such events.
 pub fn body(event: &wire::Event, references: &[Reference], source: Source) -> Option<Vec<u8>> {
     let (action, media_type) = class(event)?;
     let none = wire::RequestInfo::default();
@@ -146,6 +151,7 @@ pub fn body(event: &wire::Event, references: &[Reference], source: Source) -> Op
         },
         actor: Actor { name: request.actor.as_ref().map_or("", name) },
         source,
+        detail: &event.detail,
     };
     Some(serde_json::to_vec(&Envelope { events: [event] }).expect("texts and numbers can always be written"))
 }

@@ -5,10 +5,7 @@ use crate::{
     auth::{Caller, Grant, Pull},
     registry::Objection,
 };
-use flotilla_proto::{
-    oci::Digest,
-    trust::{Outcome, Ruling},
-};
+use flotilla_proto::{oci::Digest, trust::Outcome};
 use http::HeaderValue;
 
 impl Front {
@@ -28,8 +25,8 @@ impl Front {
         else {
             return Ok(None);
         };
-        let Ruling { rule, outcome, reason } = ruling;
-        let (result, verb) = match outcome {
+
+        let (result, verb) = match ruling.outcome {
             _ if refuses => ("blocked", "blocks this image"),
             Outcome::Blocks => ("exempt", "blocks this image for others"),
             Outcome::Warns | Outcome::Passes => ("warned", "would block this image"),
@@ -37,7 +34,7 @@ impl Front {
         self.metrics().objected(result);
         let has_page = self.setup().web.as_ref().is_some_and(|web| web.ui);
         let page = has_page.then(|| format!("; see {}", origin.url(&format!("/ui/{name}@{digest}"))));
-        let sentence = format!("trust rule {rule} {verb}: {reason}{}", page.unwrap_or_default());
+        let sentence = format!("{} {verb}: {}{}", ruling.source(), ruling.reason, page.unwrap_or_default());
         if refuses {
             return Err(Error::Untrusted(sentence));
         }

@@ -48,6 +48,7 @@ use crate::{
     workers::{
         Supervisor,
         audit_marks::{self, AuditMarks},
+        blocks::{self, Blocks},
         gc::{self, Share, ShareOf, settings::Delays},
         pulls::LastPulls,
         retention::Retention,
@@ -246,6 +247,9 @@ impl Node {
         self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
+        if self.config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", "")) {
+            self.supervisor.run(Blocks { registry: self.registry.clone(), cursor: String::new() }, blocks::INTERVAL);
+        }
         proxy::run(self.proxy.as_ref(), metadata.clone(), &self.supervisor);
         if let Some(webhooks) = &self.webhooks {
             webhooks.run(&self.supervisor);

@@ -89,6 +89,8 @@ fn shown(number: u64, event: wire::Event) -> Event {
         EventKind::RecoverCluster => ("recover", "cluster"),
         EventKind::PullManifest => ("pull", "manifest"),
         EventKind::PullBlob => ("pull", "blob"),
+        EventKind::NewFinding => ("finding", "manifest"),
+        EventKind::BlockImage => ("blocked", "manifest"),
     };
     let request = event.request.unwrap_or_default();
     Event {
@@ -103,6 +105,7 @@ fn shown(number: u64, event: wire::Event) -> Event {
         media_type: event.media_type,
         size: Some(event.size).filter(|size| *size > 0),
         source: event.from,
+        detail: event.detail,
         by: Actor::from(request.actor.unwrap_or_default()),
         from: request.address,
         method: request.method,

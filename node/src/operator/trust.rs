@@ -1,8 +1,13 @@
 //! The rules of trust for operators: in the plan of a policy, and as metrics.
 
 use super::Desk;
-use crate::{auth, metadata::query::Order, registry::Registry, trust};
-use flotilla_proto::{admin::access::Plan, metadata::HOUR_MS};
+use crate::{
+    auth,
+    metadata::{View, query::Order},
+    registry::Registry,
+    trust,
+};
+use flotilla_proto::{admin::access::Plan, metadata::HOUR_MS, oci::Digest, wire::metadata as wire};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
@@ -12,6 +17,10 @@ use std::fmt;
 
 /// Length of an exception from which a plan warns.
 const LONG_MS: u64 = 366 * 24 * HOUR_MS;
+
+/// Number of newly blocked digests that a plan looks for, and of repositories for each.
+const DIGESTS_MAX: usize = 20;
+const FALLBACK: &str = "but containerd goes to the upstream when a mirror refuses: see \"No way around the cache\" in docs/pull-through.md";
 
 /// The gauges about scanners.
 pub struct ScannerMetrics(pub Registry);
@@ -28,18 +37,31 @@ impl Desk {
             let is_cached = |name: &str| {
                 is_named(name) && name.parse().is_ok_and(|name| self.registry().check_local(&name).is_err())
             };
+            // A pattern may name an upstream of which nothing is cached yet.
+            let names_cache =
+                rule.repositories.iter().any(|pattern| is_cached(&pattern.replace("**", "a/a").replace('*', "a")))
+                    || !view.list_repositories(Order::Name, "", &[], 1, &is_cached)?.is_empty();
+            if names_cache && !rule.warns {
+                plan.warnings.push(format!("trust rule {number} names cached repositories, {FALLBACK}"));
+            }
             let flaw = if view.list_repositories(Order::Name, "", &[], 1, &is_named)?.is_empty() {
                 "names no repository that exists"
             } else if rule.severity.is_some() && now.scanning.is_none() {
                 "needs a scanner, and none has run yet: see flotillactl scan"
-            } else if !rule.signed_by.is_empty()
-                && !view.list_repositories(Order::Name, "", &[], 1, &is_cached)?.is_empty()
-            {
+            } else if !rule.signed_by.is_empty() && names_cache {
                 "names cached repositories, where a signature counts only while it is cached"
             } else {
                 continue;
             };
             plan.warnings.push(format!("trust rule {number} {flaw}"));
+        }
+        if !next.blocked.is_empty() && self.registry().settings().upstreams.is_some() {
+            plan.warnings.push(format!("`blocked` also applies to cached repositories, {FALLBACK}"));
+        }
+        let present = self.registry().trust_rules(&view)?;
+        let added = next.blocked.iter().filter(|blocked| !present.blocked.contains(blocked));
+        for digest in added.filter_map(|blocked| Digest::from_bytes(&blocked.digest)).take(DIGESTS_MAX) {
+            plan.warnings.extend(block_warning(&view, &next, digest)?);
         }
         for (number, exception) in (1..).zip(&next.exceptions) {
             match exception.until_wall.saturating_sub(now.wall) {
@@ -50,6 +72,19 @@ impl Desk {
         }
         Ok(plan)
     }
+}
+
+/// The warning about a blocked digest that may be a typo, or that stands for others.
+fn block_warning(view: &View, rules: &wire::TrustRules, digest: Digest) -> anyhow::Result<Option<String>> {
+    for name in view.repositories_with(&digest.to_string().parse()?, DIGESTS_MAX, &|_| true)? {
+        let Some(repository) = view.repository(&name)? else { continue };
+        let Some(manifest) = view.manifest(repository.id, &digest)? else { continue };
+        let is_listed = |child| rules.blocked.iter().any(|blocked| blocked.digest == child);
+        return Ok((!manifest.children.iter().all(is_listed)).then(|| {
+            format!("a blocked index stops its platforms only until it is deleted: also list those of `flotillactl inspect {name}@{digest}`")
+        }));
+    }
+    Ok(Some(format!("no repository has a manifest with the blocked digest {digest}")))
 }
 
 impl fmt::Debug for ScannerMetrics {

@@ -51,7 +51,11 @@ impl Gate {
         // A node that could not write its proof may delete images, but records nothing about objects.
         let needs_proof = matches!(
             command,
-            Command::RecordChunk(_) | Command::CommitBlob(_) | Command::MarkSuspect(_) | Command::ClearSuspect(_)
+            Command::RecordChunk(_)
+                | Command::CommitBlob(_)
+                | Command::RecordReport(_)
+                | Command::MarkSuspect(_)
+                | Command::ClearSuspect(_)
         );
         outage.wants_proof.fetch_or(needs_proof, Ordering::Relaxed);
         let deadline = deadline.min(Instant::now() + START_WAIT);

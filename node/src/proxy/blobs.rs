@@ -65,6 +65,14 @@ impl Proxy {
         self.patiently(image, || self.open_blob(grant, image, digest)).await
     }
 
+    /// Waits until the registry has a blob. Only then are its bytes verified.
+    pub(crate) async fn store_blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<(), Error> {
+        match self.open_blob(grant, image, digest).await? {
+            Blob::Stored(_) => Ok(()),
+            Blob::Arriving(arriving) => arriving.stored().await,
+        }
+    }
+
     /// Like [`Proxy::blob`], but does not wait for an upstream that is away.
     pub(super) async fn open_blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<Blob, Error> {
         for _ in 0..LOOKS {

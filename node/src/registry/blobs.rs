@@ -14,7 +14,7 @@ use flotilla_proto::{
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt as _, stream};
 use std::{collections::VecDeque, net::IpAddr, ops::Range, sync::Arc, time::Duration};
 use tracing::{error, warn};
 
@@ -31,7 +31,7 @@ pub struct Blob {
     /// Its size in bytes.
     pub size: u64,
     /// Objects that hold its bytes, in order; empty if the blob is not to be read.
-    segments: Vec<wire::Segment>,
+    pub(super) segments: Vec<wire::Segment>,
 }
 
 /// Effect of a delete.
@@ -86,6 +86,13 @@ impl Registry {
             return Err(Error::BlobDamaged(digest));
         }
         Ok(Served { value: Blob { digest, size: blob.size, segments }, degraded: found.degraded })
+    }
+
+    /// The first `bytes` of a blob, or all if it has fewer.
+    pub(super) async fn read_start(&self, blob: Blob, bytes: u64) -> Result<Vec<u8>, Error> {
+        let end = blob.size.min(bytes);
+        let pieces: Vec<_> = self.read_blob(blob, 0..end).await?.try_collect().await?;
+        Ok(pieces.concat())
     }
 
     /// A URL from which the client at this address can read the whole blob. `None` if this node sends it: because of the rules

@@ -16,6 +16,7 @@ mod search;
 mod selection;
 mod threads;
 
+pub(crate) use affected::Filter;
 pub use raw::{Document, Download};
 pub use search::Found;
 pub use selection::Selection;
@@ -24,6 +25,7 @@ pub use selection::Selection;
 pub use crate::released::browse::*;
 
 use super::{Error, Registry};
+use crate::auth::{Grant, Pull};
 use crate::metadata::{
     self, View,
     query::{Repository, RepositoryId},
@@ -32,6 +34,7 @@ use configs::Configs;
 use flotilla_proto::{
     browse::{Named, Time},
     oci::{Digest, Reference, RepositoryName},
+    trust::ImageState,
 };
 use std::{sync::Arc, time::Duration};
 use threads::Threads;
@@ -103,6 +106,12 @@ impl Browser {
         self.threads.run(work).await
     }
 
+    /// The state of the image with this digest.
+    async fn state(&self, grant: &Grant<Pull>, digest: &str, tag: Option<&str>) -> Result<Option<ImageState>, Error> {
+        let Ok(digest) = digest.parse() else { return Ok(None) };
+        self.registry.image_state(grant, digest, tag).await.map(Some)
+    }
+
     async fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&View) -> Result<T, Error> + Send + 'static,
@@ -138,6 +147,17 @@ fn tags_of(view: &View, id: RepositoryId, digest: &Digest, limit: usize) -> Resu
 
 fn named(view: &View, id: RepositoryId, digest: &Digest) -> Result<Named, Error> {
     Ok(Named { digest: digest.to_string(), tag: tags_of(view, id, digest, 1)?.pop() })
+}
+
+/// An index that lists a manifest; one with a tag, if possible.
+fn index_of(view: &View, id: RepositoryId, digest: &Digest) -> Result<Option<Named>, Error> {
+    Ok(indexes_of(view, id, digest, NAMED_MAX)?.into_iter().min_by_key(|index| index.tag.is_none()))
+}
+
+/// The name under which an index lists a platform.
+pub(super) fn platform_name(view: &View, id: RepositoryId, index: Digest, platform: Digest) -> Option<String> {
+    let index = documents::Manifests::new(view, id).read(Some(index)).ok()??;
+    index.platforms().find(|child| child.digest() == Some(platform))?.platform.as_ref()?.name()
 }
 
 /// Some of the indexes that list a manifest.

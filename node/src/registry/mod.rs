@@ -13,6 +13,7 @@ mod commits;
 mod error;
 mod guards;
 pub mod hot;
+mod image_state;
 mod manifests;
 mod missed;
 mod pulls;
@@ -20,11 +21,14 @@ mod quotas;
 mod read;
 mod receive;
 mod referrers;
+mod reports;
+mod runnable;
 pub(crate) mod running;
 mod scans;
 mod session;
 mod settings;
 mod signers;
+mod survey;
 mod tags;
 mod trash;
 mod trust;
@@ -78,6 +82,8 @@ struct Inner {
     missed: missed::Missed,
     trust: trust::Latest,
     signers: signers::Verified,
+    probed: runnable::Probed,
+    reports: reports::Turns,
 }
 
 impl Registry {
@@ -106,6 +112,8 @@ impl Registry {
             missed: missed::Missed::default(),
             trust,
             signers,
+            probed: runnable::Probed::default(),
+            reports: reports::Turns::default(),
         }))
     }
 

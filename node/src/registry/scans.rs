@@ -1,4 +1,4 @@
-//! Work for scanners, and their results. No work is reserved: an image is due until it has a result, so a scanner that dies loses
+//! Work for scanners. No work is reserved: an image is due until it has a result, so a scanner that dies loses
 //! nothing. Each gets a random one of the due images, so several seldom scan the same.
 
 use super::{
@@ -6,17 +6,16 @@ use super::{
     walk::{Place, Walk},
 };
 use crate::{
-    auth::{Grant, Scan, Scope},
-    metadata::View,
-    trust::{self, findings},
+    auth::{Grant, Scope},
+    metadata::{View, query::RepositoryId},
 };
 use flotilla_proto::{
-    metadata::HOUR_MS,
-    oci::{Digest, Reference},
-    trust::{Due, FAILURE_BYTES_MAX, Finding, REPORTED_MAX, Report, TEXT_BYTES_MAX, Wanted},
+    metadata::{HOUR_MS, REPORTS_LEVEL},
+    oci::Digest,
+    trust::{Due, Wanted},
     wire::metadata as wire,
 };
-use rand::seq::IndexedRandom as _;
+use rand::seq::SliceRandom as _;
 use tokio::task::spawn_blocking;
 
 /// Shortest time between two log entries that only say that a scanner is there.
@@ -24,9 +23,6 @@ const HEARD_STEP_MS: u64 = 60_000;
 /// Number of manifests that one question examines, of the new ones and of all, and of due ones among which it chooses.
 const EXAMINED_MAX: usize = 5_000;
 const CHOICES: usize = 32;
-/// Pause after the first failure of an image. It doubles with each further one.
-const RETRY_MS: u64 = 10_000;
-const RETRY_MAX_MS: u64 = 24 * HOUR_MS;
 
 impl Registry {
     /// An image in `scope` that has no result by a database as new as the scanner's. New images come first. The older ones are only
@@ -40,78 +36,60 @@ impl Registry {
             self.change(wire::HearScanner { database_wall: database.0 }).await?;
         }
         let view = self.0.metadata.view()?;
-        let due = spawn_blocking(move || choose(&view, &scope, database.0, cursor)).await;
-        due.map_err(|error| Error::Internal(error.to_string()))?
-    }
-
-    /// Stores the result of a scan. Returns false if the image has a result by a newer database, or has just got another one.
-    pub async fn record_scan(&self, grant: &Grant<Scan>, digest: Digest, report: Report) -> Result<bool, Error> {
-        check(&report, digest)?;
-        let (view, database_wall) = (self.view().await?, report.database.0);
-        let (now, name) = (view.cluster()?, grant.repository());
-        check_database(database_wall, &now)?;
-        let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
-        let body = view.manifest_body(id, &digest)?.ok_or(Error::ManifestUnknown(Reference::Digest(digest)))?;
-        if !trust::is_image(&body) {
-            return Err(Error::Invalid("the manifest is no image; of an index, scan each platform"));
+        let registry = self.clone();
+        let found = spawn_blocking(move || candidates(&registry, &view, &scope, database.0, cursor)).await;
+        let (mut due, next) = found.map_err(|error| Error::Internal(error.to_string()))??;
+        due.shuffle(&mut rand::rng());
+        for (name, id, digest) in due {
+            let Some(body) = self.0.metadata.view()?.manifest_body(id, &digest)? else { continue };
+            // If it cannot be read, its scan fails, and it holds up no other image.
+            if self.is_runnable(&Grant::of_operator(name.clone(), None), digest, &body).await.unwrap_or(true) {
+                return Ok(Due { image: Some(format!("{name}@{digest}")), next });
+            }
         }
-        let (before, known) = (view.scan(id, &digest)?.unwrap_or_default(), view.findings(id, &digest)?);
-        drop(view);
-        let version = before.version + 1;
-        let (scan, findings) = match report.findings {
-            Some(found) if database_wall >= before.database_wall => {
-                let findings = findings::summarize(found, known.as_ref(), &now);
-                let (at_wall, counts) = (now.wall.max(1), findings::counts(&findings));
-                let scan = wire::Scan { version, at_wall, database_wall, counts, ..Default::default() };
-                (scan, Some(findings).filter(|findings| Some(findings) != known.as_ref()))
-            }
-            None if before.at_wall == 0 || database_wall > before.database_wall => {
-                let retry_mono = now.mono + (RETRY_MS << before.failures.min(20)).min(RETRY_MAX_MS);
-                let (failure, failures) = (report.failure.unwrap_or_default(), before.failures.saturating_add(1));
-                (wire::Scan { version, failure, failures, retry_mono, ..before }, None)
-            }
-            Some(_) | None => return Ok(false),
-        };
-        let (repository_id, digest) = (id.as_bytes().to_vec().into(), digest.to_bytes().into());
-        Ok(self.change(wire::RecordScan { repository_id, digest, scan: Some(scan), findings }).await?.count > 0)
+        Ok(Due { image: None, next })
     }
 }
 
 /// A result by a database from the future would keep all later ones out.
-fn check_database(database_wall: u64, now: &wire::Cluster) -> Result<(), Error> {
+pub(super) fn check_database(database_wall: u64, now: &wire::Cluster) -> Result<(), Error> {
     match database_wall > now.wall + HOUR_MS {
         true => Err(Error::Invalid("the time of the scanner's database is in the future")),
         false => Ok(()),
     }
 }
 
-fn check(report: &Report, digest: Digest) -> Result<(), Error> {
-    let is_valid = |Finding { id, package, installed, fixed, .. }: &Finding| {
-        !id.is_empty() && [id, package, installed].into_iter().chain(fixed).all(|text| text.len() <= TEXT_BYTES_MAX)
-    };
-    Err(Error::Invalid(match (&report.findings, &report.failure) {
-        _ if report.digest != digest.to_string() => "the result is about another image",
-        (Some(found), None) if found.len() > REPORTED_MAX => "the result has more than 20,000 findings",
-        (Some(found), None) if !found.iter().all(is_valid) => "a finding has no id, or a text of more than 128 bytes",
-        (None, Some(failure)) if !(1..=FAILURE_BYTES_MAX).contains(&failure.len()) => {
-            "`failure` must have 1 to 500 bytes"
-        }
-        (Some(_), Some(_)) | (None, None) => "a result has either `findings` or `failure`",
-        (Some(_), None) | (None, Some(_)) => return Ok(()),
-    }))
+/// True if a result is from below feature level 5, or its report is damaged. A scan by the same database completes it.
+pub(super) fn lacks_report(view: &View, id: RepositoryId, digest: &Digest) -> Result<bool, Error> {
+    let findings = view.stored_findings(id, digest)?.unwrap_or_default();
+    Ok(match Digest::from_bytes(&findings.report) {
+        Some(report) => view.blob_anywhere(&report)?.is_none_or(|blob| blob.suspect),
+        None => findings.first_wall == 0 && view.cluster()?.feature_level >= REPORTS_LEVEL,
+    })
 }
 
-fn choose(view: &View, scope: &Scope, database_wall: u64, cursor: Option<String>) -> Result<Due, Error> {
+/// Some due manifests that may be images, and the next cursor.
+fn candidates(
+    registry: &Registry,
+    view: &View,
+    scope: &Scope,
+    database_wall: u64,
+    cursor: Option<String>,
+) -> Result<(Vec<Place>, Option<String>), Error> {
     let (mono, mut due) = (view.mono()?, Vec::new());
-    let name_if_due = |(name, id, digest): Place| {
+    let if_due = |(name, id, digest): Place| {
         let scan = view.scan(id, &digest)?.unwrap_or_default();
-        let is_due = (scan.at_wall == 0 || scan.database_wall < database_wall)
+        let is_due = (scan.at_wall == 0
+            || scan.database_wall < database_wall
+            || scan.database_wall == database_wall && lacks_report(view, id, &digest)?)
             && mono >= scan.retry_mono
-            && view.manifest_body(id, &digest)?.is_some_and(|body| trust::is_image(&body));
-        Ok::<_, Error>(is_due.then(|| format!("{name}@{digest}")))
+            && view
+                .manifest_body(id, &digest)?
+                .is_some_and(|body| registry.known_as_runnable(digest, &body) != Some(false));
+        Ok::<_, Error>(is_due.then_some((name, id, digest)))
     };
     for place in view.arrivals(EXAMINED_MAX)?.into_iter().filter(|(name, ..)| scope.contains(name.as_str())) {
-        due.extend(name_if_due(place)?);
+        due.extend(if_due(place)?);
         if due.len() == CHOICES {
             break;
         }
@@ -124,7 +102,7 @@ fn choose(view: &View, scope: &Scope, database_wall: u64, cursor: Option<String>
                 next = next.filter(|_| !due.is_empty());
                 break;
             };
-            due.extend(name_if_due(place)?);
+            due.extend(if_due(place)?);
             // The cursor stays before the first due image.
             match due.len() {
                 0 => next = Some(walk.cursor()),
@@ -133,5 +111,5 @@ fn choose(view: &View, scope: &Scope, database_wall: u64, cursor: Option<String>
             }
         }
     }
-    Ok(Due { image: due.choose(&mut rand::rng()).cloned(), next })
+    Ok((due, next))
 }

@@ -5,14 +5,18 @@ use super::{Error, Registry};
 use crate::{
     auth::{Grant, Pull},
     metadata::{View, query::RepositoryId},
-    trust::signatures::{self, BUNDLE, Claim},
+    trust::signatures::{self, BUNDLE, Claim, Signers},
 };
 use flotilla_proto::oci::{Digest, cosign};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{StreamExt as _, stream};
 use quick_cache::sync::Cache;
-use sha2::{Digest as _, Sha256};
+
 use std::{sync::Arc, time::Duration};
-use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
+use tokio::{
+    sync::Semaphore,
+    task::spawn_blocking,
+    time::{Instant, timeout},
+};
 
 /// Maximum number of indexes above an image, and of the referrers of all of them, that are examined.
 const INDEXES_MAX: usize = 1_000;
@@ -25,13 +29,15 @@ const READING_MAX: usize = 32;
 /// Longest search. The next one continues with what it has not verified.
 const LIMIT: Duration = Duration::from_secs(10);
 const REMEMBERED_MAX: usize = 100_000;
+/// Time after which a refused keyless signature is verified again: its log entry may have been ahead of the clock.
+const KEYLESS_RETRY: Duration = Duration::from_secs(60);
 
 /// A signed digest, the manifest with its signatures, and a hash over the keys.
 type Question = (Digest, Digest, [u8; 32]);
 
 /// The verifications of this node.
 pub(super) struct Verified {
-    answers: Cache<Question, bool>,
+    answers: Cache<Question, (bool, Instant)>,
     reading: Arc<Semaphore>,
 }
 
@@ -47,24 +53,32 @@ impl Registry {
         &self,
         grant: &Grant<Pull>,
         (id, digest): (RepositoryId, Digest),
-        keys: Vec<Vec<u8>>,
+        keys: Signers,
     ) -> Result<bool, Error> {
-        let (hash, keys): (_, Arc<[_]>) = (Sha256::digest(keys.concat()).into(), keys.into());
+        let hash = keys.hash;
         let mut open = Vec::new();
         for (subject, holder) in holders(&self.0.metadata.view()?, id, digest)? {
             match self.0.signers.answers.get(&(subject, holder, hash)) {
-                Some(true) => return Ok(true),
-                Some(false) => {}
+                Some((true, _)) => return Ok(true),
+                Some((false, at)) if keys.has_keyless() && at.elapsed() > KEYLESS_RETRY => {
+                    self.0.signers.answers.remove(&(subject, holder, hash));
+                    open.push((subject, holder, hash));
+                }
+                Some((false, _)) => {}
                 None => open.push((subject, holder, hash)),
             }
         }
-        let keys = &keys;
+        let keys = &Arc::new(keys);
         let answers = stream::iter(open).map(|question: Question| async move {
-            let verify = self.verify(grant, id, question, keys);
-            self.0.signers.answers.get_or_insert_async(&question, verify).await
+            let verify = async { self.verify(grant, id, question, keys).await.map(|holds| (holds, Instant::now())) };
+            self.0.signers.answers.get_or_insert_async(&question, verify).await.map(|(holds, _)| holds)
         });
         let late = |_| Error::Busy;
-        timeout(LIMIT, any(answers.buffer_unordered(PARALLEL))).await.map_err(late)?
+        match timeout(LIMIT, any(answers.buffer_unordered(PARALLEL))).await.map_err(late)? {
+            // The cache may lack the blob of a signature, and another may just have been deleted.
+            Err(Error::BlobUnknown(_)) => Ok(false),
+            is_signed => is_signed,
+        }
     }
 
     async fn verify(
@@ -72,7 +86,7 @@ impl Registry {
         grant: &Grant<Pull>,
         id: RepositoryId,
         (subject, holder, _): Question,
-        keys: &Arc<[Vec<u8>]>,
+        keys: &Arc<Signers>,
     ) -> Result<bool, Error> {
         let body = self.0.metadata.view()?.manifest_body(id, &holder)?.ok_or(Error::BlobUnknown(holder))?;
         let holds = |claim: Claim| async move {
@@ -82,10 +96,10 @@ impl Registry {
             if size > BLOB_BYTES_MAX {
                 return Ok(false);
             }
-            let pieces: Vec<_> = self.read_blob(blob, 0..size).await?.try_collect().await?;
+            let bytes = self.read_start(blob, size).await?;
             let verify = move || {
                 let _until_done = turn;
-                claim.holds(&pieces.concat(), &subject, &keys)
+                keys.have_signed(claim, &bytes, &subject)
             };
             spawn_blocking(verify).await.map_err(|error| Error::Internal(error.to_string()))
         };
@@ -110,9 +124,9 @@ async fn any(mut answers: impl futures_util::Stream<Item = Result<bool, Error>> 
 
 /// The manifests that may have signatures of an image or of the indexes above it, each after the digest that it would sign.
 fn holders(view: &View, id: RepositoryId, image: Digest) -> Result<Vec<(Digest, Digest)>, Error> {
-    let (mut subjects, mut found, mut left) = (vec![image], Vec::new(), REFERRERS_MAX);
-    for at in 0.. {
-        let Some(&subject) = subjects.get(at) else { break };
+    let mut found = Vec::new();
+    let mut left = REFERRERS_MAX;
+    for subject in with_indexes(view, id, image)? {
         if let Some((tag, _)) = cosign::tags(&subject).next() {
             found.extend(view.tag(id, &tag)?.map(|tagged| (subject, tagged.digest)));
         }
@@ -121,7 +135,16 @@ fn holders(view: &View, id: RepositoryId, image: Digest) -> Result<Vec<(Digest, 
             found.extend(kind.is_some_and(|kind| kind.starts_with(BUNDLE)).then_some((subject, referrer)));
             left -= 1;
         }
-        subjects.extend(view.parents(id, &subject, 1 + INDEXES_MAX - subjects.len())?);
     }
     Ok(found)
+}
+
+/// An image, followed by the indexes above it.
+pub(super) fn with_indexes(view: &View, id: RepositoryId, image: Digest) -> Result<Vec<Digest>, Error> {
+    let mut all = vec![image];
+    for at in 0.. {
+        let Some(&child) = all.get(at) else { break };
+        all.extend(view.parents(id, &child, 1 + INDEXES_MAX - all.len())?);
+    }
+    Ok(all)
 }

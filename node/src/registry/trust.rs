@@ -1,34 +1,29 @@
-//! The verdicts of the rules of trust: for a pull, for people, and for the plan of a policy. All read the local state, which the
-//! caller has refreshed by its read of the manifest.
+//! The verdicts of the trust rules about one manifest. The gate and all views use [`Registry::rulings`]. It reads the local state,
+//! which the caller has refreshed by its read of the manifest.
 
-use super::{Error, Registry, walk::Walk};
+use super::{Error, Registry, signers::with_indexes};
 use crate::{
     auth::{Grant, Pull},
-    metadata::{self, View},
-    trust::{self, findings, names},
+    metadata::{self, View, query::RepositoryId},
+    trust::{self, findings, names, signatures::Signers},
 };
+use bytes::Bytes;
 use flotilla_client::text::visible;
 use flotilla_proto::{
-    browse::Time,
-    oci::Digest,
-    trust::{Blocks, Counts, Outcome, Ruling, Scan, Trust},
+    oci::{Digest, RepositoryName},
+    time::rfc3339,
+    trust::{Coverage, Outcome, Ruling, System},
     wire::metadata as wire,
 };
 use parking_lot::RwLock;
 use std::{sync::Arc, time::Duration};
-use tokio::{
-    task::yield_now,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 /// Longest wait of a pull for the first result, and the time between two looks.
 const SCAN_WAIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(100);
 /// Age of an image from which no pull waits. Otherwise an absent scanner would slow all pulls down.
-const YOUNG_MS: u64 = 5 * 60 * 1_000;
-/// Longest time for the images of a plan, and the number that it names.
-const FORECAST_LIMIT: Duration = Duration::from_secs(10);
-const LISTED_MAX: usize = 1_000;
+pub(super) const YOUNG_MS: u64 = 5 * 60 * 1_000;
 
 /// The rules that a node has read last, with the version of their policy.
 pub(super) type Latest = RwLock<(u64, Arc<wire::TrustRules>)>;
@@ -40,6 +35,18 @@ pub struct Objection {
     pub ruling: Ruling,
     /// True if the caller may not pull the image.
     pub refuses: bool,
+}
+
+/// The verdict of one rule. With an error, it is that for an image that does not pass.
+pub(super) struct Verdict {
+    pub(super) ruling: Ruling,
+    pub(super) error: Option<Error>,
+}
+
+/// An entry of the policy for the digest of a manifest, or of an index above it.
+enum DigestRule {
+    Blocks(String),
+    Excepts(String),
 }
 
 impl Registry {
@@ -55,6 +62,23 @@ impl Registry {
         Ok(rules)
     }
 
+    /// True if a trust rule names the repository.
+    pub(crate) fn has_trust_rule(&self, grant: &Grant<Pull>) -> Result<bool, Error> {
+        Ok(!rules_for(&*self.trust_rules(&self.0.metadata.view()?)?, grant).is_empty())
+    }
+
+    /// The bytes of a blob that is also a manifest of the repository, if the policy may object to that.
+    pub(crate) fn guarded_manifest(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Bytes>, Error> {
+        let view = self.0.metadata.view()?;
+        if !guards(&*self.trust_rules(&view)?, grant.repository().as_str()) {
+            return Ok(None);
+        }
+        let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
+        let Some(body) = view.manifest_body(repository.id, &digest)? else { return Ok(None) };
+        let is_cached = self.check_local(grant.repository()).is_err();
+        Ok((is_cached || view.blob(repository.id, &digest)?.is_some()).then_some(body))
+    }
+
     /// Decides about the pull of a manifest. Returns the first rule that refuses it, or else the first that warns. `is_exempt` gets
     /// the list `exempt` of a rule.
     pub async fn objection(
@@ -64,25 +88,25 @@ impl Registry {
         is_exempt: &(dyn Fn(&[String]) -> bool + Sync),
     ) -> Result<Option<Objection>, Error> {
         let rules = self.trust_rules(&self.0.metadata.view()?)?;
-        let own = rules_for(&rules, grant);
-        if own.is_empty() || !trust::is_image(body) {
-            return Ok(None);
-        }
         let binds = |rule: &wire::TrustRule| !rule.warns && !is_exempt(&rule.exempt);
-        if own.iter().any(|(_, rule)| rule.severity.is_some() && binds(rule)) {
+        if rules_for(&rules, grant).iter().any(|(_, rule)| rule.severity.is_some() && binds(rule)) {
             let deadline = Instant::now() + SCAN_WAIT;
-            while Instant::now() < deadline && self.awaits_scan(&rules, grant, digest)? {
+            while Instant::now() < deadline
+                && self.awaits_scan(&rules, grant, digest)?
+                && matches!(self.is_runnable(grant, digest, body).await, Ok(true))
+            {
                 sleep(POLL).await;
             }
         }
         let mut warning = None;
-        for (number, rule) in own {
-            match self.ruling(&rules, (number, rule), grant, digest).await {
-                Ok(Ruling { outcome: Outcome::Passes, .. }) => {}
-                Ok(ruling) if binds(rule) => return Ok(Some(Objection { ruling, refuses: true })),
-                Ok(ruling) => _ = warning.get_or_insert(Objection { ruling, refuses: false }),
-                Err(error) if binds(rule) => return Err(error),
-                Err(_) => {}
+        for Verdict { ruling, error } in self.rulings(&rules, grant, digest, body).await? {
+            let refuses = ruling.outcome == Outcome::Blocks
+                && (ruling.rule == Ruling::BLOCKED_DIGEST || binds(&rules.rules[ruling.rule - 1]));
+            match error {
+                Some(error) if refuses => return Err(error),
+                None if refuses => return Ok(Some(Objection { ruling, refuses })),
+                None if ruling.outcome != Outcome::Passes => _ = warning.get_or_insert(Objection { ruling, refuses }),
+                Some(_) | None => {}
             }
         }
         Ok(warning)
@@ -95,140 +119,142 @@ impl Registry {
         let Some(record) = view.manifest(repository.id, &digest)? else { return Ok(false) };
         Ok(view.scan(repository.id, &digest)?.is_none()
             && view.cluster()?.wall < record.created_wall + YOUNG_MS
-            && trust::problem(&view, rules).is_none())
+            && trust::problem(&view, rules).is_none()
+            && digest_rule(&view, rules, grant.repository(), digest)?.is_none())
     }
 
-    /// The verdict of one rule about an image.
-    async fn ruling(
+    /// The verdicts of all rules that judge a manifest. An empty `body` counts as that of an image.
+    pub(super) async fn rulings(
         &self,
         rules: &wire::TrustRules,
-        (number, rule): (usize, &wire::TrustRule),
         grant: &Grant<Pull>,
         digest: Digest,
-    ) -> Result<Ruling, Error> {
-        let (view, name) = (self.0.metadata.view()?, grant.repository());
-        let id = view.repository(name)?.map(|repository| repository.id);
-        let mut verdicts = Vec::new();
-        if rule.severity.is_some() {
-            let scan = id.map(|id| view.scan(id, &digest)).transpose()?.flatten();
-            let unscanned = match scan {
-                Some(scan) => format!("its scan has failed ({})", scan.failure),
-                None => "it has not been scanned yet".to_owned(),
-            };
-            verdicts.push(match id.map(|id| view.findings(id, &digest)).transpose()?.flatten() {
-                Some(found) => findings::judge(rule, (&rules.exceptions, name.as_str()), &found, &view.cluster()?),
-                None if rule.allows_unscanned || self.check_local(name).is_err() => Ok(unscanned),
-                None => Err(unscanned),
-            });
+        body: &[u8],
+    ) -> Result<Vec<Verdict>, Error> {
+        if !guards(rules, grant.repository().as_str()) {
+            return Ok(Vec::new());
         }
-        drop(view);
-        if !rule.signed_by.is_empty() {
-            let keys = rules.keys.iter().filter(|key| rule.signed_by.contains(&key.name)).map(|key| key.der.to_vec());
-            let is_signed = match id {
-                Some(id) => match self.is_signed(grant, (id, digest), keys.collect()).await {
-                    // The cache may lack the blob of a signature, and another may just have been deleted.
-                    Err(Error::BlobUnknown(_)) => false,
-                    is_signed => is_signed?,
-                },
-                None => false,
-            };
-            let signers = rule.signed_by.join(" or ");
-            verdicts.push(if is_signed {
-                Ok(format!("it is signed by {signers}"))
-            } else {
-                Err(format!("it has no signature by {signers}"))
-            });
-        }
-        let (outcome, reasons): (_, Vec<String>) = match verdicts.iter().any(Result::is_err) {
-            true if rule.warns => (Outcome::Warns, verdicts.into_iter().filter_map(Result::err).collect()),
-            true => (Outcome::Blocks, verdicts.into_iter().filter_map(Result::err).collect()),
-            false => (Outcome::Passes, verdicts.into_iter().flatten().collect()),
+        let verdict = |rule, outcome, reason: &str, error| Verdict {
+            ruling: Ruling { rule, outcome, reason: visible(reason).into_owned() },
+            error,
         };
-        Ok(Ruling { rule: number, outcome, reason: visible(&reasons.join("; ")).into_owned() })
-    }
-
-    /// The verdicts of all rules about a manifest, and its last scan; `None` if there is neither.
-    pub(super) async fn trust(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Trust>, Error> {
-        let view = self.0.metadata.view()?;
-        let Some(id) = view.repository(grant.repository())?.map(|repository| repository.id) else { return Ok(None) };
-        let (rules, record) = (self.trust_rules(&view)?, view.scan(id, &digest)?);
-        let own = rules_for(&rules, grant);
-        if own.is_empty() && record.is_none()
-            || view.manifest_body(id, &digest)?.is_none_or(|body| !trust::is_image(&body))
-        {
-            return Ok(None);
-        }
-        let wire::Scan { at_wall, database_wall, counts, failure, .. } = record.unwrap_or_default();
-        let scan = view.findings(id, &digest)?.map(|found| Scan {
-            at: Time(at_wall),
-            database: Time(database_wall),
-            counts: Counts::of(&counts),
-            findings: found.worst.iter().filter(|finding| finding.more == 0).map(findings::describe).collect(),
-            unlisted: found.worst.iter().map(|finding| finding.more).sum(),
-        });
-        drop(view);
-        let mut trust = Trust { rules: Vec::new(), scan, failure: Some(failure).filter(|failure| !failure.is_empty()) };
-        for (number, rule) in own {
-            // People can read the rest while the store is away.
-            trust.rules.push(self.ruling(&rules, (number, rule), grant, digest).await.unwrap_or_else(|error| Ruling {
-                rule: number,
-                outcome: if rule.warns { Outcome::Warns } else { Outcome::Blocks },
-                reason: format!("its signatures cannot be read now: {error}"),
-            }));
-        }
-        Ok(Some(trust))
-    }
-
-    /// The images that `next` blocks and the present rules do not; `None` if the rules are the same. Only for operators.
-    pub(crate) async fn forecast_blocks(&self, next: &wire::TrustRules) -> Result<Option<Blocks>, Error> {
-        let present = self.trust_rules(&self.0.metadata.view()?)?;
-        if *present == *next {
-            return Ok(None);
-        }
-        let is_named = |name: &str| next.rules.iter().any(|rule| !rule.warns && names(&rule.repositories, name));
-        let (mut walk, mut blocks, deadline) =
-            (Walk::new("", is_named)?, Blocks::default(), Instant::now() + FORECAST_LIMIT);
-        while Instant::now() < deadline {
-            yield_now().await;
-            let view = self.0.metadata.view()?;
-            let Some((name, id, digest)) = walk.next(&view)? else {
-                return Ok(Some(Blocks { is_complete: true, ..blocks }));
+        let exception = match digest_rule(&self.0.metadata.view()?, rules, grant.repository(), digest)? {
+            Some(DigestRule::Blocks(reason)) => {
+                return Ok(vec![verdict(Ruling::BLOCKED_DIGEST, Outcome::Blocks, &reason, None)]);
+            }
+            Some(DigestRule::Excepts(reason)) => Some(reason),
+            None => None,
+        };
+        let mut verdicts = Vec::new();
+        for (number, rule) in rules_for(rules, grant) {
+            let is_runnable = if body.is_empty() { Ok(true) } else { self.is_runnable(grant, digest, body).await };
+            let judged = match &exception {
+                _ if matches!(is_runnable, Ok(false)) => return Ok(Vec::new()),
+                Some(reason) => Ok(Ok(reason.clone())),
+                None => self.judge(rules, rule, grant, digest).await,
             };
-            if view.manifest_body(id, &digest)?.is_none_or(|body| !trust::is_image(&body)) {
-                continue;
-            }
-            let tag = view.tags_of(id, &digest, None, 1)?.pop().map(|tag| format!(":{tag}")).unwrap_or_default();
-            drop(view);
-            let grant = Grant::of_operator(name, None);
-            if let Some(Ruling { rule, reason, .. }) = self.block(next, &grant, digest).await?
-                && self.block(&present, &grant, digest).await?.is_none()
-            {
-                let line = || format!("{}{tag}@{digest} by trust rule {rule}: {reason}", grant.repository());
-                blocks.listed.extend((blocks.listed.len() < LISTED_MAX).then(line));
-                blocks.count += 1;
-            }
+            let failing = if rule.warns { Outcome::Warns } else { Outcome::Blocks };
+            verdicts.push(match (judged, is_runnable) {
+                (Ok(Ok(reason)), _) => verdict(number, Outcome::Passes, &reason, None),
+                (Ok(Err(reason)), Ok(_)) => verdict(number, failing, &reason, None),
+                (Ok(Err(_)), Err(error)) => verdict(number, failing, "its content cannot be read now", Some(error)),
+                (Err(error), _) => verdict(number, failing, "its signatures cannot be read now", Some(error)),
+            });
         }
-        Ok(Some(blocks))
+        Ok(verdicts)
     }
 
-    /// The first rule that blocks an image.
-    async fn block(
+    /// The reason why an image passes a rule, or as the inner error why it does not.
+    async fn judge(
         &self,
         rules: &wire::TrustRules,
+        rule: &wire::TrustRule,
         grant: &Grant<Pull>,
         digest: Digest,
-    ) -> Result<Option<Ruling>, Error> {
-        for rule in rules_for(rules, grant) {
-            let ruling = self.ruling(rules, rule, grant, digest).await?;
-            if ruling.outcome == Outcome::Blocks {
-                return Ok(Some(ruling));
-            }
+    ) -> Result<Result<String, String>, Error> {
+        let id = self.0.metadata.view()?.repository(grant.repository())?.map(|repository| repository.id);
+        let mut checks = Vec::new();
+        if rule.severity.is_some() {
+            checks = self.judge_scan(rules, rule, grant.repository(), id, digest)?;
         }
-        Ok(None)
+        if !rule.signed_by.is_empty() {
+            let signers = rule.signed_by.join(" or ");
+            checks.push(match id {
+                Some(id) if self.is_signed(grant, (id, digest), Signers::named(rules, &rule.signed_by)).await? => {
+                    Ok(format!("it is signed by {signers}"))
+                }
+                Some(_) | None => Err(format!("it has no signature by {signers}")),
+            });
+        }
+        let failures: Vec<String> = checks.iter().cloned().filter_map(Result::err).collect();
+        Ok(if failures.is_empty() {
+            Ok(Vec::from_iter(checks.into_iter().flatten()).join("; "))
+        } else {
+            Err(failures.join("; "))
+        })
+    }
+
+    fn judge_scan(
+        &self,
+        rules: &wire::TrustRules,
+        rule: &wire::TrustRule,
+        name: &RepositoryName,
+        id: Option<RepositoryId>,
+        digest: Digest,
+    ) -> Result<Vec<Result<String, String>>, Error> {
+        let view = self.0.metadata.view()?;
+        let scan = id.map(|id| view.scan(id, &digest)).transpose()?.flatten();
+        let Some(found) = id.map(|id| view.findings(id, &digest)).transpose()?.flatten() else {
+            let reason = scan.map_or_else(
+                || "it has not been scanned yet".to_owned(),
+                |scan| format!("its scan has failed ({})", scan.failure),
+            );
+            return Ok(vec![if rule.allows_unscanned || self.check_local(name).is_err() {
+                Ok(reason)
+            } else {
+                Err(reason)
+            }]);
+        };
+        let system = scan.as_ref().and_then(System::of).unwrap_or_default();
+        let blocks_gap =
+            if system.coverage == Coverage::EndOfLife { rule.blocks_end_of_life } else { rule.blocks_uncovered };
+        let mut checks = vec![findings::judge(rule, (&rules.exceptions, name.as_str()), &found, &view.cluster()?)];
+        checks.extend(system.gap().map(|gap| if blocks_gap { Err(gap) } else { Ok(gap) }));
+        Ok(checks)
     }
 }
 
+/// True if the policy may object to a manifest of the repository.
+pub(super) fn guards(rules: &wire::TrustRules, repository: &str) -> bool {
+    !rules.blocked.is_empty() || rules.rules.iter().any(|rule| names(&rule.repositories, repository))
+}
+
 /// The rules that name a repository, each with its number.
-fn rules_for<'a>(rules: &'a wire::TrustRules, grant: &Grant<Pull>) -> Vec<(usize, &'a wire::TrustRule)> {
+pub(super) fn rules_for<'a>(rules: &'a wire::TrustRules, grant: &Grant<Pull>) -> Vec<(usize, &'a wire::TrustRule)> {
     (1..).zip(&rules.rules).filter(|(_, rule)| names(&rule.repositories, grant.repository().as_str())).collect()
+}
+
+/// A block counts before an exception.
+fn digest_rule(
+    view: &View,
+    rules: &wire::TrustRules,
+    name: &RepositoryName,
+    digest: Digest,
+) -> Result<Option<DigestRule>, Error> {
+    if rules.blocked.is_empty() && rules.exceptions.iter().all(|exception| exception.digest.is_empty()) {
+        return Ok(None);
+    }
+    let digests =
+        view.repository(name)?.map_or(Ok(vec![digest]), |repository| with_indexes(view, repository.id, digest))?;
+    let is_meant = |named: &[u8]| Digest::from_bytes(named).is_some_and(|named| digests.contains(&named));
+    if let Some(blocked) = rules.blocked.iter().find(|blocked| is_meant(&blocked.digest)) {
+        return Ok(Some(DigestRule::Blocks(blocked.reason.clone())));
+    }
+    let now = view.cluster()?.wall;
+    let exception = rules.exceptions.iter().find(|exception| {
+        now < exception.until_wall && is_meant(&exception.digest) && names(&exception.repositories, name.as_str())
+    });
+    Ok(exception.map(|exception| {
+        DigestRule::Excepts(format!("its digest has an exception until {}", rfc3339(exception.until_wall)))
+    }))
 }

@@ -17,7 +17,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::changes::{CancelOutcome, ChunkOutcome, CommitOutcome, MountOutcome},
-    oci::{Algorithm, Digest},
+    oci::{Algorithm, Digest, RepositoryName},
     wire::metadata as wire,
 };
 use futures_util::{StreamExt, stream};
@@ -85,6 +85,10 @@ impl Registry {
     pub async fn open_upload(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
         self.check_write(grant)?;
         self.check_room(grant).await?;
+        self.begin_session(grant, algorithm).await
+    }
+
+    async fn begin_session(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
         let id = Uuid::new_v4();
         let command = wire::OpenSession {
             session_id: id_bytes(id),
@@ -112,6 +116,29 @@ impl Registry {
             info!(upload.id = %id, %error, "could not cancel a failed upload; it will expire");
         }
         result
+    }
+
+    /// Writes content of the registry itself to the store. Returns the command that commits it.
+    pub(super) async fn stage(
+        &self,
+        name: &RepositoryName,
+        digest: Digest,
+        bytes: Bytes,
+    ) -> Result<wire::CommitBlob, Error> {
+        let grant = Grant::of_operator(name.clone(), None);
+        let Upload { id, .. } = self.begin_session(&grant, digest.algorithm()).await?;
+        let session = self.open_session(&grant, id).await?;
+        let Received { object, length, sums, .. } =
+            self.receive(&session, stream::iter([Ok(bytes)]).boxed(), session.hasher()?).await?;
+        let segment = self.store(object.ok_or(Error::Invalid("the content is empty"))?, length, sums).await?;
+        Ok(wire::CommitBlob {
+            session_id: id_bytes(id),
+            at: 0,
+            segment: Some(segment),
+            digest: digest.to_bytes().into(),
+            size: length,
+            new_repository_id: new_id(),
+        })
     }
 
     /// Mounts a blob from another repository into `to`. Returns its size, or `None` if the source does not have it.

@@ -10,7 +10,7 @@ use flotilla_proto::{
 };
 use std::{cmp::Reverse, collections::HashMap};
 
-/// Number of findings of an image that are stored one by one. The others are only counted.
+/// Number of findings of an image that rules judge one by one. The others count by their severity.
 pub const LISTED_MAX: usize = 100;
 /// Number of findings that do not count, and are named in a verdict.
 const NOTES_MAX: usize = 3;
@@ -73,7 +73,7 @@ pub fn summarize(mut found: Vec<Finding>, before: Option<&wire::Findings>, now: 
             worst.push(wire::Finding { more: 1, ..times });
         }
     }
-    wire::Findings { worst }
+    wire::Findings { worst, ..Default::default() }
 }
 
 /// The reason why findings pass a rule that has a severity, or as the error why they do not.
@@ -91,7 +91,8 @@ pub fn judge(
         let since = fixable.max(*severe);
         let left = if since == 0 { 0 } else { since.saturating_add(rule.new_findings_ms).saturating_sub(now.mono) };
         let exception = exceptions.iter().find(|exception| {
-            exception.finding.eq_ignore_ascii_case(&finding.id)
+            exception.digest.is_empty()
+                && exception.finding.eq_ignore_ascii_case(&finding.id)
                 && now.wall < exception.until_wall
                 && names(&exception.repositories, repository)
         });

@@ -1,7 +1,10 @@
 //! The rules of the policy about the images that may be pulled. This module only computes: `findings` summarizes and judges scans,
-//! and `signatures` verifies what cosign writes. `registry::trust` reads what they need, and decides.
+//! `report` prepares them for the store, and `signatures` and `keyless` verify what cosign writes.
+//! `registry::trust` reads what they need, and decides.
 
 pub mod findings;
+pub(crate) mod keyless;
+pub(crate) mod report;
 pub mod signatures;
 
 pub use flotilla_proto::oci::content::is_runnable as is_image;

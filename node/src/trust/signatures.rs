@@ -1,9 +1,13 @@
-//! Signatures by key, in the two forms of cosign: layers of the tag `sha256-<hex>.sig`, and bundles that are referrers.
+//! Signatures in the two forms of cosign: layers of the tag `sha256-<hex>.sig`, and bundles that are referrers.
 
+use super::keyless;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use flotilla_proto::oci::Digest;
+use bytes::Bytes;
+use flotilla_proto::{oci::Digest, pattern::matches, wire::metadata as wire};
+use prost::Message as _;
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 use webpki::{RawPublicKeyEntity, ring};
 
 /// Start of the artifact type of a bundle, and of the media type of its layer.
@@ -97,6 +101,58 @@ impl Claim {
         signatures.iter().any(|signature| {
             keys.iter().any(|key| ALGORITHMS.iter().any(|algorithm| verify(key, *algorithm, &text, signature).is_ok()))
         })
+    }
+}
+
+/// Some `keys` of the policy, of which one must have signed.
+#[derive(Default)]
+pub(crate) struct Signers {
+    keys: Vec<Vec<u8>>,
+    /// Each with its trusted root.
+    keyless: Vec<(wire::KeylessSigner, Bytes)>,
+    /// Changes with each key, identity and root.
+    pub(crate) hash: [u8; 32],
+}
+
+impl Signers {
+    pub(crate) fn named(rules: &wire::TrustRules, names: &[String]) -> Self {
+        let mut signers = Self::default();
+        let mut hasher = Sha256::new();
+        for key in rules.keys.iter().filter(|key| names.contains(&key.name)) {
+            hasher.update(key.encode_length_delimited_to_vec());
+            let Some(signer) = &key.keyless else {
+                signers.keys.push(key.der.to_vec());
+                continue;
+            };
+            if let Some(root) = rules.roots.iter().find(|root| root.name == signer.root) {
+                hasher.update(&root.json);
+                signers.keyless.push((signer.clone(), root.json.clone()));
+            }
+        }
+        Self { hash: hasher.finalize().into(), ..signers }
+    }
+
+    pub(crate) fn has_keyless(&self) -> bool {
+        !self.keyless.is_empty()
+    }
+
+    /// True if one of them has signed the image `subject`. `bytes` are those of the claim's blob. Blocks the thread.
+    pub(crate) fn have_signed(&self, claim: Claim, bytes: &[u8], subject: &Digest) -> bool {
+        let is_signature = || {
+            serde_json::from_slice(bytes).is_ok_and(|json: Value| enveloped(&json["dsseEnvelope"], subject).is_some())
+        };
+        let has_signed = |(wanted, root): &(wire::KeylessSigner, Bytes)| {
+            let signer = keyless::verify(bytes, subject, &String::from_utf8_lossy(root));
+            let is_wanted = signer
+                .as_ref()
+                .is_ok_and(|signer| signer.issuer == wanted.issuer && matches(&wanted.identity, &signer.identity));
+            if !is_wanted {
+                tracing::debug!("a bundle for {subject} is not by {}: {signer:?}", wanted.identity);
+            }
+            is_wanted
+        };
+        claim.holds(bytes, subject, &self.keys)
+            || self.has_keyless() && is_signature() && self.keyless.iter().any(has_signed)
     }
 }
 

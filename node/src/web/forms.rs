@@ -51,8 +51,15 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
     fn name(image: &Doomed) -> &str {
         label(image.selected_tags.first().map(String::as_str), &image.digest)
     }
-    let tags: Vec<&str> = deletion.images.iter().flat_map(|image| &image.selected_tags).map(String::as_str).collect();
-    let (free, held): (Vec<_>, Vec<_>) = deletion.images.iter().partition(|image| image.indexes.is_empty());
+    fn mutable_tags(image: &Doomed) -> impl Iterator<Item = &String> {
+        image.selected_tags.iter().filter(|tag| !image.immutable_tags.contains(tag))
+    }
+    let tags: Vec<&str> = deletion.images.iter().flat_map(mutable_tags).map(String::as_str).collect();
+    let (free, held): (Vec<_>, Vec<_>) = deletion
+        .images
+        .iter()
+        .filter(|image| image.immutable_tags.is_empty())
+        .partition(|image| image.indexes.is_empty());
     let others: Vec<&str> = free.iter().flat_map(|image| &image.other_tags).map(String::as_str).collect();
     let unnamed = free.iter().map(|image| image.other_tag_count).sum::<u64>().saturating_sub(others.len() as u64);
     let title = match deletion.images.as_slice() {
@@ -71,7 +78,7 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
                     span { "Only the " @if tags.len() == 1 { "tag " } @else { "tags " } (tags.join(", ")) }
                     small { "The content stays, under its other tags or as an untagged image." }
                 }
-                @for image in &deletion.images { @for tag in &image.selected_tags {
+                @for image in &deletion.images { @for tag in mutable_tags(image) {
                     input type="hidden" name="tag" value={ (tag) "@" (image.digest) };
                 } }
             }
@@ -92,6 +99,9 @@ pub fn deletion(frame: &Frame, repository: &str, deletion: &Deletion) -> Markup 
                     }
                 }
                 @for image in &free { input type="hidden" name="image" value=(image.digest); }
+            }
+            @for tag in deletion.images.iter().flat_map(|image| &image.immutable_tags) {
+                p.note.warn { "The tag " (tag) " is immutable, so neither it nor its image can be deleted." }
             }
             @for image in &held { p.note.warn {
                 "The image " (name(image)) " cannot be deleted. First delete the index that holds it:"

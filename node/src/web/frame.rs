@@ -5,7 +5,7 @@ use super::{
     words::{duration, short},
 };
 use flotilla_proto::browse::Named;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{sync::Arc, time::Duration};
 
@@ -101,6 +101,7 @@ impl Frame {
     fn header(&self) -> Markup {
         let is_cluster = self.here.starts_with("-/cluster");
         let is_robots = self.here.starts_with(super::robots::PATH);
+        let is_findings = self.here.starts_with(super::findings::PATH);
         let is_logins = self.here.starts_with(super::logins::PATH);
         html! {
             header {
@@ -108,7 +109,8 @@ impl Frame {
                 div {
                     a.brand href=(self.path("")) { svg aria-hidden="true" { use href="#fleet" {} } "Flotilla" }
                     nav.tabs aria-label="Main" {
-                        (tab("Repositories", &self.path(""), !is_cluster && !is_robots && !is_logins))
+                        (tab("Repositories", &self.path(""), !is_cluster && !is_robots && !is_logins && !is_findings))
+                        (tab("Findings", &self.path(super::findings::PATH), is_findings))
                         @if self.has_logins { (tab("Logins", &self.path(super::logins::PATH), is_logins)) }
                         @if self.manages { (tab("Robots", &self.path(super::robots::PATH), is_robots)) }
                         @if self.observes { (tab("Cluster", &self.path("-/cluster"), is_cluster)) }
@@ -168,7 +170,7 @@ pub(super) fn label<'a>(tag: Option<&'a str>, digest: &'a str) -> &'a str {
     tag.unwrap_or_else(|| short(digest))
 }
 
-pub(super) fn tab(text: &str, path: &str, is_current: bool) -> Markup {
+pub(super) fn tab(text: impl Render, path: &str, is_current: bool) -> Markup {
     html! { a href=(path) aria-current=[is_current.then_some("page")] { (text) } }
 }
 

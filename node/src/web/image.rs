@@ -2,11 +2,11 @@
 
 use super::frame::{command, label, suffix, tab};
 use super::words::{ago, by, command_line, count, number, pull, short, size};
-use super::{Frame, trust};
-use crate::registry::browse::Document;
+use super::{Frame, findings, trust};
+use crate::{registry::browse::Document, trust::report::is_link};
 use flotilla_client::text::visible;
 use flotilla_proto::browse::{Config, Content, Image};
-use flotilla_proto::trust::Trust;
+
 use maud::{Markup, html};
 use std::collections::BTreeMap;
 
@@ -15,6 +15,12 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
     let (name, shown) = (&image.repository, image.content.as_ref());
     let (label, suffix) = (label(image.tag.as_deref(), &image.digest), suffix(image.tag.as_deref(), &image.digest));
     let (page, kind) = (format!("{name}{suffix}"), shown.map_or("image", |shown| &shown.kind));
+    let digest = shown.map_or(&image.digest, |shown| &shown.digest);
+    let platform = image
+        .platforms
+        .iter()
+        .find(|platform| platform.digest == *digest)
+        .map_or(short(digest), |platform| &platform.name);
     let content = html! {
         div.head {
             div {
@@ -23,6 +29,7 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
                 p.facts {
                     (kind) " · pushed " b { (ago(image.pushed.at)) } " by " b { (by(&image.pushed)) }
                     @if let Some(shown) = shown { " · " b.num { (size(shown.size)) } }
+                    @if let Some(state) = &image.state { (trust::marks(state)) }
                 }
             }
             (command(&frame.pull(kind, name, &suffix)))
@@ -30,15 +37,15 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
         @if !image.platforms.is_empty() {
             nav.tabs aria-label="Platforms" { @for platform in &image.platforms {
                 @let is_shown = shown.is_some_and(|shown| shown.digest == platform.digest);
-                (tab(&platform.name, &format!("?platform={}", platform.digest), is_shown))
+                @let state = platform.state.as_ref().filter(|_| image.platforms.len() > 1);
+                @let text = html! { span { (platform.name) @if let Some(state) = state { (trust::warnings(state)) } } };
+                (tab(text, &format!("?platform={}", platform.digest), is_shown))
             } }
         }
-        @if image.trust.as_ref().is_some_and(Trust::is_blocked) {
-            p.note.bad { "A rule of trust blocks new pulls of this image." }
-        }
+        @if let Some(state) = &image.state { (trust::notice(state)) }
         div.two {
             div.stack {
-                @if let Some(known) = &image.trust { (trust::findings(frame, known)) }
+                @if let Some(known) = &image.trust { (trust::scan(frame, known, platform, &findings::report_page(name, digest))) }
                 @if let Some(shown) = shown {
                     (layers(frame, name, shown))
                     @if let Some(config) = &shown.config {
@@ -53,7 +60,7 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
                 (pairs("Annotations", &image.annotations))
             }
             div.stack {
-                @if let Some(known) = &image.trust { (trust::rulings(known)) }
+                @if let Some(known) = &image.trust { (trust::rulings(known, platform)) }
                 (holders(frame, image))
                 (history(frame, image))
                 (attached(frame, image))
@@ -156,11 +163,7 @@ fn runs(config: &Config) -> Markup {
 }
 
 fn pairs(title: &str, pairs: &BTreeMap<String, String>) -> Markup {
-    // A text that was cut is not ASCII.
-    let is_link = |text: &str| {
-        (text.starts_with("https://") || text.starts_with("http://"))
-            && text.bytes().all(|byte| byte.is_ascii_graphic())
-    };
+    // A text that was cut is not ASCII, so it is no link.
     html! {
         @if !pairs.is_empty() {
             section.card { h2 { (title) } dl { @for (name, value) in pairs {
@@ -223,7 +226,7 @@ fn attached(frame: &Frame, image: &Image) -> Markup {
                     a.btn href=(download(frame, &image.repository, sbom)) download=(file) { "Download SBOM" }
                 }
             } }
-            li.soft { @if image.attached.is_empty() { "Nothing." } @else { "Only rules of trust verify signatures." } }
+            li.soft { @if image.attached.is_empty() { "Nothing." } @else { "A signature is verified only if the image is marked with its signer." } }
         } }
     }
 }

@@ -1,8 +1,8 @@
 //! Pages with lists: repositories, the content of one, and the results of a search for images.
 
-use super::Frame;
 use super::frame::{command, copy_button, label, suffix, tab};
 use super::words::{ago, by, count, number, pull, short, size, until};
+use super::{Frame, findings, trust};
 use crate::registry::browse::Selection;
 use flotilla_proto::browse::{Holders, Images, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
@@ -84,7 +84,7 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
                     @if let Some(quota) = namespace.quota { " of a quota of " b { (size(quota)) } }
                 }
             }
-        } }
+        } @if !folder.is_empty() { a.btn href=(frame.query(findings::PATH, &[("namespace", folder)])) { "Findings here" } } }
         @if !list.folders.is_empty() {
             ul.chips aria-label="Folders" {
                 @for inner in &list.folders {
@@ -114,7 +114,10 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
                     (command(&format!("docker push {}/{folder}IMAGE", frame.host)))
                 }
             } @else {
-                p.text { "No name contains “" (selection.text) "”." }
+                div.text {
+                    p { "No name contains “" (selection.text) "”." }
+                    p { a href=(frame.query(findings::PATH, &[("text", &selection.text)])) { "Search for a finding or a package" } }
+                }
             }
         })) }
     };
@@ -226,6 +229,7 @@ fn images(pages: &Pages<'_>, tools: &Markup, [first, pushed]: &[Markup; 2], list
 
 fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
     let (label, suffix) = (label(image.tag.as_deref(), &image.digest), suffix(image.tag.as_deref(), &image.digest));
+    let is_verified = image.state.as_ref().is_some_and(|state| !state.signed_by.is_empty());
     let platforms: Vec<_> =
         image.platforms.iter().take(PLATFORMS_MAX).map(|name| name.trim_start_matches("linux/")).collect();
     html! {
@@ -235,8 +239,10 @@ fn row(frame: &Frame, repository: &str, image: &Summary) -> Markup {
             }
             td.name {
                 a href={ (frame.path(repository)) (suffix) } { (label) }
-                @for kind in &image.attached { " " span.tag { (kind) } }
-                @if let Some(counts) = image.findings { " " (super::trust::mark(counts)) }
+                @if let Some(state) = &image.state { (trust::marks(state)) }
+                @for kind in image.attached.iter().filter(|kind| *kind != "signature" || !is_verified) {
+                    " " span.tag { @if kind == "signature" { "unverified " } (kind) }
+                }
                 @if let Some(other) = &image.same_as {
                     small { "same image as " (other) }
                 } @else if image.tag.is_some() {

@@ -6,6 +6,7 @@
 mod answer;
 pub mod assets;
 pub mod cluster;
+pub(crate) mod findings;
 pub mod forms;
 mod frame;
 pub mod image;

@@ -87,15 +87,43 @@ paths:
       responses:
         '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Holders'}}}}
         default: {$ref: '#/components/responses/Errors'}
-  /findings/{finding}:
+  /findings:
     get:
-      operationId: findAffected
-      summary: Find the images whose last scan lists a finding
+      operationId: listAffected
+      summary: List the images that have findings; running ones come first
       parameters:
-        - {name: finding, in: path, required: true, schema: {type: string}, description: Like CVE-2024-3094.}
+        - $ref: '#/components/parameters/namespace'
+        - $ref: '#/components/parameters/severity'
+        - $ref: '#/components/parameters/fixable'
         - $ref: '#/components/parameters/cursor'
       responses:
         '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Affected'}}}}
+        default: {$ref: '#/components/responses/Errors'}
+  /findings/{finding}:
+    get:
+      operationId: findAffected
+      summary: Find the images whose last scan has a finding; running ones come first
+      parameters:
+        - {name: finding, in: path, required: true, schema: {type: string}, description: 'An id like CVE-2024-3094, or the name of a package.'}
+        - $ref: '#/components/parameters/namespace'
+        - $ref: '#/components/parameters/severity'
+        - $ref: '#/components/parameters/fixable'
+        - $ref: '#/components/parameters/cursor'
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Affected'}}}}
+        default: {$ref: '#/components/responses/Errors'}
+  /reports/{image}:
+    get:
+      operationId: getReport
+      summary: Get all findings of one platform, by package
+      parameters:
+        - {name: image, in: path, required: true, schema: {type: string}, description: name@digest}
+        - {name: text, in: query, schema: {type: string}, description: 'Part of an id, a package or a title.'}
+        - $ref: '#/components/parameters/severity'
+        - $ref: '#/components/parameters/fixable'
+        - {name: format, in: query, schema: {type: string, enum: [json, csv], default: json}}
+      responses:
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/FindingList'}}, text/csv: {schema: {type: string}}}}
         default: {$ref: '#/components/responses/Errors'}
   /scans:
     post:
@@ -230,6 +258,9 @@ components:
   responses:
     Errors: {description: Failure, content: {application/json: {schema: {$ref: '#/components/schemas/Errors'}}}}
   parameters:
+    namespace: {name: namespace, in: query, schema: {type: string}, description: 'Only this repository, and those in its folder.'}
+    severity: {name: severity, in: query, schema: {$ref: '#/components/schemas/Severity'}, description: Only findings of this severity or a worse one.}
+    fixable: {name: fixable, in: query, schema: {type: boolean, default: false}, description: Only findings with a fix.}
     name: {name: name, in: path, required: true, schema: {type: string}, description: Slashes need not be escaped.}
     image: {name: image, in: path, required: true, schema: {type: string}, description: 'name:tag or name@digest'}
     digest: {name: digest, in: path, required: true, schema: {type: string}, description: A digest or at least its first 7 digits.}
@@ -331,7 +362,7 @@ components:
     Summary:
       description: A tag or an untagged manifest.
       type: object
-      required: [tag, digest, same_as, kind, platforms, size, attached, pushed, pulled, findings]
+      required: [tag, digest, same_as, kind, platforms, size, attached, pushed, pulled, findings, state]
       properties:
         tag: {type: [string, 'null']}
         digest: {type: string}
@@ -342,7 +373,8 @@ components:
         attached: {type: array, items: {$ref: '#/components/schemas/Kind'}, description: 'Kinds of what is attached to it, each once.'}
         pushed: {$ref: '#/components/schemas/Stamp'}
         pulled: {$ref: '#/components/schemas/Pulled'}
-        findings: {oneOf: [{$ref: '#/components/schemas/Counts'}, {type: 'null'}], description: 'Of the worst scanned platform; null without a scan.'}
+        findings: {oneOf: [{$ref: '#/components/schemas/Counts'}, {type: 'null'}], description: 'The same as in state.'}
+        state: {$ref: '#/components/schemas/State'}
     Trash:
       description: Deleted tags, and then deleted manifests.
       type: object
@@ -378,7 +410,7 @@ components:
     Image:
       description: An image or artifact. Texts are cut after about 240 bytes, and lists after 20 or 30 items.
       type: object
-      required: [repository, tag, digest, media_type, pushed, platforms, content, annotations, attached, tags, tag_count, indexes, subject, pulled, runs, kept, history, trust]
+      required: [repository, tag, digest, media_type, pushed, platforms, content, annotations, attached, tags, tag_count, indexes, subject, pulled, runs, kept, history, trust, state]
       properties:
         repository: {type: string}
         tag: {type: [string, 'null']}
@@ -398,6 +430,7 @@ components:
         kept: {oneOf: [{$ref: '#/components/schemas/Kept'}, {type: 'null'}], description: 'Null unless a rule of the policy names the tag, or retention or collection would remove the untagged image.'}
         history: {type: array, items: {$ref: '#/components/schemas/Former'}, description: 'Up to 10 earlier targets of the tag, newest first.'}
         trust: {oneOf: [{$ref: '#/components/schemas/Trust'}, {type: 'null'}], description: 'Of the chosen platform; null without a rule of trust and without a scan.'}
+        state: {$ref: '#/components/schemas/State'}
     Kept:
       description: What the policy says about a tag or an untagged image.
       type: object
@@ -428,6 +461,41 @@ components:
         severity: {$ref: '#/components/schemas/Severity'}
         fixed: {type: [string, 'null'], description: 'Version with the fix.'}
         seen: {type: string, format: date-time, description: 'Time of the first scan that had it. Ignored in a report.'}
+        title: {type: [string, 'null'], description: 'Only in a report. Up to 256 bytes.'}
+        link: {type: [string, 'null'], description: 'Only in a report. Up to 512 bytes; dropped unless it is an http or https URL.'}
+    System:
+      description: The operating system of an image.
+      type: object
+      required: [name, coverage]
+      properties:
+        name: {type: string, description: 'Up to 128 bytes; empty if there is none.'}
+        coverage: {type: string, enum: [covered, endoflife, uncovered]}
+    State:
+      description: The state of an image. The worst platform decides.
+      type: object
+      required: [pull, reason, signed_by, scan, findings, immutable, runs]
+      properties:
+        pull: {type: string, enum: [served, warned, unknown, blocked], description: 'For callers who are not exempt.'}
+        reason: {type: [string, 'null'], description: 'Null if it is served.'}
+        signed_by: {type: array, items: {type: string}, description: 'Keys of the policy that have signed every platform.'}
+        scan: {type: [string, 'null'], enum: [scanned, endoflife, uncovered, missing, failed, null], description: 'Null for an artifact, and before the first scanner.'}
+        findings: {oneOf: [{$ref: '#/components/schemas/Counts'}, {type: 'null'}], description: 'Null if none are known, unless scan is scanned.'}
+        immutable: {type: boolean, description: 'Of the tag.'}
+        runs: {$ref: '#/components/schemas/Runs'}
+    FindingList:
+      description: The report of the last successful scan.
+      type: object
+      required: [repository, digest, at, database, system, failure, counts, findings, unlisted]
+      properties:
+        repository: {type: string}
+        digest: {type: string}
+        at: {type: string, format: date-time}
+        database: {type: string, format: date-time}
+        system: {oneOf: [{$ref: '#/components/schemas/System'}, {type: 'null'}], description: 'Null if the scanner has named none.'}
+        failure: {type: [string, 'null'], description: 'Reason why a later attempt has failed.'}
+        counts: {$ref: '#/components/schemas/Counts'}
+        findings: {type: array, items: {$ref: '#/components/schemas/Finding'}, description: 'Those that pass the filters.'}
+        unlisted: {type: integer, description: 'Number of findings that are left out, because the whole report is missing or cannot be read.'}
     Trust:
       description: The verdicts of the rules of trust, and the last scan.
       type: object
@@ -441,36 +509,39 @@ components:
       type: object
       required: [rule, outcome, reason]
       properties:
-        rule: {type: integer, description: 'From 1.'}
+        rule: {type: integer, description: 'From 1; 0 for a blocked digest.'}
         outcome: {type: string, enum: [passes, warns, blocks]}
         reason: {type: string}
     Scan:
       description: A result.
       type: object
-      required: [at, database, counts, findings, unlisted]
+      required: [at, database, counts, findings, unlisted, system]
       properties:
         at: {type: string, format: date-time}
         database: {type: string, format: date-time, description: 'Time at which the database of the scanner was made.'}
         counts: {$ref: '#/components/schemas/Counts'}
         findings: {type: array, items: {$ref: '#/components/schemas/Finding'}, description: 'The worst 100.'}
         unlisted: {type: integer, description: 'Number of the others.'}
+        system: {oneOf: [{$ref: '#/components/schemas/System'}, {type: 'null'}], description: 'Null if the scanner has named none.'}
     Affected:
       description: Images with a finding.
       type: object
-      required: [images, uncertain, next]
+      required: [images, uncertain, unscanned, next]
       properties:
         images: {type: array, items: {$ref: '#/components/schemas/Case'}, description: 'Up to 100.'}
-        uncertain: {type: integer, description: 'Number of other examined images with unlisted findings.'}
+        uncertain: {type: integer, description: 'Number of other examined images whose whole report is missing or cannot be read.'}
+        unscanned: {type: integer, description: 'Number of examined images without a result.'}
         next: {$ref: '#/components/schemas/Next'}
     Case:
       description: An image with a finding.
       type: object
-      required: [repository, image, index, finding]
+      required: [repository, image, index, finding, state]
       properties:
         repository: {type: string}
         image: {$ref: '#/components/schemas/Named'}
         index: {oneOf: [{$ref: '#/components/schemas/Named'}, {type: 'null'}], description: 'An index that lists it.'}
         finding: {$ref: '#/components/schemas/Finding'}
+        state: {$ref: '#/components/schemas/State'}
     Wanted:
       description: The question of a scanner.
       type: object
@@ -493,6 +564,7 @@ components:
         digest: {type: string, description: 'Of the scanned manifest.'}
         database: {type: string, format: date-time, description: 'Time at which the database of the scanner was made.'}
         findings: {type: [array, 'null'], items: {$ref: '#/components/schemas/Finding'}, description: 'Up to 20,000.'}
+        system: {$ref: '#/components/schemas/System'}
         failure: {type: [string, 'null'], description: 'Up to 500 bytes.'}
     Recorded:
       description: The effect of a report.
@@ -511,10 +583,11 @@ components:
     Platform:
       description: A platform of an image.
       type: object
-      required: [name, digest]
+      required: [name, digest, state]
       properties:
         name: {type: string, description: 'For example linux/amd64.'}
         digest: {type: string}
+        state: {$ref: '#/components/schemas/State'}
     Content:
       description: The manifest of one platform.
       type: object
@@ -569,12 +642,13 @@ components:
     Doomed:
       description: A selected image.
       type: object
-      required: [digest, selected_tags, other_tags, other_tag_count, indexes, runs]
+      required: [digest, selected_tags, other_tags, other_tag_count, immutable_tags, indexes, runs]
       properties:
         digest: {type: string}
         selected_tags: {type: array, items: {type: string}}
         other_tags: {type: array, items: {type: string}, description: 'Some of the tags that would go with it.'}
         other_tag_count: {type: integer}
+        immutable_tags: {type: array, items: {type: string}, description: 'If there is one, neither it nor the image can be deleted.'}
         indexes: {type: array, items: {$ref: '#/components/schemas/Named'}, description: 'If there is one, the image cannot be deleted.'}
         runs: {$ref: '#/components/schemas/Runs'}
     Runs: {type: array, items: {type: string}, description: Some of the sources that report the image as running.}

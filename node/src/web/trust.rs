@@ -1,13 +1,16 @@
-//! Findings and verdicts: marks in lists, parts of the page of an image, and the images with a finding.
+//! The state of an image as marks, and the parts of its page about rules and its scan.
 
-use super::Frame;
 use super::words::{ago, count};
+use super::{Frame, findings};
+use crate::registry::browse::Filter;
 use flotilla_client::text::visible;
-use flotilla_proto::trust::{Affected, Case, Counts, Outcome, Severity, Trust};
+use flotilla_proto::trust::{Admission, Affected, ImageState, Outcome, Ruling, ScanState, Severity, System, Trust};
 use maud::{Markup, html};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-fn tone(severity: Severity) -> &'static str {
+/// Number of findings on the page of an image.
+const SHOWN_MAX: usize = 5;
+
+pub(super) fn tone(severity: Severity) -> &'static str {
     match severity {
         Severity::Critical => "tag bad",
         Severity::High => "tag warn",
@@ -15,24 +18,49 @@ fn tone(severity: Severity) -> &'static str {
     }
 }
 
-fn page_of(finding: &str) -> String {
-    format!("-/findings/{}", utf8_percent_encode(finding, NON_ALPHANUMERIC).to_string().replace("%2D", "-"))
-}
-
-/// The worst findings of an image in a list.
-pub(super) fn mark(counts: Counts) -> Markup {
-    match counts.present().next() {
-        Some((severity, number)) => html! { span class=(tone(severity)) title=(counts) { (number) " " (severity) } },
-        None => html! { span.tag.good { (counts) } },
+/// The marks for all that is wrong with an image.
+pub(super) fn warnings(state: &ImageState) -> Markup {
+    let is_blocked = state.pull == Admission::Blocked;
+    html! {
+        @if state.pull != Admission::Served {
+            " " span.tag.bad[is_blocked].warn[!is_blocked] title=[&state.reason] { (state.pull) }
+        }
+        @if let Some((severity, number)) = state.findings.and_then(|counts| counts.present().next()) {
+            " " span class=(tone(severity)) title=[state.findings] { (number) " " (severity) }
+        }
+        @if let Some(scan) = state.scan.filter(|scan| *scan != ScanState::Scanned) { " " span.tag.warn { (scan) } }
     }
 }
 
-/// The verdicts of the rules.
-pub(super) fn rulings(trust: &Trust) -> Markup {
+/// All marks of an image. None is green unless it is served.
+pub(super) fn marks(state: &ImageState) -> Markup {
+    let is_served = state.pull == Admission::Served;
+    html! {
+        (warnings(state))
+        @if state.is_clean() { " " span.tag.good[is_served] { "no findings" } }
+        @for signer in &state.signed_by { " " span.tag.good[is_served] { "signed by " (visible(signer)) } }
+        @if state.immutable { " " span.tag { "immutable" } }
+        @if !state.runs.is_empty() { " " span.tag title=(state.runs.join(", ")) { "running" } }
+    }
+}
+
+/// The reason why an image is not simply served.
+pub(super) fn notice(state: &ImageState) -> Markup {
+    let reason = state.reason.as_deref().unwrap_or_default();
+    match state.pull {
+        Admission::Served => html! {},
+        Admission::Warned => html! { p.note.warn { "Pulls get a warning from " (reason) } },
+        Admission::Unknown => html! { p.note.warn { "Pulls may fail: " (reason) } },
+        Admission::Blocked => html! { p.note.bad { "New pulls are blocked by " (reason) } },
+    }
+}
+
+/// The verdicts of the rules about one platform.
+pub(super) fn rulings(trust: &Trust, platform: &str) -> Markup {
     html! {
         @if !trust.rules.is_empty() {
-            section.card { h2 { "Trust" } ul.plain { @for ruling in &trust.rules { li { div {
-                "Rule " (ruling.rule) " "
+            section.card { h2 { "Trust " span.soft { (platform) } } ul.plain { @for ruling in &trust.rules { li { div {
+                @if ruling.rule == Ruling::BLOCKED_DIGEST { "The policy " } @else { "Rule " (ruling.rule) " " }
                 span.tag.bad[ruling.outcome == Outcome::Blocks].warn[ruling.outcome == Outcome::Warns]
                     .good[ruling.outcome == Outcome::Passes] { (ruling.outcome) }
                 small { (ruling.reason) }
@@ -41,25 +69,28 @@ pub(super) fn rulings(trust: &Trust) -> Markup {
     }
 }
 
-/// The last scan.
-pub(super) fn findings(frame: &Frame, trust: &Trust) -> Markup {
+/// The reasons why a scan may lack findings.
+pub(super) fn gaps(failure: Option<&str>, system: Option<&System>) -> Markup {
     html! {
-        @if let Some(failure) = &trust.failure { p.note.warn { "The last scan has failed: " (visible(failure)) } }
+        @if let Some(failure) = failure { p.note.warn { "The last scan has failed: " (visible(failure)) } }
+        @if let Some(gap) = system.and_then(System::gap) { p.note.warn { "Findings may be missing: " (visible(&gap)) "." } }
+    }
+}
+
+/// The last scan of one platform. `report` is the page with all its findings.
+pub(super) fn scan(frame: &Frame, trust: &Trust, platform: &str, report: &str) -> Markup {
+    html! {
+        (gaps(trust.failure.as_deref(), trust.scan.as_ref().and_then(|scan| scan.system.as_ref())))
         @if let Some(scan) = &trust.scan {
+            @let all = scan.findings.len() as u64 + scan.unlisted;
             section.card {
-                h2 { "Findings " span.soft { (scan.counts) } }
+                h2 { "Findings " span.soft { (platform) " · " @if all > 0 { (scan.counts) } @else { "none reported" } } }
                 ul.plain {
-                    @for finding in &scan.findings { li { div {
-                        a href=(frame.path(&page_of(&finding.id))) { (visible(&finding.id)) } " "
-                        span class=(tone(finding.severity)) { (finding.severity) }
-                        small {
-                            (visible(&finding.package)) " " (visible(&finding.installed))
-                            @if let Some(fixed) = &finding.fixed { " · fixed in " (visible(fixed)) } @else { " · no fix" }
-                            @if let Some(seen) = finding.seen { " · first seen " (ago(seen)) }
-                        }
-                    } } }
-                    @if scan.unlisted > 0 { li.soft { "and " (count(scan.unlisted, "more finding")) } }
-                    li.soft { span { "Scanned " (ago(scan.at)) ", with a database made " (ago(scan.database)) "." } }
+                    @for finding in scan.findings.iter().take(SHOWN_MAX) { li { div { (findings::brief(frame, finding)) } } }
+                    li {
+                        span.soft { "Scanned " (ago(scan.at)) ", with a database made " (ago(scan.database)) "." }
+                        @if all > 0 { a.btn href=(frame.path(report)) { "Report with " (count(all, "finding")) } }
+                    }
                 }
             }
         }
@@ -68,23 +99,5 @@ pub(super) fn findings(frame: &Frame, trust: &Trust) -> Markup {
 
 /// Images that have a finding.
 pub fn affected(frame: &Frame, id: &str, list: &Affected) -> Markup {
-    let content = html! {
-        div.head { div { h1 { "Images with this finding" } p.facts { code { (visible(id)) } } } }
-        ul.card.plain {
-            @for Case { holder, finding } in &list.images { li { span {
-                (holder.repository) " " (frame.link(&holder.repository, &holder.image))
-                @if let Some(index) = &holder.index { ", part of " (frame.link(&holder.repository, index)) }
-                small { (visible(&finding.to_string())) }
-            } } }
-            @if let Some(next) = &list.next {
-                li { a.btn rel="next" href=(frame.query(&page_of(id), &[("cursor", next)])) { "Search further" } }
-            } @else if list.images.is_empty() {
-                li { "No scan of an image that you may see lists it." }
-            }
-            @if list.uncertain > 0 {
-                li.soft { "It may also be among the unlisted findings of " (count(list.uncertain, "other image")) "." }
-            }
-        }
-    };
-    frame.page(&visible(id), &content)
+    findings::overview(frame, "", &Filter { text: id.to_owned(), ..Filter::default() }, list)
 }

@@ -5,6 +5,7 @@
 //! the due items, then proposes a change that is safe to repeat.
 
 pub mod audit_marks;
+pub(crate) mod blocks;
 pub(crate) mod credentials;
 pub mod gc;
 mod metrics;

@@ -31,7 +31,7 @@ pub struct Event {
     pub cursor: u64,
     /// Time in UTC.
     pub time: String,
-    /// `push`, `mount`, `untag`, `delete`, `undelete` or `recover`.
+    /// `push`, `mount`, `untag`, `delete`, `undelete`, `recover`, `finding` or `blocked`.
     pub event: String,
     /// `manifest`, `tag`, `blob`, `repository` or `cluster`.
     pub object: String,
@@ -72,6 +72,9 @@ pub struct Event {
     /// ID of the node that handled the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
+    /// The new findings, or the reason for a block.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub detail: String,
 }
 
 /// Person or component that made a change.

@@ -2,7 +2,7 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
-    REMOVAL_LEVEL, REPLICATION_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -204,4 +204,6 @@ changes! {
     SteerAdoption(ADOPTION_LEVEL, Later, AnyNode) => Done;
     HearScanner(TRUST_LEVEL, Later, AnyNode) => Done;
     RecordScan(TRUST_LEVEL, Awaited, AnyNode) => Done;
+    RecordReport(REPORTS_LEVEL, Awaited, AnyNode) => Done;
+    NoteBlock(REPORTS_LEVEL, Later, AnyNode) => Done;
 }

@@ -74,7 +74,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      there; reported images that run are kept; retention can remove untagged images; images that are kept only for a rollback \
      do not count for a quota; a name of registry:2 can be adopted again; people have accounts that keep their names, and \
      that `flotillactl account block` shuts out; logins follow the OpenID provider; the robots of a team have its namespace and \
-     its rights; each CI job has a limit on logins",
+     its rights; each CI job has a limit on logins; a scan keeps all its findings, and counts for copies of the image; \
+     trust rules can name digests, keyless signers and unsupported systems",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -112,6 +113,9 @@ pub const REPLICATION_LEVEL: u32 = 4;
 
 /// Feature level from which `HearScanner` and `RecordScan` may be proposed.
 pub const TRUST_LEVEL: u32 = 4;
+
+/// Feature level from which scans keep their whole report and follow their digest, and the policy can name digests and keyless signers.
+pub const REPORTS_LEVEL: u32 = 5;
 
 /// Feature level from which every removal passes the trash, and running images may be reported.
 pub const REMOVAL_LEVEL: u32 = 5;

@@ -202,6 +202,22 @@ fn commands() -> Vec<(&'static str, Command)> {
             digest: bytes(2, 33),
             scan: Some(scan()),
             findings: Some(findings()),
+            news: String::new(),
+        }),
+        Command::RecordReport(wire::RecordReport {
+            commit: Some(wire::CommitBlob { session_id: id(1), digest: bytes(3, 33), ..Default::default() }),
+            summary: Some(findings()),
+            terms: bytes(4, 8),
+            result: Some(wire::RecordScan {
+                findings: Some(findings_in_report()),
+                news: "CVE-1".to_owned(),
+                ..Default::default()
+            }),
+        }),
+        Command::NoteBlock(wire::NoteBlock {
+            repository_id: id(1),
+            digest: bytes(2, 33),
+            reason: "malware".to_owned(),
         }),
         Command::RemoveImages(wire::RemoveImages { policy_version: 3, repository: name(), digests: vec![digest(4)] }),
         Command::TrashRepository(wire::TrashRepository {
@@ -284,6 +300,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::SteerAdoption(_) => "steer_adoption",
             Command::HearScanner(_) => "hear_scanner",
             Command::RecordScan(_) => "record_scan",
+            Command::RecordReport(_) => "record_report",
+            Command::NoteBlock(_) => "note_block",
             Command::RemoveImages(_) => "remove_images",
             Command::TrashRepository(_) => "trash_repository",
             Command::UndeleteRepository(_) => "undelete_repository",

@@ -46,6 +46,17 @@ fn records_keep_their_bytes() {
     check_record("replication", replication());
     check_record("scan", scan());
     check_record("findings", findings());
+    check_record("findings_in_report", findings_in_report());
+    check_record("report", wire::Report { results: 2 });
+    check_record(
+        "uncovered_scan",
+        wire::Scan { system: "fedora 40".to_owned(), coverage: wire::Coverage::Uncovered.into(), ..scan() },
+    );
+    check_record("trust_rules_of_level_5", trust_rules_of_level_5());
+    check_record(
+        "block_event",
+        wire::Event { kind: wire::EventKind::BlockImage.into(), detail: "malware".to_owned(), ..Default::default() },
+    );
     check_record("trust_policy", wire::Policy { trust: Some(trust_rules()), ..Default::default() });
     let scanning = Some(wire::Scanning { heard_mono: 1, database_wall: 2 });
     check_record("scanned_cluster", wire::Cluster { scanning, ..Default::default() });
@@ -164,6 +175,7 @@ fn records_keep_their_bytes() {
     check_record(
         "event",
         wire::Event {
+            detail: String::new(),
             id: id(1),
             kind: wire::EventKind::MountBlob.into(),
             at_wall: 2,

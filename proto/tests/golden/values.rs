@@ -205,7 +205,16 @@ pub fn replication() -> wire::Replication {
 
 pub fn scan() -> wire::Scan {
     let (counts, failure) = (vec![1, 2, 3, 4, 5], "timeout".to_owned());
-    wire::Scan { version: 1, at_wall: 2, database_wall: 3, counts, failure, failures: 6, retry_mono: 7 }
+    wire::Scan {
+        version: 1,
+        at_wall: 2,
+        database_wall: 3,
+        counts,
+        failure,
+        failures: 6,
+        retry_mono: 7,
+        ..Default::default()
+    }
 }
 
 pub fn findings() -> wire::Findings {
@@ -213,6 +222,7 @@ pub fn findings() -> wire::Findings {
     let (since_mono, fixable_mono) = (vec![0, 5], Some(6));
     wire::Findings {
         worst: vec![wire::Finding { id, package, installed, fixed, since_mono, fixable_mono, seen_wall: 7, more: 8 }],
+        ..Default::default()
     }
 }
 
@@ -227,12 +237,49 @@ pub fn trust_rules() -> wire::TrustRules {
         signed_by: list("release"),
         exempt: list("ci"),
         warns: true,
+        ..Default::default()
     };
     let (finding, reason) = ("CVE-2099-0001".to_owned(), "not reachable".to_owned());
     wire::TrustRules {
-        keys: vec![wire::SigningKey { name: "release".to_owned(), der: bytes(1, 4) }],
+        keys: vec![wire::SigningKey { name: "release".to_owned(), der: bytes(1, 4), keyless: None }],
         rules: vec![rule],
-        exceptions: vec![wire::TrustException { repositories: list("prod/api"), finding, until_wall: 3, reason }],
+        exceptions: vec![wire::TrustException {
+            repositories: list("prod/api"),
+            finding,
+            until_wall: 3,
+            reason,
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+pub fn findings_in_report() -> wire::Findings {
+    let late = vec![wire::LateFinding { position: 1, since_mono: vec![0, 2], fixable_mono: Some(3), seen_wall: 4 }];
+    wire::Findings {
+        worst: Vec::new(),
+        report: bytes(3, 33),
+        first_wall: 5,
+        late,
+        scope: vec!["**".to_owned()],
+        has_other_scanner: true,
+    }
+}
+
+pub fn trust_rules_of_level_5() -> wire::TrustRules {
+    let [root, issuer, identity] = ["public", "https://sso.test", "*@example.com"].map(str::to_owned);
+    wire::TrustRules {
+        roots: vec![wire::TrustedRoot { name: root.clone(), json: "{}".into() }],
+        keys: vec![wire::SigningKey {
+            keyless: Some(wire::KeylessSigner { root, issuer, identity }),
+            ..Default::default()
+        }],
+        rules: vec![
+            wire::TrustRule { blocks_uncovered: true, ..Default::default() },
+            wire::TrustRule { blocks_end_of_life: true, ..Default::default() },
+        ],
+        exceptions: vec![wire::TrustException { digest: bytes(1, 33), ..Default::default() }],
+        blocked: vec![wire::BlockedDigest { digest: bytes(2, 33), reason: "malware".to_owned() }],
     }
 }
 

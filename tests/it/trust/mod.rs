@@ -1,5 +1,8 @@
 //! Rules of trust with the real Trivy and cosign, and the examples of `docs/trust.md`.
 
+mod engines;
+mod events;
+mod keyless;
 mod scans;
 mod signatures;
 

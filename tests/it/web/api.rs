@@ -85,10 +85,15 @@ async fn lists_and_images_say_what_was_pushed() {
                 assert_eq!(post("running/prod", json!({"images": ["payments/api"]})).await["protected"], 1);
             }
             Some(_) if path == "scans" => drop(post(&path, json!({"database": "2025-01-01"})).await),
-            Some(_) if path.starts_with("scans") => {
+            _ if path.starts_with("scans") || path.starts_with("reports") => {
                 let digest = image["content"]["digest"].as_str().unwrap();
-                let report = json!({"digest": digest, "database": "2025-01-01", "findings": []});
-                post(&path.replace(":latest", &format!("@{digest}")), report).await;
+                let finding = json!({"id": "CVE-2099-0001", "package": "zlib", "installed": "1", "severity": "low", "fixed": null});
+                let system = json!({"name": "debian 8", "coverage": "endoflife"});
+                let report =
+                    json!({"digest": digest, "database": "2025-01-01", "findings": [finding], "system": system});
+                post(&format!("scans/payments/api@{digest}"), report).await;
+                assert_eq!(site.api(&format!("reports/payments/api@{digest}")).await["system"], system);
+                assert_eq!(site.api("findings/zlib").await["images"][0]["state"]["scan"], "endoflife");
             }
             Some(_) => drop(site.change(&path, &["none"]).await),
             None => drop(site.api(&format!("{}?reference=latest", path.replace("{digest}", &digest_of(b"")))).await),

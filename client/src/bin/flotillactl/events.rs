@@ -80,10 +80,10 @@ fn print(node: &Node, event: &Event) -> anyhow::Result<()> {
     if node.json {
         return output::line(&serde_json::to_string(event).context("event")?);
     }
-    let Event { cursor, time, event, object, repository, tag, digest, by, .. } = event;
+    let Event { cursor, time, event, object, repository, tag, digest, by, detail, .. } = event;
     let mut text = format!("{cursor}  {time}  {event} {object}");
-    let by = if object == "cluster" { String::new() } else { output::actor(by) };
-    for (before, part) in [(" ", repository), (":", tag), ("@", digest), (" by ", &by)] {
+    let by = if object == "cluster" || !detail.is_empty() { String::new() } else { output::actor(by) };
+    for (before, part) in [(" ", repository), (":", tag), ("@", digest), (" by ", &by), (": ", detail)] {
         if !part.is_empty() {
             text += before;
             text += part;

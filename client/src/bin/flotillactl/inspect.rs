@@ -64,6 +64,7 @@ fn print(image: &Image) -> anyhow::Result<()> {
     let hidden = image.tag_count.saturating_sub(image.tags.len() as u64);
     let hidden = if hidden > 0 { format!(" and {}", count(hidden, "more tag")) } else { String::new() };
     field("tags", [image.tags.join(", ") + &hidden])?;
+    field("state", image.state.iter().flat_map(|state| [state.to_string(), state.reason.clone().unwrap_or_default()]))?;
     field("pushed", [stamp(&image.pushed)])?;
     field("pulled", image.pulled.map(|pulled| ago(pulled.0)))?;
     field("runs in", [image.runs.join(", ")])?;
@@ -74,7 +75,9 @@ fn print(image: &Image) -> anyhow::Result<()> {
     )?;
     let platforms = image.platforms.iter().map(|platform| {
         let is_shown = image.platforms.len() > 1 && shown.is_some_and(|shown| shown.digest == platform.digest);
-        format!("{} {}{}", short(&platform.digest), platform.name, if is_shown { " (shown below)" } else { "" })
+        let state = platform.state.as_ref().filter(|state| image.platforms.len() > 1 && **state != Default::default());
+        let state = state.map(|state| format!(": {state}")).unwrap_or_default();
+        format!("{} {}{}{state}", short(&platform.digest), platform.name, if is_shown { " (shown below)" } else { "" })
     });
     field("platforms", platforms)?;
     field("part of", image.indexes.iter().map(named))?;

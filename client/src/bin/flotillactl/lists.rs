@@ -46,7 +46,8 @@ pub(crate) struct Tags {
 }
 
 pub(crate) async fn tags(node: &Node, Tags { repository, text, order, all, untagged }: Tags) -> anyhow::Result<()> {
-    let (asked, table) = (node.open()?, Table::new(["TAG", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "ATTACHED"]));
+    let (asked, table) =
+        (node.open()?, Table::new(["TAG", "DIGEST", "PLATFORMS", "SIZE", "PUSHED", "ATTACHED", "STATE"]));
     let read = async |page| {
         let list =
             asked.ask(ListImages { repository: repository.to_string(), signatures: all, untagged, page }).await?;
@@ -62,6 +63,7 @@ pub(crate) async fn tags(node: &Node, Tags { repository, text, order, all, untag
             image.size.map_or_else(|| "-".to_owned(), size),
             stamp(&image.pushed),
             image.attached.join(","),
+            image.state.map(|state| state.to_string()).unwrap_or_default(),
         ]
     };
     let nothing = match &text {

@@ -12,7 +12,10 @@ use clap::Args;
 use flotilla_client::{Error, Registry, registry::Credentials};
 use flotilla_proto::{
     browse::Time,
-    trust::{Counts, Due, FAILURE_BYTES_MAX, REPORT_BYTES_MAX, Report, Severity, Wanted},
+    trust::{
+        Counts, DetailedFinding, DetailedReport, Due, FAILURE_BYTES_MAX, REPORT_BYTES_MAX, Report, Severity, System,
+        Wanted,
+    },
 };
 use serde::{Serialize, de::IgnoredAny};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
@@ -61,6 +64,7 @@ struct Scanned {
     image: String,
     findings: Option<Counts>,
     failure: Option<String>,
+    system: Option<System>,
 }
 
 struct Scanner<'a> {
@@ -142,37 +146,60 @@ impl Scanner<'_> {
         self.cursor = next;
         let Some(image) = image else { return Ok(self.cursor.is_some()) };
         let digest = image.rsplit('@').next().unwrap_or_default().to_owned();
-        let mut report = match self.trivy.scan(&format!("{}/{image}", self.endpoint.host), is_plain).await {
-            Ok(findings) => Report { digest, database, findings: Some(findings), failure: None },
-            Err(error) => {
-                let failure = Some(cut(&format!("{error:#}"), FAILURE_BYTES_MAX, true));
-                Report { digest, database, findings: None, failure }
+        let mut report = DetailedReport::from(Report { digest, database, findings: None, failure: None });
+        match self.trivy.scan(&format!("{}/{image}", self.endpoint.host), is_plain).await {
+            Ok((findings, system)) => {
+                report.findings = Some(findings);
+                report.system = Some(system);
             }
-        };
+            Err(error) => report.failure = Some(cut(&format!("{error:#}"), FAILURE_BYTES_MAX, true)),
+        }
         while serde_json::to_vec(&report)?.len() > REPORT_BYTES_MAX {
-            report.findings.iter_mut().for_each(|findings| findings.truncate(findings.len() / 2));
+            report.findings.iter_mut().for_each(shrink);
         }
-        // A token in the file may have ended during the scan.
-        let posted = post::<IgnoredAny>(&self.connect().await?.0, &format!("/api/v1/scans/{image}"), &report).await;
-        // The image was deleted meanwhile.
-        if posted.as_ref().is_err_and(|error| error.downcast_ref().and_then(Error::status).is_some_and(|it| it == 404))
-        {
-            return Ok(true);
-        }
-        posted?;
+        match self.post_report(&image, &report).await {
+            // The image was deleted meanwhile.
+            Err(error) if has_status(&error, 404) => return Ok(true),
+            posted => posted?,
+        };
         self.has_failed |= report.failure.is_some();
         self.print(image, report).map(|()| true)
     }
 
-    fn print(&self, image: String, Report { findings, failure, .. }: Report) -> anyhow::Result<()> {
-        let counts = |findings: Vec<flotilla_proto::trust::Finding>| {
+    async fn post_report(&mut self, image: &str, report: &DetailedReport) -> anyhow::Result<IgnoredAny> {
+        // A token in the file may have ended during the scan.
+        let (registry, _) = self.connect().await?;
+        let path = format!("/api/v1/scans/{image}");
+        match post(&registry, &path, report).await {
+            // Nodes of release 3461b62 refuse `system`.
+            Err(error) if has_status(&error, 400) && format!("{error:#}").contains("expected a body like") => {
+                let mut plain = report.clone();
+                plain.system = None;
+                post(&registry, &path, &plain).await
+            }
+            posted => posted,
+        }
+    }
+
+    fn print(
+        &self,
+        image: String,
+        DetailedReport { findings, failure, system, .. }: DetailedReport,
+    ) -> anyhow::Result<()> {
+        let counts = |findings: Vec<DetailedFinding>| {
             Counts::of(
-                &Severity::ALL.map(|severity| findings.iter().filter(|it| it.severity == severity).count() as u64),
+                &Severity::ALL
+                    .map(|severity| findings.iter().filter(|it| it.finding.severity == severity).count() as u64),
             )
         };
-        self.node.show(&Scanned { image, findings: findings.map(counts), failure }, |scanned| {
+        let gap = system.as_ref().and_then(System::gap).map(|gap| format!(", but {gap}")).unwrap_or_default();
+        self.node.show(&Scanned { image, findings: findings.map(counts), failure, system }, |scanned| {
             let failed = || format!("failed: {}", scanned.failure.as_deref().unwrap_or_default());
-            output::line(&format!("{}  {}", scanned.image, scanned.findings.map_or_else(failed, |it| it.to_string())))
+            output::line(&format!(
+                "{}  {}{gap}",
+                scanned.image,
+                scanned.findings.map_or_else(failed, |it| it.to_string())
+            ))
         })
     }
 
@@ -207,5 +234,20 @@ impl Scanner<'_> {
             output::complain(&format!("the database was made {}, so it lacks newer findings", output::ago(made.0)));
         }
         Ok(made)
+    }
+}
+
+fn has_status(error: &anyhow::Error, status: u16) -> bool {
+    error.downcast_ref().and_then(Error::status).is_some_and(|own| own == status)
+}
+
+/// Drops the titles and links, or without any the less severe half of the findings.
+fn shrink(findings: &mut Vec<DetailedFinding>) {
+    if findings.iter().all(|detailed| detailed.title.is_none() && detailed.link.is_none()) {
+        findings.truncate(findings.len() / 2);
+    }
+    for detailed in findings {
+        detailed.title = None;
+        detailed.link = None;
     }
 }

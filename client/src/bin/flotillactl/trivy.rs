@@ -5,9 +5,15 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use flotilla_client::text;
 use flotilla_proto::{
     browse::Time,
-    trust::{Finding, REPORTED_MAX, Severity, TEXT_BYTES_MAX},
+    trust::{
+        Coverage, DetailedFinding, Finding, LINK_BYTES_MAX, REPORTED_MAX, Severity, System, TEXT_BYTES_MAX,
+        TITLE_BYTES_MAX,
+    },
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
 use serde_json::json;
 use std::{
     cmp::Reverse,
@@ -50,12 +56,30 @@ struct Database {
 #[serde(rename_all = "PascalCase")]
 struct Output {
     artifact_name: String,
+    metadata: Option<Metadata>,
     results: Option<Vec<Target>>,
+}
+
+#[derive(Deserialize)]
+struct Metadata {
+    #[serde(rename = "OS")]
+    os: Option<Os>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Os {
+    family: String,
+    name: String,
+    #[serde(rename = "EOSL")]
+    has_ended: bool,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Target {
+    class: Option<String>,
+    packages: Option<Vec<IgnoredAny>>,
     vulnerabilities: Option<Vec<Vulnerability>>,
 }
 
@@ -68,6 +92,40 @@ struct Vulnerability {
     installed_version: String,
     fixed_version: String,
     severity: String,
+    title: String,
+    #[serde(rename = "PrimaryURL")]
+    link: String,
+}
+
+impl Vulnerability {
+    fn describe(self) -> DetailedFinding {
+        let short = |text: &str| cut(text, TEXT_BYTES_MAX, false);
+        let mut detailed = DetailedFinding::from(Finding {
+            id: short(if self.id.is_empty() { "unnamed" } else { &self.id }),
+            package: short(&self.pkg_name),
+            installed: short(&self.installed_version),
+            severity: Severity::named(&self.severity).unwrap_or(Severity::Unknown),
+            fixed: Some(short(&self.fixed_version)).filter(|fixed| !fixed.is_empty()),
+            seen: None,
+        });
+        detailed.title = Some(cut(&self.title, TITLE_BYTES_MAX, false)).filter(|title| !title.is_empty());
+        detailed.link = Some(self.link).filter(|link| (1..=LINK_BYTES_MAX).contains(&link.len()));
+        detailed
+    }
+}
+
+/// Trivy has a target for each list of packages that it has checked. An image without a system needs one for its programs.
+fn system(os: Option<Os>, targets: &[Target]) -> System {
+    let Os { family, name, has_ended } = os.unwrap_or_default();
+    let mut with_packages =
+        targets.iter().filter(|target| target.packages.is_some() || target.vulnerabilities.is_some());
+    let is_checked = with_packages.any(|target| family.is_empty() || target.class.as_deref() == Some("os-pkgs"));
+    let coverage = match (is_checked, has_ended) {
+        (false, _) => Coverage::Uncovered,
+        (true, true) => Coverage::EndOfLife,
+        (true, false) => Coverage::Covered,
+    };
+    System { name: cut(format!("{family} {name}").trim(), TEXT_BYTES_MAX, false), coverage }
 }
 
 /// The start of a text, or with `keeps_end` its end, in at most `bytes` bytes.
@@ -105,27 +163,20 @@ impl Trivy {
         Ok(self.output::<Version>()?.database.context("trivy has no database")?.updated_at)
     }
 
-    /// The findings of an image with its host and digest, worst first.
-    pub(crate) async fn scan(&self, image: &str, is_plain: bool) -> anyhow::Result<Vec<Finding>> {
-        let fixed = "image --skip-db-update --image-src remote --scanners vuln --format json --list-all-pkgs=false --exit-code 0 \
+    /// The findings of an image with its host and digest, worst first, and its system.
+    pub(crate) async fn scan(&self, image: &str, is_plain: bool) -> anyhow::Result<(Vec<DetailedFinding>, System)> {
+        let fixed = "image --skip-db-update --image-src remote --scanners vuln --format json --list-all-pkgs=true --exit-code 0 \
             --severity UNKNOWN,LOW,MEDIUM,HIGH,CRITICAL --ignore-unfixed=false";
         self.run(&fixed.split(' ').chain([image]).collect::<Vec<_>>(), is_plain, self.limit).await?;
-        let Output { artifact_name, results } = self.output()?;
+        let Output { artifact_name, metadata, results } = self.output()?;
         ensure!(artifact_name == image, "trivy has reported on another image");
-        let short = |text: &str| cut(text, TEXT_BYTES_MAX, false);
-        let all = results.into_iter().flatten().flat_map(|target| target.vulnerabilities).flatten();
-        let describe = |it: Vulnerability| Finding {
-            id: short(if it.id.is_empty() { "unnamed" } else { &it.id }),
-            package: short(&it.pkg_name),
-            installed: short(&it.installed_version),
-            severity: Severity::named(&it.severity).unwrap_or(Severity::Unknown),
-            fixed: Some(short(&it.fixed_version)).filter(|fixed| !fixed.is_empty()),
-            seen: None,
-        };
-        let mut findings: Vec<Finding> = all.map(describe).collect();
-        findings.sort_by_key(|finding| Reverse((finding.severity, finding.fixed.is_some())));
+        let targets = results.unwrap_or_default();
+        let system = system(metadata.and_then(|metadata| metadata.os), &targets);
+        let all = targets.into_iter().flat_map(|target| target.vulnerabilities).flatten();
+        let mut findings: Vec<_> = all.map(Vulnerability::describe).collect();
+        findings.sort_by_key(|detailed| Reverse((detailed.finding.severity, detailed.finding.fixed.is_some())));
         findings.truncate(REPORTED_MAX);
-        Ok(findings)
+        Ok((findings, system))
     }
 
     async fn run(&self, arguments: &[&str], is_insecure: bool, limit: Duration) -> anyhow::Result<()> {

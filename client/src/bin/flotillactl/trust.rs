@@ -7,7 +7,7 @@ use crate::{
 use clap::Subcommand;
 use flotilla_proto::{
     admin::ask::{FindAffected, Inspect},
-    trust::{self, Affected, Case, Ruling},
+    trust::{self, Admission, Affected, Case, System},
 };
 use serde::Serialize;
 use std::process::ExitCode;
@@ -22,10 +22,10 @@ pub(crate) enum Trust {
         /// The image, by tag or digest
         image: String,
     },
-    /// List the images whose last scan has a finding
-    #[command(after_help = "flotillactl trust find CVE-2024-3094")]
+    /// List the images whose last scan has a finding; running ones come first
+    #[command(after_help = "flotillactl trust find CVE-2024-3094\nflotillactl trust find openssl")]
     Find {
-        /// Id of the finding
+        /// Id of the finding, or the name of a package
         finding: String,
     },
 }
@@ -53,11 +53,19 @@ async fn why(node: &Node, image: String) -> anyhow::Result<ExitCode> {
         all.push(Platform { platform: Some(listed.name.clone()), digest: listed.digest.clone(), trust });
     }
     if all.is_empty() {
-        all.push(Platform { platform: None, digest: top.digest, trust: top.trust });
+        all.push(Platform { platform: None, digest: top.digest.clone(), trust: top.trust });
     }
-    node.show(&all, |all| all.iter().try_for_each(describe))?;
+    // It also covers the index itself, and platforms that are nested or not listed.
+    let state = top.state.unwrap_or_default();
+    node.show(&all, |all| {
+        if let Some(reason) = state.reason.as_ref().filter(|_| top.platforms.len() != 1 || all[0].digest != top.digest)
+        {
+            line(&format!("{}: {} ({reason})", short(&top.digest), state.pull))?;
+        }
+        all.iter().try_for_each(describe)
+    })?;
     let is_blocked = all.iter().filter_map(|platform| platform.trust.as_ref()).any(trust::Trust::is_blocked);
-    Ok(if is_blocked { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(if is_blocked || state.pull > Admission::Warned { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
 fn describe(Platform { platform, digest, trust }: &Platform) -> anyhow::Result<()> {
@@ -66,12 +74,14 @@ fn describe(Platform { platform, digest, trust }: &Platform) -> anyhow::Result<(
         return line(&format!("{}: no rule of trust applies, and there is no scan", name.trim_end()));
     };
     line(&format!("{}: {}", name.trim_end(), if trust.is_blocked() { "blocked" } else { "can be pulled" }))?;
-    for Ruling { rule, outcome, reason } in &trust.rules {
-        line(&format!("  trust rule {rule} {outcome}: {reason}"))?;
+    for ruling in &trust.rules {
+        line(&format!("  {} {}: {}", ruling.source(), ruling.outcome, ruling.reason))?;
     }
     output::lines("  the last scan has failed: ", trust.failure.as_slice())?;
     let Some(scan) = &trust.scan else { return Ok(()) };
-    line(&format!("  scanned {}, with a database made {}: {}", ago(scan.at.0), ago(scan.database.0), scan.counts))?;
+    let counts = if scan.findings.is_empty() { "nothing reported".to_owned() } else { scan.counts.to_string() };
+    line(&format!("  scanned {}, with a database made {}: {counts}", ago(scan.at.0), ago(scan.database.0)))?;
+    output::lines("  findings may be missing: ", scan.system.as_ref().and_then(System::gap).as_slice())?;
     for finding in &scan.findings {
         let seen = finding.seen.map(|seen| format!("; first seen {}", ago(seen.0))).unwrap_or_default();
         line(&format!("    {finding}{seen}"))?;
@@ -82,17 +92,23 @@ fn describe(Platform { platform, digest, trust }: &Platform) -> anyhow::Result<(
 async fn find(node: &Node, finding: String) -> anyhow::Result<()> {
     let (asked, mut all) = (node.open()?, Affected { next: Some(String::new()), ..Affected::default() });
     while let Some(cursor) = all.next.take() {
-        let Affected { images, uncertain, next } = asked.ask(FindAffected { finding: finding.clone(), cursor }).await?;
+        let Affected { images, uncertain, unscanned, next } =
+            asked.ask(FindAffected { finding: finding.trim().to_owned(), cursor }).await?;
         all.images.extend(images);
-        (all.uncertain, all.next) = (all.uncertain + uncertain, next);
+        all.uncertain += uncertain;
+        all.unscanned += unscanned;
+        all.next = next;
     }
     node.show(&all, |all| {
-        for Case { holder, finding } in &all.images {
+        for Case { holder, finding, state } in &all.images {
             let tag = holder.image.tag.as_ref().or(holder.index.as_ref().and_then(|index| index.tag.as_ref()));
             let tag = tag.map(|tag| format!(":{tag}")).unwrap_or_default();
-            line(&format!("{}{tag}@{}  {finding}", holder.repository, holder.image.digest))?;
+            let runs = state.as_ref().filter(|state| !state.runs.is_empty());
+            let runs = runs.map(|state| format!("; runs in {}", state.runs.join(", "))).unwrap_or_default();
+            line(&format!("{}{tag}@{}  {finding}{runs}", holder.repository, holder.image.digest))?;
         }
         line(&format!("{} with {finding}", count(all.images.len() as u64, "image")))?;
+        output::lines("not scanned: ", (all.unscanned > 0).then(|| count(all.unscanned, "image")).as_slice())?;
         let others = (all.uncertain > 0).then(|| count(all.uncertain, "other image"));
         output::lines("it may also be among the unlisted findings of ", others.as_slice())
     })

@@ -1,19 +1,55 @@
 //! The keys of the policy about the images that may be pulled.
 
 use super::{Reader, keep::span, list, nearest};
-use crate::trust::signatures::{read_key, write_key};
-use flotilla_proto::{time, trust::Severity, wire::metadata as wire};
+use crate::trust::{
+    keyless::read_root,
+    signatures::{read_key, write_key},
+};
+use bytes::Bytes;
+use flotilla_proto::{
+    oci::{Algorithm, Digest},
+    time,
+    trust::Severity,
+    wire::metadata as wire,
+};
 use serde_json::Value;
 
-pub(super) const KEYS: &[&str] = &["keys", "trust", "exceptions"];
-const RULE_KEYS: [&str; 8] =
-    ["repositories", "severity", "fixable", "newfindings", "unscanned", "signedby", "exempt", "mode"];
-const EXCEPTION_KEYS: [&str; 4] = ["repositories", "finding", "until", "reason"];
+pub(super) const KEYS: &[&str] = &["roots", "keys", "trust", "exceptions", "blocked"];
+const RULE_KEYS: [&str; 10] = [
+    "repositories",
+    "severity",
+    "fixable",
+    "newfindings",
+    "unscanned",
+    "uncovered",
+    "endoflife",
+    "signedby",
+    "exempt",
+    "mode",
+];
+const EXCEPTION_KEYS: [&str; 5] = ["repositories", "finding", "digest", "until", "reason"];
 /// Maximum number of keys in the policy, and in a rule.
 const KEYS_MAX: usize = 100;
 const SIGNERS_MAX: usize = 10;
 const RULE: &str = "write `- {repositories: [\"prod/**\"], severity: critical, fixable: true, newfindings: 72h}`";
 const EXCEPTION: &str = "write `- {repositories: [prod/api], finding: CVE-2099-0001, until: 2027-03-01, reason: …}`";
+
+const BLOCK: &str = "write `- {digest: \"sha256:…\", reason: …}`";
+const KEYLESS: &str = "write `{root: sigstore, issuer: \"https://…\", identity: \"https://github.com/acme/…\"}`";
+/// Longest reason of a block in bytes. Clients get it.
+const REASON_BYTES_MAX: usize = 500;
+
+/// The key and the name of the first part that needs feature level 5.
+pub(super) fn needs_reports(trust: &wire::TrustRules) -> Option<(&'static str, &'static str)> {
+    let parts = [
+        (!trust.roots.is_empty(), ("roots", "a keyless signer")),
+        (!trust.blocked.is_empty(), ("blocked", "a blocked digest")),
+        (trust.exceptions.iter().any(|exception| !exception.digest.is_empty()), ("exceptions", "`digest`")),
+        (trust.rules.iter().any(|rule| rule.blocks_uncovered), ("trust", "`uncovered`")),
+        (trust.rules.iter().any(|rule| rule.blocks_end_of_life), ("trust", "`endoflife`")),
+    ];
+    parts.into_iter().find_map(|(is_used, part)| is_used.then_some(part))
+}
 
 fn rule_line(rule: &wire::TrustRule) -> String {
     let names = |key: &str, names: &[String]| (!names.is_empty()).then(|| format!("{key}: {}", list(names)));
@@ -23,6 +59,8 @@ fn rule_line(rule: &wire::TrustRule) -> String {
         rule.fixable.then(|| "fixable: true".to_owned()),
         (rule.new_findings_ms > 0).then(|| format!("newfindings: {}", span(rule.new_findings_ms))),
         rule.allows_unscanned.then(|| "unscanned: allow".to_owned()),
+        rule.blocks_uncovered.then(|| "uncovered: block".to_owned()),
+        rule.blocks_end_of_life.then(|| "endoflife: block".to_owned()),
         names("signedby", &rule.signed_by),
         names("exempt", &rule.exempt),
         rule.warns.then(|| "mode: warn".to_owned()),
@@ -31,21 +69,43 @@ fn rule_line(rule: &wire::TrustRule) -> String {
 }
 
 /// The keys that have a value, each with the start of its items in YAML, and the items in one line.
-fn sections(trust: &wire::TrustRules) -> impl Iterator<Item = (&'static str, &'static str, Vec<String>)> {
+fn sections(
+    trust: &wire::TrustRules,
+    show_root: fn(&[u8]) -> String,
+) -> impl Iterator<Item = (&'static str, &'static str, Vec<String>)> {
     let quoted = |text: &str| Value::from(text);
-    let key = |key: &wire::SigningKey| format!("{}: {}", quoted(&key.name), quoted(&write_key(&key.der)));
-    let exception = |wire::TrustException { repositories, finding, until_wall, reason }: &wire::TrustException| {
-        let (repositories, until) = (list(repositories), time::rfc3339(*until_wall));
+    let digest = |bytes: &[u8]| Digest::from_bytes(bytes).map(|digest| format!("digest: \"{digest}\""));
+    let root = |root: &wire::TrustedRoot| format!("{}: {}", quoted(&root.name), quoted(&show_root(&root.json)));
+    let key = |key: &wire::SigningKey| match &key.keyless {
+        Some(wire::KeylessSigner { root, issuer, identity }) => {
+            format!(
+                "{}: {{root: {}, issuer: {}, identity: {}}}",
+                quoted(&key.name),
+                quoted(root),
+                quoted(issuer),
+                quoted(identity)
+            )
+        }
+        None => format!("{}: {}", quoted(&key.name), quoted(&write_key(&key.der))),
+    };
+    let exception = |exception: &wire::TrustException| {
+        let subject = digest(&exception.digest).unwrap_or_else(|| format!("finding: {}", quoted(&exception.finding)));
+        let until = time::rfc3339(exception.until_wall);
         format!(
-            "{{repositories: {repositories}, finding: {}, until: \"{until}\", reason: {}}}",
-            quoted(finding),
-            quoted(reason)
+            "{{repositories: {}, {subject}, until: \"{until}\", reason: {}}}",
+            list(&exception.repositories),
+            quoted(&exception.reason)
         )
     };
-    let all: [(_, _, Vec<String>); 3] = [
+    let block = |block: &wire::BlockedDigest| {
+        format!("{{{}, reason: {}}}", digest(&block.digest).unwrap_or_default(), quoted(&block.reason))
+    };
+    let all: [(_, _, Vec<String>); 5] = [
+        ("roots", "", trust.roots.iter().map(root).collect()),
         ("keys", "", trust.keys.iter().map(key).collect()),
         ("trust", "- ", trust.rules.iter().map(rule_line).collect()),
         ("exceptions", "- ", trust.exceptions.iter().map(exception).collect()),
+        ("blocked", "- ", trust.blocked.iter().map(block).collect()),
     ];
     all.into_iter().filter(|(.., items)| !items.is_empty())
 }
@@ -55,12 +115,13 @@ pub(super) fn write(trust: &wire::TrustRules) -> String {
     let section = |(key, start, items): (&str, &str, Vec<String>)| {
         format!("{key}:\n  {start}{}\n", items.join(&format!("\n  {start}")))
     };
-    sections(trust).map(section).collect()
+    sections(trust, |json| String::from_utf8_lossy(json).into_owned()).map(section).collect()
 }
 
 /// One line for each item.
 pub(super) fn facts(trust: &wire::TrustRules) -> impl Iterator<Item = String> {
-    sections(trust).flat_map(|(key, _, items)| items.into_iter().map(move |item| format!("{key} {item}")))
+    sections(trust, |json| Digest::of(Algorithm::Sha256, json).to_string())
+        .flat_map(|(key, _, items)| items.into_iter().map(move |item| format!("{key} {item}")))
 }
 
 impl Reader {
@@ -70,7 +131,11 @@ impl Reader {
             let fix = "write `keys:`, and below it `release: |` with the lines of cosign.pub";
             self.note("keys", format!("expected a map of at most {KEYS_MAX} names and public keys"), fix);
         }
-        let keys: Vec<_> = written.into_iter().flatten().map(|(name, pem)| self.key(name, pem)).collect();
+        let roots = self.roots(&document["roots"]);
+        let key = |(name, value): (&String, &Value)| {
+            if value.is_object() { self.keyless(name, value, &roots) } else { self.key(name, value) }
+        };
+        let keys: Vec<_> = written.into_iter().flatten().map(key).collect();
         let rules = self.items(document, ("trust", "trust rule"), &RULE_KEYS, RULE, Self::trust_rule);
         let known: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
         for (number, rule) in (1..).zip(&rules) {
@@ -80,7 +145,78 @@ impl Reader {
             }
         }
         let exceptions = self.items(document, ("exceptions", "exception"), &EXCEPTION_KEYS, EXCEPTION, Self::exception);
-        wire::TrustRules { keys, rules, exceptions }
+        let blocked = self.items(document, ("blocked", "blocked digest"), &["digest", "reason"], BLOCK, Self::block);
+        wire::TrustRules { keys, rules, exceptions, roots, blocked }
+    }
+
+    fn roots(&mut self, roots: &Value) -> Vec<wire::TrustedRoot> {
+        let fix = "write `roots:`, and below it `sigstore: |` with the lines of trusted_root.json";
+        let written = roots.as_object().filter(|roots| roots.len() <= SIGNERS_MAX);
+        if written.is_none() && !roots.is_null() {
+            self.note("roots", format!("expected a map of at most {SIGNERS_MAX} names and trusted roots"), fix);
+        }
+        let root = |(name, value): (&String, &Value)| {
+            // Without `|`, YAML reads the file as a map.
+            let json = read_root(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+            let json = json.map_err(|problem| self.note(&format!("root {name:.24}"), format!("{problem:.200}"), fix));
+            wire::TrustedRoot { name: name.clone(), json: json.unwrap_or_default().into() }
+        };
+        written.into_iter().flatten().map(root).collect()
+    }
+
+    fn keyless(&mut self, name: &str, signer: &Value, roots: &[wire::TrustedRoot]) -> wire::SigningKey {
+        let place = &format!("key {name:.24}");
+        let keys = ["root", "issuer", "identity"];
+        signer.as_object().into_iter().for_each(|fields| self.known_keys(place, fields, &keys));
+        let [root, issuer, identity] = keys.map(|key| self.required_text(place, signer, key, KEYLESS));
+        if !root.is_empty() && !roots.iter().any(|known| known.name == root) {
+            self.note(place, format!("`roots` has no `{root:.24}`"), "add it to `roots`");
+        }
+        if issuer.contains('*') {
+            self.note(place, "`issuer` cannot be a pattern", "write the whole URL");
+        }
+        if identity.starts_with('^') || identity.ends_with('$') || identity.contains('\\') {
+            self.note(
+                place,
+                "`identity` looks like a regular expression",
+                "use `*` for any text without a slash, and `**` for any text",
+            );
+        } else if identity.contains('*') && !identity.contains(char::is_alphanumeric) {
+            self.note(place, "`identity` accepts every user of the issuer", KEYLESS);
+        }
+        wire::SigningKey {
+            name: name.to_owned(),
+            der: Bytes::new(),
+            keyless: Some(wire::KeylessSigner { root, issuer, identity }),
+        }
+    }
+
+    fn required_text(&mut self, place: &str, item: &Value, key: &str, example: &str) -> String {
+        let text = item[key].as_str().map(str::trim).unwrap_or_default();
+        if text.is_empty() {
+            self.note(place, format!("`{key}` is missing, or is not one text"), example);
+        }
+        text.to_owned()
+    }
+
+    fn digest(&mut self, place: &str, item: &Value) -> Bytes {
+        let digest = item["digest"].as_str().and_then(|text| text.trim().parse::<Digest>().ok());
+        if digest.is_none() {
+            self.note(
+                place,
+                "`digest` is missing, or is not a whole digest",
+                "write `sha256:` and all 64 digits, without a name; flotillactl inspect shows them",
+            );
+        }
+        digest.map(|digest| digest.to_bytes().into()).unwrap_or_default()
+    }
+
+    fn block(&mut self, place: &str, block: &Value) -> wire::BlockedDigest {
+        let reason = self.required_text(place, block, "reason", BLOCK);
+        if reason.len() > REASON_BYTES_MAX {
+            self.note(place, format!("`reason` has more than {REASON_BYTES_MAX} bytes"), "shorten it");
+        }
+        wire::BlockedDigest { digest: self.digest(place, block), reason }
     }
 
     /// No message repeats the text, which may be a private key.
@@ -95,7 +231,7 @@ impl Reader {
                 fix,
             );
         }
-        wire::SigningKey { name: name.to_owned(), der: der.unwrap_or_default().into() }
+        wire::SigningKey { name: name.to_owned(), der: der.unwrap_or_default().into(), keyless: None }
     }
 
     /// Position of the value of `key` among `words`, if the key is there.
@@ -117,6 +253,8 @@ impl Reader {
             fixable: self.choice(place, rule, "fixable", &["false", "true"]) == Some(1),
             new_findings_ms: self.span(place, rule, "newfindings").unwrap_or(0),
             allows_unscanned: self.choice(place, rule, "unscanned", &["block", "allow"]) == Some(1),
+            blocks_uncovered: self.choice(place, rule, "uncovered", &["allow", "block"]) == Some(1),
+            blocks_end_of_life: self.choice(place, rule, "endoflife", &["allow", "block"]) == Some(1),
             signed_by: self.texts(place, &rule["signedby"]),
             exempt: self.callers(place, &rule["exempt"]),
             warns: self.choice(place, rule, "mode", &["block", "warn"]) == Some(1),
@@ -125,7 +263,10 @@ impl Reader {
         if !has("severity") && !has("signedby") {
             self.note(place, "it asks for nothing", "add `severity` or `signedby`");
         }
-        for key in ["fixable", "newfindings", "unscanned"].into_iter().filter(|key| has(key) && !has("severity")) {
+        for key in ["fixable", "newfindings", "unscanned", "uncovered", "endoflife"]
+            .into_iter()
+            .filter(|key| has(key) && !has("severity"))
+        {
             self.note(place, format!("`{key}` has no effect without `severity`"), "add `severity`, or remove it");
         }
         if has("signedby") && !(1..=SIGNERS_MAX).contains(&read.signed_by.len()) {
@@ -143,13 +284,14 @@ impl Reader {
     }
 
     fn exception(&mut self, place: &str, exception: &Value) -> wire::TrustException {
-        let [finding, reason] = ["finding", "reason"].map(|key| {
-            let text = exception[key].as_str().map(str::trim).filter(|text| !text.is_empty());
-            if text.is_none() {
-                self.note(place, format!("`{key}` is missing, or is not one text"), EXCEPTION);
-            }
-            text.unwrap_or_default().to_owned()
-        });
+        let has_digest = exception.get("digest").is_some();
+        if has_digest && exception.get("finding").is_some() {
+            self.note(place, "it has both `finding` and `digest`", "remove one: a digest passes with all its findings");
+        }
+        let digest = if has_digest { self.digest(place, exception) } else { Bytes::new() };
+        let finding =
+            if has_digest { String::new() } else { self.required_text(place, exception, "finding", EXCEPTION) };
+        let reason = self.required_text(place, exception, "reason", EXCEPTION);
         if finding.contains([' ', ',', '*']) {
             self.note(place, "`finding` is no id", "give each finding its own exception");
         }
@@ -162,6 +304,6 @@ impl Reader {
             );
         }
         let repositories = self.repositories(place, exception);
-        wire::TrustException { repositories, finding, until_wall: until_wall.unwrap_or(0), reason }
+        wire::TrustException { repositories, finding, until_wall: until_wall.unwrap_or(0), reason, digest }
     }
 }

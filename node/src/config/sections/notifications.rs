@@ -67,7 +67,8 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// list the content of manifests in their events
     key("notifications.events.includereferences", "false");
     /// list of `{name, url, headers, timeout, threshold, backoff, ignore: {mediatypes, actions}, ignoredmediatypes, mediatype,
-    /// concurrency, disabled}`. The registry sends each event to each URL; see [events.md](events.md). After `threshold` failures in a row,
+    /// concurrency, subscribe, disabled}`. `subscribe: [finding, blocked]` adds these [actions](trust.md#events).
+    /// The registry sends each event to each URL; see [events.md](events.md). After `threshold` failures in a row,
     /// it waits for `backoff` before each attempt. `concurrency` is the number of requests that a node sends at the same time,
     /// up to 64. Defaults: `concurrency: 1`, `timeout: 1s`, `threshold: 10`, `backoff: 1s`, and for `mediatype`
     /// that of registry:2, `application/vnd.docker.distribution.events.v1+json`; version 3 has `v2` there
@@ -80,7 +81,8 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key(SIZE, "256MiB");
 };
 
-const NAMES: [&str; 11] = [
+const NAMES: [&str; 12] = [
+    "subscribe",
     "concurrency",
     "name",
     "disabled",
@@ -96,6 +98,8 @@ const NAMES: [&str; 11] = [
 /// Media types of the requests: that of registry:2, and that of version 3.
 const MEDIA_TYPES: [&str; 2] =
     ["application/vnd.docker.distribution.events.v1+json", "application/vnd.docker.distribution.events.v2+json"];
+/// Actions that an endpoint gets only if it subscribes to them.
+const OPTIONAL_ACTIONS: [&str; 2] = ["finding", "blocked"];
 /// Maximum length of the name of an endpoint.
 const NAME_BYTES_MAX: usize = 100;
 const CONCURRENCY_MAX: u32 = 64;
@@ -165,6 +169,17 @@ impl Loader {
         if known.is_none() {
             self.mistake(&at("mediatype"), "unknown media type", format!("use one of {}", MEDIA_TYPES.join(", ")));
         }
+        let subscribed = self.texts_at(&at("subscribe"));
+        if subscribed.iter().any(|action| !OPTIONAL_ACTIONS.contains(&action.as_str())) {
+            self.mistake(
+                &at("subscribe"),
+                "unknown action",
+                "use `finding` or `blocked`; all others are sent unless `ignore` names them",
+            );
+        }
+        let mut ignored_actions = self.texts_at(&at("ignore.actions"));
+        ignored_actions
+            .extend(OPTIONAL_ACTIONS.map(str::to_owned).into_iter().filter(|action| !subscribed.contains(action)));
         let positive = |key: &str| self.duration_at(&at(key)).filter(|time| !time.is_zero());
         Some(Endpoint {
             name,
@@ -175,7 +190,7 @@ impl Loader {
             backoff: positive("backoff").unwrap_or(BACKOFF),
             concurrency: self.number_at(&at("concurrency"), 1, CONCURRENCY_MAX) as usize,
             ignored_types: [self.texts_at(&at("ignoredmediatypes")), self.texts_at(&at("ignore.mediatypes"))].concat(),
-            ignored_actions: self.texts_at(&at("ignore.actions")),
+            ignored_actions,
             url,
         })
     }

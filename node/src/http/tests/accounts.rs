@@ -54,7 +54,7 @@ impl Stage {
         Self::at_level(users, FEATURE_LEVEL).await
     }
 
-    async fn at_level(users: &[&str], level: u32) -> Self {
+    pub(super) async fn at_level(users: &[&str], level: u32) -> Self {
         let (signer, file) = (Signer::rsa("one"), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(file.path(), json!({"keys": [signer.jwk()]}).to_string()).unwrap();
         let source = |fields| with(json!({"audience": AUDIENCE, "jwks": file.path()}), &fields);
@@ -132,7 +132,7 @@ impl Stage {
         basic("any", &self.signer.sign(claims))
     }
 
-    fn is_consistent(&self) {
+    pub(super) fn is_consistent(&self) {
         assert_eq!(invariants::violations(&*self.cluster.metadata.snapshot()).unwrap(), [""; 0]);
     }
 }

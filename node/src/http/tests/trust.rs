@@ -1,7 +1,9 @@
 //! Scans and the rules of trust, with control over time. `tests/it/trust` has the real Trivy and cosign.
 
+mod reports;
 mod scanners;
 mod signatures;
+mod states;
 mod ways;
 
 use super::{
@@ -9,7 +11,7 @@ use super::{
     *,
 };
 use crate::{metadata::state::invariants, operator::Desk};
-use flotilla_proto::{admin::access::Plan, time::rfc3339};
+use flotilla_proto::{admin::access::Plan, metadata::FEATURE_LEVEL, time::rfc3339};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -37,7 +39,11 @@ fn blocked(answer: Answer) -> String {
 
 impl Site {
     async fn new(keys: &str) -> Self {
-        let stage = Stage::new(&["ann", "bob"]).await;
+        Self::at_level(keys, FEATURE_LEVEL).await
+    }
+
+    async fn at_level(keys: &str, level: u32) -> Self {
+        let stage = Stage::at_level(&["ann", "bob"], level).await;
         stage.apply(&format!("{OPEN}\n{keys}")).await;
         Self { scanner: basic("scanner", &stage.robot("scanner", &["prod/**:scan"]).await), stage }
     }
@@ -79,6 +85,23 @@ impl Site {
     async fn report(&self, name: &str, digest: Digest, findings: Value) {
         let report = json!({"digest": digest.to_string(), "database": DATABASE, "findings": findings});
         assert_eq!(self.post(&format!("scans/{name}@{digest}"), report).await.expect(200).json()["recorded"], true);
+    }
+
+    async fn api(&self, path: &str) -> Value {
+        self.stage.cluster.get(&format!("/api/v1/{path}")).await.expect(200).json()
+    }
+
+    async fn page(&self, path: &str) -> String {
+        String::from_utf8(self.stage.cluster.get(&format!("/ui/{path}")).await.expect(200).body.into()).unwrap()
+    }
+
+    fn empty_trash(&self) {
+        self.pass(48 * HOUR);
+        self.stage.cluster.metadata.apply(Command::PurgeTrash(wire::PurgeTrash { limit: 100 })).unwrap();
+    }
+
+    fn keys(&self, table: u8) -> usize {
+        self.stage.cluster.metadata.snapshot().keys().filter(|key| key[0] == table).count()
     }
 
     fn pass(&self, time: Duration) {
@@ -190,6 +213,12 @@ async fn mistakes_are_named_and_a_policy_survives_being_written_anew() {
         (rule("signedby: [], exempt: ann"), "needs 1 to 10"),
         (rule("signedby: relase, exempt: ann"), "has no `relase`"),
         (rule("signedby: release, exempt: ann, unscanned: allow"), "no effect"),
+        (exception("digest: 'sha256:12', until: 2030-01-01, reason: x"), "not a whole digest"),
+        (exception(&format!("finding: CVE-1, digest: '{}', until: 2030-01-01, reason: x", digest_of(b""))), "both"),
+        (format!("blocked: [{{digest: '{}'}}]", digest_of(b"")), "`reason` is missing"),
+        (rule("signedby: release, exempt: ann, endoflife: block"), "no effect"),
+        ("keys: {ci: {root: a, issuer: b, identity: c}}".to_owned(), "`roots` has no `a`"),
+        ("roots: {a: '{}'}".to_owned(), "trusted root"),
         (exception("finding: CVE-1, reason: x"), "must end"),
         (exception("finding: CVE-1, until: never, reason: x"), "must end"),
         (exception("finding: 'CVE-*', until: 2030-01-01, reason: x"), "no id"),
@@ -203,8 +232,10 @@ async fn mistakes_are_named_and_a_policy_survives_being_written_anew() {
     }
     let all = json!({"rules": [], "keys": {"a b": format!("\u{feff}{}", key.public_key_pem().replace('\n', " "))},
         "trust": [{"repositories": "a", "severity": "HIGH", "fixable": true, "newfindings": "36h", "unscanned": "allow",
-            "signedby": "a b", "exempt": "@ops", "mode": "warn"}],
-        "exceptions": [{"repositories": "a", "finding": "CVE-1", "until": "2030-01-01", "reason": "it's \"fine\": {}"}]});
+            "signedby": "a b", "exempt": "@ops", "mode": "warn", "uncovered": "block", "endoflife": "block"}],
+        "blocked": [{"digest": digest_of(b"a").to_string(), "reason": "a: b"}],
+        "exceptions": [{"repositories": "a", "digest": digest_of(b"b").to_string(), "until": "2030-01-01", "reason": "x"},
+            {"repositories": "a", "finding": "CVE-1", "until": "2030-01-01", "reason": "it's \"fine\": {}"}]});
     site.stage.apply(&all.to_string()).await;
     let written = site.stage.cluster.access.steward().unwrap().policy().await.unwrap().text;
     assert_eq!(crate::auth::trust_rules(&written).unwrap(), crate::auth::trust_rules(&all.to_string()).unwrap());

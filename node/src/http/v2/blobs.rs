@@ -30,6 +30,10 @@ pub async fn get(
 ) -> Result<Response<Body>, Error> {
     let registry = request.front.registry();
     let grant = request.grant(name)?;
+    // containerd does not ask for a manifest whose bytes it has got as a blob.
+    if !is_head && let Some(body) = registry.guarded_manifest(&grant, digest)? {
+        Box::pin(request.front.admit((request.caller, request.origin), &grant, (digest, &body))).await?;
+    }
     if let Some(cached) = request.cached() {
         return get_cached(request, cached, &grant, digest, is_head).await;
     }

@@ -98,6 +98,12 @@ async fn get_cached(
     let body = found.body.filter(|_| !is_head && response.status() == StatusCode::OK);
     let bytes = body.as_ref().map_or(0, Bytes::len) as u64;
     if let Some(body) = body {
+        let registry = request.front.registry();
+        if registry.has_trust_rule(grant)? {
+            // The cache may lack the blobs that show that this is no image. Without them, it is judged as one.
+            let fetch = |blob| async move { _ = proxy.store_blob(grant, image, blob).await };
+            _ = Box::pin(registry.probe(grant, found.manifest.digest, &body, fetch)).await;
+        }
         admit(request, grant, (found.manifest.digest, body), &mut response).await?;
     }
     note_pull(request, grant, reference, &found.manifest, &response);

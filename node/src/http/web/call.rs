@@ -24,7 +24,7 @@ use crate::{
     web::{
         Answer, Frame, Markup,
         cluster::{self, Cluster},
-        forms, image, lists, trust,
+        forms, image, lists,
     },
 };
 use bytes::Bytes;
@@ -39,6 +39,9 @@ use serde::{Serialize, de::DeserializeOwned};
 const ITEMS_MAX: usize = 100;
 /// Largest usual body of a request in bytes, and the message for a larger one.
 const BODY_LIMIT: (usize, &str) = (64 << 10, "the body is larger than 64 KiB");
+
+/// Writes an answer.
+pub(super) type Writer = Box<dyn FnOnce() -> Response<Body> + Send>;
 
 /// A request to the page or the API.
 pub(in crate::http) struct Call<'a> {
@@ -134,12 +137,8 @@ impl<'a> Call<'a> {
                 let list = browser.holders(&listing?, digest.clone()).await?;
                 show(caller, frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
             }
-            Read::Affected(id) => {
-                let cursor = String::from_utf8_lossy(&selection.cursor).into_owned();
-                let mut list = browser.affected(&listing?, id.clone(), cursor).await?;
-                list.next = list.next.map(hex::encode);
-                show(caller, frame, list, move |frame, list| trust::affected(frame, &id, list))
-            }
+            Read::Affected(id) => self.overview(caller, &listing?, id, query, &selection, frame).await?,
+            Read::Report(name, digest) => self.report(caller, &name, digest, query, frame).await?,
             Read::Tags(name) => {
                 let list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;
                 show(caller, frame, list, move |frame, list| lists::tags(frame, &selection, list))
@@ -368,12 +367,12 @@ fn selected(references: &[String]) -> Result<Vec<Selected>, Error> {
 }
 
 /// Returns the function that writes an answer as HTML or JSON.
-fn show<T: Answer + Send + 'static>(
+pub(super) fn show<T: Answer + Send + 'static>(
     caller: &Caller,
     frame: Option<&Frame>,
     mut answer: T,
     page: impl FnOnce(&Frame, &T) -> Markup + Send + 'static,
-) -> Box<dyn FnOnce() -> Response<Body> + Send> {
+) -> Writer {
     if caller.name().is_none_or(str::is_empty) {
         answer.hide_users();
     }

@@ -3,6 +3,7 @@
 
 pub(super) mod api;
 mod call;
+mod findings;
 mod logins;
 mod robots;
 mod running;

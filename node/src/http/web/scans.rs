@@ -28,7 +28,8 @@ impl Call<'_> {
         let grant = self.grant(caller, name)?;
         let form = r#"expected a body like {"digest": "sha256:…", "database": "2026-01-31T08:00:00Z", "findings": []}"#;
         let report = self.json_within((REPORT_BYTES_MAX, "the result is larger than 8 MiB"), form).await?;
-        let recorded = self.front.registry().record_scan(&grant, digest, report).await?;
+        let scope = self.front.access().policy().scanned_by(caller);
+        let recorded = self.front.registry().record_report(&grant, scope, digest, report).await?;
         Ok(json(&BTreeMap::from([("recorded", recorded)])))
     }
 }

@@ -36,8 +36,10 @@ pub(super) enum Read {
     /// With the folder, which is empty or ends with a slash.
     Repositories(String),
     Digest(DigestPrefix),
-    /// Images with the finding of this id.
+    /// Images with the finding or the package of this name, which may be empty.
     Affected(String),
+    /// All findings of an image.
+    Report(RepositoryName, Digest),
     Tags(RepositoryName),
     Untagged(RepositoryName),
     Deleted(RepositoryName),
@@ -88,7 +90,11 @@ impl Target {
         Ok(Self::Read(match kind {
             "repositories" => folder(&rest)?,
             "digests" => Read::Digest(rest.parse()?),
-            "findings" if (1..=TEXT_BYTES_MAX).contains(&rest.len()) => Read::Affected(rest.into_owned()),
+            "findings" if rest.len() <= TEXT_BYTES_MAX => Read::Affected(rest.into_owned()),
+            "reports" => {
+                let (name, digest) = rest.split_once('@').ok_or(PathError::NotFound)?;
+                Read::Report(name.parse()?, digest.parse()?)
+            }
             "scans" if rest.is_empty() => return Ok(Self::Scan(None)),
             "scans" => {
                 let (name, digest) = rest.split_once('@').ok_or(PathError::NotFound)?;
@@ -121,7 +127,7 @@ impl Target {
             | Self::Logins
             | Self::EndLogin => None,
             Self::Read(Read::Tags(name) | Read::Untagged(name) | Read::Deleted(name))
-            | Self::Read(Read::Image(name, _) | Read::Deletion(name))
+            | Self::Read(Read::Image(name, _) | Read::Report(name, _) | Read::Deletion(name))
             | Self::Stored(_, name, _)
             | Self::Scan(Some((name, _)))
             | Self::Change(_, name) => Some(name),

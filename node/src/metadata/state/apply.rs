@@ -195,6 +195,8 @@ impl Machine<'_> {
             Command::SteerAdoption(command) => self.steer_adoption(command),
             Command::HearScanner(command) => self.hear_scanner(command),
             Command::RecordScan(command) => self.record_scan(command),
+            Command::RecordReport(command) => self.record_report(command),
+            Command::NoteBlock(command) => self.note_block(command),
         }
     }
 

@@ -25,6 +25,21 @@ impl Machine<'_> {
     /// others become garbage. An upload that was opened after the last commit replaces the stored bytes: its bytes were just
     /// compared with the digest, whereas the stored ones may have been damaged since.
     pub(super) fn commit_blob(&mut self, command: &wire::CommitBlob) -> Applied {
+        self.commit_upload(command, |machine, session, blob| {
+            let repository = machine.link(&session.repository, &command.new_repository_id, &command.digest, blob)?;
+            machine.put_blob(&command.digest, blob)?;
+            machine.note_upload(&repository.id, &command.digest)?;
+            let pushed = wire::Event { digest: command.digest.clone(), size: blob.size, ..wire::Event::default() };
+            machine.add_event(EventKind::PushBlob, &repository, pushed)
+        })
+    }
+
+    /// The same for any holder of the blob. `hold` must count its link, and write the blob.
+    pub(super) fn commit_upload(
+        &mut self,
+        command: &wire::CommitBlob,
+        hold: impl FnOnce(&mut Self, &wire::Session, &mut wire::Blob) -> Result<(), TablesError>,
+    ) -> Applied {
         let id = command.session_id.as_ref();
         let segment = command.segment.as_ref();
         if !is_digest(&command.digest) || !is_id(&command.new_repository_id) {
@@ -53,11 +68,7 @@ impl Machine<'_> {
             }
             known => self.map(&command.digest, &command.session_id, &session, known)?,
         };
-        let repository = self.link(&session.repository, &command.new_repository_id, &command.digest, &mut blob)?;
-        self.put_blob(&command.digest, &blob)?;
-        self.note_upload(&repository.id, &command.digest)?;
-        let pushed = wire::Event { digest: command.digest.clone(), size: blob.size, ..wire::Event::default() };
-        self.add_event(EventKind::PushBlob, &repository, pushed)?;
+        hold(self, &session, &mut blob)?;
         let committed = wire::BlobCommitted { digest: command.digest.clone(), size: blob.size };
         self.end_session(id, session, End::Committed(committed.clone()))?;
         Ok(Outcome::BlobCommitted(committed))

@@ -72,7 +72,8 @@ impl Machine<'_> {
         let who = actor.map_or(ActorKind::Unknown, wire::Actor::kind);
         // After a change of the configuration, clients can push to a repository that still has cached images.
         let by_client = matches!(who, ActorKind::User | ActorKind::Anonymous);
-        let by_cache = who == ActorKind::Cache || (repository.cached && !by_client);
+        let is_about_trust = matches!(kind, EventKind::NewFinding | EventKind::BlockImage);
+        let by_cache = who == ActorKind::Cache || (repository.cached && !by_client && !is_about_trust);
         // There was an event for the deletion of the whole repository.
         if !has_events(&self.cluster) || by_cache || who == ActorKind::Adoption || repository.draining {
             return Ok(());

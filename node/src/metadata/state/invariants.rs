@@ -11,6 +11,7 @@ mod access;
 mod events;
 mod keeping;
 mod pushes;
+mod scans;
 mod sum;
 mod walk;
 
@@ -206,7 +207,7 @@ impl Check<'_> {
         self.named("S2", all == stored, || "there are links without a repository".to_owned());
         let mut links = links.counts();
         each(self.tables, Table::Blob, &[], |digest, blob: wire::Blob| {
-            let linked = links.of(digest);
+            let linked = links.of(digest) + u64::from(self.tables.get(&key(Table::Report, &[digest]))?.is_some());
             self.expect(blob.links == linked && linked > 0, || {
                 format!("blob {} has a wrong link count", hex::encode(digest))
             });
@@ -254,13 +255,7 @@ impl Check<'_> {
         }
         let stored = count(self.tables, Table::Manifest, &[])?;
         self.named("S2", stored == seen, || "there are manifests without a repository".to_owned());
-        for table in [Table::Scan, Table::Findings] {
-            each(self.tables, table, &[], |entry, (): ()| {
-                let manifest = self.tables.get(&key(Table::Manifest, &[entry]))?;
-                self.named("S2", manifest.is_some(), || "there is a scan without its manifest".to_owned());
-                Ok(())
-            })?;
-        }
+        self.scans()?;
         for queue in &queues {
             self.mirrors(queue)?;
         }

@@ -146,6 +146,16 @@ pub(crate) enum Table {
     Findings = 0xc1,
     /// inverted mono, repository, digest → nothing: manifests that are new or whose scan has failed; they may be gone again
     Arrival = 0xc2,
+    /// digest, repository → nothing: manifests that were pushed or scanned since feature level 5 and the first scanner
+    Copy = 0xc3,
+    /// digest of a report → `Report`
+    Report = 0xc4,
+    /// digest of a report → `Findings`
+    ReportSummary = 0xc5,
+    /// digest of a report → its search terms
+    ReportTerms = 0xc6,
+    /// repository, digest → nothing: images whose block was announced by an event
+    Blocked = 0xc7,
 }
 
 /// Key with the given fields.

@@ -191,7 +191,7 @@ impl Machine<'_> {
 
     /// Reduces the link count of a blob and returns the blob's size. The blob is removed with its last link. The breaker does not
     /// count it if it `is_expected`: it can be fetched again, was counted in the trash, or an operator has confirmed its removal.
-    fn unlink(&mut self, digest: &[u8], is_expected: bool) -> Result<u64, TablesError> {
+    pub(super) fn unlink(&mut self, digest: &[u8], is_expected: bool) -> Result<u64, TablesError> {
         let record = key(Table::Blob, &[digest]);
         let blob: Option<wire::Blob> = self.get(&record)?;
         let mut blob = blob.ok_or_else(|| damaged("blob of a link", &record))?;

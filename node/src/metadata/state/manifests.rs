@@ -168,6 +168,7 @@ impl Machine<'_> {
         }
         self.tables.put(&key(Table::ManifestBody, &[&id, digest]), body)?;
         self.note_arrival(&id, digest)?;
+        self.inherit_scan(repository, digest)?;
         repository.manifests += 1;
         repository.bytes = repository.bytes.saturating_add(manifest.size);
         Ok(())

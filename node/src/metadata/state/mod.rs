@@ -41,7 +41,7 @@ mod retention;
 mod review;
 mod roots;
 mod running;
-mod scans;
+pub(crate) mod scans;
 mod sessions;
 mod signatures;
 mod stored_logins;

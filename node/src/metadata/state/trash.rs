@@ -12,7 +12,7 @@ use super::tables::TablesError;
 use super::tags::TAG_UNKNOWN;
 use crate::metadata::Outcome;
 use bytes::Bytes;
-use flotilla_proto::metadata::{TAGS_DELETED_MAX, WORK_MAX};
+use flotilla_proto::metadata::{REPORTS_LEVEL, TAGS_DELETED_MAX, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use wire::EventKind;
 
@@ -118,6 +118,10 @@ impl Machine<'_> {
         };
         let limit = command.tags_max.clamp(1, TAGS_DELETED_MAX);
         let (tags, more) = self.restore_tags(&mut repository, digest, &mut manifest, limit)?;
+        if created && self.cluster.feature_level >= REPORTS_LEVEL {
+            // Otherwise its scan would go with the record in the trash.
+            self.put(&key(Table::Manifest, &[&id, digest]), &manifest)?;
+        }
         if !more {
             self.forget_manifest(&id, digest, trashed.until_mono)?;
         }
@@ -256,6 +260,9 @@ impl Machine<'_> {
         }
         self.delete(&key(Table::Trash, &[id, digest]))?;
         self.delete(&key(Table::TrashBody, &[id, digest]))?;
+        if self.cluster.feature_level >= REPORTS_LEVEL {
+            self.drop_scan(id, digest)?;
+        }
         self.delete(&queued(Table::TrashDue, until, id, digest))
     }
 

@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of references to blobs and manifests after which no further ones are counted.
 const COUNTED_MAX: usize = 20_000;
+/// Number of the tags of an image among which immutable ones are looked for.
+const TAGS_MAX: usize = 1_000;
 
 impl Browser {
     /// Describes what goes with the images of these references. Without `everything`, layers also count as freed if other
@@ -24,7 +26,9 @@ impl Browser {
         everything: Option<Everything>,
     ) -> Result<Deletion, Error> {
         let name = grant.repository().clone();
+        let registry = self.registry.clone();
         self.read(move |view| {
+            let rules = registry.rules(view)?;
             let id = repository(view, &name)?.id;
             let mut selected: BTreeMap<Digest, BTreeSet<String>> = BTreeMap::new();
             for reference in &references {
@@ -35,15 +39,19 @@ impl Browser {
             let named = (NAMED_MAX / selected.len().max(1)).max(2);
             for (digest, tags) in selected {
                 let manifest = view.manifest(id, &digest)?.ok_or(Error::ManifestUnknown(Reference::Digest(digest)))?;
-                let all = tags_of(view, id, &digest, tags.len() + named)?.into_iter();
+                let all = tags_of(view, id, &digest, TAGS_MAX)?.into_iter();
+                let is_immutable = |tag: &String| rules.immutable(name.as_str(), tag).is_some();
+                let others = all.clone().filter(|tag| !tags.contains(tag)).filter(is_immutable).take(named);
+                let immutable_tags: Vec<_> = tags.iter().cloned().filter(is_immutable).chain(others).collect();
                 let indexes = indexes_of(view, id, &digest, named)?;
-                going.extend(indexes.is_empty().then_some(digest));
+                going.extend((indexes.is_empty() && immutable_tags.is_empty()).then_some(digest));
                 images.push(Doomed {
                     digest: digest.to_string(),
                     other_tags: all.filter(|tag| !tags.contains(tag)).take(named).collect(),
                     other_tag_count: manifest.tags.saturating_sub(tags.len() as u64),
                     selected_tags: tags.into_iter().collect(),
                     indexes,
+                    immutable_tags,
                     runs: runs_in(view, &name, &Reference::Digest(digest))?,
                 });
             }

@@ -10,6 +10,7 @@ use crate::{
 };
 use flotilla_proto::browse::{self, Content, Former, Image, Layer, Platform};
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
+use futures_util::future::try_join_all;
 
 /// Number of layers that are shown.
 const LAYERS_MAX: usize = 64;
@@ -44,12 +45,22 @@ impl Browser {
             && let Ok((platform, config)) = self.configs.read(grant, config, parse).await
         {
             if image.platforms.is_empty() {
-                image.platforms.extend(platform.map(|name| Platform { name, digest: content.digest.clone() }));
+                image.platforms.extend(platform.map(|name| Platform {
+                    name,
+                    digest: content.digest.clone(),
+                    state: None,
+                }));
             }
             content.config = config.map(|config| apply(config, &mut content.layers));
         }
         if let Some(shown) = image.content.as_ref().and_then(|content| content.digest.parse().ok()) {
             image.trust = self.registry.trust(grant, shown).await?;
+        }
+        image.state = self.state(grant, &image.digest, image.tag.as_deref()).await?;
+        let states =
+            try_join_all(image.platforms.iter().map(|platform| self.state(grant, &platform.digest, None))).await?;
+        for (platform, state) in image.platforms.iter_mut().zip(states) {
+            platform.state = state;
         }
         Ok(image)
     }
@@ -82,7 +93,7 @@ fn describe(
         None => (is_readable && top.platforms().next().is_none()).then_some((digest, &top)),
     };
     let platforms = top.platforms().take(NAMED_MAX).filter_map(|child| {
-        Some(Platform { name: child.platform.as_ref()?.name()?, digest: child.digest()?.to_string() })
+        Some(Platform { name: child.platform.as_ref()?.name()?, digest: child.digest()?.to_string(), state: None })
     });
     let mut attached = attached_to(view, id, &digest)?;
     if let Some((child, _)) = &child {
@@ -115,6 +126,7 @@ fn describe(
         kept: None,
         history: Vec::new(),
         trust: None,
+        state: None,
     };
     let configured = shown.filter(|(_, manifest)| matches!(manifest.kind(), "image" | "chart"));
     Ok((image, configured.and_then(|(_, manifest)| manifest.config.as_ref()?.digest())))

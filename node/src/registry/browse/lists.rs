@@ -1,6 +1,5 @@
 //! Lists of repositories, tags, untagged manifests and deleted items. No result depends on repositories that the caller may not see.
 
-use super::affected;
 use super::attached::{self, belongs_to_image};
 use super::selection::{Page, Part};
 use super::{Browser, Error, NAMED_MAX, Selection, documents::Manifests, last_pull, names::Names, repository, tags_of};
@@ -14,6 +13,7 @@ use flotilla_proto::browse::{
     self, Images, Namespace, Order, Repositories, Stamp, Summary, Time, Totals, Trash, Trashed,
 };
 use flotilla_proto::oci::{Digest, RepositoryName};
+use futures_util::future::try_join_all;
 use std::collections::{BTreeSet, HashMap};
 
 /// Number of manifests among which one page looks for untagged ones.
@@ -117,6 +117,13 @@ impl Browser {
         for (image, platform) in page.images.iter_mut().zip(self.configs.platforms(grant, &configs).await) {
             image.platforms.extend(platform);
         }
+        let states =
+            try_join_all(page.images.iter().map(|image| self.state(grant, &image.digest, image.tag.as_deref())))
+                .await?;
+        for (image, state) in page.images.iter_mut().zip(states) {
+            image.findings = state.as_ref().and_then(|state| state.findings);
+            image.state = state;
+        }
         Ok(page)
     }
 
@@ -214,7 +221,8 @@ fn summarize(
         size: None,
         attached: attached::kinds(manifests, &digest)?,
         pushed: pushed.clone(),
-        findings: affected::counts(view, id, digest)?,
+        findings: None,
+        state: None,
     };
     let Some(manifest) = manifests.read(Some(digest))? else { return Ok((summary, None)) };
     manifest.kind().clone_into(&mut summary.kind);

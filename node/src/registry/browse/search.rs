@@ -1,6 +1,6 @@
 //! The search: for digests, and for images as people write them. No result depends on repositories that the caller may not see.
 
-use super::{Browser, Error, attached::belongs_to_image, indexes_of, named, names::Names, repository, turn};
+use super::{Browser, Error, attached::belongs_to_image, index_of, named, names::Names, repository, turn};
 use crate::auth::Listing;
 use crate::metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::{Holder, Holders, Named};
@@ -64,7 +64,7 @@ impl Browser {
                         if images.len() == HOLDERS_MAX {
                             return Ok(Holders { images, more: true });
                         }
-                        let (image, index) = (named(view, id, &holder)?, indexes_of(view, id, &holder, 1)?.pop());
+                        let (image, index) = (named(view, id, &holder)?, index_of(view, id, &holder)?);
                         images.push(Holder { repository: name.to_string(), image, index });
                     }
                 }

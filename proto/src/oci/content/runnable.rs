@@ -101,7 +101,10 @@ impl Runnability {
         let is_oci = media_type.is_empty() || media_type == ManifestKind::OciManifest.as_str();
         let has_image_config = !is_oci || IMAGE_CONFIGS.contains(&config_type);
         let has_image_layers = layers.is_empty() || layers.iter().any(|layer| is_image_layer(layer).unwrap_or(true));
-        if (has_image_config && has_image_layers) || contains_any(config_type, &PROGRAM_WORDS) {
+        // docker and containerd take this type for that of an image config, and no known artifact has it for all its parts.
+        let is_untyped = |part: &Json| text(part, "mediaType") == Some("application/octet-stream");
+        let lacks_types = is_untyped(config) && (has_image_layers || layers.iter().all(is_untyped));
+        if lacks_types || (has_image_config && has_image_layers) || contains_any(config_type, &PROGRAM_WORDS) {
             return Some(Self::Runnable);
         }
 

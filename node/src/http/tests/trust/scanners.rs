@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 impl Site {
     /// Reports on all images that are due, and returns their names.
-    async fn drain(&self, database: &str, mut cursor: Value) -> BTreeSet<String> {
+    pub(super) async fn drain(&self, database: &str, mut cursor: Value) -> BTreeSet<String> {
         let mut all = BTreeSet::new();
         loop {
             let due = self.post("scans", json!({"database": database, "cursor": cursor})).await.expect(200).json();
@@ -22,10 +22,6 @@ impl Site {
                 None => {}
             }
         }
-    }
-
-    fn keys(&self, table: u8) -> usize {
-        self.stage.cluster.metadata.snapshot().keys().filter(|key| key[0] == table).count()
     }
 }
 
@@ -52,7 +48,7 @@ async fn each_image_is_due_once_for_each_database() {
     assert!(site.drain("2024-01-01", json!("")).await.is_empty());
     site.stage.cluster.send(Method::DELETE, &format!("/v2/prod/b/manifests/{new}"), &[], "").await.expect(202);
     assert_eq!(site.drain("2025-02-01", json!("")).await, images);
-    site.pass(HOUR);
+    site.empty_trash();
     site.push("prod/b", "v2").await;
     assert_eq!([0xc0, 0xc1, 0xc2].map(|table| site.keys(table)), [6, 6, 1]);
     assert_eq!(invariants::violations(&*site.stage.cluster.metadata.snapshot()).unwrap(), [""; 0]);
@@ -108,6 +104,7 @@ async fn only_scanners_post_results_and_only_sound_ones() {
     for (fields, words) in [
         (json!({"digest": other.to_string()}), "another image"),
         (json!({"database": "2999-01-01"}), "future"),
+        (json!({"findings": [identity::with(one.clone(), &json!({"title": "x".repeat(257)}))]}), "256 bytes"),
         (json!({"failure": "both"}), "either"),
         (json!({"findings": vec![one.clone(); 20_001]}), "20,000"),
         (json!({"findings": [finding(&"x".repeat(129), "high", None)]}), "128 bytes"),
@@ -142,12 +139,12 @@ async fn the_text_of_a_result_stays_text_and_is_found() {
     let found = cluster.get("/api/v1/findings/cve-2099-1").await.expect(200).json();
     assert_eq!(
         json!([found["images"][0]["repository"], found["images"][1], found["uncertain"]]),
-        json!(["prod/a", null, 1])
+        json!(["prod/a", null, 0])
     );
     for (page, words) in [
         ("prod/a:v1", "&lt;b&gt;"),
         ("prod/a", "1 critical"),
-        ("prod/b:v1", "and 50 more findings"),
+        ("prod/b:v1", "Report with 150 findings"),
         ("?q=CVE-2099-1", "CVE-2099-1 (low) in openssl"),
         ("-/findings/%3Cb%3E%22%C3%BC%0D%0AX%3A%20%1B%5B2J", "(critical) in &lt;b&gt;"),
     ] {

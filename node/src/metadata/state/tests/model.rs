@@ -370,6 +370,8 @@ impl Model {
             | Command::SteerAdoption(_)
             | Command::HearScanner(_)
             | Command::RecordScan(_)
+            | Command::RecordReport(_)
+            | Command::NoteBlock(_)
             | Command::MarkAudit(_) => {
                 unreachable!(
                     "the pull-through cache, certificates, access, retention, adoption, scans and the audit log have their own tests"

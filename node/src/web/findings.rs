@@ -1,0 +1,195 @@
+//! The overview of images with findings, and the report of one image as a page and as CSV.
+
+use super::words::{ago, count, short};
+use super::{Frame, trust};
+use crate::{registry::browse::Filter, trust::report::is_link};
+use flotilla_client::text::visible;
+use flotilla_proto::trust::{Affected, Case, DetailedFinding, Finding, FindingList, Severity};
+use maud::{Markup, html};
+
+pub(super) const PATH: &str = "-/findings";
+/// Number of findings in the table of a report.
+const ROWS_MAX: usize = 1_000;
+
+pub(super) fn report_page(repository: &str, digest: &str) -> String {
+    format!("-/reports/{repository}@{digest}")
+}
+
+/// Path of a page with a filter and further values.
+fn filtered(frame: &Frame, page: &str, filter: &Filter, more: &[(&str, &str)]) -> String {
+    let fixable = if filter.is_fixable { "true" } else { "" };
+    let values =
+        [("text", filter.text.as_str()), ("severity", filter.least.map_or("", Severity::as_str)), ("fixable", fixable)];
+    frame.query(page, &[&values, more].concat())
+}
+
+fn form(frame: &Frame, page: &str, filter: &Filter, hint: &str, more: &Markup) -> Markup {
+    html! {
+        form.bar.filter action=(frame.path(page)) {
+            input type="text" name="text" value=(visible(&filter.text)) aria-label=(hint) placeholder=(hint);
+            (more)
+            select.btn name="severity" aria-label="Lowest severity" {
+                option value="" { "any severity" }
+                @for severity in Severity::ALL[1..].iter().rev() {
+                    option value=(severity) selected[filter.least == Some(*severity)] { "at least " (severity) }
+                }
+            }
+            label { input type="checkbox" name="fixable" value="true" checked[filter.is_fixable]; " with a fix" }
+            button.btn { "Filter" }
+        }
+    }
+}
+
+/// Link to the images with this finding or package.
+fn search(frame: &Frame, text: &str) -> Markup {
+    html! { a href=(frame.query(PATH, &[("text", text)])) title="Find all images with it" { (visible(text)) } }
+}
+
+/// A finding in two lines.
+pub(super) fn brief(frame: &Frame, finding: &Finding) -> Markup {
+    html! {
+        (search(frame, &finding.id)) " " span class=(trust::tone(finding.severity)) { (finding.severity) }
+        small {
+            (visible(&finding.package)) " " (visible(&finding.installed))
+            @if let Some(fixed) = &finding.fixed { " · fixed in " (visible(fixed)) } @else { " · no fix" }
+            @if let Some(seen) = finding.seen { " · first seen " (ago(seen)) }
+        }
+    }
+}
+
+pub(crate) fn overview(frame: &Frame, namespace: &str, filter: &Filter, list: &Affected) -> Markup {
+    let within =
+        html! { input type="text" name="namespace" value=(namespace) aria-label="Namespace" placeholder="Namespace"; };
+    let content = html! {
+        div.head { div {
+            h1 { "Findings" @if !namespace.is_empty() { " in " (namespace) } }
+            p.facts { "Images by their last scan. Running ones come first." }
+        } }
+        div.card {
+            (form(frame, PATH, filter, "Whole ID or package name", &within))
+            @if !list.images.is_empty() {
+                table {
+                    thead { tr { th scope="col" { "Image" } th scope="col" { "Worst matching finding" } } }
+                    tbody { @for case in &list.images { (image_row(frame, filter, case)) } }
+                }
+            } @else if list.next.is_none() {
+                p.text { "No scan of an image that you may see has such a finding." }
+            }
+            @if list.uncertain > 0 {
+                p.bar.soft { "Only the worst findings of " (count(list.uncertain, "other image")) " could be searched." }
+            }
+            @if list.unscanned > 0 { p.bar.soft { "The scan of " (count(list.unscanned, "image")) " is missing." } }
+            @if let Some(next) = &list.next {
+                @let path = filtered(frame, PATH, filter, &[("namespace", namespace), ("cursor", next)]);
+                p.bar { a.btn rel="next" href=(path) { "Search further" } }
+            }
+        }
+    };
+    frame.page("Findings", &content)
+}
+
+fn image_row(frame: &Frame, filter: &Filter, Case { holder, finding, state }: &Case) -> Markup {
+    let report = filtered(frame, &report_page(&holder.repository, &holder.image.digest), filter, &[]);
+    html! {
+        tr {
+            td.name {
+                (holder.repository) " " (frame.link(&holder.repository, &holder.image))
+                @if let Some(index) = &holder.index { ", part of " (frame.link(&holder.repository, index)) }
+                @if let Some(state) = state {
+                    (trust::marks(state))
+                    @if !state.runs.is_empty() { small { "runs in " (state.runs.join(", ")) } }
+                }
+            }
+            td.user { (visible(&finding.to_string())) small { a href=(report) { "Report" } } }
+        }
+    }
+}
+
+pub(crate) fn report(frame: &Frame, filter: &Filter, list: &FindingList) -> Markup {
+    let page = &report_page(&list.repository, &list.digest);
+    let label = short(&list.digest);
+    let (shown, hidden) = list.findings.split_at(list.findings.len().min(ROWS_MAX));
+    let packages = shown.chunk_by(|one, next| {
+        one.finding.package == next.finding.package && one.finding.installed == next.finding.installed
+    });
+    let content = html! {
+        div.head {
+            div {
+                (frame.crumbs(&list.repository, true))
+                h1 { "Findings of " a href={ (frame.path(&list.repository)) "@" (list.digest) } { (label) } }
+                p.facts {
+                    @if list.counts.present().next().is_some() { b { (list.counts) } " · " }
+                    @for system in list.system.iter().filter(|system| !system.name.is_empty()) { (visible(&system.name)) " · " }
+                    "scanned " (ago(list.at)) ", with a database made " (ago(list.database))
+                }
+            }
+            div.buttons { @for format in ["json", "csv"] {
+                a.btn href=(filtered(frame, page, filter, &[("format", format)])) download={ "findings-" (label) "." (format) } {
+                    "Export " (format.to_uppercase())
+                }
+            } }
+        }
+        (trust::gaps(list.failure.as_deref(), list.system.as_ref()))
+        div.card {
+            (form(frame, page, filter, "Part of an ID, package or title", &html! {}))
+            @if shown.is_empty() {
+                p.text { "The scanner has reported no such finding." }
+            } @else {
+                table {
+                    thead { tr { @for text in ["Finding", "Severity", "Fixed in"] { th scope="col" { (text) } } } }
+                    @for findings in packages { (package_rows(frame, findings)) }
+                }
+            }
+            @if !hidden.is_empty() { p.bar.soft { "Use a filter or the export for " (count(hidden.len() as u64, "more finding")) "." } }
+            @if list.unlisted > 0 { p.bar.soft { (not_kept(list.unlisted)) "." } }
+        }
+    };
+    frame.page(&format!("Findings of {label}"), &content)
+}
+
+fn not_kept(unlisted: u64) -> String {
+    format!("The whole report is missing or cannot be read, so this list lacks {}", count(unlisted, "more finding"))
+}
+
+/// The findings of one package; there is at least one.
+fn package_rows(frame: &Frame, findings: &[DetailedFinding]) -> Markup {
+    let Finding { package, installed, .. } = &findings[0].finding;
+    html! {
+        tbody {
+            tr { th.group scope="rowgroup" colspan="3" {
+                (search(frame, package)) " " (visible(installed)) " · " (count(findings.len() as u64, "finding"))
+            } }
+            @for DetailedFinding { finding, title, link, .. } in findings { tr {
+                td.name {
+                    (search(frame, &finding.id))
+                    small {
+                        (visible(title.as_deref().unwrap_or_default())) " "
+                        @for link in link.iter().filter(|link| is_link(link)) { a href=(link) rel="noreferrer nofollow" { "Advisory" } }
+                    }
+                }
+                td { span class=(trust::tone(finding.severity)) { (finding.severity) } }
+                td.user { @if let Some(fixed) = &finding.fixed { (visible(fixed)) } @else { span.soft { "no fix" } } }
+            } }
+        }
+    }
+}
+
+/// The findings by RFC 4180, with the mark by which spreadsheets recognize UTF-8.
+pub(crate) fn csv(list: &FindingList) -> String {
+    let mut text = "\u{feff}package,installed,id,severity,fixed,title,link\r\n".to_owned();
+    let mut add = |fields: [&str; 7]| text += &(fields.map(cell).join(",") + "\r\n");
+    for DetailedFinding { finding, title, link, .. } in &list.findings {
+        let [fixed, title, link] = [&finding.fixed, title, link].map(|text| text.as_deref().unwrap_or_default());
+        add([&finding.package, &finding.installed, &finding.id, finding.severity.as_str(), fixed, title, link]);
+    }
+    if list.unlisted > 0 {
+        add(["", "", "", "", "", &not_kept(list.unlisted), ""]);
+    }
+    text
+}
+
+/// An apostrophe keeps a spreadsheet from running a text as a formula.
+fn cell(text: &str) -> String {
+    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+    format!("\"{guard}{}\"", visible(text).replace('"', "\"\""))
+}

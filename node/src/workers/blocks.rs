@@ -1,0 +1,25 @@
+//! Finds the images that have become blocked, for the endpoints that subscribe to that.
+
+use super::{Report, Worker};
+use crate::registry::Registry;
+use async_trait::async_trait;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Time between two passes.
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct Blocks {
+    pub(crate) registry: Registry,
+    pub(crate) cursor: String,
+}
+
+#[async_trait]
+impl Worker for Blocks {
+    const NAME: &'static str = "blocks";
+
+    async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
+        let done = stop.run_until_cancelled(self.registry.announce_blocks(&mut self.cursor)).await.transpose()?;
+        Ok(Report { done: done.unwrap_or(0), more: false })
+    }
+}

@@ -27,7 +27,7 @@ impl Story {
         self.expect_refusal(pushed, "quota");
     }
 
-    fn expect_refusal(&mut self, result: Result<()>, word: &str) {
+    pub fn expect_refusal(&mut self, result: Result<()>, word: &str) {
         let kind = format!("a request is not refused with `{word}`");
         match result {
             Ok(()) => self.violation(&kind, "it succeeded"),

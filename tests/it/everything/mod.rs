@@ -10,6 +10,7 @@ mod adoption;
 mod breaker;
 mod cache;
 mod content;
+mod findings;
 mod guards;
 mod image;
 mod incidents;
@@ -99,6 +100,7 @@ impl Story {
         story.fill_cache().await;
         story.push_guarded_image().await;
         story.offboard_leaver().await;
+        story.scan_and_promote().await;
         story
     }
 
@@ -113,6 +115,7 @@ impl Story {
             self.suffer(incident).await;
             self.check_guards().await;
             self.check_leaver().await;
+            self.check_findings().await;
         }
     }
 

@@ -96,7 +96,10 @@ impl Policy {
                 {"namespace": SMALL, "bytes": SMALL_BYTES},
             ],
             "keys": {"release": public_key},
-            "trust": [{"repositories": ["prod/**"], "signedby": ["release"], "exempt": [BUILDER, "robot:ci"]}],
+            "trust": [
+                {"repositories": ["prod/**"], "signedby": ["release"], "exempt": [BUILDER, "robot:ci"]},
+                {"repositories": [super::findings::PROMOTED], "severity": "high", "unscanned": "allow"},
+            ],
         })
     }
 }

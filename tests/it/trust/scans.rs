@@ -144,3 +144,38 @@ async fn a_scanner_that_hangs_or_dies_loses_no_work() {
     // Only the killed one has left its folder.
     assert!(printed.trim().ends_with("  1 critical\n1"), "{printed}");
 }
+
+#[tokio::test]
+#[ignore = "needs jq, trivy"]
+async fn trivy_names_systems_that_it_cannot_judge_and_links_its_findings() {
+    let site = Site::start("trivy", 1).await;
+    let place = &site.place;
+    site.publish("2025-01-01T00:00:00Z", &[OPENSSL]).await;
+    place.sh(site.book.block("robot")).await.unwrap();
+    let images = [
+        ("old", "echo 8.11 >etc/debian_version", "served, end of life"),
+        ("fedora", "rm -r etc/* var; echo 'Fedora release 40 (Forty)' >etc/fedora-release", "served, not covered"),
+        ("bare", "rm -r etc var", "served, not covered"),
+        ("stripped", "rm -r var", "served, not covered"),
+        ("new", "echo 99.1 >etc/debian_version", "served, no findings"),
+        ("openssl", "true", "served, 1 critical"),
+    ];
+    for (name, change, _) in images {
+        place.sh(&format!("{ROOT} root {name}; cd {name}; {change}; tar -cf ../{name}.tar .")).await.unwrap();
+        let dir = place.dir.path();
+        Layout::of_tar(&dir.join(format!("{name}.oci")), &dir.join(format!("{name}.tar"))).unwrap();
+        place.sh(&format!("flotillactl import {name}.oci registry.example.com/prod/{name}")).await.unwrap();
+    }
+    place.sh(site.scan_once()).await.unwrap();
+    for (name, _, state) in images {
+        for command in ["tags", "inspect"] {
+            let printed = site.cluster.nodes[0].ask(&[command, &format!("prod/{name}")]).await;
+            assert!(printed.contains(state), "{name}: {printed}");
+        }
+    }
+    let client = site.cluster.client();
+    let found = read(&client, "/api/v1/findings/openssl").await;
+    let digest = found["images"][0]["image"]["digest"].as_str().unwrap();
+    let report = read(&client, &format!("/api/v1/reports/prod/openssl@{digest}")).await;
+    assert!(report["findings"][0]["link"].as_str().unwrap().ends_with("cve-2099-0001"), "{report}");
+}

@@ -1394,6 +1394,9 @@ pub struct Cluster {
     /// absent if no scanner has ever asked for work
     #[prost(message, optional, tag = "22")]
     pub scanning: ::core::option::Option<Scanning>,
+    /// first key that the index by digest may lack; empty if it lacks none
+    #[prost(bytes = "bytes", tag = "23")]
+    pub unlocated: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -1538,6 +1541,17 @@ pub struct Policy {
     /// longest life of a new secret of a robot; 0: unlimited
     #[prost(uint64, tag = "11")]
     pub secret_life_ms: u64,
+    #[prost(message, repeated, tag = "12")]
+    pub rates: ::prost::alloc::vec::Vec<RateRule>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RateRule {
+    #[prost(string, repeated, tag = "1")]
+    pub users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub requests: u64,
+    #[prost(uint64, tag = "3")]
+    pub period_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct KeepRules {
@@ -2639,7 +2653,7 @@ pub struct RecordReport {
     /// with the times of a first scan
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<Findings>,
-    /// sorted: the first 4 bytes of the SHA-256 of each id and package in lower case
+    /// sorted: the first 4 bytes of the SHA-256 of each id, package and last part of a package, in lower case
     #[prost(bytes = "bytes", tag = "3")]
     pub terms: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "4")]

@@ -1,11 +1,15 @@
 //! The verdict of the rules on the tags and untagged images of one repository.
 
 use super::{Rules, names};
-use crate::metadata::query::{Repository, RepositoryId};
+use crate::metadata::query::{Order, Repository, RepositoryId};
 use crate::metadata::state::holds::{Hold, Holds, is_by_adoption};
 use crate::metadata::{Error, View};
 use flotilla_proto::{metadata::REMOVAL_LEVEL, oci::Digest, wire::metadata as wire};
-use std::{cmp::Reverse, ops::RangeInclusive};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    ops::RangeInclusive,
+};
 use wire::manifest::Waits;
 
 /// Number of tags or manifests that are read at a time.
@@ -105,7 +109,7 @@ impl Rules {
         Holds::new(view.tables(), cluster, repository.id.as_bytes(), name).under(&self.retention, self.applied_mono)
     }
 
-    /// The tags of a repository that rules name, the newest first.
+    /// The tags of a repository that rules name.
     fn named(&self, view: &View, repository: &str, id: RepositoryId) -> Result<Vec<Named>, Error> {
         let rules = self.retention_of(repository);
         let mut named = Vec::new();
@@ -118,15 +122,61 @@ impl Rules {
                 named.push(Named { pushed: push_time(view, id, &record)?, name, record, among_last: None });
             }
         }
+        Ok(named)
+    }
+
+    /// The tags `wanted`, and as many newer ones as decide if they are among the last. `None` if the index by time cannot tell.
+    fn named_around(
+        &self,
+        view: &View,
+        repository: &str,
+        id: RepositoryId,
+        wanted: &[&str],
+    ) -> Result<Option<Vec<Named>>, Error> {
+        let read = |name: &str| -> Result<Option<Named>, Error> {
+            let Some(record) = view.tag_record(id, name)? else { return Ok(None) };
+            Ok(Some(Named { pushed: push_time(view, id, &record)?, name: name.to_owned(), record, among_last: None }))
+        };
+        let mut named = BTreeMap::new();
+        for tag in wanted {
+            named.extend(read(tag)?.map(|found| (found.name.clone(), found)));
+        }
+        // The time of a tag that was adopted below feature level 5 says nothing about its place.
+        let is_misplaced = |tag: &Named| !tag.record.copied && is_by_adoption(tag.record.by.as_ref());
+        let oldest = named.values().map(|tag| tag.record.at_wall).min().unwrap_or(u64::MAX);
+        for (_, rule, set) in self.retention_of(repository).into_iter().filter(|(_, rule, _)| rule.last > 0) {
+            // The earliest possible push times of the `last` tags that are certainly the newest so far.
+            let mut newest = BinaryHeap::new();
+            let mut cursor = Vec::new();
+            while let Some(listed) = view.list_tags(Order::Pushed, id, &cursor, 1, &|tag| names(set, tag))?.pop() {
+                let Some(tag) = read(&listed.name)? else { break };
+                let is_outranked = newest.len() as u64 == rule.last
+                    && newest.peek().is_some_and(|Reverse(certain)| *certain > tag.record.at_wall);
+                if is_outranked || tag.record.at_wall < oldest {
+                    break;
+                }
+                newest.push(Reverse(*tag.pushed.start()));
+                if newest.len() as u64 > rule.last {
+                    newest.pop();
+                }
+                named.insert(listed.name, tag);
+                cursor = listed.cursor;
+            }
+        }
+        Ok((view.has_push_order()? && !named.values().any(is_misplaced)).then(|| named.into_values().collect()))
+    }
+
+    /// Sorts tags, the newest first, and marks those that `last` keeps.
+    fn ranked(&self, repository: &str, mut named: Vec<Named>) -> Vec<Named> {
         // Only the tags from before the upgrade have no `order`. Those from another registry arrive in any order.
         let has_copies = named.iter().any(|tag| tag.record.copied);
         named.sort_by_key(|Named { record, .. }| {
             Reverse((has_copies.then_some(record.at_wall), record.order, record.at_wall))
         });
-        for (number, rule, set) in rules {
+        for (number, rule, set) in self.retention_of(repository) {
             rank(named.iter_mut().filter(|tag| names(set, &tag.name)).collect(), number, rule.last);
         }
-        Ok(named)
+        named
     }
 
     /// The fates of those tags of a repository that are `wanted`, the newest first. Reads all its tags if a rule names it.
@@ -136,6 +186,28 @@ impl Rules {
         (name, repository): (&str, &Repository),
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Fate>, Error> {
+        self.fates_among(view, (name, repository), wanted, None)
+    }
+
+    /// The same for a few tags, for people. Reads only the newest of the others.
+    pub(crate) fn fates_of(
+        &self,
+        view: &View,
+        (name, repository): (&str, &Repository),
+        tags: &[&str],
+    ) -> Result<Vec<Fate>, Error> {
+        let around = self.named_around(view, name, repository.id, tags)?;
+        self.fates_among(view, (name, repository), &|tag| tags.contains(&tag), around)
+    }
+
+    /// Without `named`, among all tags.
+    fn fates_among(
+        &self,
+        view: &View,
+        (name, repository): (&str, &Repository),
+        wanted: &dyn Fn(&str) -> bool,
+        named: Option<Vec<Named>>,
+    ) -> Result<Vec<Fate>, Error> {
         let rules = self.retention_of(name);
         let cluster = view.cluster()?;
         let Some(keeping) = cluster.keeping.as_ref().filter(|_| !rules.is_empty() && !repository.cached) else {
@@ -143,7 +215,8 @@ impl Rules {
         };
         let holds = self.holds(view, &cluster, (name, repository));
         let mut fates = Vec::new();
-        for Named { name: tag, record, among_last, .. } in self.named(view, name, repository.id)? {
+        let named = named.map_or_else(|| self.named(view, name, repository.id), Ok)?;
+        for Named { name: tag, record, among_last, .. } in self.ranked(name, named) {
             let is_wanted = wanted(&tag) && self.immutable(name, &tag).is_none();
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));

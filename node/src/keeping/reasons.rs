@@ -72,7 +72,7 @@ impl Rules {
         let mut kept = BTreeMap::new();
         if self.retention_of(name).iter().any(|(.., set)| tags.iter().any(|tag| names(set, tag))) {
             let mono = view.mono()?;
-            let fates = self.fates(view, (name, repository), &|tag| tags.contains(&tag))?;
+            let fates = self.fates_of(view, (name, repository), tags)?;
             kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(mono))));
         }
         for tag in tags.iter().filter(|_| !repository.cached) {

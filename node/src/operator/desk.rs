@@ -217,7 +217,7 @@ impl Desk {
         self.metadata.catch_up().await?;
         let view = self.metadata.view()?;
         let (what, rules) = (what.to_owned(), self.registry.rules(&view)?);
-        // This searches every repository.
+
         let find = move |view: &View| -> anyhow::Result<Why> {
             if let Ok(digest) = what.parse::<Digest>() {
                 return Ok(view.why(name.as_ref(), &digest)?);

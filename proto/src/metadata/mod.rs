@@ -75,7 +75,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      do not count for a quota; a name of registry:2 can be adopted again; people have accounts that keep their names, and \
      that `flotillactl account block` shuts out; logins follow the OpenID provider; the robots of a team have its namespace and \
      its rights; each CI job has a limit on logins; a scan keeps all its findings, and counts for copies of the image; \
-     trust rules can name digests, keyless signers and unsupported systems",
+     trust rules can name digests, keyless signers and unsupported systems; the policy can have rates; the search for a digest \
+     uses an index",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -116,6 +117,9 @@ pub const TRUST_LEVEL: u32 = 4;
 
 /// Feature level from which scans keep their whole report and follow their digest, and the policy can name digests and keyless signers.
 pub const REPORTS_LEVEL: u32 = 5;
+
+/// Feature level from which an index finds the repositories that have a digest.
+pub const LOCATIONS_LEVEL: u32 = 5;
 
 /// Feature level from which every removal passes the trash, and running images may be reported.
 pub const REMOVAL_LEVEL: u32 = 5;

@@ -47,6 +47,9 @@ fn records_keep_their_bytes() {
     check_record("scan", scan());
     check_record("findings", findings());
     check_record("findings_in_report", findings_in_report());
+    let rates = vec![wire::RateRule { users: vec!["ann".to_owned()], requests: 2, period_ms: 1_000 }];
+    check_record("policy_with_rates", wire::Policy { rates, ..Default::default() });
+    check_record("cluster_without_locations", wire::Cluster { unlocated: bytes(0x21, 1), ..Default::default() });
     check_record("report", wire::Report { results: 2 });
     check_record(
         "uncovered_scan",

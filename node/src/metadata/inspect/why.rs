@@ -23,8 +23,7 @@ const OBJECTS_MAX: u32 = 10;
 const LOOKS_MAX: usize = 100_000;
 
 impl View {
-    /// Everything that holds a digest, as a blob and as a manifest, in one repository or in all of them. Without a name, it
-    /// reads every repository.
+    /// Everything that holds a digest, as a blob and as a manifest, in one repository or in all of them.
     pub fn why(&self, name: Option<&RepositoryName>, digest: &Digest) -> Result<Why, Error> {
         let stored = digest.to_bytes();
         let mut why = Why { asked: digest.to_string(), ..Why::default() };
@@ -36,33 +35,25 @@ impl View {
         }
         why.condemned = self.condemned_of(&stored, &mut why.more)?;
         why.paused = self.gc()?.1.mode() != GcMode::On;
-        for table in [Table::Repository, Table::Draining] {
-            let prefix = match name.filter(|_| table == Table::Repository) {
-                Some(name) => key(table, &[name.as_str().as_bytes()]),
-                None => key(table, &[]),
+        let mut repositories: Vec<wire::Repository> = Vec::new();
+        for id in self.candidates_for([(*digest, *digest)])? {
+            let record = match self.tables().get(&key(Table::RepositoryName, &[id.as_bytes()]))? {
+                Some(name) => key(Table::Repository, &[&name]),
+                None => key(Table::Draining, &[id.as_bytes()]),
             };
-            // The name is the last field of the key, so the range contains only this repository.
-            let (mut start, end) = match name.filter(|_| table == Table::Repository) {
-                Some(_) => (prefix.clone(), keys::after(prefix)),
-                None => (prefix.clone(), prefix_end(&prefix)),
-            };
-            loop {
-                let page = self.tables().scan(&start, &end, PAGE)?;
-                let Some((last, _)) = page.last() else { break };
-                start = keys::after(last.clone());
-                for (entry, value) in page {
-                    let repository: wire::Repository = decode(&entry, value)?;
-                    if name.is_some_and(|name| name.as_str() != repository.name) {
-                        continue;
-                    }
-                    let Some(place) = self.place(&repository, &stored, &mut why.more)? else { continue };
-                    if why.places.len() == LISTED_MAX {
-                        why.more = true;
-                        return Ok(why);
-                    }
-                    why.places.push(place);
-                }
+            repositories.extend(
+                get::<wire::Repository>(self.tables(), &record)?
+                    .filter(|found| name.is_none_or(|name| name.as_str() == found.name)),
+            );
+        }
+        repositories.sort_by(|one, other| (one.draining, &one.name).cmp(&(other.draining, &other.name)));
+        for repository in repositories {
+            let Some(place) = self.place(&repository, &stored, &mut why.more)? else { continue };
+            if why.places.len() == LISTED_MAX {
+                why.more = true;
+                break;
             }
+            why.places.push(place);
         }
         Ok(why)
     }

@@ -5,12 +5,11 @@ use crate::metadata::Error;
 use crate::metadata::state::keys::{self, Table, key, prefix_end, timed};
 use crate::metadata::state::records::get;
 use flotilla_proto::browse::Order;
-use flotilla_proto::metadata::WEB_LEVEL;
+use flotilla_proto::metadata::{LOCATIONS_LEVEL, WEB_LEVEL};
 use flotilla_proto::oci::{Digest, DigestPrefix, RepositoryName, Tag};
 use flotilla_proto::wire::metadata as wire;
+use std::collections::BTreeSet;
 
-/// Number of records that are read at a time.
-const PAGE: usize = 1_000;
 /// Number of digests with the same beginning after which no further ones are looked for.
 const LIKE_MAX: usize = 8;
 
@@ -155,23 +154,48 @@ impl View {
         limit: usize,
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<RepositoryName>, Error> {
-        let (mut start, mut found) = (key(Table::RepositoryName, &[]), Vec::new());
-        let end = prefix_end(&start);
-        // In the order of the ids, so that each lookup finds the pages of the one before.
-        while found.len() < limit {
-            let page = self.tables.scan(&start, &end, PAGE)?;
-            let Some((last, _)) = page.last() else { break };
-            start = keys::after(last.clone());
-            for (entry, name) in &page {
-                let id = entry[1..].try_into().ok().map(RepositoryId);
-                let Some((id, name)) = id.zip(text(name).filter(|name| wanted(name))) else { continue };
-                if found.len() < limit && !self.digests_like(id, prefix)?.is_empty() {
-                    found.extend(name.parse::<RepositoryName>().ok());
-                }
+        let mut found = Vec::new();
+        for id in self.candidates_for(prefix.ranges())? {
+            if found.len() == limit {
+                break;
+            }
+            let name = self.tables.get(&key(Table::RepositoryName, &[&id.0]))?;
+            if let Some(name) = name.as_deref().and_then(text).filter(|name| wanted(name))
+                && !self.digests_like(id, prefix)?.is_empty()
+            {
+                found.extend(name.parse::<RepositoryName>().ok());
             }
         }
         found.sort();
         Ok(found)
+    }
+
+    /// The repositories, also deleted ones, that may have a digest from the first to the last of a range. These are all until the
+    /// index by digest is complete.
+    pub(crate) fn candidates_for(
+        &self,
+        ranges: impl IntoIterator<Item = (Digest, Digest)>,
+    ) -> Result<Vec<RepositoryId>, Error> {
+        let cluster = self.cluster()?;
+        let ranges: Vec<_> = match cluster.feature_level >= LOCATIONS_LEVEL && cluster.unlocated.is_empty() {
+            true => ranges
+                .into_iter()
+                .map(|(first, last)| [first, last].map(|digest| key(Table::Location, &[&digest.to_bytes()])))
+                .collect(),
+            false => [Table::RepositoryName, Table::Draining].map(|table| [key(table, &[]), key(table, &[])]).into(),
+        };
+        let mut ids = BTreeSet::new();
+        for [first, last] in ranges {
+            self.tables.keys(&first, &prefix_end(&last), &mut |entry| {
+                ids.extend(entry.last_chunk().copied());
+                true
+            })?;
+        }
+        Ok(ids.into_iter().map(RepositoryId).collect())
+    }
+
+    pub(crate) fn tag_record(&self, repository: RepositoryId, tag: &str) -> Result<Option<wire::Tag>, Error> {
+        Ok(get(self.tables(), &key(Table::Tag, &[&repository.0, tag.as_bytes()]))?)
     }
 
     /// Number of repositories that have a blob. Only callers who may see all repositories may learn it.

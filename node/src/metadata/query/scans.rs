@@ -52,7 +52,9 @@ impl View {
     pub(crate) fn copies(&self, digest: &Digest) -> Result<Vec<(String, RepositoryId)>, Error> {
         let mut copies = Vec::new();
         for id in
-            self.page(Table::Copy, &[&digest.to_bytes()], None, COPIES_MAX, |id| id.try_into().ok().map(RepositoryId))?
+            self.page(Table::Location, &[&digest.to_bytes(), &[Table::Manifest as u8]], None, COPIES_MAX, |id| {
+                id.try_into().ok().map(RepositoryId)
+            })?
         {
             let name = self.tables.get(&key(Table::RepositoryName, &[&id.0]))?;
             copies.extend(name.and_then(|name| String::from_utf8(name).ok()).map(|name| (name, id)));

@@ -31,6 +31,7 @@ impl Machine<'_> {
         self.drop_expired_logins(PRUNED_PER_TICK)?;
         self.drop_adopted(PRUNED_PER_TICK)?;
         self.index_older_pushes()?;
+        self.locate_older_records()?;
         self.count_older_links()?;
         self.count_set_aside()?;
         Ok(Outcome::Done(wire::Done { count: counted }))
@@ -59,7 +60,12 @@ impl Machine<'_> {
     pub(super) fn raise_feature_level(&mut self, command: &wire::RaiseFeatureLevel) -> Applied {
         self.knows_level(command.level.max(1))?;
         let had_index = self.has_push_index();
+        let had_locations = self.has_locations();
         self.cluster.feature_level = self.cluster.feature_level.max(command.level);
+        if self.has_locations() && !had_locations {
+            self.cluster.unlocated = key(Table::Link, &[]).into();
+            self.locate_older_records()?;
+        }
         if self.has_push_index() && !had_index {
             self.cluster.unindexed = key(Table::Repository, &[]).into();
             self.index_older_pushes()?;

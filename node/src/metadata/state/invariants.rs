@@ -256,6 +256,7 @@ impl Check<'_> {
         let stored = count(self.tables, Table::Manifest, &[])?;
         self.named("S2", stored == seen, || "there are manifests without a repository".to_owned());
         self.scans()?;
+        self.locations()?;
         for queue in &queues {
             self.mirrors(queue)?;
         }

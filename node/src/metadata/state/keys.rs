@@ -38,6 +38,8 @@ pub(crate) enum Table {
     Link = 0x21,
     /// mono, repository, digest → nothing: links without references
     LinkDue = 0x22,
+    /// digest, byte of `Link`, `Manifest` or `Trash`, repository → nothing
+    Location = 0x23,
     /// repository, digest → `Manifest`
     Manifest = 0x30,
     /// repository, digest → the manifest's bytes
@@ -146,8 +148,7 @@ pub(crate) enum Table {
     Findings = 0xc1,
     /// inverted mono, repository, digest → nothing: manifests that are new or whose scan has failed; they may be gone again
     Arrival = 0xc2,
-    /// digest, repository → nothing: manifests that were pushed or scanned since feature level 5 and the first scanner
-    Copy = 0xc3,
+
     /// digest of a report → `Report`
     Report = 0xc4,
     /// digest of a report → `Findings`

@@ -38,6 +38,7 @@ impl Machine<'_> {
             self.mark(&queued(Table::LinkDue, link.eligible_mono, &repository.id, digest))?;
         }
         self.put_new_link(&repository.id, digest, link, blob.size)?;
+        self.locate(Table::Link, &repository.id, digest)?;
         blob.links += 1;
         repository.links += 1;
         repository.bytes = repository.bytes.saturating_add(blob.size);
@@ -181,7 +182,7 @@ impl Machine<'_> {
         mut link: wire::Link,
     ) -> Result<(), TablesError> {
         self.set_loose(&repository.id, digest, &mut link, false)?;
-        self.delete(&key(Table::Link, &[&repository.id, digest]))?;
+        self.delete_located(&key(Table::Link, &[&repository.id, digest]))?;
         self.delete(&queued(Table::LinkDue, link.eligible_mono, &repository.id, digest))?;
         let size = self.unlink(digest, repository.cached || repository.admitted || link.admitted)?;
         repository.links = repository.links.saturating_sub(1);

@@ -169,6 +169,7 @@ impl Machine<'_> {
         self.tables.put(&key(Table::ManifestBody, &[&id, digest]), body)?;
         self.note_arrival(&id, digest)?;
         self.inherit_scan(repository, digest)?;
+        self.locate(Table::Manifest, &id, digest)?;
         repository.manifests += 1;
         repository.bytes = repository.bytes.saturating_add(manifest.size);
         Ok(())
@@ -226,7 +227,7 @@ impl Machine<'_> {
             self.delete(&key(Table::Referrer, &[&id, subject, digest]))?;
         }
         self.delete(&key(Table::ManifestBody, &[&id, digest]))?;
-        self.delete(&key(Table::Manifest, &[&id, digest]))?;
+        self.delete_located(&key(Table::Manifest, &[&id, digest]))?;
         self.drop_scan(&id, digest)?;
         repository.manifests = repository.manifests.saturating_sub(1);
         repository.bytes = repository.bytes.saturating_sub(manifest.size);

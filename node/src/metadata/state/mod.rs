@@ -24,6 +24,7 @@ mod hours;
 pub mod invariants;
 pub(crate) mod keys;
 mod links;
+mod locations;
 mod logins;
 mod manifests;
 mod memory;

@@ -55,17 +55,11 @@ impl Machine<'_> {
         if let Some(findings) = &command.findings {
             self.set_findings(fields, Some(findings))?;
         }
-        if self.shares_scans() {
-            self.mark(&key(Table::Copy, &[fields[1], fields[0]]))?;
-        }
+
         if !command.news.is_empty() {
             self.announce(EventKind::NewFinding, &command.repository_id, &command.digest, &command.news)?;
         }
         done(1)
-    }
-
-    fn shares_scans(&self) -> bool {
-        self.cluster.feature_level >= REPORTS_LEVEL && self.cluster.scanning.is_some()
     }
 
     pub(super) fn record_report(&mut self, command: &wire::RecordReport) -> Applied {
@@ -117,18 +111,18 @@ impl Machine<'_> {
 
     /// Gives a new manifest the newest result for its digest whose scanner could have scanned it here.
     pub(super) fn inherit_scan(&mut self, repository: &wire::Repository, digest: &[u8]) -> Result<(), TablesError> {
-        if !self.shares_scans() {
+        if self.cluster.feature_level < REPORTS_LEVEL || self.cluster.scanning.is_none() {
             return Ok(());
         }
         let mut results = Vec::new();
-        for (entry, _) in scan(&*self.tables, Table::Copy, &[digest], COPIES_MAX)? {
-            let other = [&entry[1 + digest.len()..], digest];
+        for (entry, _) in scan(&*self.tables, Table::Location, &[digest, &[Table::Manifest as u8]], COPIES_MAX)? {
+            let other = [&entry[2 + digest.len()..], digest];
             let findings: wire::Findings = self.get(&key(Table::Findings, &other))?.unwrap_or_default();
             if findings.scope.iter().any(|pattern| matches(pattern, &repository.name)) {
                 results.extend(self.get::<wire::Scan>(&key(Table::Scan, &other))?.map(|scan| (scan, findings)));
             }
         }
-        self.mark(&key(Table::Copy, &[digest, &repository.id]))?;
+
         let newest = results.into_iter().max_by_key(|(scan, _)| (scan.database_wall, scan.at_wall));
         let own: wire::Scan = self.get(&key(Table::Scan, &[&repository.id, digest]))?.unwrap_or_default();
         let is_newer = |scan: &wire::Scan| own.at_wall == 0 || scan.database_wall > own.database_wall;
@@ -209,7 +203,6 @@ impl Machine<'_> {
             self.set_findings([repository, digest], None)?;
         }
         if self.cluster.feature_level >= REPORTS_LEVEL {
-            self.delete(&key(Table::Copy, &[digest, repository]))?;
             self.delete(&key(Table::Blocked, &[repository, digest]))?;
         }
         Ok(())

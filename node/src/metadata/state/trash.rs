@@ -46,6 +46,7 @@ impl Machine<'_> {
             self.tables.put(&key(Table::TrashBody, &[id, digest]), &body)?;
         }
         self.put(&key(Table::Trash, &[id, digest]), &trashed)?;
+        self.locate(Table::Trash, id, digest)?;
         self.mark(&queued(Table::TrashDue, until_mono, id, digest))
     }
 
@@ -258,7 +259,7 @@ impl Machine<'_> {
         if let Some(trashed) = self.get::<wire::Trashed>(&key(Table::Trash, &[id, digest]))?.filter(|it| it.run > 0) {
             self.delete(&run_entry(trashed.run, until, id, digest))?;
         }
-        self.delete(&key(Table::Trash, &[id, digest]))?;
+        self.delete_located(&key(Table::Trash, &[id, digest]))?;
         self.delete(&key(Table::TrashBody, &[id, digest]))?;
         if self.cluster.feature_level >= REPORTS_LEVEL {
             self.drop_scan(id, digest)?;

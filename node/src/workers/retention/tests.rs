@@ -9,6 +9,21 @@ use super::*;
 use crate::metadata::{Command, Outcome};
 use world::*;
 
+/// Checks that the answer about each single tag is the one that a run gets from all tags.
+fn compare_single_fates(world: &World) {
+    let view = world.registry.metadata().view().unwrap();
+    let rules = world.registry.rules(&view).unwrap();
+    for name in view.repositories(None, 100).unwrap() {
+        let place = (name.as_str(), &view.repository(&name).unwrap().unwrap());
+        for fate in rules.fates(&view, place, &|_| true).unwrap() {
+            assert_eq!(
+                format!("{:?}", rules.fates_of(&view, place, &[&fate.tag.name]).unwrap()),
+                format!("[{fate:?}]")
+            );
+        }
+    }
+}
+
 fn tags(start: &str, count: usize) -> Vec<String> {
     (0..count).map(|n| format!("{start}-{n}")).collect()
 }

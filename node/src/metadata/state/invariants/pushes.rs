@@ -1,10 +1,30 @@
 use super::super::keys::{Table, key};
+use super::super::locations::{LOCATED, location};
 use super::super::pushes::{repository_entry, tag_entry};
 use super::super::records::get;
 use super::{Check, Checked, Index, walk::each};
-use flotilla_proto::{metadata::WEB_LEVEL, wire::metadata as wire};
+use flotilla_proto::{
+    metadata::{LOCATIONS_LEVEL, WEB_LEVEL},
+    wire::metadata as wire,
+};
 
 impl Check<'_> {
+    /// Checks the index by digest. After an upgrade, it may still lack the records from `unlocated` on.
+    pub(super) fn locations(&mut self) -> Checked {
+        let tables = self.tables;
+        let cluster: wire::Cluster = get(tables, &key(Table::Cluster, &[]))?.unwrap_or_default();
+        let mut index = Index::of(Table::Location);
+        for table in LOCATED.into_iter().filter(|_| cluster.feature_level >= LOCATIONS_LEVEL) {
+            each(tables, table, &[], |fields, (): ()| {
+                let record = key(table, &[fields]);
+                let entry = location(&record);
+                let may_lack = !cluster.unlocated.is_empty() && record >= cluster.unlocated;
+                if may_lack && tables.get(&entry)?.is_none() { Ok(()) } else { self.wants(&mut index, &[&entry[1..]]) }
+            })?;
+        }
+        self.mirrors(&index)
+    }
+
     /// Checks the indexes by the time of the last push. After an upgrade, they may still lack the records from `unindexed` on.
     pub(super) fn pushes(&mut self) -> Checked {
         let tables = self.tables;

@@ -14,15 +14,6 @@ impl Check<'_> {
                 Ok(())
             })?;
         }
-        each(self.tables, Table::Copy, &[], |entry, (): ()| {
-            let (digest, repository) = entry.split_at(entry.len().saturating_sub(16));
-            let manifest = self
-                .tables
-                .get(&key(Table::Manifest, &[repository, digest]))?
-                .or(self.tables.get(&key(Table::Trash, &[repository, digest]))?);
-            self.expect(manifest.is_some(), || "a listed copy of an image does not exist".to_owned());
-            Ok(())
-        })?;
 
         let mut results = Tally::default();
         each(self.tables, Table::Findings, &[], |_, findings: wire::Findings| {

@@ -168,6 +168,7 @@ async fn case(seed: u64) -> usize {
     for _ in 0..*[0, 0, 1, 3].choose(random).unwrap() {
         naive.step(&world, random).await;
     }
+    super::compare_single_fates(&world);
     world.run().await;
     let removed = naive.missing(&world);
     assert_eq!(removed, naive.due(), "seed {seed}: {document}");
@@ -208,6 +209,7 @@ async fn case(seed: u64) -> usize {
         }
     }
     world.check();
+    super::compare_single_fates(&world);
     removed.len()
 }
 

@@ -325,6 +325,7 @@ async fn adopted_tags_age_from_the_commit_and_stay_if_their_order_is_doubtful() 
         let step = Some(wire::steer_adoption::Step::Commit(true));
         world.apply_command(Command::SteerAdoption(wire::SteerAdoption { step }));
         world.pass(2 * DAY).await;
+        super::compare_single_fates(&world);
         assert_eq!(world.tags("app").len(), 4);
         world.pass(DAY).await;
         assert_eq!(world.tags("app").len(), kept);

@@ -4,6 +4,7 @@
 
 pub mod compaction;
 pub(crate) mod files;
+pub(crate) mod rewrite;
 #[cfg(test)]
 mod tests;
 mod writer;

@@ -19,10 +19,12 @@ use crate::{
 use flotilla_proto::wire::cluster as wire;
 use prost::Message as _;
 use redb::{
-    ReadOnlyTable, ReadTransaction, ReadableDatabase as _, ReadableTable, Table, TableDefinition, WriteTransaction,
+    ReadOnlyTable, ReadTransaction, ReadableDatabase as _, ReadableTable, ReadableTableMetadata as _, Table,
+    TableDefinition, WriteTransaction,
 };
 use sha2::{Digest as _, Sha256};
 use std::{
+    collections::BTreeSet,
     fs::File,
     io,
     os::unix::fs::OpenOptionsExt as _,
@@ -255,6 +257,11 @@ impl ReadTables {
         result.inspect_err(|error| _ = self.database.damage.set(error.0.to_string()))
     }
 
+    pub(crate) fn live_bytes(&self) -> io::Result<u64> {
+        let stats = self.table.stats().map_err(io_error)?;
+        Ok(stats.stored_bytes() + stats.metadata_bytes())
+    }
+
     /// All pairs in ascending order, as stored: the values still have their checksums.
     pub(crate) fn iter(&self) -> io::Result<redb::Range<'static, &'static [u8], &'static [u8]>> {
         self.table.range::<&[u8]>(..).map_err(io_error)
@@ -292,12 +299,14 @@ pub(crate) struct WriteTables<'txn> {
     /// Total size of the written keys and values and of the removed keys, in bytes.
     pub(crate) changed_bytes: u64,
     changes: Sha256,
+    /// Collects the changed keys, if it is set.
+    pub(crate) changed_keys: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl<'txn> WriteTables<'txn> {
     pub(crate) fn new(txn: &'txn WriteTransaction) -> io::Result<Self> {
         let table = txn.open_table(METADATA).map_err(io_error)?;
-        Ok(Self { table, changed_bytes: 0, changes: Sha256::new() })
+        Ok(Self { table, changed_bytes: 0, changes: Sha256::new(), changed_keys: None })
     }
 
     /// Hash over all changes since the last call, and over `also`.
@@ -315,6 +324,9 @@ impl<'txn> WriteTables<'txn> {
     /// Counts and hashes a change. `kind` tells a removal from an empty value, and the lengths separate key and value.
     fn changed(&mut self, kind: u8, key: &[u8], value: &[u8]) {
         self.changed_bytes += (key.len() + value.len()) as u64;
+        if let Some(keys) = &mut self.changed_keys {
+            keys.insert(key.to_vec());
+        }
         self.changes.update([kind]);
         for part in [key, value] {
             self.changes.update((part.len() as u64).to_be_bytes());

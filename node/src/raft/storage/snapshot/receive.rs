@@ -1,17 +1,19 @@
 use super::{Error, FORMAT, FRAME_BYTES_LIMIT, Snapshot, SnapshotData, SnapshotView, take_part};
+use crate::metadata::state::tables::{Tables as _, TablesMut as _};
 use crate::raft::{
     storage::{
         dir::if_exists,
         history::History,
         state_machine::{Options, files},
-        tables::{Database, Position, WriteTables, io_error},
+        tables::{Database, Position, ReadTables, WriteTables, io_error},
     },
     types::{Malformed, Vote, log_id_from_wire, stored_membership_from_wire},
 };
 use flotilla_proto::wire::cluster::{SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part};
 use sha2::{Digest as _, Sha256};
-use std::{io, path::Path, sync::Arc};
+use std::{collections::BTreeSet, io, path::Path, sync::Arc};
 use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio_util::sync::CancellationToken;
 
 /// A snapshot that is being received. Every call writes to disk and may block. Dropping it deletes the file.
 pub struct Staging {
@@ -113,6 +115,28 @@ pub struct Staged {
 }
 
 impl Staged {
+    /// Durably makes it equal to `present`, which is at `position` and differs only in `keys`.
+    pub(in crate::raft) fn catch_up(
+        &mut self,
+        present: &Arc<Database>,
+        position: &Position,
+        keys: BTreeSet<Vec<u8>>,
+    ) -> io::Result<()> {
+        let source = ReadTables::new(present.clone(), &present.begin_read()?)?;
+        let txn = self.database.begin_write(false)?;
+        let mut tables = WriteTables::new(&txn)?;
+        let copy = |key: Vec<u8>| match source.get(&key)? {
+            Some(value) => tables.put(&key, &value),
+            None => tables.delete(&key),
+        };
+        keys.into_iter().try_for_each(copy).map_err(io::Error::other)?;
+        drop(tables);
+        position.save(&txn, &self.position)?;
+        txn.commit().map_err(io_error)?;
+        self.position = position.clone();
+        Ok(())
+    }
+
     /// Makes it the current state file of `dir`.
     pub(in crate::raft) fn install(mut self, dir: &Path) -> io::Result<(Database, Position)> {
         let path = files::install(dir, &self.database.path, self.position.applied)?;
@@ -124,10 +148,21 @@ impl Staged {
 impl SnapshotView {
     /// Copies the view into a staged file, with the same steps as for a snapshot from a peer.
     pub(in crate::raft) fn copy(&self, options: &Options, turn: &Arc<Mutex<()>>) -> io::Result<Staged> {
+        self.copy_until(options, turn, &CancellationToken::new())
+    }
+
+    /// The same, but fails once `stop` is cancelled.
+    pub(in crate::raft) fn copy_until(
+        &self,
+        options: &Options,
+        turn: &Arc<Mutex<()>>,
+        stop: &CancellationToken,
+    ) -> io::Result<Staged> {
         let mut staging = Staging::create(options, turn, self.position.clone())?;
         // The vote is part of the header, which is not used here.
         for chunk in self.chunks(&Vote::new(0, 0))? {
             match chunk?.part {
+                _ if stop.is_cancelled() => return Err(io::ErrorKind::Interrupted.into()),
                 Some(Part::Frame(frame)) => staging.frame(&frame)?,
                 Some(Part::Footer(footer)) => return Ok(staging.complete(&footer)?),
                 Some(Part::Header(_)) | None => {}

@@ -32,6 +32,11 @@ impl SnapshotView {
         Ok(Self { tables: ReadTables::new(database, &txn)?, position, cluster_id: cluster_id.to_owned() })
     }
 
+    /// Size of all pairs with their overhead, but without the free space in their pages.
+    pub(in crate::raft) fn live_bytes(&self) -> io::Result<u64> {
+        self.tables.live_bytes()
+    }
+
     /// SHA-256 over all pairs in key order, each as u32 key length, key, u32 value length, value (big-endian).
     pub fn hash(&self) -> io::Result<[u8; 32]> {
         let (mut digest, mut raw) = (Sha256::new(), Vec::new());

@@ -396,3 +396,40 @@ async fn the_state_of_another_cluster_is_refused() {
     close(machine, handle).await;
     assert!(StateMachine::open(Options::new(dir.path().join("state"), "other")).is_err());
 }
+
+#[tokio::test]
+async fn a_rewrite_keeps_the_changes_beside_it_and_survives_a_crash_at_each_step() {
+    let dir = TempDir::new().unwrap();
+    state_with(dir.path(), 5, 2_000).await;
+    let (mut machine, handle) = open(dir.path());
+    let survives = async || {
+        handle.checkpoint().await.unwrap();
+        let image = crash(dir.path());
+        let (machine, after) = open(image.path());
+        assert_eq!(
+            (after.hash().await.unwrap(), after.position().unwrap()),
+            (handle.hash().await.unwrap(), handle.position().unwrap())
+        );
+        assert_eq!(fs::read_dir(image.path().join("state")).unwrap().count(), 2);
+        close(machine, after).await;
+    };
+    let view = handle.ask(Task::BeginRewrite).await.unwrap();
+    apply(&mut machine, [tick(6)]).await.unwrap();
+    let copy = view.copy(&handle.shared.options, &handle.shared.staging).map(Box::new);
+    survives().await;
+    apply(&mut machine, [members(7), tick(8)]).await.unwrap();
+    let before = (handle.hash().await.unwrap(), handle.position().unwrap());
+    handle.ask(|answer| Task::FinishRewrite(copy, answer)).await.unwrap();
+    assert_eq!((handle.hash().await.unwrap(), handle.position().unwrap()), before);
+    assert!(handle.shared.database().path.ends_with("state.1-1-8.redb"));
+    survives().await;
+    drop(view);
+
+    let stop = tokio_util::sync::CancellationToken::new();
+    assert!(handle.rewrite(stop.clone()).await.unwrap_err().to_string().contains("no entry was applied"));
+    stop.cancel();
+    assert_eq!(handle.rewrite(stop).await.unwrap_err().kind(), io::ErrorKind::Interrupted);
+    apply(&mut machine, [tick(9)]).await.unwrap();
+    assert_eq!(fs::read_dir(dir.path().join("state")).unwrap().count(), 2);
+    survives().await;
+}

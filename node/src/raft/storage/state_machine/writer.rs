@@ -1,6 +1,6 @@
 //! The only thread that changes the state. It applies entries, makes checkpoints and installs snapshots, in request order.
 
-use super::Shared;
+use super::{Shared, files};
 use crate::{
     metadata::state,
     raft::{
@@ -15,8 +15,11 @@ use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use openraft::{EntryPayload, storage::EntryResponder};
 use prost::Message as _;
-use std::{io, sync::Arc};
+use std::{collections::BTreeSet, io, sync::Arc};
 use tokio::sync::{mpsc, oneshot};
+
+/// Number of keys that may change during a rewrite. No entry is applied while they are copied.
+const CHANGED_KEYS_MAX: usize = 100_000;
 
 type Answer<T> = oneshot::Sender<io::Result<T>>;
 
@@ -28,6 +31,10 @@ pub(super) enum Task {
     Checkpoint(Answer<SnapshotView>),
     /// Replaces the state by a snapshot.
     Install(Box<Staged>, Answer<()>),
+    /// Like `Checkpoint`, and begins to note the keys that change.
+    BeginRewrite(Answer<SnapshotView>),
+    /// Replaces the file by the copy of that view, if there is one.
+    FinishRewrite(io::Result<Box<Staged>>, Answer<()>),
     /// Makes a checkpoint and ends the thread.
     Stop(Answer<()>),
 }
@@ -40,11 +47,13 @@ pub(super) struct Writer {
     changed_bytes: Option<u64>,
     /// True after a failed task. All later tasks fail too, because the state is no longer reliable.
     failed: bool,
+    /// The keys that have changed since the start of a rewrite. `None` if there is none, or if it cannot succeed.
+    changed_keys: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl Writer {
     pub(super) fn new(shared: Arc<Shared>, position: Position) -> Self {
-        Self { shared, position, changed_bytes: None, failed: false }
+        Self { shared, position, changed_bytes: None, failed: false, changed_keys: None }
     }
 
     /// Runs until it is stopped or all senders of tasks are dropped.
@@ -65,6 +74,11 @@ impl Writer {
                 Some(Task::Apply(entries, answer)) => reply(answer, self.attempt(|writer| writer.apply(entries))),
                 Some(Task::Checkpoint(answer)) => reply(answer, self.attempt(Self::checkpoint_view)),
                 Some(Task::Install(staged, answer)) => reply(answer, self.attempt(|writer| writer.install(*staged))),
+                Some(Task::BeginRewrite(answer)) => {
+                    self.changed_keys = Some(BTreeSet::new());
+                    reply(answer, self.attempt(Self::checkpoint_view));
+                }
+                Some(Task::FinishRewrite(copy, answer)) => reply(answer, self.finish_rewrite(copy)),
                 Some(Task::Stop(answer)) => return self.on_stop(answer),
                 None => return self.on_abandoned(),
             }
@@ -109,12 +123,14 @@ impl Writer {
         let mut answers = Vec::new();
         let txn = database.begin_write(true)?;
         let mut tables = WriteTables::new(&txn)?;
+        tables.changed_keys = self.changed_keys.take();
         for (entry, responder) in entries {
             let reply = apply_entry(&mut tables, &mut position, entry, self.shared.options.skip);
             let reply = reply.inspect_err(|error| _ = self.shared.refusal.set(error.to_string()))?;
             answers.extend(responder.map(|responder| (responder, reply)));
         }
         let changed_bytes = tables.changed_bytes;
+        self.changed_keys = tables.changed_keys.take().filter(|keys| keys.len() <= CHANGED_KEYS_MAX);
         drop(tables);
         position.save(&txn, &self.position)?;
         txn.commit().map_err(io_error)?;
@@ -152,6 +168,23 @@ impl Writer {
             // All nodes have the same committed history, so the current state already contains this one.
             return Ok(());
         }
+        self.replace_file(staged)
+    }
+
+    fn finish_rewrite(&mut self, copy: io::Result<Box<Staged>>) -> io::Result<()> {
+        let keys = self.changed_keys.take().ok_or_else(|| io::Error::other("too much has changed meanwhile"))?;
+        let mut copy = copy?;
+        let present = self.shared.database();
+        // The copy would get the name of the old file, and be deleted in its place.
+        if present.path.ends_with(files::file_name(self.position.applied)) {
+            return Err(io::Error::other("no entry was applied since the file was made"));
+        }
+        copy.catch_up(&present, &self.position, keys)?;
+        self.attempt(|writer| writer.replace_file(*copy))
+    }
+
+    fn replace_file(&mut self, staged: Staged) -> io::Result<()> {
+        self.changed_keys = None;
         let (database, position) = staged.install(&self.shared.options.dir)?;
         self.shared.replace_database(Arc::new(database));
         self.position = position;

@@ -1,6 +1,7 @@
 //! The Flotilla server. [`node`] is the composition root. `docs/ARCHITECTURE.md` describes all modules and their order.
 
 pub mod acme;
+mod admission;
 pub mod adopt;
 pub mod audit;
 pub mod auth;

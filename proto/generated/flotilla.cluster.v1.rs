@@ -575,6 +575,17 @@ pub struct FindProofResponse {
     #[prost(message, optional, tag = "2")]
     pub store: ::core::option::Option<StoreState>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActivityRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActivityResponse {
+    /// JSON, as `flotillactl top` prints it
+    #[prost(bytes = "bytes", tag = "1")]
+    pub load: ::prost::bytes::Bytes,
+    /// also while the node asks the others if it may
+    #[prost(bool, tag = "2")]
+    pub rewrites_state: bool,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DiscoverRequest {
     #[prost(string, tag = "1")]
@@ -1972,6 +1983,30 @@ pub mod outage_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
+        pub async fn activity(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ActivityResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/flotilla.cluster.v1.Outage/Activity",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("flotilla.cluster.v1.Outage", "Activity"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn committed(
             &mut self,
             request: impl tonic::IntoRequest<super::CommittedRequest>,
@@ -2035,6 +2070,13 @@ pub mod outage_server {
     /// Generated trait containing gRPC methods that should be implemented for use with OutageServer.
     #[async_trait]
     pub trait Outage: std::marker::Send + std::marker::Sync + 'static {
+        async fn activity(
+            &self,
+            request: tonic::Request<super::ActivityRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ActivityResponse>,
+            tonic::Status,
+        >;
         async fn committed(
             &self,
             request: tonic::Request<super::CommittedRequest>,
@@ -2126,6 +2168,49 @@ pub mod outage_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
+                "/flotilla.cluster.v1.Outage/Activity" => {
+                    #[allow(non_camel_case_types)]
+                    struct ActivitySvc<T: Outage>(pub Arc<T>);
+                    impl<T: Outage> tonic::server::UnaryService<super::ActivityRequest>
+                    for ActivitySvc<T> {
+                        type Response = super::ActivityResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ActivityRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Outage>::activity(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ActivitySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/flotilla.cluster.v1.Outage/Committed" => {
                     #[allow(non_camel_case_types)]
                     struct CommittedSvc<T: Outage>(pub Arc<T>);

@@ -1,6 +1,7 @@
 //! The policy as the YAML document that operators write.
 
 mod keep;
+mod rates;
 mod trust;
 
 use super::{
@@ -40,6 +41,7 @@ pub(super) struct Document {
     pub(super) trust: wire::TrustRules,
     /// `robots.maxlife`; 0 for no limit.
     pub(super) secret_life_ms: u64,
+    pub(super) rates: Vec<wire::RateRule>,
 }
 
 /// Collects the mistakes of a document.
@@ -79,7 +81,8 @@ impl Document {
             .rules
             .iter()
             .map(|rule| rule.encoded_len())
-            .chain(document.groups.iter().map(|group| group.encoded_len()));
+            .chain(document.groups.iter().map(|group| group.encoded_len()))
+            .chain(document.rates.iter().map(|rate| rate.encoded_len()));
         if sizes.sum::<usize>() + document.keep.encoded_len() + document.trust.encoded_len() > EXPANDED_BYTES_MAX {
             reader.note(
                 "the file",
@@ -102,6 +105,7 @@ impl Document {
         self.rules.iter().fold(text, |text, rule| text + "  - " + &line(rule) + "\n")
             + &keep::write(&self.keep)
             + &trust::write(&self.trust)
+            + &rates::write(&self.rates)
             + &self.robots_line().map(|line| line + "\n").unwrap_or_default()
     }
 
@@ -111,7 +115,7 @@ impl Document {
 
     /// The document of a record, without its version.
     pub(super) fn of_record(record: wire::Policy) -> Self {
-        let wire::Policy { groups, rules, keep, trust, secret_life_ms, .. } = record;
+        let wire::Policy { groups, rules, keep, trust, secret_life_ms, rates, .. } = record;
         Self {
             version: None,
             groups,
@@ -119,6 +123,7 @@ impl Document {
             keep: keep.unwrap_or_default(),
             trust: trust.unwrap_or_default(),
             secret_life_ms,
+            rates,
         }
     }
 
@@ -126,6 +131,8 @@ impl Document {
     pub(super) fn needs_level_5(&self) -> Option<Mistake> {
         let (place, feature) = if self.secret_life_ms > 0 {
             ("robots", "`maxlife`")
+        } else if !self.rates.is_empty() {
+            ("rates", "a rate")
         } else if self.groups.iter().flat_map(|group| &group.members).any(|member| member.starts_with('@')) {
             ("groups", "a group in a group")
         } else if self.rules.iter().flat_map(|rule| &rule.users).any(|user| user.ends_with("/**")) {
@@ -153,6 +160,7 @@ impl Document {
             rules: this.rules,
             keep: Some(this.keep),
             secret_life_ms: this.secret_life_ms,
+            rates: this.rates,
             trust: Some(this.trust).filter(|trust| trust.encoded_len() > 0),
             ..Default::default()
         }
@@ -170,6 +178,7 @@ impl Document {
             .chain(keep::facts(&self.keep))
             .chain(trust::facts(&self.trust))
             .chain(self.robots_line())
+            .chain((1..).zip(&self.rates).map(|(number, rule)| format!("rate {number} {}", rates::line(rule))))
             .collect()
     }
 }
@@ -195,7 +204,11 @@ impl Reader {
             }
         };
         let fields = value.as_object().cloned().unwrap_or_default();
-        self.known_keys(place, &fields, &[&["version", "groups", "rules", "robots"], keep::KEYS, trust::KEYS].concat());
+        self.known_keys(
+            place,
+            &fields,
+            &[&["version", "groups", "rules", "robots", "rates"], keep::KEYS, trust::KEYS].concat(),
+        );
         let version = fields.get("version").map(Value::as_u64);
         if version == Some(None) {
             self.note("version", "expected a number", "keep what `flotillactl policy get` printed, or remove the line");
@@ -211,7 +224,9 @@ impl Reader {
         // A file that was cut off must not lock everybody out.
         let rules = value["rules"].as_array().filter(|rules| rules.len() <= RULES_MAX);
         if rules.is_none() {
-            let fix = format!("{RULE} below `rules:`, or `rules: []` to deny everything");
+            let fix = format!(
+                "{RULE} below `rules:`, or `rules: []` to deny everything; `flotillactl policy get` shows the present ones"
+            );
             self.note("rules", format!("expected a list of at most {RULES_MAX} rules"), fix);
         }
         let rules =
@@ -222,6 +237,7 @@ impl Reader {
             rules: rules.collect(),
             keep: self.keep(&value),
             trust: self.trust(&value),
+            rates: self.rates(&value),
             secret_life_ms: self.secret_life(&value["robots"]),
         }
     }

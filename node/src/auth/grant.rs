@@ -163,6 +163,11 @@ impl Listing {
         Scope::of(self.policy.patterns(&self.caller, Right::Pull))
     }
 
+    /// The repositories for which [`Listing::shows`] is true. As in registry:2, the catalog token of another server shows all.
+    pub(crate) fn catalog_scope(&self) -> Scope {
+        if matches!(self.caller, Caller::Guest(_)) { Scope::of(["**".to_owned()]) } else { self.scope() }
+    }
+
     /// True if the list shows this repository to the caller.
     pub fn shows(&self, repository: &RepositoryName) -> bool {
         self.policy.shows(&self.caller, repository)

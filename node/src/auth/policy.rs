@@ -9,6 +9,7 @@ use super::{
     rules::{self, Identity, Reason, Rules},
     token::Claims,
 };
+use crate::admission::Rate;
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
@@ -141,6 +142,10 @@ impl Policy {
     /// True if `names`, like the users of a rule, mean the caller.
     pub fn is_among(&self, caller: &Caller, names: &[String]) -> bool {
         self.0.rules.is_among(Identity { name: caller.name(), ..caller.identity() }, names)
+    }
+
+    pub(crate) fn rate(&self, caller: &Caller) -> Option<Rate> {
+        self.0.rules.rate(Identity { name: caller.name(), ..caller.identity() })
     }
 
     /// True if the caller scans the repository, also when it comes with a token for pulls.

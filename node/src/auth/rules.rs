@@ -4,6 +4,7 @@ use super::{
     Right, Rule, Who,
     pattern::{Parts, Template, matches},
 };
+use crate::admission::Rate;
 use flotilla_proto::wire::metadata as wire;
 use std::{
     borrow::Cow,
@@ -33,6 +34,9 @@ impl<'a> Identity<'a> {
     }
 }
 
+/// In `rates`, callers without a login.
+pub(super) const ANONYMOUS: &str = "$anonymous";
+
 /// The rules and the groups of a policy or a configuration.
 #[derive(Debug, Default)]
 pub(super) struct Rules {
@@ -49,6 +53,8 @@ pub(super) struct Rules {
     ignored: Vec<Subject>,
     /// `exempt` of all rules of trust
     exempt: Vec<Subject>,
+    /// `None` is no limit.
+    rates: Vec<(Vec<Subject>, Option<Rate>)>,
     /// True if a rule gives `scan`.
     pub(super) gives_scan: bool,
     /// True if a rule has `tags`.
@@ -66,6 +72,7 @@ struct Prepared {
 
 #[derive(Debug)]
 enum Subject {
+    Anonymous,
     Anyone,
     Authenticated,
     Name(Template),
@@ -89,6 +96,7 @@ pub(super) fn include(rights: &[Right], right: Right) -> bool {
 
 fn subjects<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<Subject> {
     let subject = |text: &String| match (text.as_str(), text.strip_prefix('@')) {
+        (ANONYMOUS, _) => Some(Subject::Anonymous),
         (ANYONE, _) => Some(Subject::Anyone),
         (AUTHENTICATED, _) => Some(Subject::Authenticated),
         (_, Some(group)) => Template::of_callers(group).map(Subject::Group),
@@ -148,6 +156,10 @@ impl Rules {
         }
         let ignored = subjects(policy.keep.iter().flat_map(|keep| &keep.ignore_pulls));
         let exempt = subjects(policy.trust.iter().flat_map(|trust| &trust.rules).flat_map(|rule| &rule.exempt));
+        let rate = |&wire::RateRule { ref users, requests, period_ms }| {
+            (subjects(users), (requests > 0 && period_ms > 0).then_some(Rate { requests, period_ms }))
+        };
+        let rates = policy.rates.iter().map(rate).collect();
         let gives_scan = policy.rules.iter().flat_map(|rule| &rule.rights).any(|right| right == Right::Scan.as_str());
         let limits_tags = policy.rules.iter().any(|rule| !rule.tags.is_empty());
         Self {
@@ -158,6 +170,7 @@ impl Rules {
             secret_life_ms: Some(policy.secret_life_ms).filter(|ms| *ms > 0),
             ignored,
             exempt,
+            rates,
             gives_scan,
             limits_tags,
         }
@@ -200,19 +213,29 @@ impl Rules {
         self.parents.keys()
     }
 
-    /// True if `ignorepulls` or `exempt` has a name that a user must not give to a robot. With parts, as in `robot:{team}/ci`, the
+    /// The callers in `ignorepulls`, `exempt` and `rates`.
+    fn singled_out(&self) -> impl Iterator<Item = &Subject> {
+        self.ignored.iter().chain(&self.exempt).chain(self.rates.iter().flat_map(|(subjects, _)| subjects))
+    }
+
+    /// The first rate that names the caller.
+    pub(super) fn rate(&self, caller: Identity<'_>) -> Option<Rate> {
+        self.rates.iter().find_map(|(subjects, rate)| self.find(subjects, caller, |_, _| Some(*rate)))?
+    }
+
+    /// True if `ignorepulls`, `exempt` or `rates` has a name that a user must not give to a robot. With parts, as in `robot:{team}/ci`, the
     /// operator means the robots of teams.
     pub(super) fn reserves(&self, robot: &str) -> bool {
-        self.ignored.iter().chain(&self.exempt).any(|subject| match subject {
+        self.singled_out().any(|subject| match subject {
             Subject::Name(template) if robot.contains('/') => template.as_literal() == Some(robot),
             Subject::Name(template) => template.bind(robot).is_some(),
-            Subject::Anyone | Subject::Authenticated | Subject::Group(_) => false,
+            Subject::Anonymous | Subject::Anyone | Subject::Authenticated | Subject::Group(_) => false,
         })
     }
 
-    /// True if a rule, another group, `ignorepulls` or `exempt` names the group.
+    /// True if a rule, another group, `ignorepulls`, `exempt` or `rates` names the group.
     pub(super) fn names_group(&self, group: &str) -> bool {
-        let mut subjects = self.rules.iter().flat_map(|rule| &rule.subjects).chain(&self.ignored).chain(&self.exempt);
+        let mut subjects = self.rules.iter().flat_map(|rule| &rule.subjects).chain(self.singled_out());
         self.parents.contains_key(group)
             || subjects.any(|subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some()))
     }
@@ -284,6 +307,7 @@ impl Rules {
         mut visit: impl FnMut(Option<&'a str>, &Parts<'a>) -> Option<T>,
     ) -> Option<T> {
         subjects.iter().find_map(|subject| match subject {
+            Subject::Anonymous => caller.name.is_none_or(str::is_empty).then(|| visit(None, &Parts::new()))?,
             Subject::Anyone => visit(None, &Parts::new()),
             Subject::Authenticated => caller.is_person.then(|| visit(None, &Parts::new()))?,
             Subject::Name(template) => {

@@ -1,8 +1,10 @@
-use super::{Error, Metrics};
+use super::{Error, Key, Metrics};
+use crate::admission::{BEGUN_WAIT_MAX, Charge, Class, Pass, Pool, Resource};
 use bytes::Bytes;
 use flotilla_proto::oci::{Algorithm, Hasher};
 use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
+use prometheus_client::metrics::gauge::Gauge;
 use rustix::{
     fs::{Mode, OFlags},
     io::Errno,
@@ -36,7 +38,8 @@ pub struct Budget(Arc<Inner>);
 
 struct Inner {
     memory: Arc<Semaphore>,
-    disk: Arc<Semaphore>,
+    /// For the cache and replication. The uploads of clients are charged to their pass.
+    disk: Arc<Pool>,
     folder: PathBuf,
     /// Unused pages, kept for reuse. Freeing them would use more memory: allocators retain memory that one thread allocated
     /// and another one freed.
@@ -47,14 +50,29 @@ struct Inner {
 impl Budget {
     /// `memory` and `disk` are limits in bytes, rounded down to pages. `folder` must be local; it is created if missing.
     pub fn new(memory: usize, disk: usize, folder: PathBuf, metrics: Metrics) -> Self {
-        let pages = |bytes: usize| Arc::new(Semaphore::new((bytes / PAGE).clamp(1, Semaphore::MAX_PERMITS)));
-        let (memory, disk, free) = (pages(memory), pages(disk.max(BUFFER_MAX)), Mutex::default());
-        Self(Arc::new(Inner { memory, disk, folder, free, metrics }))
+        let memory = Arc::new(Semaphore::new((memory / PAGE).clamp(1, Semaphore::MAX_PERMITS)));
+        let disk = Pool::new(disk.max(BUFFER_MAX) as u64);
+        Self(Arc::new(Inner { memory, disk, folder, free: Mutex::default(), metrics }))
+    }
+
+    /// The budget for writing an object. One of the archive has its own disk space, so that it waits for nobody.
+    pub(super) fn disk_for(&self, key: &Key) -> Disk {
+        match Pass::current() {
+            Some(pass) => Disk::OfClient(pass),
+            None if Key::archived(key.as_str()).is_ok() => Disk::OfNode(Pool::new(SPILL_DEFAULT as u64)),
+            None => Disk::OfNode(self.0.disk.clone()),
+        }
     }
 
     /// An empty buffer. It takes its first page when the first byte arrives.
     pub(super) fn buffer(&self) -> Buffer {
+        self.buffer_on(Disk::OfNode(self.0.disk.clone()))
+    }
+
+    /// The same with other disk space.
+    pub(super) fn buffer_on(&self, disk: Disk) -> Buffer {
         Buffer {
+            disk,
             budget: self.clone(),
             hasher: Hasher::new(Algorithm::Sha256),
             md5: Md5::new(),
@@ -67,32 +85,47 @@ impl Budget {
     }
 }
 
-/// Reserved pages of the budget, returned on drop.
-struct Lease {
-    permit: OwnedSemaphorePermit,
-    metrics: Metrics,
-    on_disk: bool,
+/// The source of a buffer's disk space.
+#[derive(Clone)]
+pub(super) enum Disk {
+    OfClient(Arc<Pass>),
+    OfNode(Arc<Pool>),
 }
 
-impl Lease {
-    fn new(permit: OwnedSemaphorePermit, budget: &Budget, on_disk: bool) -> Self {
-        let lease = Self { permit, metrics: budget.0.metrics.clone(), on_disk };
-        lease.gauge().inc_by(lease.bytes());
-        lease
-    }
-
-    fn bytes(&self) -> i64 {
-        (self.permit.num_permits() * PAGE) as i64
-    }
-
-    fn gauge(&self) -> &prometheus_client::metrics::gauge::Gauge<i64> {
-        if self.on_disk { &self.metrics.spilled } else { &self.metrics.buffered }
+impl Disk {
+    /// Takes `wanted` bytes while space is plenty, and otherwise the whole `rest` of the buffer: buffers that all grew step by step
+    /// would wait for one another. Also returns the number of bytes.
+    async fn take(&self, wanted: usize, rest: usize) -> Result<(Charge, usize), Error> {
+        let pool = match self {
+            Self::OfClient(pass) => pass.pool(Resource::Spill),
+            Self::OfNode(pool) => pool,
+        };
+        let bytes = if pool.used() + wanted as u64 <= pool.capacity() / 2 { wanted.min(rest) } else { rest };
+        let charge = match self {
+            Self::OfClient(pass) => pass.take(Resource::Spill, bytes as u64).await.ok(),
+            Self::OfNode(pool) => pool.take(&Arc::default(), Class::Begun, bytes as u64, BEGUN_WAIT_MAX).await,
+        };
+        Ok((charge.ok_or_else(|| Error::unavailable("there is no disk space for an upload buffer"))?, bytes))
     }
 }
 
-impl Drop for Lease {
+/// A part of the budget, which a gauge counts until it is dropped.
+struct Lease<T> {
+    _part: T,
+    bytes: i64,
+    gauge: Gauge<i64>,
+}
+
+impl<T> Lease<T> {
+    fn new(part: T, bytes: usize, gauge: &Gauge<i64>) -> Self {
+        gauge.inc_by(bytes as i64);
+        Self { _part: part, bytes: bytes as i64, gauge: gauge.clone() }
+    }
+}
+
+impl<T> Drop for Lease<T> {
     fn drop(&mut self) {
-        self.gauge().dec_by(self.bytes());
+        self.gauge.dec_by(self.bytes);
     }
 }
 
@@ -100,14 +133,14 @@ impl Drop for Lease {
 struct Page {
     memory: Vec<u8>,
     budget: Budget,
-    _lease: Lease,
+    _lease: Lease<OwnedSemaphorePermit>,
 }
 
 impl Page {
     fn new(permit: OwnedSemaphorePermit, budget: &Budget) -> Self {
         let reused = budget.0.free.lock().pop();
         let memory = reused.unwrap_or_else(|| Vec::with_capacity(PAGE));
-        Self { memory, budget: budget.clone(), _lease: Lease::new(permit, budget, false) }
+        Self { memory, budget: budget.clone(), _lease: Lease::new(permit, PAGE, &budget.0.metrics.buffered) }
     }
 
     fn room(&self) -> usize {
@@ -138,14 +171,18 @@ pub(super) struct Buffer {
     length: usize,
     segments: Vec<Segment>,
     page: Option<Page>,
-    /// Reserved disk pages.
-    leases: Vec<Lease>,
+    disk: Disk,
+    /// Reserved disk space.
+    leases: Vec<Lease<Charge>>,
     spill: Option<Spill>,
 }
 
 /// Part of a buffer that did not fit into memory.
+#[derive(Default)]
 struct Spill {
-    file: Arc<File>,
+    /// Created for the first batch, so that a small upload needs no disk.
+    file: Option<Arc<File>>,
+    reserved: usize,
     written: usize,
     pending: Vec<Bytes>,
     pending_bytes: usize,
@@ -167,7 +204,7 @@ struct Frozen {
     length: usize,
     sha256: String,
     md5: [u8; 16],
-    _leases: Vec<Lease>,
+    _leases: Vec<Lease<Charge>>,
 }
 
 impl Payload {
@@ -201,7 +238,7 @@ impl Buffer {
         self.length += bytes.len();
         while !bytes.is_empty() && self.spill.is_none() {
             match self.page.as_mut().filter(|page| page.room() > 0) {
-                None => self.turn_page().await?,
+                None => self.turn_page().await,
                 Some(page) => {
                     let piece = bytes.split_to(bytes.len().min(page.room()));
                     page.memory.extend_from_slice(&piece);
@@ -215,7 +252,7 @@ impl Buffer {
     }
 
     /// Takes the next page, or starts to spill to disk if no page is free in time.
-    async fn turn_page(&mut self) -> Result<(), Error> {
+    async fn turn_page(&mut self) {
         let memory = self.budget.0.memory.clone();
         // This does not overtake waiting buffers: the semaphore gives returned pages to them first.
         let permit = match memory.clone().try_acquire_owned() {
@@ -225,21 +262,8 @@ impl Buffer {
         self.keep_page();
         match permit {
             Some(permit) => self.page = Some(Page::new(permit, &self.budget)),
-            None => {
-                // Reserves disk space for the whole rest of the buffer at once. Buffers that reserved it page by page could
-                // wait for one another forever.
-                let rest = (BUFFER_MAX / PAGE).saturating_sub(self.segments.len()).max(1) as u32;
-                let permit = self.budget.0.disk.clone().acquire_many_owned(rest).await;
-                let permit = permit.expect("the budget's semaphores are never closed");
-                self.leases.push(Lease::new(permit, &self.budget, true));
-                let folder = self.budget.0.folder.clone();
-                let file = blocking(move || unlinked(&folder)).await?;
-                self.budget.0.metrics.spills.inc();
-                let pending = Vec::new();
-                self.spill = Some(Spill { file: Arc::new(file), written: 0, pending, pending_bytes: 0 });
-            }
+            None => self.spill = Some(Spill::default()),
         }
-        Ok(())
     }
 
     fn keep_page(&mut self) {
@@ -252,21 +276,34 @@ impl Buffer {
         let Some(spill) = &mut self.spill else { return Ok(()) };
         let length = std::mem::take(&mut spill.pending_bytes);
         let pieces = std::mem::take(&mut spill.pending);
-        let file = spill.file.clone();
         spill.written += length;
+        if spill.written > spill.reserved {
+            let rest = (BUFFER_MAX - self.segments.len() * PAGE).max(spill.written) - spill.reserved;
+            let (charge, bytes) = self.disk.take((spill.written - spill.reserved).next_multiple_of(PAGE), rest).await?;
+            self.leases.push(Lease::new(charge, bytes, &self.budget.0.metrics.spilled));
+            spill.reserved += bytes;
+        }
+        let file = match &spill.file {
+            Some(file) => file.clone(),
+            None => {
+                let folder = self.budget.0.folder.clone();
+                self.budget.0.metrics.spills.inc();
+                spill.file.insert(Arc::new(blocking(move || unlinked(&folder)).await?)).clone()
+            }
+        };
         blocking(move || pieces.iter().try_for_each(|piece| (&*file).write_all(piece))).await
     }
 
     /// Completes the buffer.
-    pub(super) async fn freeze(mut self) -> Result<Payload, Error> {
+    pub(super) fn freeze(mut self) -> Payload {
         self.keep_page();
-        self.write_spill().await?;
         if let Some(spill) = self.spill.take() {
-            self.segments.push(Segment::File { file: spill.file, length: spill.written });
+            self.segments.extend(spill.file.map(|file| Segment::File { file, length: spill.written }));
+            self.segments.extend(spill.pending.into_iter().map(Segment::Memory));
         }
         let Self { segments, length, leases, hasher, md5, .. } = self;
         let (sha256, md5) = (hasher.finish().hex(), md5.finalize().into());
-        Ok(Payload(Arc::new(Frozen { segments, length, sha256, md5, _leases: leases })))
+        Payload(Arc::new(Frozen { segments, length, sha256, md5, _leases: leases }))
     }
 }
 
@@ -335,7 +372,7 @@ mod tests {
         for piece in bytes.chunks(99_999) {
             buffer.push(Bytes::copy_from_slice(piece)).await.unwrap();
         }
-        let payload = buffer.freeze().await.unwrap();
+        let payload = buffer.freeze();
         assert_eq!(payload.len(), bytes.len());
         assert!(content(&payload) == bytes);
         assert!(metrics.spilled.get() > 0 && metrics.buffered.get() == 4 * PAGE as i64);
@@ -354,11 +391,34 @@ mod tests {
                 buffer.push(Bytes::from(vec![7; 65_536])).await.unwrap();
                 tokio::task::yield_now().await;
             }
-            buffer.freeze().await.unwrap().len()
+            buffer.freeze().len()
         };
         let all = futures_util::future::join_all((0..5).map(|_| fill(budget.clone())));
         let lengths = tokio::time::timeout(Duration::from_secs(20), all).await.expect("no deadlock");
         assert_eq!(lengths, [BUFFER_MAX; 5]);
+    }
+
+    #[tokio::test]
+    async fn uploads_that_fill_the_disk_space_hold_up_neither_another_caller_nor_the_archive() {
+        use futures_util::FutureExt as _;
+        let folder = tempfile::tempdir().unwrap();
+        let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
+        let admission = crate::admission::Admission::new(None, 512 * PAGE as u64, 0);
+        let [slow, other] = ["slow", "other"].map(|caller| {
+            let pass = Pass::new(&admission, Class::Push, false);
+            pass.identify(caller.into(), None);
+            Disk::OfClient(pass)
+        });
+        let mut held = Vec::new();
+        for disk in [slow, Disk::OfNode(budget.0.disk.clone())] {
+            held.extend(std::iter::from_fn(|| disk.take(PAGE, BUFFER_MAX).now_or_never()));
+        }
+        assert_eq!(held.len(), 256 + 12 + 8);
+        for disk in [other, budget.disk_for(&Key::archived("backup/c/i/log/1").unwrap())] {
+            let mut buffer = budget.buffer_on(disk);
+            buffer.push(Bytes::from(vec![7; BUFFER_MAX])).await.unwrap();
+            assert_eq!(content(&buffer.freeze()).len(), BUFFER_MAX);
+        }
     }
 
     #[tokio::test]
@@ -369,7 +429,7 @@ mod tests {
             for _ in 0..9 {
                 buffer.push(Bytes::from(vec![3; 300_000])).await.unwrap();
             }
-            drop(buffer.freeze().await.unwrap());
+            drop(buffer.freeze());
             let free = budget.0.free.lock();
             assert_eq!(free.iter().map(Vec::capacity).collect::<Vec<_>>(), [PAGE; 3]);
         }
@@ -382,7 +442,7 @@ mod tests {
         let bytes = vec![3; 2 * PAGE + 1];
         buffer.push(Bytes::from(bytes.clone())).await.unwrap();
         assert_eq!(buffer.len(), bytes.len());
-        let payload = buffer.freeze().await.unwrap();
+        let payload = buffer.freeze();
         assert!(content(&payload) == bytes);
         let mut hasher = Hasher::new(Algorithm::Sha256);
         hasher.update(&bytes);

@@ -19,6 +19,7 @@ mod resumable;
 pub mod s3;
 
 pub use budget::Budget;
+pub(crate) use budget::SPILL_DEFAULT;
 pub use key::{Key, KeyError};
 pub use metrics::{Metrics, Operation};
 pub use open::{check, open};
@@ -137,6 +138,11 @@ pub struct Upload {
 /// Immutable objects under keys that are never reused.
 #[async_trait]
 pub trait BlobStore: Send + Sync + 'static {
+    /// Size of the largest object that can be written.
+    fn object_bytes_max(&self) -> u64 {
+        u64::MAX
+    }
+
     /// Starts the only write of `key`. No object is visible under the key before [`ObjectWriter::finish`] is called.
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error>;
 

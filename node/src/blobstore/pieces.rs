@@ -1,6 +1,7 @@
 //! Reused buffers for reading large files. New memory causes page faults, while a reused buffer stays in the CPU cache
 //! between the copy from the page cache and the copy into the socket.
 
+use crate::admission::{Pass, SMALL_PIECE};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::io::{Errno, ReadWriteFlags};
@@ -29,11 +30,17 @@ pub(crate) struct Piece {
 }
 
 impl Pieces {
+    /// Size of the pieces that the current request gets.
+    pub(crate) fn size() -> usize {
+        if Pass::wants_small_pieces() { SMALL_PIECE } else { PIECE }
+    }
+
     /// An empty piece for up to `wanted` bytes.
     pub(crate) fn piece(&self, wanted: u64) -> Piece {
-        let reused = self.0.lock().pop();
-        let memory = reused.unwrap_or_else(|| vec![0; PIECE].into_boxed_slice());
-        let wanted = usize::try_from(wanted).unwrap_or(PIECE).min(PIECE);
+        let size = Self::size();
+        let reused = if size == PIECE { self.0.lock().pop() } else { None };
+        let memory = reused.unwrap_or_else(|| vec![0; size].into_boxed_slice());
+        let wanted = usize::try_from(wanted).unwrap_or(size).min(size);
         Piece { memory, wanted, filled: 0, home: self.clone() }
     }
 }
@@ -91,7 +98,7 @@ impl AsRef<[u8]> for Piece {
 impl Drop for Piece {
     fn drop(&mut self) {
         let mut kept = self.home.0.lock();
-        if kept.len() < KEPT_MAX {
+        if kept.len() < KEPT_MAX && self.memory.len() == PIECE {
             kept.push(std::mem::take(&mut self.memory));
         }
     }

@@ -148,7 +148,7 @@ macro_rules! optional {
         }
     )+};
 }
-optional!(String, PathBuf, bool, usize, Host, Vec<Network>);
+optional!(super::Room, String, PathBuf, bool, usize, Host, Vec<Network>);
 
 /// `None` for `off`.
 impl Kind for Option<Duration> {

@@ -1,5 +1,6 @@
 //! Request and response bodies.
 
+use crate::admission::Pass;
 use crate::blobstore::ByteStream;
 use crate::registry::{self, BodyError};
 use bytes::{Bytes, BytesMut};
@@ -155,6 +156,7 @@ impl RequestBody {
 
     /// Reads the whole body, which may have at most `limit` bytes.
     pub async fn collect(&self, limit: usize) -> Result<Bytes, CollectError> {
+        self.reserve(limit as u64).await.map_err(|refusal| CollectError::Incomplete(refusal.into()))?;
         let whole = timeout(self.0.progress * 2, self.clone().pieces(limit)).await;
         whole.unwrap_or_else(|_| Err(CollectError::Incomplete(self.give_up())))
     }
@@ -192,18 +194,28 @@ impl RequestBody {
     }
 
     /// Like [`RequestBody::skip`], but gives up after 1 MiB or 2 seconds.
-    pub async fn drain(mut self) -> bool {
+    pub async fn drain(self) -> bool {
+        self.drain_within(DRAIN_BYTES_MAX).await
+    }
+
+    /// The same with another number of bytes.
+    pub(super) async fn drain_within(mut self, bytes_max: usize) -> bool {
         let rest = async {
             let mut bytes = 0;
             while let Some(Ok(frame)) = self.next().await {
                 bytes += frame.len();
-                if bytes > DRAIN_BYTES_MAX {
+                if bytes > bytes_max {
                     return false;
                 }
             }
             self.is_end()
         };
         timeout(DRAIN_LIMIT, rest).await.unwrap_or(false)
+    }
+
+    /// Number of unread bytes, if the request states its length.
+    pub(super) fn length(&self) -> Option<u64> {
+        self.0.reader.lock().incoming.size_hint().exact()
     }
 
     /// Bytes read so far.
@@ -236,6 +248,9 @@ impl Stream for RequestBody {
                 Some(Ok(frame)) => match frame.into_data() {
                     Ok(bytes) => {
                         self.0.received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                        if let Some(pass) = Pass::current() {
+                            pass.count_bytes(bytes.len());
+                        }
                         Poll::Ready(Some(Ok(bytes)))
                     }
                     Err(_trailers) => continue,

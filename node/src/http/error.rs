@@ -91,6 +91,17 @@ pub enum Error {
     /// A rule of trust blocks the image, as this sentence says.
     #[error("{0}")]
     Untrusted(String),
+    /// The node is short of a resource, or the caller is over its rate.
+    #[error("{reason}")]
+    TooManyRequests {
+        /// The sentence for the client.
+        reason: String,
+        /// Value of `Retry-After`.
+        seconds: u64,
+    },
+    /// An upload states a greater length than this largest one.
+    #[error("one request can upload at most {0} bytes to this store: send the blob in chunks")]
+    UploadTooLarge(u64),
     /// The manifest is in the trash, and can be restored as this sentence says.
     #[error("manifest not found: {0}")]
     InTrash(String),
@@ -151,7 +162,7 @@ pub fn respond_with(error: &Error, detail: Option<serde_json::Value>) -> Respons
     let mut response = headers::json(document(error, status, code, detail));
     *response.status_mut() = status;
     let fields = response.headers_mut();
-    if status == StatusCode::SERVICE_UNAVAILABLE {
+    if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
         fields.insert(header::RETRY_AFTER, RETRY_AFTER);
     }
     match error {
@@ -160,6 +171,9 @@ pub fn respond_with(error: &Error, detail: Option<serde_json::Value>) -> Respons
         }
         Error::Upstream(proxy::Error::Away { retry_after, .. }, _) => {
             fields.insert(header::RETRY_AFTER, HeaderValue::from(retry_after.as_secs().max(1)));
+        }
+        Error::TooManyRequests { seconds, .. } => {
+            fields.insert(header::RETRY_AFTER, HeaderValue::from(*seconds));
         }
         Error::RangeNotSatisfiable { size } => {
             fields.insert(header::CONTENT_RANGE, headers::value(format!("bytes */{size}")));
@@ -180,6 +194,8 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         Error::TagParameter => (StatusCode::BAD_REQUEST, ErrorCode::TagInvalid),
         Error::PageSize => (StatusCode::BAD_REQUEST, ErrorCode::PaginationNumberInvalid),
         Error::Untrusted(_) => (StatusCode::FORBIDDEN, ErrorCode::Untrusted),
+        Error::TooManyRequests { .. } => (StatusCode::TOO_MANY_REQUESTS, ErrorCode::TooManyRequests),
+        Error::UploadTooLarge(_) => (StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::SizeInvalid),
         Error::InTrash(_) => (StatusCode::NOT_FOUND, ErrorCode::ManifestUnknown),
         Error::ForeignPage => (StatusCode::FORBIDDEN, ErrorCode::Denied),
         Error::TooManyScopes | Error::Parameter(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),

@@ -5,8 +5,10 @@ use super::{
     web::Web,
 };
 use crate::{
+    admission::Admission,
     audit::Audit,
     auth::{Access, Caller, NotVerified, Resource, people::Freshness},
+    blobstore::SPILL_DEFAULT,
     events::Pulls,
     health::Health,
     lifecycle::Readiness,
@@ -84,6 +86,7 @@ impl Setup {
 
 struct Inner {
     setup: Setup,
+    admission: Arc<Admission>,
     cluster_id: Option<String>,
     /// Random first half of this process's request ids. The second half is a counter.
     process: u32,
@@ -93,12 +96,17 @@ struct Inner {
 impl Front {
     /// Creates the server from its components.
     pub fn new(setup: Setup) -> Self {
-        Self::of_cluster(setup, None)
+        let admission = Admission::new(None, SPILL_DEFAULT as u64, setup.limits.requests);
+        Self::of_cluster(setup, None, admission)
     }
 
     /// Like [`Front::new`], for a server that names its cluster to clients that ask.
-    pub(crate) fn of_cluster(setup: Setup, cluster_id: Option<String>) -> Self {
-        Self(Arc::new(Inner { setup, cluster_id, process: rand::random(), requests: AtomicU64::new(0) }))
+    pub(crate) fn of_cluster(setup: Setup, cluster_id: Option<String>, admission: Arc<Admission>) -> Self {
+        Self(Arc::new(Inner { setup, cluster_id, admission, process: rand::random(), requests: AtomicU64::new(0) }))
+    }
+
+    pub(super) fn admission(&self) -> &Arc<Admission> {
+        &self.0.admission
     }
 
     pub(super) fn cluster_id(&self) -> Option<&str> {

@@ -4,6 +4,7 @@
 //! and error codes. Start with `front` and `router`, then read `v2`.
 
 mod access_log;
+mod admission;
 pub mod audit;
 pub mod body;
 mod challenge;

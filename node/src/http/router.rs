@@ -2,6 +2,7 @@
 
 use super::{
     access_log::{CLIENT_GONE, Entry},
+    admission,
     audit::{self, Who},
     body::{Body, RequestBody},
     challenge,
@@ -182,8 +183,30 @@ impl Front {
         origin: &Origin<'_>,
         who: &Who,
     ) -> Response<Body> {
+        let pass = self.pass(head, route);
+        let result = pass.scope(self.dispatch(head, route, body, origin, who)).await;
+        admission::leave(pass, head, result).await.unwrap_or_else(|error| {
+            let mut response = error::respond(&error);
+            error::report(&error, response.status());
+            if response.status() == StatusCode::UNAUTHORIZED
+                && let Some(challenge) = self.access().password_challenge()
+            {
+                response.headers_mut().insert(header::WWW_AUTHENTICATE, headers::value(challenge));
+            }
+            response
+        })
+    }
+
+    async fn dispatch(
+        &self,
+        head: &Parts,
+        route: &Route,
+        body: &RequestBody,
+        origin: &Origin<'_>,
+        who: &Who,
+    ) -> Result<Response<Body>, Error> {
         let call = || web::Call::new(self, head, body, origin, who);
-        let result = match route {
+        match route {
             Route::Nothing(error) => Err((*error).into()),
             // A CORS preflight request: browsers send it without credentials.
             _ if head.method == Method::OPTIONS && self.shares() => Ok(preflight(route)),
@@ -206,17 +229,7 @@ impl Front {
             Route::Ui(path) => Box::pin(async { web::ui::answer(&call()?, path).await }).await,
             Route::Api(path) => Box::pin(async { web::api::answer(&call()?, path).await }).await,
             Route::Moved(path) => Ok(moved(head, origin, path)),
-        };
-        result.unwrap_or_else(|error| {
-            let mut response = error::respond(&error);
-            error::report(&error, response.status());
-            if response.status() == StatusCode::UNAUTHORIZED
-                && let Some(challenge) = self.access().password_challenge()
-            {
-                response.headers_mut().insert(header::WWW_AUTHENTICATE, headers::value(challenge));
-            }
-            response
-        })
+        }
     }
 
     /// True if web pages of other origins may read responses (CORS).
@@ -264,6 +277,7 @@ async fn can_go_on(head: &Parts, body: RequestBody, answered: StatusCode) -> boo
     match answered.is_success() {
         _ if waits => false,
         true => body.skip().await,
+        false if answered == StatusCode::RANGE_NOT_SATISFIABLE => body.drain_within(v2::CHUNK_BYTES_MIN).await,
         false => body.drain().await,
     }
 }

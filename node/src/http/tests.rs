@@ -3,6 +3,7 @@
 mod access;
 mod access_log;
 mod accounts;
+mod admission;
 mod audit;
 mod auth;
 mod cached;

@@ -24,10 +24,12 @@ mod trial;
 mod web;
 
 use crate::{
+    admission::{self, Admission},
     audit::Audit,
     auth::Access,
     backup::{self, Archiver},
     blobstore::BlobStore,
+    config::Limits,
     config::{Config, Gc},
     events::{self, Pulls, Webhooks, settings::EventSettings},
     health::Health,
@@ -118,7 +120,12 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let proxy = proxy::open(&config, &raft, &registry, &lifecycle, &mut metrics)?;
     let webhooks = events::open(&config, &raft, &mut metrics)?;
     let replication = Replication::open(&config, &registry, leads.clone())?;
+    let Limits { memory, spill, requests, .. } = config.limits;
+    let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
+    raft.serve_load(admission.clone());
+    metrics.register_collector(Box::new(admission::Metrics(admission.clone())));
     let node = Node {
+        admission,
         health: Health::new(&mut metrics),
         http_metrics: http::Metrics::new(&mut metrics),
         supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics).reporting_to(raft.problems().clone()),
@@ -219,6 +226,7 @@ fn share_of(raft: Arc<RaftStore>) -> ShareOf {
 
 /// State that the start, the readiness checks and the stop of a node share.
 struct Node {
+    admission: Arc<Admission>,
     config: Config,
     lifecycle: Lifecycle,
     readiness: watch::Sender<Readiness>,
@@ -244,6 +252,7 @@ impl Node {
     fn start_workers(&self, settings_of_gc: Replicated<Delays>, gc_metrics: gc::Metrics) {
         let metadata: Arc<dyn MetadataStore> = self.raft.clone();
         self.supervisor.run(settings_of_gc, settings::INTERVAL);
+        self.supervisor.run(raft::Shrink::new(self.raft.clone()), raft::Shrink::INTERVAL);
         self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);

@@ -109,7 +109,7 @@ impl Node {
             pulls: self.pulls(),
             web: Some(web),
         };
-        let front = http::Front::of_cluster(setup, Some(cluster_id));
+        let front = http::Front::of_cluster(setup, Some(cluster_id), self.admission.clone());
         let settings = server::Settings {
             metrics: Some(self.http_metrics.clone()),
             limits,

@@ -34,6 +34,8 @@ impl Node {
         problems.register(kinds::HEALTH, move || {
             health.is_out().then(|| format!("health checks fail, so clients are refused: {}", health.kinds_out()))
         });
+        let admission = self.admission.clone();
+        problems.register(kinds::LOAD, move || admission.problems());
         let refusal = self.store_refusal.clone();
         problems.register(kinds::STORE, move || refusal.lock().clone());
         let ownership = self.ownership.clone();

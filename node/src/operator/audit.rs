@@ -257,6 +257,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetVerification(_)
         | Ask::GetBackup(_)
         | Ask::GetWorkers(_)
+        | Ask::GetLoad(_)
         | Ask::GetProxy(_)
         | Ask::GetAddresses(_)
         | Ask::GetEvents(_)

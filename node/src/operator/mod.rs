@@ -67,6 +67,7 @@ use flotilla_proto::{
         keeping::{
             GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
         },
+        load::GetLoad,
         replication::{GetReplication, SteerReplication},
         running::{ForgetSource, ListSources},
     },
@@ -206,6 +207,7 @@ impl Operators {
         match ask {
             Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.reporter.status(hash).await?),
             Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
+            Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),
             Ask::GetCollection(_) => reply::<GetCollection>(desk.collection()?),
             Ask::SetCollection(SetCollection { mode, reason }) => {

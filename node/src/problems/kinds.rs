@@ -35,6 +35,7 @@ kinds! {
     ACCOUNTS = "accounts", Warning, "remove the cause, or block these accounts; see docs/accounts.md";
     LOGIN_LIMIT = "logins", Warning, "find the caller in flotillactl login list, and end its logins; see docs/workloads.md";
     ROBOTS = "robots", Warning, "run flotillactl robot rotate and store the new secret, or delete the robot; see docs/robots.md";
+    LOAD = "load", Warning, "run flotillactl top; then set a rate, raise the limit or add nodes; see docs/scaling.md";
     REPLICATION = "replication", Warning, "run flotillactl replication status; see docs/replication.md";
     WEBHOOKS = "webhooks", Warning, "check the receiver; see docs/events.md";
     SCANNER = "scanner", Warning, "start a scanner; see docs/trust.md";

@@ -22,6 +22,7 @@ use super::{
     types::NodeInfo,
 };
 use crate::{
+    admission::Admission,
     clock::millis,
     config,
     problems::{Problems, kinds},
@@ -111,6 +112,10 @@ pub struct Host {
     pub transfers: OnceLock<Handler>,
     /// Handler for the proofs of other nodes, once it is set.
     pub proofs: OnceLock<ProofFinder>,
+    /// Source of this node's load, once it is set.
+    pub admission: OnceLock<Arc<Admission>>,
+    /// Locked while this node rewrites its state file, or is about to.
+    pub rewriting: tokio::sync::Mutex<()>,
     /// Start and result of the last check of the blob store.
     pub store_state: Slot<(Instant, wire::StoreState)>,
     /// Latest answers of the other members, until `parts` is set.

@@ -51,6 +51,7 @@ pub use status::{Node, Status};
 pub use storage::dir::make_dir;
 pub use storage::log::tail::Loss;
 pub(crate) use store::Members;
+pub(crate) use store::shrink::Shrink;
 pub use store::{Health, Measured, RaftStore, Vitals};
 pub use threads::Threads;
 

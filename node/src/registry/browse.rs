@@ -14,9 +14,9 @@ mod names;
 mod raw;
 mod search;
 mod selection;
-mod threads;
 
 pub(crate) use affected::Filter;
+pub(super) use names::Names;
 pub use raw::{Document, Download};
 pub use search::Found;
 pub use selection::Selection;
@@ -24,7 +24,7 @@ pub use selection::Selection;
 #[doc(hidden)]
 pub use crate::released::browse::*;
 
-use super::{Error, Registry};
+use super::{Error, Registry, threads::Threads};
 use crate::auth::{Grant, Pull};
 use crate::metadata::{
     self, View,
@@ -37,16 +37,8 @@ use flotilla_proto::{
     trust::ImageState,
 };
 use std::{sync::Arc, time::Duration};
-use threads::Threads;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, timeout},
-};
+use tokio::time::Instant;
 
-/// Number of reads that run at the same time.
-const READS_MAX: usize = 2;
-/// Longest wait for a turn to read.
-const TURN_MAX: Duration = Duration::from_secs(5);
 /// Largest number of tags, indexes, referrers or other items that are named beside an image.
 const NAMED_MAX: usize = 20;
 
@@ -54,22 +46,14 @@ const NAMED_MAX: usize = 20;
 pub struct Browser {
     registry: Registry,
     threads: Threads,
-    turns: Arc<Semaphore>,
-    /// One search for a digest runs at a time, so that a turn is left for all other reads.
-    searches: Arc<Semaphore>,
+
     configs: Arc<Configs>,
 }
 
 impl Browser {
     /// A browser for this registry.
     pub fn new(registry: Registry) -> Self {
-        Self {
-            threads: Threads::new(),
-            turns: Arc::new(Semaphore::new(READS_MAX)),
-            searches: Arc::new(Semaphore::new(1)),
-            configs: Arc::new(Configs::new(registry.clone())),
-            registry,
-        }
+        Self { threads: Threads::new(), configs: Arc::new(Configs::new(registry.clone())), registry }
     }
 
     /// Waits until the local state has every acknowledged change. Without a leader, returns the age of the state, or fails if it is
@@ -93,12 +77,7 @@ impl Browser {
 
     /// Runs work that may read many records, when it is its turn.
     pub async fn in_turn<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-        let turn = turn(&self.turns).await?;
-        let work = move || {
-            let _until_done = turn; // the request may be cancelled first
-            work()
-        };
-        self.threads.run(work).await
+        self.threads.in_turn(work).await
     }
 
     /// Runs the short last step of a read, which needs no turn.
@@ -119,10 +98,6 @@ impl Browser {
         let metadata = self.registry.0.metadata.clone();
         self.in_turn(move || read(&metadata.view()?)).await?
     }
-}
-
-async fn turn(turns: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Error> {
-    timeout(TURN_MAX, turns.clone().acquire_owned()).await.ok().and_then(Result::ok).ok_or(Error::Busy)
 }
 
 fn repository(view: &View, name: &RepositoryName) -> Result<Repository, Error> {

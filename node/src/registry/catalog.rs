@@ -1,9 +1,8 @@
-use super::{Error, Registry};
+use super::{Error, Registry, browse::Names};
 use crate::auth::Listing;
-use tokio::task::yield_now;
 
-/// Number of names read from the metadata at a time.
-const EXAMINED_MAX: usize = 10_000;
+/// Longer lists give way to pulls.
+pub(super) const SHORT_MAX: usize = 1_000;
 
 /// One page of a listing, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,22 +26,19 @@ impl Registry {
     /// At most `limit` names after `last` of the repositories that the caller may read.
     pub async fn repositories(&self, listing: &Listing, last: Option<&str>, limit: usize) -> Result<Page, Error> {
         let view = self.view().await?;
-        if listing.everything().is_some() {
+        if listing.everything().is_some() && limit <= SHORT_MAX {
             let names = view.repositories(last, limit + 1)?;
             return Ok(Page::cut(names.iter().map(ToString::to_string).collect(), limit));
         }
-        // Search until the page is full or the names end: the presence of a next page must depend only on repositories that the
-        // caller may see.
-        let (mut names, mut after) = (Vec::new(), last.map(str::to_owned));
-        loop {
-            let examined = view.repositories(after.as_deref(), EXAMINED_MAX)?;
-            let wanted = (limit + 1).saturating_sub(names.len());
-            names.extend(examined.iter().filter(|name| listing.shows(name)).take(wanted).map(ToString::to_string));
-            if names.len() > limit || examined.len() < EXAMINED_MAX {
-                return Ok(Page::cut(names, limit));
-            }
-            after = examined.last().map(ToString::to_string);
-            yield_now().await;
-        }
+        drop(view);
+        let metadata = self.0.metadata.clone();
+        let scope = listing.catalog_scope();
+        let after = last.unwrap_or_default().to_owned();
+        let read = move || {
+            let listed =
+                Names { view: &metadata.view()?, scope: &scope }.by_name("", after.as_bytes(), limit + 1, &|_| true)?;
+            Ok(Page::cut(listed.into_iter().map(|listed| listed.name).collect(), limit))
+        };
+        self.0.threads.in_turn(read).await?
     }
 }

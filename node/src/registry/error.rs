@@ -74,8 +74,8 @@ pub enum Error {
     /// The result of a scan or a cursor is not valid, for this reason.
     #[error("{0}")]
     Invalid(&'static str),
-    /// Too many lists and searches are waiting.
-    #[error("too many lists and searches are running")]
+    /// A read has not got its turn, or the answer of the store, in time.
+    #[error("the node is busy, or its store is slow: try again")]
     Busy,
     /// The repository caches an image of an upstream, so it cannot be changed.
     #[error("{0} is an image of another registry, which this one caches: push to a local name (proxy.local)")]

@@ -30,6 +30,7 @@ mod settings;
 mod signers;
 mod survey;
 mod tags;
+mod threads;
 mod trash;
 mod trust;
 mod uploads;
@@ -83,6 +84,7 @@ struct Inner {
     trust: trust::Latest,
     signers: signers::Verified,
     probed: runnable::Probed,
+    threads: threads::Threads,
     reports: reports::Turns,
 }
 
@@ -113,6 +115,7 @@ impl Registry {
             trust,
             signers,
             probed: runnable::Probed::default(),
+            threads: threads::Threads::new(),
             reports: reports::Turns::default(),
         }))
     }

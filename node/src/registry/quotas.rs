@@ -7,13 +7,16 @@ use crate::{
 };
 use flotilla_client::words::{number, size};
 use flotilla_proto::wire::metadata as wire;
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Blobs without a manifest may take this multiple of the quota: there must be room for a push after one that did not fit.
 const LOOSE_FACTOR: u64 = 2;
 /// They may always take this many bytes.
 const LOOSE_BYTES_MIN: u64 = 1 << 20;
-/// Number of untagged images that a refusal adds up.
+/// Number of untagged images that a refusal adds up, and the longest time for that.
 const UNTAGGED_MAX: usize = 2_000;
+const UNTAGGED_LIMIT: Duration = Duration::from_secs(5);
 
 impl Registry {
     /// Fails if a namespace of the repository is full, so that a client sends no bytes in vain.
@@ -25,6 +28,23 @@ impl Registry {
             return Err(self.no_room(exceeded).await);
         }
         self.check_loose(grant, 1)
+    }
+
+    /// Fails if no image with a layer of this length fits into the quotas. Small layers are left to the check of their manifest.
+    pub(crate) fn check_length(&self, grant: &Grant<Push>, bytes: u64) -> Result<(), Error> {
+        if bytes > LOOSE_BYTES_MIN
+            && let Some(quota) =
+                self.quotas(&self.0.metadata.view()?, grant)?.into_iter().find(|quota| bytes > quota.bytes)
+        {
+            let problem = format!(
+                "the quota of {} ({}) has no room for this layer of {}",
+                quota.namespace,
+                size(quota.bytes),
+                size(bytes)
+            );
+            return Err(Error::Forbidden(format!("{problem}: ask for a larger quota")));
+        }
+        Ok(())
     }
 
     fn quotas(&self, view: &View, grant: &Grant<Push>) -> Result<Vec<wire::Quota>, Error> {
@@ -44,6 +64,7 @@ impl Registry {
     /// Fails if a blob of this size would give a namespace too many bytes that no manifest references. Uploads that end at the same
     /// moment do not see each other.
     pub(super) fn check_loose(&self, grant: &Grant<Push>, bytes: u64) -> Result<(), Error> {
+        self.check_length(grant, bytes)?;
         let view = self.0.metadata.view()?;
         for wire::Quota { namespace, bytes: quota } in self.quotas(&view, grant)? {
             let limit = quota.saturating_mul(LOOSE_FACTOR).max(LOOSE_BYTES_MIN);
@@ -80,8 +101,8 @@ impl Registry {
     }
 
     async fn untagged_bytes(&self, namespace: String) -> Option<u64> {
-        let view = self.0.metadata.view().ok()?;
-        let read = tokio::task::spawn_blocking(move || view.untagged_bytes(&namespace, UNTAGGED_MAX));
-        Some(read.await.ok()?.ok()?.into_values().sum())
+        let metadata = self.0.metadata.clone();
+        let read = self.0.threads.in_turn(move || metadata.view()?.untagged_bytes(&namespace, UNTAGGED_MAX));
+        Some(timeout(UNTAGGED_LIMIT, read).await.ok()?.ok()?.ok()?.into_values().sum())
     }
 }

@@ -1,7 +1,9 @@
 use super::manifests::{CONDITION_ATTEMPTS, expectation};
-use super::{Condition, Error, Page, Registry, Served, guards::Effect, read::Read, uploads::new_id};
+use super::{
+    Condition, Error, Page, Registry, Served, catalog::SHORT_MAX, guards::Effect, read::Read, uploads::new_id,
+};
 use crate::auth::{Delete, Grant, Pull, Push};
-use crate::metadata::{self, View};
+use crate::metadata;
 use flotilla_proto::metadata::changes::{DeleteTagOutcome, PutOutcome};
 use flotilla_proto::oci::{Digest, Reference, Tag};
 use flotilla_proto::wire::metadata as wire;
@@ -9,23 +11,30 @@ use flotilla_proto::wire::metadata as wire;
 impl Registry {
     /// At most `limit` tags of a repository after `last`.
     pub async fn tags(&self, grant: &Grant<Pull>, last: Option<&str>, limit: usize) -> Result<Page, Error> {
-        Ok(self.served_tags(grant, last, limit).await?.value)
+        Ok(self.served_tags(grant, last, limit, |page| page).await?.value)
     }
 
-    /// Like [`Registry::tags`], with the age of the state.
-    pub(crate) async fn served_tags(
+    /// Like [`Registry::tags`], with the age of the state. A long page is read in the caller's turn, and `write` runs there, too.
+    pub(crate) async fn served_tags<T: Send + 'static>(
         &self,
         grant: &Grant<Pull>,
         last: Option<&str>,
         limit: usize,
-    ) -> Result<Served<Page>, Error> {
-        let name = grant.repository();
-        let find = |view: &View, _| {
-            let Some(repository) = view.repository(name)? else { return Ok(None) };
-            let tags = view.tags(repository.id, last, limit + 1)?;
-            Ok(Some(Page::cut(tags.iter().map(ToString::to_string).collect(), limit)))
+        write: impl FnOnce(Page) -> T + Send + 'static,
+    ) -> Result<Served<T>, Error> {
+        let name = grant.repository().clone();
+        let found = self.find(Read::mutable(grant), |view, _| view.repository(&name)).await?;
+        let Served { value: repository, degraded } = found.ok_or_else(|| Error::NameUnknown(name.clone()))?;
+        let metadata = self.0.metadata.clone();
+        let last = last.map(str::to_owned);
+        let read = move || {
+            let view = metadata.view()?;
+            let id = view.repository(&name)?.ok_or(Error::NameUnknown(name))?.id;
+            let tags = view.tags(id, last.as_deref(), limit + 1)?;
+            Ok(Served { value: write(Page::cut(tags.iter().map(ToString::to_string).collect(), limit)), degraded })
         };
-        self.find(Read::mutable(grant), find).await?.ok_or_else(|| Error::NameUnknown(name.clone()))
+        let is_long = grant.is_for_client() && repository.tags.min(limit as u64) > SHORT_MAX as u64;
+        if is_long { self.0.threads.in_turn(read).await? } else { read() }
     }
 
     /// Time at which a tag was set, in Unix milliseconds, if it still has this digest. Call it after a read of the tag.

@@ -13,6 +13,7 @@ use super::adoption::{
 use super::keeping::{
     self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
 };
+use super::load::{GetLoad, Load};
 use super::replication::{GetReplication, Replication, SteerReplication};
 use super::running::{ForgetSource, ListSources, Source};
 use super::{
@@ -123,6 +124,7 @@ asks! {
     FindAffected => Affected,
     AcceptTag => String,
     GetWorkers => Workers,
+    GetLoad => Load,
     GetAddresses => Addresses,
 }
 
@@ -173,6 +175,7 @@ impl Ask {
             | Self::GetVerification(_)
             | Self::GetBackup(_)
             | Self::GetWorkers(_)
+            | Self::GetLoad(_)
             | Self::GetProxy(_)
             | Self::GetAddresses(_)
             | Self::GetEvents(_)

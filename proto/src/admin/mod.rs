@@ -10,6 +10,7 @@ mod backup;
 mod events;
 mod garbage_collection;
 pub mod keeping;
+pub mod load;
 mod problems;
 mod proxy;
 pub mod replication;

@@ -37,6 +37,7 @@ mod running;
 mod scan;
 mod status;
 mod store;
+mod top;
 mod trivy;
 mod trust;
 mod usage;
@@ -72,6 +73,7 @@ struct Arguments {
 enum Command {
     Status(status::Arguments),
     Workers(workers::Arguments),
+    Top(top::Arguments),
     /// List and delete repositories
     #[command(subcommand, aliases = ["repositories", "repo", "repos"])]
     Repository(repository::Repository),
@@ -167,6 +169,7 @@ async fn run() -> anyhow::Result<ExitCode> {
     }
     match command {
         Command::Status(command) => return status::run(node, command).await,
+        Command::Top(command) => top::run(node, command).await?,
         Command::Workers(command) => workers::run(node, command).await?,
         Command::Repository(command) => repository::run(node, command).await?,
         Command::Tags(command) => lists::tags(node, command).await?,

@@ -215,7 +215,6 @@ impl Records {
     }
 
     /// Stores the answer that a password or a sign-in has brought, unless the record has it.
-
     pub(super) async fn store_person(&self, person: &Person) -> Result<Stored, Error> {
         let Some(revision) = person.asked.revision else { return Ok(Stored::Yes) };
 

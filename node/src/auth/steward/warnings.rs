@@ -28,7 +28,8 @@ const ROBOT_WARNINGS_MAX: usize = 50;
 impl Steward<'_> {
     pub(super) async fn warnings(&self, document: &Document) -> Result<Vec<String>, Error> {
         let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
-        let ignored = document.keep.ignore_pulls.iter().chain(exempt);
+        let ignored =
+            document.keep.ignore_pulls.iter().chain(exempt).chain(document.rates.iter().flat_map(|rate| &rate.users));
         let users = document.rules.iter().flat_map(|rule| &rule.users).chain(ignored);
         let names: BTreeSet<&String> = users.chain(document.groups.iter().flat_map(|group| &group.members)).collect();
         let mut warnings = Vec::from_iter(

@@ -9,7 +9,7 @@ mod writer;
 pub(super) use body::Body;
 pub(super) use pages::{Entry, Listing, PAGE, list, old_files};
 pub(super) use reader::read;
-pub(super) use writer::{Writer, trial};
+pub(super) use writer::{OBJECT_BYTES_MAX, Writer, trial};
 
 use super::{Budget, Error, Key, Metrics, Operation, budget::Payload};
 use crate::lifecycle::Lifecycle;

@@ -1,4 +1,5 @@
 use super::{Bucket, Content};
+use crate::admission::{Charge, Pass};
 use crate::blobstore::{ByteStream, Error, Key, Operation};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -17,6 +18,8 @@ struct ObjectReader {
     rest: Range<u64>,
     body: Option<Content>,
     breaks: u32,
+    /// For the buffers of the connection, if a client sets the pace.
+    _memory: Option<Charge>,
 }
 
 /// Streams a range. If the response body is interrupted, the stream resumes at the same offset; it fails after too many
@@ -29,7 +32,15 @@ pub(in crate::blobstore) async fn read(
     if range.is_empty() {
         return Ok(stream::empty().boxed());
     }
+    let memory = match Pass::current() {
+        Some(pass) => pass
+            .read_from_bucket(range.end - range.start)
+            .await
+            .map_err(|refusal| Error::unavailable(refusal.to_string()))?,
+        None => None,
+    };
     let mut reader = ObjectReader {
+        _memory: memory,
         path: bucket.base().path(key),
         bucket,
         key: key.to_string(),

@@ -1,7 +1,7 @@
 use super::Bucket;
 use crate::blobstore::{
     Error, Key, ObjectWriter,
-    budget::{BUFFER_MAX, Buffer, Payload},
+    budget::{BUFFER_MAX, Buffer, Disk, Payload},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,6 +12,8 @@ use tracing::Instrument as _;
 /// Length of every part except the last. R2 requires parts of equal length.
 const PART: usize = BUFFER_MAX;
 const PARTS_MAX: u16 = 9_000;
+/// Largest object: 140.6 GiB.
+pub(in crate::blobstore) const OBJECT_BYTES_MAX: u64 = PARTS_MAX as u64 * PART as u64;
 const PARTS_IN_FLIGHT: usize = 3;
 
 /// Buffers up to one part. An object that fits into it is written by one request, a longer one by a multipart upload.
@@ -19,6 +21,7 @@ pub(in crate::blobstore) struct Writer {
     bucket: Arc<dyn Bucket>,
     path: String,
     buffer: Buffer,
+    disk: Disk,
     upload: Option<Upload>,
     length: u64,
 }
@@ -38,8 +41,16 @@ struct Upload {
 
 impl Writer {
     pub(in crate::blobstore) fn new(bucket: Arc<dyn Bucket>, key: &Key) -> Self {
-        let (path, buffer) = (bucket.base().path(key), bucket.base().budget.buffer());
-        Self { bucket, path, buffer, upload: None, length: 0 }
+        let base = bucket.base();
+        let disk = base.budget.disk_for(key);
+        Self {
+            path: base.path(key),
+            buffer: base.budget.buffer_on(disk.clone()),
+            disk,
+            bucket,
+            upload: None,
+            length: 0,
+        }
     }
 
     /// Sends the full buffer as a part; waits while `PARTS_IN_FLIGHT` parts are being sent.
@@ -51,12 +62,13 @@ impl Writer {
         while upload.running.len() >= PARTS_IN_FLIGHT {
             upload.reap().await?;
         }
-        let full = std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer());
-        upload.send(full.freeze().await?)
+        let full = std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer_on(self.disk.clone()));
+        upload.send(full.freeze())
     }
 
     async fn put(&mut self) -> Result<(), Error> {
-        let payload = std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer()).freeze().await?;
+        let payload =
+            std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer_on(self.disk.clone())).freeze();
         match self.bucket.put(&self.path, &payload).await {
             Err(error @ Error::Unavailable { .. }) => arrived(&*self.bucket, &self.path, self.length, error).await,
             other => other,

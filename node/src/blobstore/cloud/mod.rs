@@ -67,6 +67,10 @@ fn variable(name: &str) -> Option<String> {
 
 #[async_trait]
 impl BlobStore for Cloud {
+    fn object_bytes_max(&self) -> u64 {
+        bucket::OBJECT_BYTES_MAX
+    }
+
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error> {
         Ok(Box::new(bucket::Writer::new(self.0.clone(), &key)))
     }

@@ -70,7 +70,7 @@ impl Shared {
     pub(super) async fn put_small(&self, path: &str, content: Bytes) -> Result<(), Error> {
         let mut buffer = self.base.budget.buffer();
         buffer.push(content).await?;
-        self.put_within(SHORT, path, &buffer.freeze().await?).await
+        self.put_within(SHORT, path, &buffer.freeze()).await
     }
 
     async fn put_within(&self, limit: Duration, path: &str, payload: &Payload) -> Result<(), Error> {

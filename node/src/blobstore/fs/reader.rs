@@ -1,7 +1,8 @@
 use super::{Shared, blocking, failed};
+use crate::admission::SMALL_PIECE;
 use crate::blobstore::{
     ByteStream, Error, Key,
-    pieces::{PIECE, Piece, fill},
+    pieces::{PIECE, fill},
 };
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -30,7 +31,8 @@ pub(super) async fn read(shared: Arc<Shared>, key: Key, range: Range<u64>) -> Re
     let wanted = range.end - range.start;
     let (opening, opening_key, start) = (shared.clone(), key.clone(), range.start);
     // Allocated here, because the allocator would retain memory that a pool thread allocated and this thread frees.
-    let memory = if wanted <= SMALL { vec![0; usize::try_from(wanted).unwrap_or_default()] } else { Vec::new() };
+    // The first piece of a longer range is small, because its download may still have to wait for memory.
+    let memory = vec![0; if wanted <= SMALL { usize::try_from(wanted).unwrap_or_default() } else { SMALL_PIECE }];
     let (file, bytes) = blocking(move || {
         let path = opening.path(&opening_key);
         let file = opening.afresh(&path, |path| File::open(path)).map_err(|error| match error.kind() {
@@ -41,11 +43,7 @@ pub(super) async fn read(shared: Arc<Shared>, key: Key, range: Range<u64>) -> Re
             // Only a hint: the read works without it.
             rustix::fs::fadvise(&file, start, NonZeroU64::new(wanted), Advice::Sequential).unwrap_or_default();
         }
-        let first = if wanted <= SMALL {
-            small(&file, start, memory)
-        } else {
-            opening.pieces.piece(wanted).read(&file, start).map(Piece::into_bytes)
-        };
+        let first = small(&file, start, memory);
         Ok((file, first.map_err(|error| failed(&path, error))?))
     })
     .await?;

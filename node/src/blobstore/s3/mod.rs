@@ -146,6 +146,10 @@ impl Shared {
 
 #[async_trait]
 impl BlobStore for S3 {
+    fn object_bytes_max(&self) -> u64 {
+        bucket::OBJECT_BYTES_MAX
+    }
+
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error> {
         Ok(Box::new(bucket::Writer::new(self.0.clone(), &key)))
     }

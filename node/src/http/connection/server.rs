@@ -63,6 +63,9 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
 const PING_LIMIT: Duration = Duration::from_secs(5);
 /// Interval of the keep-alive pings on HTTP/2 connections.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
+/// Number of requests at once on an HTTP/2 connection, and the bytes that each may send ahead.
+const STREAMS_MAX: u32 = 256;
+const STREAM_WINDOW: u32 = 1 << 20;
 /// Connection preface of HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -151,10 +154,11 @@ where
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())
-            .max_concurrent_streams(256)
+            .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
-            .initial_stream_window_size(1 << 20)
-            .initial_connection_window_size(4 << 20)
+            .initial_stream_window_size(STREAM_WINDOW)
+            // With less, uploads that wait for spill space would stop those that could free it.
+            .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW)
             .keep_alive_interval(PING_INTERVAL);
         Self { settings, lifecycle, http1, http2, handler, requests: Arc::default() }
     }

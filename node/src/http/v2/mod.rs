@@ -8,6 +8,8 @@ mod referrers;
 mod tags;
 mod uploads;
 
+pub(super) use uploads::CHUNK_BYTES_MIN;
+
 use super::body::{Body, RequestBody};
 use super::error::{Error, refused_write};
 use super::front::Front;
@@ -40,6 +42,9 @@ pub async fn answer(
     let is_head = head.method == Method::HEAD;
     if endpoint.repository().is_none() && !front.admits(caller) {
         return Err(Error::Unauthenticated);
+    }
+    if !matches!(endpoint, Endpoint::Base) {
+        front.enter(head, caller, endpoint.repository()).await?;
     }
     if let Some(image) = image
         && !matches!(head.method, Method::GET | Method::HEAD)

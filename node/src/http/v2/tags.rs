@@ -25,23 +25,18 @@ struct Catalog<'a> {
 pub async fn list(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
     let (limit, last) = page(request, TAGS_PAGE, request.front.registry().settings().tags_page)?;
-    let mut degraded = None;
-    let (name, page, is_stale) = match request.cached() {
-        Some((proxy, image)) => {
-            let found = proxy.tags(&grant, image, last.as_deref(), limit).await;
-            let (page, is_stale) = found.map_err(|error| Error::Upstream(error, ErrorCode::NameUnknown))?;
-            (image.name(), page, is_stale)
-        }
-        None => {
-            let served = request.front.registry().served_tags(&grant, last.as_deref(), limit).await?;
-            degraded = served.degraded;
-            (name, served.value, false)
-        }
+    let shown = request.cached().map_or(name, |(_, image)| image.name()).clone();
+    let path = request.origin.path(&format!("/v2/{shown}/tags/list"));
+    let write = move |page: Page| respond(&Tags { name: shown.as_str(), tags: &page.names }, &page, limit, &path);
+    let Some((proxy, image)) = request.cached() else {
+        let mut served = request.front.registry().served_tags(&grant, last.as_deref(), limit, write).await?;
+        mark_degraded(&mut served.value, served.degraded);
+        return Ok(served.value);
     };
-    let body = Tags { name: name.as_str(), tags: &page.names };
-    let mut response = respond(&body, &page, limit, &request.origin.path(&format!("/v2/{name}/tags/list")));
+    let found = proxy.tags(&grant, image, last.as_deref(), limit).await;
+    let (page, is_stale) = found.map_err(|error| Error::Upstream(error, ErrorCode::NameUnknown))?;
+    let mut response = write(page);
     mark_stale(&mut response, is_stale);
-    mark_degraded(&mut response, degraded);
     Ok(response)
 }
 

@@ -1,14 +1,14 @@
 use super::{Context, empty};
+use crate::auth::{Grant, Push};
 use crate::http::{body::Body, error, error::Error, headers, query::Query, range};
 use crate::registry::{self, Chunk, Committed, Source, Upload};
 use flotilla_proto::oci::{Algorithm, Digest, RepositoryName};
 use http::{HeaderValue, Response, StatusCode, header};
 use uuid::Uuid;
 
-/// Recommended minimum size of each chunk except the last one, because an upload can have at most 10,000 chunks. Smaller chunks
-/// are accepted. The value is not larger than the part of a body that is discarded after an early response, so a chunk out of
-/// order leaves the connection usable.
-const CHUNK_MIN_LENGTH: HeaderValue = HeaderValue::from_static("1048576");
+/// Recommended minimum size of each chunk except the last one. With it, the 10,000 chunks of an upload hold as much as one request
+/// can. Smaller chunks are accepted. So much of a chunk out of order is discarded, which leaves the connection usable.
+pub(in crate::http) const CHUNK_BYTES_MIN: usize = 16 << 20;
 
 /// end-4a, 4b, 11: opens an upload, accepts a whole blob, or mounts one.
 pub async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Response<Body>, Error> {
@@ -31,7 +31,7 @@ pub async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Respon
         }
     } else if let Some(digest) = query.get("digest") {
         let digest = digest.parse()?;
-        let whole = Chunk { body: request.body.stream(), start: None };
+        let whole = Chunk { start: None, ..chunk(request, &grant).await? };
         match registry.upload(&grant, digest, whole).await {
             Ok(committed) => return Ok(finished(request, name, &committed)),
             // Scripts for registry:2 send the digest first, and the blob to the location in the response.
@@ -45,7 +45,7 @@ pub async fn open(request: &Context<'_>, name: &RepositoryName) -> Result<Respon
     };
     let upload = registry.open_upload(&grant, algorithm).await?;
     let mut response = progress(request, StatusCode::ACCEPTED, name, upload);
-    response.headers_mut().insert(headers::OCI_CHUNK_MIN_LENGTH, CHUNK_MIN_LENGTH);
+    response.headers_mut().insert(headers::OCI_CHUNK_MIN_LENGTH, HeaderValue::from(CHUNK_BYTES_MIN));
     Ok(response)
 }
 
@@ -58,7 +58,7 @@ pub async fn status(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> R
 /// end-5: adds a chunk to an upload.
 pub async fn write(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> Result<Response<Body>, Error> {
     let grant = request.grant(name)?;
-    match request.front.registry().write_chunk(&grant, id, chunk(request)).await {
+    match request.front.registry().write_chunk(&grant, id, chunk(request, &grant).await?).await {
         Ok(upload) => {
             request.front.metrics().uploaded(request.body.received());
             Ok(progress(request, StatusCode::ACCEPTED, name, upload))
@@ -72,7 +72,7 @@ pub async fn finish(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> R
     let grant = request.grant(name)?;
     let digest = Query::of(&request.head.uri).get("digest").ok_or(Error::DigestMissing)?;
     let digest = digest.parse()?;
-    match request.front.registry().finish_upload(&grant, id, digest, chunk(request)).await {
+    match request.front.registry().finish_upload(&grant, id, digest, chunk(request, &grant).await?).await {
         Ok(committed) => Ok(finished(request, name, &committed)),
         Err(error) => with_progress(request, name, error),
     }
@@ -88,10 +88,19 @@ pub async fn cancel(request: &Context<'_>, name: &RepositoryName, id: Uuid) -> R
 }
 
 /// The request body, with its start from `Content-Range`. A header that cannot be read is ignored, as in registry:2.
-fn chunk(request: &Context<'_>) -> Chunk {
+/// Fails before the first byte is read if the body could never be kept.
+async fn chunk(request: &Context<'_>, grant: &Grant<Push>) -> Result<Chunk, Error> {
+    let registry = request.front.registry();
+    let length = request.body.length().unwrap_or(0);
+    let length_max = registry.blob_store().object_bytes_max();
+    if length > length_max {
+        return Err(Error::UploadTooLarge(length_max));
+    }
+    registry.check_length(grant, length)?;
+    request.body.reserve_upload().await?;
     let field = request.head.headers.get(header::CONTENT_RANGE);
     let start = field.and_then(|value| range::start(value.to_str().ok()?));
-    Chunk { body: request.body.stream(), start }
+    Ok(Chunk { body: request.body.stream(), start })
 }
 
 fn finished(request: &Context<'_>, name: &RepositoryName, committed: &Committed) -> Response<Body> {

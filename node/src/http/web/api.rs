@@ -49,6 +49,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
 }
 
 async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Response<Body>, Error> {
+    call.front.enter(call.head, caller, target.repository()).await?;
     match target {
         Target::Stored(..) => Err(PathError::NotFound.into()),
         Target::Read(_) | Target::Logins if !is_read(&call.head.method) => Err(Error::Method { allow: "GET, HEAD" }),

@@ -103,6 +103,7 @@ impl Visit<'_> {
         self.frame.observes = call.observes(&caller);
         self.frame.manages = call.front.access().policy().manages(&caller);
         let target = target?;
+        call.front.enter(call.head, &caller, target.repository()).await?;
         self.frame.stale = if let Target::Read(Read::Cluster) = target { fresh.unwrap_or_default() } else { fresh? };
         if let Some(name) = target.repository() {
             self.check_deletes(&caller, name);

@@ -1,8 +1,10 @@
 //! [`RaftStore`]: the metadata store used by the rest of the node.
 
+mod activity;
 mod archive;
 mod members;
 mod outage;
+pub(crate) mod shrink;
 mod status;
 mod transfer;
 
@@ -138,6 +140,8 @@ impl RaftStore {
             operators: Default::default(),
             transfers: Default::default(),
             proofs: Default::default(),
+            admission: Default::default(),
+            rewriting: Default::default(),
             store_state: Default::default(),
             early_agreement: Default::default(),
             opened: Default::default(),

@@ -170,7 +170,7 @@ impl RaftStore {
         }
     }
 
-    fn outage_client(&self, node: u64) -> anyhow::Result<OutageClient<Sealed>> {
+    pub(super) fn outage_client(&self, node: u64) -> anyhow::Result<OutageClient<Sealed>> {
         let opened = self.host.opened.get().ok_or_else(not_yet)?;
         let membership = self.membership(&opened);
         let info = membership.membership().get_node(&node).context("the node is not a member")?;

@@ -1,6 +1,6 @@
 //! The findings of one image, and the images that have findings.
 
-use super::{Browser, Error, index_of, named, repository, turn};
+use super::{Browser, Error, index_of, named, repository};
 use crate::{
     auth::{Grant, Listing, Pull, Scope},
     keeping::runs_in,
@@ -82,7 +82,7 @@ impl Browser {
         cursor: String,
     ) -> Result<Affected, Error> {
         let scope = listing.scope();
-        let turn = turn(&self.searches).await?;
+
         let search = Search {
             registry: self.registry.clone(),
             filter,
@@ -90,11 +90,7 @@ impl Browser {
             hits: Vec::new(),
             page: Affected::default(),
         };
-        let run = move |view: &View| {
-            let _until_done = turn;
-            search.run(view, &scope, &namespace, &cursor)
-        };
-        self.read(run).await?.finish().await
+        self.read(move |view| search.run(view, &scope, &namespace, &cursor)).await?.finish().await
     }
 
     /// The findings of an image, by package; the package with the worst finding is first.

@@ -42,7 +42,8 @@ impl Browser {
                 let all = tags_of(view, id, &digest, TAGS_MAX)?.into_iter();
                 let is_immutable = |tag: &String| rules.immutable(name.as_str(), tag).is_some();
                 let others = all.clone().filter(|tag| !tags.contains(tag)).filter(is_immutable).take(named);
-                let immutable_tags: Vec<_> = tags.iter().cloned().filter(is_immutable).chain(others).collect();
+                let immutable_tags: Vec<_> =
+                    tags.iter().filter(|tag| is_immutable(tag)).cloned().chain(others).collect();
                 let indexes = indexes_of(view, id, &digest, named)?;
                 going.extend((indexes.is_empty() && immutable_tags.is_empty()).then_some(digest));
                 images.push(Doomed {

@@ -12,13 +12,13 @@ const COUNTED_MAX: usize = 99;
 /// Up to this number of repositories are sorted by time. Finding so few in the index would pass all others.
 const SORTED_MAX: usize = 200;
 
-pub(super) struct Names<'a> {
-    pub(super) view: &'a View,
-    pub(super) scope: &'a Scope,
+pub(in crate::registry) struct Names<'a> {
+    pub(in crate::registry) view: &'a View,
+    pub(in crate::registry) scope: &'a Scope,
 }
 
 impl Names<'_> {
-    pub(super) fn by_name(
+    pub(in crate::registry) fn by_name(
         &self,
         folder: &str,
         after: &[u8],

@@ -1,6 +1,6 @@
 //! The search: for digests, and for images as people write them. No result depends on repositories that the caller may not see.
 
-use super::{Browser, Error, attached::belongs_to_image, index_of, named, names::Names, repository, turn};
+use super::{Browser, Error, attached::belongs_to_image, index_of, named, names::Names, repository};
 use crate::auth::Listing;
 use crate::metadata::{View, query::RepositoryId};
 use flotilla_proto::browse::{Holder, Holders, Named};
@@ -50,11 +50,11 @@ impl Browser {
         .await
     }
 
-    /// Images that have such a digest, or a layer or config with one. Looks at each repository that the caller may see.
+    /// Images that have such a digest, or a layer or config with one.
     pub async fn holders(&self, listing: &Listing, prefix: DigestPrefix) -> Result<Holders, Error> {
-        let (scope, turn) = (listing.scope(), turn(&self.searches).await?);
+        let scope = listing.scope();
         self.read(move |view| {
-            let (_until_done, wanted) = (turn, |name: &str| scope.contains(name));
+            let wanted = |name: &str| scope.contains(name);
             let (mut images, mut budget) = (Vec::new(), COMPARED_MAX);
             let names = view.repositories_with(&prefix, HOLDERS_MAX + 1, &wanted)?;
             for name in &names {

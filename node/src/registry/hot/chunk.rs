@@ -1,9 +1,10 @@
 //! The copy of a part of an object. One task fills it, at the speed of the store, and any number of readers follow. They only get
-//! bytes that matched the block checksums. A file has a CRC-32C for each piece in memory, so that a reader holds only one piece,
+//! bytes that matched the block checksums. A file has a CRC-32C for each small piece in memory, so that a reader holds only one piece,
 //! and still finds damage before it sends a byte.
 
 use super::folder::CacheFile;
 use crate::{
+    admission::SMALL_PIECE,
     blobstore::{
         self, BlobStore, ByteStream,
         pieces::{self, Pieces},
@@ -23,6 +24,8 @@ use tokio::{sync::watch, task::spawn_blocking};
 
 /// Size of the pieces in which files are read. Objects of up to this size stay in memory.
 pub(super) const PIECE: u64 = pieces::PIECE as u64;
+/// Number of bytes that one checksum covers.
+const SUMMED: u64 = SMALL_PIECE as u64;
 
 /// Reason why a chunk was not filled.
 #[derive(Clone, Debug)]
@@ -160,8 +163,9 @@ impl Reader {
         if self.rest.is_empty() {
             return None;
         }
-        let start = self.rest.start / PIECE * PIECE;
-        let Ok(piece) = self.piece(start).await else {
+        let size = if self.chunk.file.is_some() { Pieces::size() as u64 } else { PIECE };
+        let start = self.rest.start / size * size;
+        let Ok(piece) = self.piece(start, size).await else {
             (self.failed)();
             return None;
         };
@@ -172,8 +176,8 @@ impl Reader {
     }
 
     /// The piece that begins at `start`.
-    async fn piece(&mut self, start: u64) -> Result<Bytes, Failure> {
-        let (chunk, length) = (&self.chunk, PIECE.min(self.chunk.length - start));
+    async fn piece(&mut self, start: u64, size: u64) -> Result<Bytes, Failure> {
+        let (chunk, length) = (&self.chunk, size.min(self.chunk.length - start));
         chunk.wait_for(start + length).await?;
         let file = match (&self.file, &chunk.file) {
             (_, None) => return Ok(chunk.progress.borrow().bytes.clone()),
@@ -187,8 +191,11 @@ impl Reader {
         if piece.read_cached(&file, start).is_err() || piece.as_ref().len() as u64 != length {
             piece = blocking(move || piece.read(&file, start)).await?;
         }
-        let (bytes, sum) = (piece.into_bytes(), chunk.progress.borrow().sums.get((start / PIECE) as usize).copied());
-        let is_intact = bytes.len() as u64 == length && Some(crc32c::crc32c(&bytes)) == sum;
+        let bytes = piece.into_bytes();
+        let sums: Vec<u32> = bytes.chunks(SMALL_PIECE).map(crc32c::crc32c).collect();
+        let is_known =
+            chunk.progress.borrow().sums.get((start / SUMMED) as usize..).is_some_and(|known| known.starts_with(&sums));
+        let is_intact = bytes.len() as u64 == length && is_known;
         is_intact.then_some(bytes).ok_or(Failure::Other)
     }
 }
@@ -196,8 +203,8 @@ impl Reader {
 /// Adds bytes at offset `at` to the checksums of their pieces. Returns the offset after them.
 fn add_sums(sums: &mut Vec<u32>, mut at: u64, mut bytes: &[u8]) -> u64 {
     while !bytes.is_empty() {
-        let (part, rest) = bytes.split_at(bytes.len().min((PIECE - at % PIECE) as usize));
-        let before = if at.is_multiple_of(PIECE) { 0 } else { sums.pop().unwrap_or_default() };
+        let (part, rest) = bytes.split_at(bytes.len().min((SUMMED - at % SUMMED) as usize));
+        let before = if at.is_multiple_of(SUMMED) { 0 } else { sums.pop().unwrap_or_default() };
         sums.push(crc32c::crc32c_append(before, part));
         (at, bytes) = (at + part.len() as u64, rest);
     }

@@ -97,8 +97,14 @@ async fn a_result_returns_from_the_trash_and_a_damaged_report_is_due_again() {
     assert!(site.drain(DATABASE, json!("")).await.is_empty());
 
     let report = cluster.metadata.snapshot().keys().find(|key| key[0] == 0xc4).unwrap()[1..].to_vec();
-    let segment_list =
-        cluster.metadata.view().unwrap().blob_anywhere(&Digest::from_bytes(&report).unwrap()).unwrap().unwrap().segment_list;
+    let segment_list = cluster
+        .metadata
+        .view()
+        .unwrap()
+        .blob_anywhere(&Digest::from_bytes(&report).unwrap())
+        .unwrap()
+        .unwrap()
+        .segment_list;
     cluster.metadata.apply(Command::MarkSuspect(wire::MarkSuspect { digest: report.into(), segment_list })).unwrap();
     assert!(site.post("scans", json!({"database": DATABASE, "cursor": ""})).await.json()["image"].is_string());
     site.report("prod/a", digest, many()).await;

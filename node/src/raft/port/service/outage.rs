@@ -22,6 +22,16 @@ impl Peer {
 
 #[tonic::async_trait]
 impl Outage for Peer {
+    async fn activity(
+        &self,
+        request: Request<wire::ActivityRequest>,
+    ) -> Result<Response<wire::ActivityResponse>, Status> {
+        self.admit_early(request.metadata())?;
+        let load = self.0.admission.get().map(|admission| admission.load()).unwrap_or_default();
+        let load = serde_json::to_vec(&load).map_err(unavailable)?.into();
+        Ok(Response::new(wire::ActivityResponse { load, rewrites_state: self.0.rewriting.try_lock().is_err() }))
+    }
+
     async fn committed(
         &self,
         request: Request<wire::CommittedRequest>,

@@ -1,6 +1,8 @@
-//! Threads for reads, which give way to pulls and pushes. In the shared pool, each of many threads would keep the memory of a scan.
+//! Threads for long reads, which give way to pulls and pushes. In the shared pool, each of many threads would keep the
+//! memory of a scan.
 
-use super::{Error, READS_MAX};
+use super::Error;
+use crate::admission::{Pass, Resource, TURNS};
 use tokio::{
     runtime::{Builder, Runtime},
     sync::oneshot,
@@ -14,8 +16,24 @@ impl Threads {
         let mut builder = Builder::new_current_thread();
         // On Linux, this concerns only the calling thread. If it fails, the priority stays.
         let give_way = || _ = rustix::process::nice(10);
-        builder.max_blocking_threads(READS_MAX).thread_name("browse").on_thread_start(give_way);
+        builder.max_blocking_threads(TURNS).thread_name("browse").on_thread_start(give_way);
         Self(Some(builder.build().expect("a runtime without drivers opens nothing")))
+    }
+
+    /// Runs work when its caller has a turn. Operators need none.
+    pub(super) async fn in_turn<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let turn = match Pass::current() {
+            Some(pass) => Some(pass.take(Resource::Turns, 1).await.map_err(|_| Error::Busy)?),
+            None => None,
+        };
+        let work = move || {
+            let _until_done = turn; // the request may be cancelled first
+            work()
+        };
+        self.run(work).await
     }
 
     pub(super) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {

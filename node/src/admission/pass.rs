@@ -1,0 +1,164 @@
+//! The claims of one request.
+
+use super::{Admission, BEGUN_WAIT_MAX, Charge, Class, Pool, Rate, Resource, WAIT_MAX};
+use flotilla_client::words::duration;
+use flotilla_proto::admin::load::Usage;
+use std::sync::{
+    Arc, LazyLock, OnceLock,
+    atomic::{AtomicBool, Ordering},
+};
+use tokio::{
+    task::futures::TaskLocalFuture,
+    time::{Instant, timeout},
+};
+
+tokio::task_local! {
+    pub(super) static CURRENT: Arc<Pass>;
+}
+
+/// The reason for a 429.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("this node is short of {}: try again later, with fewer requests at once", .0.describe())]
+    Short(Resource),
+    #[error("the policy allows this caller {} requests in {}", .0.requests, duration(.0.period_ms))]
+    Rate(Rate),
+}
+
+pub(crate) struct Pass {
+    admission: Arc<Admission>,
+    class: Class,
+    /// True if the client sends the start of its body whether or not the node reads it.
+    sends_ahead: bool,
+    began: Instant,
+    /// Set by [`Pass::identify`].
+    caller: OnceLock<Arc<str>>,
+    repository: OnceLock<Box<str>>,
+    place: OnceLock<Option<Charge>>,
+    /// For the body of the request or of its response.
+    pub(super) body: OnceLock<Charge>,
+    pub(super) has_small_pieces: AtomicBool,
+    refusal: OnceLock<Refusal>,
+}
+
+impl Pass {
+    pub(crate) fn new(admission: &Arc<Admission>, class: Class, sends_ahead: bool) -> Arc<Self> {
+        Arc::new(Self {
+            admission: admission.clone(),
+            class,
+            sends_ahead,
+            began: Instant::now(),
+            caller: OnceLock::new(),
+            repository: OnceLock::new(),
+            place: OnceLock::new(),
+            body: OnceLock::new(),
+            has_small_pieces: AtomicBool::new(false),
+            refusal: OnceLock::new(),
+        })
+    }
+
+    /// The pass of the request for which the caller runs; `None` for the node's own work, and in tasks that a request has started.
+    pub(crate) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(Arc::clone).ok()
+    }
+
+    /// Makes this the current pass of `work`.
+    pub(crate) fn scope<F: Future>(self: &Arc<Self>, work: F) -> TaskLocalFuture<Arc<Self>, F> {
+        CURRENT.scope(self.clone(), work)
+    }
+
+    /// Names the account, robot or address whose share the request uses, and counts the request.
+    pub(crate) fn identify(&self, caller: Arc<str>, repository: Option<&str>) {
+        _ = self.caller.set(caller);
+        _ = repository.map(|name| self.repository.set(name.into()));
+        self.count(|used| used.requests += 1);
+    }
+
+    fn caller(&self) -> &Arc<str> {
+        static UNKNOWN: LazyLock<Arc<str>> = LazyLock::new(|| "(not identified)".into());
+        self.caller.get().unwrap_or(&UNKNOWN)
+    }
+
+    pub(crate) fn pool(&self, resource: Resource) -> &Arc<Pool> {
+        self.admission.pool(resource)
+    }
+
+    fn count(&self, change: impl Fn(&mut Usage)) {
+        if let Some(caller) = self.caller.get() {
+            self.admission.counts.lock().add(caller, self.repository.get().map(Box::as_ref), change);
+        }
+    }
+
+    pub(crate) fn count_bytes(&self, bytes: usize) {
+        self.count(|used| used.bytes += bytes as u64);
+    }
+
+    /// The first refusal of a claim. It is the cause of the request's failure, whatever error has reached its handler.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.refusal.get().copied()
+    }
+
+    fn refuse(&self, refusal: Refusal) -> Refusal {
+        if self.refusal.set(refusal).is_ok() {
+            self.count(|used| used.refused += 1);
+            self.admission.counts.lock().note(refusal);
+        }
+        refusal
+    }
+
+    fn has_place(&self) -> bool {
+        self.place.get_or_init(|| self.pool(Resource::Places).try_take(self.caller(), self.class, 1)).is_some()
+    }
+
+    /// Delays the request until the caller's rate allows it. Most clients give up at a 429, but not at a delay.
+    pub(crate) async fn keep_to(&self, rate: Rate) -> Result<(), Refusal> {
+        let limiter = self.admission.limiter(self.caller(), rate);
+        let is_allowed = limiter.try_acquire(1)
+            || self.has_place() && timeout(WAIT_MAX, Box::pin(limiter.acquire_one())).await.is_ok();
+        if is_allowed { Ok(()) } else { Err(self.refuse(Refusal::Rate(rate))) }
+    }
+
+    pub(super) fn has_begun(&self) -> bool {
+        self.body.get().is_some()
+    }
+
+    /// Waits for a part of a resource.
+    pub(crate) async fn take(&self, resource: Resource, amount: u64) -> Result<Charge, Refusal> {
+        if !self.has_place() {
+            return Err(self.refuse(Refusal::Short(Resource::Places)));
+        }
+        let (class, limit) = if self.has_begun() {
+            (Class::Begun, BEGUN_WAIT_MAX)
+        } else {
+            (self.class, WAIT_MAX.saturating_sub(self.began.elapsed()))
+        };
+        let charge = self.pool(resource).take(self.caller(), class, amount, limit).await;
+        charge.ok_or_else(|| self.refuse(Refusal::Short(resource)))
+    }
+
+    /// Waits for memory that the request holds until its end.
+    pub(super) async fn hold(&self, bytes: u64) -> Result<(), Refusal> {
+        _ = self.body.set(self.take(Resource::Memory, bytes).await?);
+        Ok(())
+    }
+
+    /// The same for the body of the request.
+    pub(crate) async fn receive(&self, bytes: u64) -> Result<(), Refusal> {
+        if self.sends_ahead && self.has_place() {
+            _ = self.body.set(self.take_now(bytes)?);
+            return Ok(());
+        }
+        self.hold(bytes).await
+    }
+
+    /// Takes memory that is allocated already, so that a wait would save nothing.
+    pub(super) fn take_now(&self, bytes: u64) -> Result<Charge, Refusal> {
+        let charge = self.pool(Resource::Memory).try_take(self.caller(), Class::Begun, bytes);
+        charge.ok_or_else(|| self.refuse(Refusal::Short(Resource::Memory)))
+    }
+
+    /// True if the current request must read files in pieces of [`SMALL_PIECE`](super::SMALL_PIECE).
+    pub(crate) fn wants_small_pieces() -> bool {
+        CURRENT.try_with(|pass| pass.has_small_pieces.load(Ordering::Relaxed)).unwrap_or(false)
+    }
+}

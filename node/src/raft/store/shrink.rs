@@ -1,0 +1,79 @@
+//! The worker that gives the free space of the state file back.
+
+use super::RaftStore;
+use crate::{
+    raft::storage::state_machine::rewrite::Size,
+    workers::{Report, Scope, Worker},
+};
+use anyhow::Context as _;
+use async_trait::async_trait;
+use flotilla_client::words::size;
+use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+/// Smaller files are left alone.
+const FILE_BYTES_MIN: u64 = 32 << 20;
+/// A file is mostly free if it is this many times as large as its records. Pages are partly filled, and a file grows by doubling.
+const WASTE_FACTOR: u64 = 4;
+/// Time between two measurements, for each MiB of the file. A measurement reads all of it.
+const PAUSE_MS_PER_MIB: u64 = 500;
+
+pub(crate) struct Shrink {
+    raft: Arc<RaftStore>,
+    measured: Instant,
+    /// Size of the records, while the file waits for its turn.
+    live_bytes: Option<u64>,
+    /// The factor from which a rewrite is worth it. It is higher after one that has left much free space.
+    waste_factor: u64,
+}
+
+impl Shrink {
+    /// Time between two passes.
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
+
+    pub(crate) fn new(raft: Arc<RaftStore>) -> Self {
+        Self { raft, measured: Instant::now(), waste_factor: WASTE_FACTOR, live_bytes: None }
+    }
+}
+
+#[async_trait]
+impl Worker for Shrink {
+    const NAME: &'static str = "shrink";
+    const SCOPE: Scope = Scope::EveryNode;
+    const IS_CONTINUOUS: bool = true;
+
+    async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
+        let Some(state) = self.raft.state() else { return Ok(Report::default()) };
+        let Size { file_bytes, room_bytes } = state.size().await?;
+        if file_bytes >= FILE_BYTES_MIN
+            && self.measured.elapsed() >= Duration::from_millis((file_bytes >> 20) * PAUSE_MS_PER_MIB)
+        {
+            self.measured = Instant::now();
+            let live_bytes = stop.run_until_cancelled(state.live_bytes()).await.transpose()?;
+            self.live_bytes = live_bytes.filter(|live| live * self.waste_factor <= file_bytes);
+        }
+        let Some(live_bytes) = self.live_bytes.filter(|live| live * WASTE_FACTOR <= room_bytes) else {
+            return Ok(Report::default());
+        };
+        let result = self.raft.rewrite_in_turn(state, stop).await;
+        if stop.is_cancelled() || !result.context("cannot rewrite the state file, so it keeps its size")? {
+            return Ok(Report::default());
+        }
+        self.live_bytes = None;
+        let new_bytes = state.size().await?.file_bytes;
+        self.waste_factor = if new_bytes < FILE_BYTES_MIN {
+            WASTE_FACTOR
+        } else {
+            WASTE_FACTOR.max(2 * new_bytes / live_bytes.max(1) + 1)
+        };
+        info!(
+            "rewrote the state file: it has {} instead of {}, for {} of records",
+            size(new_bytes),
+            size(file_bytes),
+            size(live_bytes)
+        );
+        Ok(Report { done: 1, more: false })
+    }
+}

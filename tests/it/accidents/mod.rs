@@ -91,7 +91,7 @@ async fn ctl(node: &Node, arguments: &[&str]) -> (i32, String) {
 }
 
 /// Makes a push, and waits until the archive has it and all changes before it.
-async fn archived(node: &Node) {
+pub async fn archived(node: &Node) {
     let label = format!("{}", rand::random::<u64>());
     node.client().push_image("team/other", "latest", &label).await.unwrap();
     let pushed = node.status().await.unwrap().applied_index;

@@ -87,6 +87,7 @@ impl Policy {
             ],
             "groups": {"prod": [LEAVER]},
             "robots": {"maxlife": "30d"},
+            "rates": [{"users": ["$all"], "requests": "2000/s"}],
             "ignorepulls": [OBSERVER],
             "immutable": [{"repositories": ["**"], "tags": [format!("{RELEASE_PREFIX}*")]}],
             "retention": self.retention(),

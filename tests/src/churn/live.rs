@@ -4,10 +4,11 @@
 use super::{
     model::Repository,
     registry::{Registry, is_whole},
+    scanner::STORED_REPORT,
 };
 use crate::{
     bucket::{Store, by_session},
-    http::{Response, empty, path_of},
+    http::{Response, digest_of, empty, path_of},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -24,6 +25,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 const OBJECTS_MAX: usize = 5;
 
 /// Digests and sizes of all blobs in manifests that are reachable from a tag, directly or through an index or a subject.
+/// The scanner's report is among them if one of these manifests has it.
 pub async fn blobs(registry: &Registry) -> Result<BTreeMap<String, u64>> {
     let mut found = BTreeMap::new();
     let login = catalog_login(registry).await?;
@@ -43,6 +45,9 @@ pub async fn blobs(registry: &Registry) -> Result<BTreeMap<String, u64>> {
             for blob in config.chain(manifest["layers"].as_array().into_iter().flatten()) {
                 let size = blob["size"].as_u64().context("a size")?;
                 found.insert(blob["digest"].as_str().context("a digest")?.to_owned(), size);
+            }
+            if get(registry, &format!("/api/v1/reports/{name}@{digest}")).await?.status == 200 {
+                found.insert(digest_of(STORED_REPORT.as_bytes()), STORED_REPORT.len() as u64);
             }
             waiting.extend(digests(&manifest));
             let referrers = get(registry, &format!("/v2/{name}/referrers/{digest}")).await?.expect(200)?;
@@ -150,7 +155,7 @@ fn whole(parts: &[Bytes], wanted: &BTreeSet<&String>) -> Option<String> {
     }
     loop {
         let joined: Vec<u8> = order.iter().flat_map(|part| parts[*part].iter().copied()).collect();
-        let digest = crate::http::digest_of(&joined);
+        let digest = digest_of(&joined);
         if wanted.contains(&digest) {
             return Some(digest);
         }
@@ -165,7 +170,6 @@ fn whole(parts: &[Bytes], wanted: &BTreeSet<&String>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::digest_of;
 
     #[test]
     fn parts_are_found_in_any_order_and_strangers_are_not() {

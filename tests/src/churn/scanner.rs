@@ -16,6 +16,9 @@ const DATABASE: &str = "2025-01-01";
 /// The pace of its requests; it does not wait for a condition.
 const REST: Duration = Duration::from_millis(200);
 
+/// The blob that all its results share.
+pub(super) const STORED_REPORT: &str = r#"[{"id":"CVE-2099-0001","package":"openssl","installed":"3","severity":"high","fixed":null,"title":null,"link":null}]"#;
+
 /// Works until the end.
 pub(super) async fn work(world: Arc<World>) {
     let Some(authorization) = robot(&world).await else { return };

@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
 # Compares our registry with Debian's docker-registry, each a single node on its own directory, in alternating runs.
 #
-#   benches/compare.sh [--cluster] [--quick] [--check] [--rows REGEX] [--rounds N] [--out FILE]
+#   benches/compare.sh [--cluster | --distant] [--tls | --http2] [--tokens] [--quick] [--check] [--rows REGEX] [--rounds N] [--out FILE]
 #
 # Prints a markdown table of medians, ratios (ours to theirs) and every round; writes JSON lines to --out.
 # --check  fails if a limit is violated (benches/src/report.rs).    --quick  one short round.
 # --cluster  three nodes of each side on MinIO (FLOTILLA_MINIO), without redirects. It has no limits.
+# --distant  the same with MinIO 30 ms away, and RATE MB/s (default: 80) for each connection: cold reads and a rollout.
+# --tls  clients use TLS.    --http2  TLS and HTTP/2.    --tokens  each request has a token of a token server.
 # Environment: BIN, a folder with the built binaries (default: build them with the profile dist);
 # OURS and THEIRS, commands that take the path of a configuration file; TMPDIR, parent of the data directories;
 # ACCESSLOG=off disables both access logs (default: on, as in production).
@@ -13,16 +15,20 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-rounds=5 seconds=4 warmup=0.5 pushes=24 check='' rows='.' out='' cluster=''
+rounds=5 seconds=4 warmup=0.5 pushes=24 check='' rows='.' out='' cluster='' distant='' tls='' tokens='' client=()
 while [ $# -gt 0 ]; do
   case $1 in
     --quick) rounds=1 seconds=1.5 warmup=0.3 pushes=8 ;;
     --cluster) cluster=yes rounds=3 ;;
+    --distant) cluster=yes distant=yes rounds=3 ;;
+    --tls) tls=yes ;;
+    --http2) tls=yes client=(--http2) ;;
+    --tokens) tokens=yes ;;
     --check) check=--check ;;
     --rows) rows=$2; shift ;;
     --rounds) rounds=$2; shift ;;
     --out) out=$2; shift ;;
-    *) sed -n '2,11s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,13s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   esac
   shift
 done
@@ -69,6 +75,19 @@ free_port() {
 disabled=false
 [ "${ACCESSLOG:-on}" = on ] || disabled=true
 
+# shellcheck source=benches/secure.sh
+source benches/secure.sh
+scheme=http tls_section='' auth_section=''
+[ -z "$tls$tokens" ] || make_certificates "$work" 2>"$work/openssl.log" || { cat "$work/openssl.log" >&2; exit 3; }
+if [ -n "$tls" ]; then
+  scheme=https tls_section=", tls: {certificate: $work/server.pem, key: $work/server.key}"
+  client+=(--ca "$work/ca.pem")
+fi
+if [ -n "$tokens" ]; then
+  auth_section="auth: {token: {realm: 'http://127.0.0.1/unused', service: bench, issuer: bench, rootcertbundle: $work/ca.pem}}"
+  client+=(--token "$(make_token "$work")")
+fi
+
 # serve SIDE COMMAND SECTIONS: starts a server; adds to pids and targets.
 serve() {
   local port
@@ -76,17 +95,18 @@ serve() {
   cat >"$work/$port.yml" <<YAML
 version: 0.1
 log: {level: info, formatter: text, accesslog: {disabled: $disabled}}
-http: {addr: "127.0.0.1:$port", secret: shared}
+http: {addr: "127.0.0.1:$port", secret: shared$tls_section}
+$auth_section
 $3
 YAML
   # shellcheck disable=SC2086 # the command may include arguments
   AWS_EC2_METADATA_DISABLED=true env -u AWS_CA_BUNDLE $2 "$work/$port.yml" >>"$work/$1.log" 2>&1 &
-  pids+=($!) targets+=(--url "http://127.0.0.1:$port" --pid $!)
+  pids+=($!) targets+=(--url "$scheme://127.0.0.1:$port" --pid $!)
 }
 
 # start SIDE COMMAND: starts one server, or a store and three.
 start() {
-  local common='cache: {blobdescriptor: inmemory}, delete: {enabled: true}' peers=() peer sections
+  local common='cache: {blobdescriptor: inmemory}, delete: {enabled: true}' peers=() peer sections endpoint
   targets=()
   mkdir -p "$work/data"
   [ -n "$cluster" ] || { serve "$1" "$2" "storage: {filesystem: {rootdirectory: $work/data}, $common}" && return; }
@@ -94,10 +114,16 @@ start() {
   MINIO_PROMETHEUS_AUTH_TYPE=public sh tests/lib/store.sh serve minio "$work/data/store" "$store_port" >"$work/store.log" 2>&1 &
   store=$!
   sh tests/lib/store.sh buckets "$store_port" 2>>"$work/store.log"
+  endpoint=$store_port
+  if [ -n "$distant" ]; then
+    endpoint=$(free_port)
+    "$target/flotilla-load" link --to "$store_port" --port "$endpoint" --rate "${RATE:-80}" >/dev/null &
+    pids+=($!)
+  fi
   for _ in 1 2 3; do peers+=("127.0.0.1:$(free_port)"); done
   for peer in "${peers[@]}"; do
     sections="storage: {$common, redirect: {disable: true}, s3: {bucket: plain-1, rootdirectory: /registry, region: us-east-1,
-  regionendpoint: 'http://127.0.0.1:$store_port', forcepathstyle: true, accesskey: testkey, secretkey: testsecret123}}"
+  regionendpoint: 'http://127.0.0.1:$endpoint', forcepathstyle: true, accesskey: testkey, secretkey: testsecret123}}"
     [ "$1" = theirs ] || sections+="
 cluster: {datadir: '$work/data/$peer', addr: '$peer', peers: '${peers[*]}', bootstrapexpect: 3}"
     serve "$1" "$2" "$sections"
@@ -111,12 +137,14 @@ store_figures() {
   awk '{ print ($14 + $15) * 10 }' "/proc/$store/stat"
 }
 
-# once ROW ROUND SIDE COMMAND LOAD-ARGUMENTS...: measures one side.
+# once ROW ROUND SIDE COMMAND LOAD-ARGUMENTS...: measures one side. With `cold`, the first node only takes the pushes.
 once() {
   local row=$1 round=$2 side=$3 command=$4
   shift 4
   start "$side" "$command"
-  if ! "$target/flotilla-load" run "${targets[@]}" --wait 20 --warmup "$warmup" --seconds "$seconds" \
+  [ -z "${cold:-}" ] || targets[0]=--push-url
+  [ -n "$distant" ] && targets+=(--no-warmup) || targets+=(--warmup "$warmup")
+  if ! "$target/flotilla-load" run "${targets[@]}" "${client[@]}" --wait 20 --timeout 600 --seconds "$seconds" \
     --label "row=$row" --label "round=$round" --label "side=$side" "$@" >>"$out"; then
     echo "compare.sh: '$row' failed on $side; end of its log:" >&2
     tail -n 20 "$work/$side.log" >&2
@@ -147,14 +175,22 @@ row() {
 }
 
 KiB=1024 MiB=$((1024 * 1024))
-if [ -n "$cluster" ]; then
+if [ -n "$distant" ]; then
+  seconds=600
+  cold=yes row 'cold layer of 1 GiB' --scenario blob-get --size 1GiB --objects 1 --concurrency 1 --count 1
+  cold=yes row 'cold range of 64 KiB' --scenario blob-range --size 256MiB --objects 1 --concurrency 1 --count 30
+  row 'rollout' --scenario image-pull --layers 4 --size 8MiB --objects 1 --concurrency 200 --count 200
+elif [ -n "$cluster" ]; then
   row 'manifest GET by tag' --scenario manifest-tag --concurrency 16
   row 'blob GET 4 KiB' --scenario blob-get --size $((4 * KiB)) --concurrency 16
   row 'blob GET 1 MiB' --scenario blob-get --size $MiB --concurrency 8
   warmup=2 row 'blob GET 64 MiB' --scenario blob-get --size $((64 * MiB)) --objects 2 --concurrency 2
   row 'image pull' --scenario image-pull --layers 6 --size $((256 * KiB)) --objects 8 --concurrency 8
   row 'push 1 KiB' --scenario push --size $KiB --concurrency 8
+  seconds=60 row 'push 64 MiB' --scenario push --size $((64 * MiB)) --concurrency 2 --count $((pushes / 2))
   row 'image push' --scenario image-push --layers 6 --size $((256 * KiB)) --concurrency 4
+fi
+if [ -n "$cluster" ]; then
   "$target/flotilla-load" report "$out"
   printf '\nThe store, including its start, the setup and the warm-up:\n\n'
   printf '| row | round | side | measured operations | requests | CPU (ms) |\n|---|---:|---|---:|---:|---:|\n'

@@ -1,6 +1,7 @@
 //! The command line of the load generator.
 
 use crate::{
+    link::Link,
     outcome::Outcome,
     plot, report,
     run::{self, Plan},
@@ -42,6 +43,9 @@ enum Command {
     Run(Box<Run>),
     /// Compare JSON lines labelled row, side (ours, theirs) and round; prints markdown.
     Report(Report),
+    /// Make a server on this machine seem far away: relay its connections with a delay and a rate. Prints the address.
+    #[command(after_help = "Example:\n  flotilla-load link --to 9000 --port 9001")]
+    Link(Link),
 }
 
 /// Flags of all commands that make load.
@@ -107,6 +111,12 @@ struct Run {
     /// Time before measuring begins.
     #[arg(long, value_name = "SECONDS", default_value = "0.5", value_parser = seconds)]
     warmup: Duration,
+    /// Measure from the first operation on.
+    #[arg(long, conflicts_with = "warmup")]
+    no_warmup: bool,
+    /// Push what is to be read through this node. The nodes of --url then have no copy of it.
+    #[arg(long, value_name = "URL")]
+    push_url: Option<String>,
     /// Process whose CPU time and peak memory to report; may be given several times.
     #[arg(long = "pid", value_name = "PID")]
     pids: Vec<u32>,
@@ -154,6 +164,7 @@ pub fn main(name: &'static str) -> ExitCode {
         Command::Suite(args) => args.load.block_on(run_suite(&args)),
         Command::Run(args) => args.load.block_on(run_one(&args)),
         Command::Report(args) => judge(&args),
+        Command::Link(link) => link.run(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -217,9 +228,15 @@ async fn run_one(args: &Run) -> Result<()> {
     ensure!(args.rate.is_none_or(|rate| rate >= 0.1 && rate.is_finite()), "--rate must be at least 0.1");
     let &Run { concurrency, warmup, count, rate, size, layers, objects, .. } = args;
     let (target, pids) = (&args.load.target, args.pids.clone());
-    let plan = Plan { concurrency, warmup: Some(warmup), count, rate, pids, ..args.load.plan(args.seconds) };
+    let warmup = (!args.no_warmup).then_some(warmup);
+    let plan = Plan { concurrency, warmup, count, rate, pids, ..args.load.plan(args.seconds) };
     let (registry, shape) = (target.connect(args.load.timeout).await?, Shape { size, layers, objects });
-    let scenario = Scenario::prepare(args.scenario, shape, registry, target.repository.clone(), &plan).await?;
+    let pusher = match &args.push_url {
+        Some(url) => target.connect_to(std::slice::from_ref(url), args.load.timeout).await?,
+        None => registry.clone(),
+    };
+    let scenario =
+        Scenario::prepare(args.scenario, shape, pusher, target.repository.clone(), &plan).await?.through(registry);
     let outcome = run::run(&Arc::new(scenario), &plan, args.labels.iter().cloned().collect()).await?;
     print(&serde_json::to_string(&outcome)?)?;
     ensure!(outcome.errors.is_empty(), "operations failed: {:?}", outcome.errors);

@@ -7,12 +7,14 @@
 //! * [`run`]: runs a scenario with a given concurrency and duration, and measures it.
 //! * [`suite`], [`plot`]: the usual scenarios at several rates, their table and their picture.
 //! * [`histogram`], [`process`]: latencies, CPU time and memory.
+//! * `link`: makes a local server seem far away.
 //! * `seed`: creates large registries quickly.
 //! * [`outcome`]: the JSON line. [`report`]: rounds, medians, ratios, limits.
 
 pub mod cli;
 pub mod content;
 pub mod histogram;
+mod link;
 pub mod outcome;
 pub mod plot;
 pub mod process;

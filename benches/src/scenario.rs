@@ -17,6 +17,8 @@ use serde_json::json;
 const PATCH_PIECE: usize = 32 << 10;
 /// Layers of one image transferred at once: docker's default for downloads.
 const LAYERS_AT_ONCE: usize = 3;
+/// Length of the ranges of [`Kind::BlobRange`].
+const RANGE_BYTES: usize = 64 << 10;
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
@@ -40,6 +42,8 @@ pub enum Kind {
     ImagePull,
     /// 60 % manifest GETs by tag, 25 % blob GETs, 10 % pushes, 5 % HEADs.
     Mixed,
+    /// GET 64 KiB at a random place in a blob of `--size`, as lazy pullers do.
+    BlobRange,
 }
 
 /// Size and number of the objects of a scenario.
@@ -131,7 +135,7 @@ impl Scenario {
         let shared: Vec<Blob> = (0..layers).map(|_| small.fresh(rng)).collect();
         for _ in 0..shape.objects {
             let object = async {
-                if matches!(kind, Kind::BlobGet | Kind::Mixed) {
+                if matches!(kind, Kind::BlobGet | Kind::BlobRange | Kind::Mixed) {
                     let blob = this.recipe.fresh(rng);
                     this.push(&blob).await?;
                     this.blobs.push(blob);
@@ -139,7 +143,7 @@ impl Scenario {
                 let layers = match kind {
                     Kind::ManifestTag | Kind::ManifestDigest | Kind::Mixed => shared.clone(),
                     Kind::ImagePull => this.fresh_layers(rng),
-                    Kind::BlobGet | Kind::Push | Kind::Image | Kind::ImagePush => return Ok(()),
+                    Kind::BlobGet | Kind::BlobRange | Kind::Push | Kind::Image | Kind::ImagePush => return Ok(()),
                 };
                 let has_layers = kind != Kind::ImagePull && !this.manifests.is_empty();
                 let image = this.push_image(layers, has_layers, rng).await?;
@@ -150,6 +154,11 @@ impl Scenario {
             pushed.with_context(|| format!("cannot push what is to be read to the repository {}", this.repository))?;
         }
         Ok(this)
+    }
+
+    /// Sends the operations through another client.
+    pub(crate) fn through(self, registry: Registry) -> Self {
+        Self { registry, ..self }
     }
 
     /// Name of its kind.
@@ -163,6 +172,7 @@ impl Scenario {
             Kind::ManifestTag => self.get_manifest(rng, false).await,
             Kind::ManifestDigest => self.get_manifest(rng, true).await,
             Kind::BlobGet => self.get_blob(rng).await,
+            Kind::BlobRange => self.get_range(rng).await,
             Kind::Push => self.push(&self.recipe.fresh(rng)).await,
             Kind::Image => {
                 let image = self.push_image(self.fresh_layers(rng), false, rng).await?;
@@ -195,6 +205,22 @@ impl Scenario {
 
     async fn get_blob(&self, rng: &mut StdRng) -> Result<u64, Failure> {
         self.pull(choose(&self.blobs, rng)).await
+    }
+
+    async fn get_range(&self, rng: &mut StdRng) -> Result<u64, Failure> {
+        let blob = choose(&self.blobs, rng);
+        let length = RANGE_BYTES.min(blob.size);
+        let start = rng.random_range(0..=blob.size - length);
+        let range = start as u64..(start + length) as u64;
+        let mut reply = self.registry.get_blob(&self.repository, &blob.digest, Some(range)).await?;
+        let mut bytes = Vec::with_capacity(length);
+        while let Some(more) = reply.chunk().await? {
+            bytes.extend_from_slice(&more);
+        }
+        if bytes.len() != length || !self.pattern.matches(blob, start, &bytes) {
+            return Err(Failure::BytesDiffer { what: blob.digest.to_string() });
+        }
+        Ok(length as u64)
     }
 
     async fn pull(&self, blob: &Blob) -> Result<u64, Failure> {

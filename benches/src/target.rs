@@ -51,6 +51,9 @@ pub struct Target {
     /// PEM file with its key.
     #[arg(long, value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
+    /// Speak HTTP/2, on one connection for each address.
+    #[arg(long)]
+    http2: bool,
     /// Seconds to wait until every address answers GET /v2/.
     #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = crate::cli::seconds)]
     wait: Duration,
@@ -59,6 +62,11 @@ pub struct Target {
 impl Target {
     /// A client for all addresses, after each of them has answered within `limit`.
     pub async fn connect(&self, limit: Duration) -> Result<Registry> {
+        self.connect_to(&self.urls, limit).await
+    }
+
+    /// The same for other addresses of the registry.
+    pub(crate) async fn connect_to(&self, urls: &[String], limit: Duration) -> Result<Registry> {
         let identity = self.cert.as_deref().zip(self.key.as_deref());
         let settings = Settings {
             authorities: self.ca.as_deref().map(read).transpose()?,
@@ -69,13 +77,14 @@ impl Target {
         let header = self.token.as_ref().map(|token| format!("Bearer {}", token.trim())).or(self.authorization.clone());
         let client = |urls: &[String]| {
             let registry = Registry::spread_with(urls, credentials.clone(), settings.clone())?;
+            let registry = if self.http2 { registry.http2() } else { registry };
             header.as_ref().map_or(Ok(registry.clone()), |header| registry.authorized(header))
         };
-        for url in &self.urls {
+        for url in urls {
             let registry = client(std::slice::from_ref(url))?;
             self.reach(&registry, limit.min(PING_MAX)).await.with_context(|| format!("cannot use {url}"))?;
         }
-        Ok(client(&self.urls)?)
+        Ok(client(urls)?)
     }
 
     /// Waits until `registry` answers a request within `limit`.

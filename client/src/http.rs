@@ -106,11 +106,19 @@ impl Client {
 
     fn with(connector: Connector, settings: &Settings) -> Self {
         let Settings { answer_timeout, redirects_max, .. } = *settings;
-        let pool = legacy::Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(IDLE_MAX)
-            .build(connector.clone());
-        Self(Arc::new(Inner { pool, connector, answer_timeout, redirects_max }))
+        Self(Arc::new(Inner {
+            pool: pool_builder().build(connector.clone()),
+            connector,
+            answer_timeout,
+            redirects_max,
+        }))
+    }
+
+    /// A client with the same settings that speaks only HTTP/2.
+    pub(crate) fn http2(&self) -> Self {
+        let connector = self.0.connector.clone().http2();
+        let pool = pool_builder().http2_only(true).build(connector.clone());
+        Self(Arc::new(Inner { pool, connector, ..*self.0 }))
     }
 
     /// True if this token server may get credentials.
@@ -169,6 +177,12 @@ impl Client {
         let (head, body) = answer.into_parts();
         Ok(Reply { status: head.status, headers: head.headers, redirected: false, body, server })
     }
+}
+
+fn pool_builder() -> legacy::Builder {
+    let mut builder = legacy::Client::builder(TokioExecutor::new());
+    builder.pool_timer(TokioTimer::new()).pool_max_idle_per_host(IDLE_MAX);
+    builder
 }
 
 /// A response whose body has not been read yet. Its connection is reused after the whole body has been read.

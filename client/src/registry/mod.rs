@@ -66,7 +66,7 @@ struct Inner {
     access: Access,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Access {
     /// This `Authorization` is sent with each request. Marked as sensitive, so that debug output does not contain it.
     Fixed(HeaderValue),
@@ -130,9 +130,24 @@ impl Registry {
     pub fn authorized(&self, authorization: &str) -> Result<Self, Error> {
         let mut value = HeaderValue::from_str(authorization).map_err(|error| Error::Request(error.into()))?;
         value.set_sensitive(true);
-        let (client, bases, prefix) = (self.0.client.clone(), self.0.bases.clone(), self.0.prefix.clone());
-        let (next, access) = (AtomicUsize::new(0), Access::Fixed(value));
-        Ok(Self(Arc::new(Inner { client, bases, prefix, next, access })))
+        Ok(self.using(self.0.client.clone(), Access::Fixed(value)))
+    }
+
+    /// Returns a client that speaks only HTTP/2 to the registry, and to the servers that it redirects to.
+    #[must_use]
+    pub fn http2(&self) -> Self {
+        self.using(self.0.client.http2(), self.0.access.clone())
+    }
+
+    fn using(&self, client: Client, access: Access) -> Self {
+        let Inner { bases, prefix, .. } = &*self.0;
+        Self(Arc::new(Inner {
+            client,
+            bases: bases.clone(),
+            prefix: prefix.clone(),
+            next: AtomicUsize::new(0),
+            access,
+        }))
     }
 
     /// Sends any request, and returns the response with any status and an unread body. `path` starts with a slash and is sent

@@ -15,9 +15,17 @@ async fn every_scenario_of_the_load_generator_runs() {
     let cluster = Cluster::builder().start().await.unwrap();
     let urls = cluster.addresses().into_iter().flat_map(|address| ["--url".to_owned(), format!("http://{address}")]);
     let urls: Vec<_> = urls.collect();
-    for scenario in
-        ["manifest-tag", "manifest-digest", "blob-get", "push", "image", "image-push", "image-pull", "mixed"]
-    {
+    for scenario in [
+        "manifest-tag",
+        "manifest-digest",
+        "blob-get",
+        "blob-range",
+        "push",
+        "image",
+        "image-push",
+        "image-pull",
+        "mixed",
+    ] {
         let mut command = Command::new(flotilla_tests::programs::built("loadgen"));
         command
             .args(["run", "--scenario", scenario, "--warmup", "0", "--seconds", "0.2", "--objects", "2"])

@@ -30,7 +30,7 @@ stage_clippy() {
 
 stage_shellcheck() {
     needs shellcheck
-    shellcheck --external-sources --check-sourced .ci/run tests/run.sh tests/lib/released-paths.sh
+    shellcheck --external-sources --check-sourced .ci/run tests/run.sh tests/lib/released-paths.sh benches/secure.sh
 }
 
 # check_advisories CONFIG: fetches the advisory database, a git repository, and checks the dependencies against it.

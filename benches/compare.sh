@@ -178,7 +178,8 @@ KiB=1024 MiB=$((1024 * 1024))
 if [ -n "$distant" ]; then
   seconds=600
   cold=yes row 'cold layer of 1 GiB' --scenario blob-get --size 1GiB --objects 1 --concurrency 1 --count 1
-  cold=yes row 'cold range of 64 KiB' --scenario blob-range --size 256MiB --objects 1 --concurrency 1 --count 30
+  # Few ranges in a large blob, so that they rarely meet in a part that a node has kept.
+  cold=yes row 'cold range of 64 KiB' --scenario blob-range --size 1GiB --objects 1 --concurrency 1 --count 16
   row 'rollout' --scenario image-pull --layers 4 --size 8MiB --objects 1 --concurrency 200 --count 200
 elif [ -n "$cluster" ]; then
   row 'manifest GET by tag' --scenario manifest-tag --concurrency 16

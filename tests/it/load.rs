@@ -30,6 +30,10 @@ async fn every_scenario_of_the_load_generator_runs() {
         command
             .args(["run", "--scenario", scenario, "--warmup", "0", "--seconds", "0.2", "--objects", "2"])
             .args(&urls);
+        if scenario == "blob-range" {
+            // Larger than a range, or each would begin at the first byte.
+            command.args(["--size", "256KiB"]);
+        }
         let line = run(&mut command, LIMIT).await.unwrap();
         let outcome: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert!(outcome["ops"].as_u64() > Some(0), "{line}");

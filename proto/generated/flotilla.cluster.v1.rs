@@ -421,6 +421,46 @@ pub mod read_index_response {
         NotLeader(super::NotLeader),
     }
 }
+/// The two calls of a read barrier, on a lasting connection without gRPC. It begins with the byte `L` and a `LineHello`, whose answer
+/// repeats the cluster id as its `message`. Then each question gets one answer. Two bytes before each message have its length.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LineHello {
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub from_node: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub from_disk: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub to_node: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub to_disk: ::prost::bytes::Bytes,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LineQuestion {
+    #[prost(oneof = "line_question::Call", tags = "1, 2")]
+    pub call: ::core::option::Option<line_question::Call>,
+}
+/// Nested message and enum types in `LineQuestion`.
+pub mod line_question {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Call {
+        #[prost(message, tag = "1")]
+        ReadIndex(super::ReadIndexRequest),
+        #[prost(message, tag = "2")]
+        CurrentVote(super::CurrentVoteRequest),
+    }
+}
+/// `code` is that of gRPC. If it is 0, `response` has the encoded response of the call.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LineAnswer {
+    #[prost(int32, tag = "1")]
+    pub code: i32,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub response: ::prost::bytes::Bytes,
+}
 /// A change of the members that an operator requested. `remove` and `promote` contain the ID of the node. `transfer` contains the
 /// ID of the next leader; 0 for the best voter. `resign` contains the ID of a voter that stops, and gives its seat to a learner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

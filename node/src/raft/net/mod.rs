@@ -2,6 +2,7 @@
 
 pub(super) mod ballots;
 pub(super) mod confirmations;
+pub(super) mod lines;
 pub(super) mod link;
 mod local_user;
 pub(super) mod names;

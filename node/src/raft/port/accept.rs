@@ -1,7 +1,8 @@
 //! Accepts connections on the cluster port, authenticates their clients, and passes the calls to `service`.
 
 use super::{
-    service::Port,
+    lines,
+    service::{Peer, Port},
     transfer::{self, Begun},
 };
 use crate::{
@@ -21,6 +22,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use sha2::{Digest as _, Sha256};
 use std::{
     collections::VecDeque,
+    io,
     net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
@@ -133,6 +135,12 @@ impl Server {
             request.extensions_mut().insert(caller.clone());
             port.clone().call(request.map(Body::new))
         });
+        let served = async {
+            if stream.is_line() {
+                return lines::serve(Peer(self.host.clone()), stream).await;
+            }
+            self.http2.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+        };
         let distrusted = async {
             match (&self.tls, &client) {
                 (Some(tls), Some(client)) => tls.clone().distrusts(client).await,
@@ -141,7 +149,7 @@ impl Server {
         };
         tokio::select! {
             biased; // the second future is polled only while the connection waits
-            ended = self.http2.serve_connection(TokioIo::new(stream), service) => {
+            ended = served => {
                 if let Err(error) = ended {
                     tracing::debug!(%error, %from, "a connection of the cluster port ended early");
                 }

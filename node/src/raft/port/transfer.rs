@@ -3,7 +3,7 @@
 
 use crate::raft::{
     host::Host,
-    net::{link::Connection, peers::CLUSTER},
+    net::{lines, link::Connection, peers::CLUSTER},
 };
 use bytes::Bytes;
 use futures_util::{
@@ -49,7 +49,10 @@ impl Begun {
         Ok(Self { first, is_read: false, stream })
     }
 
-    /// True for a transfer, false for gRPC.
+    pub(crate) fn is_line(&self) -> bool {
+        self.first == lines::FIRST_BYTE
+    }
+
     pub(crate) fn is_transfer(&self) -> bool {
         self.first == GET
     }

@@ -4,7 +4,7 @@
 
 use super::{Replica, propose::AttemptError, read_index};
 use crate::{metadata::Error, raft::types::vote_to_wire};
-use flotilla_proto::wire::cluster as wire;
+use flotilla_proto::wire::cluster::{self as wire, line_question::Call};
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -154,13 +154,18 @@ impl Barrier {
             return index.ok_or_else(|| AttemptError::Again("this node is no longer the leader".to_owned()));
         }
         let again = |status: tonic::Status| AttemptError::Again(format!("leader {leader}: {}", status.message()));
-        let seal = replica.me.seal(leader, &node).map_err(again)?;
-        let mut client = replica.peers.forward(&node, &seal).map_err(again)?;
         // This node does not stand behind a leader with another history.
         let vote = replica.log.standing().vote().filter(|_| !replica.agreement.differs(leader));
         let request = wire::ReadIndexRequest { vote: vote.as_ref().map(vote_to_wire) };
+        let call = async {
+            if let Some(answer) = replica.lines.call(leader, &node, Call::ReadIndex(request)).await {
+                return answer;
+            }
+            let mut client = replica.peers.forward(&node, &replica.me.seal(leader, &node)?)?;
+            Box::pin(client.read_index(request)).await.map(tonic::Response::into_inner)
+        };
         let answer = tokio::select! {
-            answer = client.read_index(request) => answer.map_err(|status| match status.code() {
+            answer = call => answer.map_err(|status| match status.code() {
                 // The leader's fence is closed.
                 tonic::Code::Aborted => AttemptError::Fatal(Error::NoQuorum(status.message().to_owned())),
                 _ => again(status),
@@ -169,7 +174,7 @@ impl Barrier {
                 return Err(AttemptError::Again(format!("node {leader} lost leadership")));
             }
         };
-        match answer.into_inner().result {
+        match answer.result {
             Some(wire::read_index_response::Result::Index(index)) => Ok(index),
             Some(wire::read_index_response::Result::NotLeader(_)) | None => {
                 Err(AttemptError::Again(format!("node {leader} is no longer the leader")))

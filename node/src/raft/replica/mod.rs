@@ -21,6 +21,7 @@ use super::{
     net::{
         ballots::Ballots,
         confirmations::Confirmations,
+        lines::Lines,
         network::Network,
         peers::{LocalNode, Peers},
     },
@@ -67,6 +68,8 @@ pub struct Replica {
     pub log: LogStore,
     /// Connections to other nodes.
     pub peers: Arc<Peers>,
+    /// Those for read barriers.
+    pub lines: Arc<Lines>,
     /// Timing and size limits.
     pub options: Options,
     /// Metrics.
@@ -100,7 +103,7 @@ impl Replica {
         opened: &Opened,
         machine: StateMachine,
         agreement: Agreement,
-        peers: Arc<Peers>,
+        lines: Arc<Lines>,
         options: Options,
         metrics: Arc<Metrics>,
         stopping: CancellationToken,
@@ -112,7 +115,7 @@ impl Replica {
         let (confirmations, ballots) = (Arc::<Confirmations>::default(), Arc::<Ballots>::default());
         let network = Network {
             me: me.clone(),
-            peers: peers.clone(),
+            peers: lines.peers.clone(),
             confirmations: confirmations.clone(),
             standing: log.standing().clone(),
             ballots: ballots.clone(),
@@ -131,7 +134,8 @@ impl Replica {
             raft,
             state,
             log,
-            peers,
+            peers: lines.peers.clone(),
+            lines,
             options,
             metrics,
             agreement,

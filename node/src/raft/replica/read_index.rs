@@ -18,7 +18,7 @@ use crate::{
         types::{LogId, NodeInfo, Vote, vote_from_wire},
     },
 };
-use flotilla_proto::wire::cluster as wire;
+use flotilla_proto::wire::cluster::{self as wire, line_question::Call};
 use futures_util::future::try_join_all;
 use openraft::{
     ReadPolicy,
@@ -69,9 +69,15 @@ async fn by_votes(replica: &Replica, round: Round, reader: Reader) -> Option<u64
 
 /// Fails unless the vote of a node is for the leader that has written `entry`. Nodes of a41fc3e do not know this call.
 async fn ask(replica: &Replica, (id, node): (u64, &NodeInfo), entry: LogId, round: Round) -> Result<(), tonic::Status> {
-    let address = replica.peers.address_of(id).unwrap_or_else(|| node.address.clone());
-    let mut client = replica.peers.raft(&address, &replica.me.seal(id, node)?, Lane::Control)?;
-    let answer = client.current_vote(wire::CurrentVoteRequest {}).await?.into_inner();
+    let request = wire::CurrentVoteRequest {};
+    let answer = match replica.lines.call(id, node, Call::CurrentVote(request)).await {
+        Some(answer) => answer?,
+        None => {
+            let address = replica.peers.address_of(id).unwrap_or_else(|| node.address.clone());
+            let mut client = replica.peers.raft(&address, &replica.me.seal(id, node)?, Lane::Control)?;
+            Box::pin(client.current_vote(request)).await?.into_inner()
+        }
+    };
     if vote_from_wire(answer.vote.as_ref())?.leader_id != entry.leader_id {
         return Err(tonic::Status::aborted("its vote is for another leader"));
     }

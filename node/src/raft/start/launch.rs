@@ -5,7 +5,7 @@ use crate::raft::{
     error::{self, Error, Failure},
     host::{Host, Parts},
     members,
-    net::peers::LocalNode,
+    net::{lines::Lines, peers::LocalNode},
     replica::{
         Replica, barrier::Barrier, compare, elections, handover, opened::Opened, propose::Proposer, succession, upkeep,
     },
@@ -36,12 +36,13 @@ pub(super) async fn start_replica(
     let opened = Arc::new(opened);
     host.opened.store(Some(opened.clone()));
     host.spawn(addresses::seek(host.clone()));
-    let (peers, options, metrics) = (host.peers.clone(), host.options.clone(), host.metrics.clone());
+    let lines = Lines::new(opened.me.clone(), host.peers.clone(), host.outside.clone());
+    let (options, metrics) = (host.options.clone(), host.metrics.clone());
     let admitted = host.stopping.run_until_cancelled(admission::pass(host, &opened)).await;
     host.wait.store(None);
     let replica = match admitted.unwrap_or_else(|| Err(Error::Raft("the node is stopping".to_owned()))) {
         Ok(agreement) => {
-            Replica::start(&opened, machine, agreement, peers, options, metrics, host.stopping.clone()).await
+            Replica::start(&opened, machine, agreement, lines, options, metrics, host.stopping.clone()).await
         }
         Err(error) => Err(error),
     };
@@ -61,7 +62,7 @@ pub(super) async fn start_replica(
     host.spawn(work);
     let parts = Parts {
         proposer: Proposer::start(replica.clone(), &host.tasks, &host.runtime),
-        barrier: Barrier::new(replica.clone(), host.tasks.clone(), host.runtime.clone()),
+        barrier: Barrier::new(replica.clone(), host.tasks.clone(), host.outside.clone()),
         membership: desk,
         replica: replica.clone(),
     };

@@ -5,8 +5,9 @@ use crate::{
     metadata::MetadataStore as _,
     raft::{
         net::{
+            lines::Lines,
             link::Link,
-            peers::{Envelope, Lane, Peers},
+            peers::{Envelope, Lane, LocalNode, Peers},
         },
         types::{DiskId, NodeInfo},
     },
@@ -20,17 +21,39 @@ fn node_info(cluster: &Cluster, node: usize) -> NodeInfo {
     NodeInfo { address: cluster.addresses[node].clone(), disk_id: status.disk_id, name: String::new() }
 }
 
-/// Status code of a vote request with this envelope.
+/// Status code of a question on a line with this envelope.
+async fn call_on_line(to: &NodeInfo, envelope: &Envelope) -> Code {
+    let me = LocalNode {
+        cluster_id: envelope.cluster_id.clone(),
+        cluster_name: String::new(),
+        log_seen: true,
+        node_id: envelope.from_node,
+        info: NodeInfo { disk_id: envelope.from_disk, ..to.clone() },
+    };
+    let to = NodeInfo { disk_id: envelope.to_disk, ..to.clone() };
+    let runtime = tokio::runtime::Handle::current();
+    let lines = Lines::new(me, std::sync::Arc::new(Peers::new(Link::default(), None, runtime.clone())), runtime);
+    let question = wire::line_question::Call::CurrentVote(wire::CurrentVoteRequest {});
+    let deadline = soon();
+    loop {
+        if let Some(answer) = lines.call::<wire::CurrentVoteResponse>(envelope.to_node, &to, question).await {
+            return answer.map_or_else(|status| status.code(), |_| Code::Ok);
+        }
+        assert!(tokio::time::Instant::now() < deadline, "no line was opened");
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Status code of a vote request with this envelope. A line must give the same.
 async fn call(cluster: &Cluster, to: &NodeInfo, envelope: &Envelope) -> Code {
     let peers = Peers::new(Link::default(), None, tokio::runtime::Handle::current());
     let mut client = peers.raft(&to.address, &envelope.sealed().unwrap(), Lane::Control).unwrap();
     let vote = wire::Vote { term: 0, node_id: 1, committed: false };
     let request = wire::VoteRequest { vote: Some(vote), last_log_id: None, leader_transfer: false };
     assert!(!cluster.running().is_empty());
-    match client.pre_vote(request).await {
-        Ok(_) => Code::Ok,
-        Err(status) => status.code(),
-    }
+    let code = client.pre_vote(request).await.map_or_else(|status| status.code(), |_| Code::Ok);
+    assert_eq!(call_on_line(to, envelope).await, code, "{envelope:?}");
+    code
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -150,3 +150,31 @@ async fn answers_from_before_a_read_do_not_confirm_it() {
     requests.send_replace(BTreeSet::new());
     barrier.await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_answer_on_a_line_is_not_taken_for_that_of_the_next_question() {
+    let answers = Held::default();
+    let (cluster, leader) = quiet(3, &Held::default(), &answers).await;
+    let replica = |node: usize| &cluster.store(node % 3).host.parts().unwrap().replica;
+    let (asked, asking) = (&replica(leader).me, replica(leader + 1));
+    let question = wire::line_question::Call::ReadIndex(wire::ReadIndexRequest { vote: None });
+    let read_index = || async {
+        loop {
+            match asking.lines.call::<wire::ReadIndexResponse>(asked.node_id, &asked.info, question).await {
+                Some(answer) => return answer.unwrap().result,
+                // The line is not open yet.
+                None => tokio::time::sleep(Duration::from_millis(10)).await,
+            }
+        }
+    };
+    let before = tokio::time::timeout_at(soon(), read_index()).await.unwrap();
+    answers.send_replace([cluster.addresses[leader].clone()].into());
+    tokio::time::timeout(HELD, read_index()).await.unwrap_err();
+    cluster.store(leader).propose(open_session(1), soon()).await.unwrap();
+    answers.send_replace(BTreeSet::new());
+    let after = tokio::time::timeout_at(soon(), read_index()).await.unwrap();
+    assert!(
+        matches!((&before, &after), (Some(Answer::Index(old)), Some(Answer::Index(new))) if new > old),
+        "{before:?}, {after:?}"
+    );
+}

@@ -1,8 +1,6 @@
 use super::{Error, Key, Metrics};
 use crate::admission::{BEGUN_WAIT_MAX, Charge, Class, Pass, Pool, Resource};
 use bytes::Bytes;
-use flotilla_proto::oci::{Algorithm, Hasher};
-use md5::{Digest as _, Md5};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use rustix::{
@@ -74,8 +72,7 @@ impl Budget {
         Buffer {
             disk,
             budget: self.clone(),
-            hasher: Hasher::new(Algorithm::Sha256),
-            md5: Md5::new(),
+            crc32c: 0,
             length: 0,
             segments: Vec::new(),
             page: None,
@@ -166,8 +163,7 @@ impl Drop for Page {
 /// exhausted.
 pub(super) struct Buffer {
     budget: Budget,
-    hasher: Hasher,
-    md5: Md5,
+    crc32c: u32,
     length: usize,
     segments: Vec<Segment>,
     page: Option<Page>,
@@ -202,8 +198,7 @@ pub(super) struct Payload(Arc<Frozen>);
 struct Frozen {
     segments: Vec<Segment>,
     length: usize,
-    sha256: String,
-    md5: [u8; 16],
+    crc32c: u32,
     _leases: Vec<Lease<Charge>>,
 }
 
@@ -216,13 +211,8 @@ impl Payload {
         self.0.length
     }
 
-    /// SHA-256 digest in hexadecimal.
-    pub(super) fn sha256(&self) -> &str {
-        &self.0.sha256
-    }
-
-    pub(super) fn md5(&self) -> [u8; 16] {
-        self.0.md5
+    pub(super) fn crc32c(&self) -> u32 {
+        self.0.crc32c
     }
 }
 
@@ -233,8 +223,7 @@ impl Buffer {
 
     /// Appends `bytes`; waits while the budget is exhausted.
     pub(super) async fn push(&mut self, mut bytes: Bytes) -> Result<(), Error> {
-        self.hasher.update(&bytes);
-        self.md5.update(&bytes);
+        self.crc32c = crc32c::crc32c_append(self.crc32c, &bytes);
         self.length += bytes.len();
         while !bytes.is_empty() && self.spill.is_none() {
             match self.page.as_mut().filter(|page| page.room() > 0) {
@@ -301,9 +290,8 @@ impl Buffer {
             self.segments.extend(spill.file.map(|file| Segment::File { file, length: spill.written }));
             self.segments.extend(spill.pending.into_iter().map(Segment::Memory));
         }
-        let Self { segments, length, leases, hasher, md5, .. } = self;
-        let (sha256, md5) = (hasher.finish().hex(), md5.finalize().into());
-        Payload(Arc::new(Frozen { segments, length, sha256, md5, _leases: leases }))
+        let Self { segments, length, leases, crc32c, .. } = self;
+        Payload(Arc::new(Frozen { segments, length, crc32c, _leases: leases }))
     }
 }
 
@@ -405,7 +393,7 @@ mod tests {
         let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
         let admission = crate::admission::Admission::new(None, 512 * PAGE as u64, 0);
         let [slow, other] = ["slow", "other"].map(|caller| {
-            let pass = Pass::new(&admission, Class::Push, false);
+            let pass = Pass::new(&admission, Class::Push, 0);
             pass.identify(caller.into(), None);
             Disk::OfClient(pass)
         });
@@ -436,7 +424,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_buffer_in_memory_holds_its_bytes_and_their_digest() {
+    async fn a_buffer_in_memory_holds_its_bytes_and_their_checksum() {
         let budget = Budget::new(MEMORY_DEFAULT, SPILL_DEFAULT, "/nowhere".into(), Metrics::default());
         let mut buffer = budget.buffer();
         let bytes = vec![3; 2 * PAGE + 1];
@@ -444,8 +432,6 @@ mod tests {
         assert_eq!(buffer.len(), bytes.len());
         let payload = buffer.freeze();
         assert!(content(&payload) == bytes);
-        let mut hasher = Hasher::new(Algorithm::Sha256);
-        hasher.update(&bytes);
-        assert_eq!(payload.sha256(), hasher.finish().hex());
+        assert_eq!(payload.crc32c(), crc32c::crc32c(&bytes));
     }
 }

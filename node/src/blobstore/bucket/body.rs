@@ -1,6 +1,11 @@
-use crate::blobstore::budget::{Payload, Segment};
+use crate::blobstore::{
+    Error,
+    budget::{Payload, Segment},
+};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use sha2::{Digest, digest::Output};
 use std::{
     io,
     os::unix::fs::FileExt,
@@ -28,6 +33,26 @@ impl Body {
     pub(in crate::blobstore) fn new(payload: &Payload) -> Self {
         Self { payload: payload.clone(), next: 0, offset: 0, sent: 0, read: None }
     }
+}
+
+/// Hashes a payload. A part does this in its own task, while the request of the client goes on.
+pub(in crate::blobstore) async fn hash<D: Digest>(payload: &Payload) -> Result<Output<D>, Error> {
+    let mut body = Body::new(payload);
+    let mut hasher = D::new();
+    let mut crc = 0;
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| Error::unavailable(format!("cannot read an upload buffer: {error}")))?;
+        let bytes = frame.into_data().unwrap_or_default();
+        hasher.update(&bytes);
+        crc = crc32c::crc32c_append(crc, &bytes);
+        if bytes.len() >= STEP {
+            tokio::task::yield_now().await;
+        }
+    }
+    if crc != payload.crc32c() {
+        return Err(Error::unavailable("an upload buffer was damaged on the local disk"));
+    }
+    Ok(hasher.finalize())
 }
 
 impl http_body::Body for Body {

@@ -6,7 +6,7 @@ mod pages;
 mod reader;
 mod writer;
 
-pub(super) use body::Body;
+pub(super) use body::{Body, hash};
 pub(super) use pages::{Entry, Listing, PAGE, list, old_files};
 pub(super) use reader::read;
 pub(super) use writer::{OBJECT_BYTES_MAX, Writer, trial};
@@ -47,6 +47,20 @@ const IDLE_MAX: usize = 64;
 /// The body of a response. An error says why it broke off.
 pub(super) type Content = BoxStream<'static, Result<Bytes, String>>;
 
+/// An upload of several parts that the store has begun.
+pub(super) struct Multipart {
+    pub(super) id: String,
+    /// True if the store expects the CRC-32C of each part.
+    pub(super) has_crcs: bool,
+}
+
+/// A part that the store has taken.
+pub(super) struct Part {
+    pub(super) number: u16,
+    pub(super) tag: String,
+    pub(super) crc32c: u32,
+}
+
 /// The requests of one kind of store. Each is repeated while that may help. A `path` is a key with the prefix.
 #[async_trait]
 pub(super) trait Bucket: Send + Sync + 'static {
@@ -61,14 +75,14 @@ pub(super) trait Bucket: Send + Sync + 'static {
     /// Writes a whole object.
     async fn put(&self, path: &str, payload: &Payload) -> Result<(), Error>;
 
-    /// Begins an object of several parts, and returns the ID of this upload.
-    async fn create(&self, path: &str) -> Result<String, Error>;
+    /// Begins an object of several parts.
+    async fn create(&self, path: &str) -> Result<Multipart, Error>;
 
     /// Writes a part, and returns its tag. The first one has the number 1.
-    async fn put_part(&self, path: &str, id: &str, number: u16, payload: &Payload) -> Result<String, Error>;
+    async fn put_part(&self, path: &str, upload: &Multipart, number: u16, payload: &Payload) -> Result<String, Error>;
 
-    /// Joins the parts with these tags, in this order.
-    async fn complete(&self, path: &str, id: &str, tags: Vec<String>) -> Result<(), Error>;
+    /// Joins the parts, in this order.
+    async fn complete(&self, path: &str, upload: &Multipart, parts: Vec<Part>) -> Result<(), Error>;
 
     /// Gives up an upload.
     async fn cancel(&self, path: &str, id: &str) -> Result<(), Error>;

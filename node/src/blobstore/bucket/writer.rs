@@ -1,4 +1,4 @@
-use super::Bucket;
+use super::{Bucket, Multipart, Part};
 use crate::blobstore::{
     Error, Key, ObjectWriter,
     budget::{BUFFER_MAX, Buffer, Disk, Payload},
@@ -30,10 +30,9 @@ pub(in crate::blobstore) struct Writer {
 struct Upload {
     bucket: Arc<dyn Bucket>,
     path: String,
-    id: Arc<str>,
-    /// Each part ends with its number and its tag.
-    running: JoinSet<Result<(u16, String), Error>>,
-    done: Vec<(u16, String)>,
+    begun: Arc<Multipart>,
+    running: JoinSet<Result<Part, Error>>,
+    done: Vec<Part>,
     next: u16,
     /// True once the store is asked to join the parts. From then on the object may exist, so the upload must not be aborted.
     completing: bool,
@@ -133,7 +132,7 @@ impl ObjectWriter for Writer {
     async fn abort(mut self: Box<Self>) {
         if let Some(mut upload) = self.upload.take() {
             upload.running.shutdown().await;
-            abort(&*upload.bucket, &upload.path, &upload.id).await;
+            abort(&*upload.bucket, &upload.path, &upload.begun.id).await;
             // Set last: if this call is dropped while it waits, `Upload::drop` still aborts the upload.
             upload.completing = true;
         }
@@ -142,8 +141,8 @@ impl ObjectWriter for Writer {
 
 impl Upload {
     async fn create(bucket: Arc<dyn Bucket>, path: String) -> Result<Self, Error> {
-        let id = bucket.create(&path).await?.into();
-        Ok(Self { id, bucket, path, running: JoinSet::new(), done: Vec::new(), next: 1, completing: false })
+        let begun = bucket.create(&path).await?.into();
+        Ok(Self { begun, bucket, path, running: JoinSet::new(), done: Vec::new(), next: 1, completing: false })
     }
 
     fn send(&mut self, payload: Payload) -> Result<(), Error> {
@@ -155,8 +154,11 @@ impl Upload {
         }
         let number = self.next;
         self.next += 1;
-        let (bucket, path, id) = (self.bucket.clone(), self.path.clone(), self.id.clone());
-        let part = async move { Ok((number, bucket.put_part(&path, &id, number, &payload).await?)) };
+        let (bucket, path, begun) = (self.bucket.clone(), self.path.clone(), self.begun.clone());
+        let part = async move {
+            let tag = bucket.put_part(&path, &begun, number, &payload).await?;
+            Ok(Part { number, tag, crc32c: payload.crc32c() })
+        };
         self.running.spawn(part.in_current_span());
         Ok(())
     }
@@ -179,9 +181,9 @@ impl Upload {
             self.reap().await?;
         }
         let mut parts = std::mem::take(&mut self.done);
-        parts.sort_unstable();
+        parts.sort_unstable_by_key(|part| part.number);
         self.completing = true;
-        match self.bucket.complete(&self.path, &self.id, parts.into_iter().map(|(_, tag)| tag).collect()).await {
+        match self.bucket.complete(&self.path, &self.begun, parts).await {
             Ok(()) => Ok(()),
             // This includes NoSuchUpload, which most stores return if an earlier attempt completed the upload.
             Err(error) => arrived(&*self.bucket, &self.path, length, error).await,
@@ -194,7 +196,7 @@ impl Drop for Upload {
         if self.completing || tokio::runtime::Handle::try_current().is_err() {
             return;
         }
-        let (bucket, path, id) = (self.bucket.clone(), std::mem::take(&mut self.path), self.id.clone());
+        let (bucket, path, id) = (self.bucket.clone(), std::mem::take(&mut self.path), self.begun.id.clone());
         let mut running = std::mem::take(&mut self.running);
         self.bucket.base().lifecycle.spawn(async move {
             running.shutdown().await;

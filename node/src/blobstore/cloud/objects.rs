@@ -8,13 +8,15 @@ use super::{
 use crate::blobstore::{
     Error, Key, Operation,
     bucket::{
-        ATTEMPT, ATTEMPTS, BACKOFF, BACKOFF_MAX, Base, Bucket, COMPLETE, Content, Entry, Listing, PAGE, SHORT, TRANSFER,
+        ATTEMPT, ATTEMPTS, BACKOFF, BACKOFF_MAX, Base, Bucket, COMPLETE, Content, Entry, Listing, Multipart, PAGE,
+        Part, SHORT, TRANSFER, hash,
     },
     budget::Payload,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use md5::Md5;
 use object_store::{
     GetOptions, ObjectMeta, ObjectStoreExt as _, PutPayload, list::PaginatedListOptions, multipart::PartId, path::Path,
 };
@@ -75,7 +77,8 @@ impl Shared {
 
     async fn put_within(&self, limit: Duration, path: &str, payload: &Payload) -> Result<(), Error> {
         let (service, location) = self.locate(path).await?;
-        let attempt = || PAYLOAD.scope(payload.clone(), service.put(&location, PutPayload::new()));
+        let md5 = hash::<Md5>(payload).await?.into();
+        let attempt = || PAYLOAD.scope((payload.clone(), md5), service.put(&location, PutPayload::new()));
         self.send((Operation::Put, limit), ("PUT", path), attempt).await.map(drop)
     }
 
@@ -164,20 +167,23 @@ impl Bucket for Shared {
         self.put_within(TRANSFER, path, payload).await
     }
 
-    async fn create(&self, path: &str) -> Result<String, Error> {
+    async fn create(&self, path: &str) -> Result<Multipart, Error> {
         let (service, location) = self.locate(path).await?;
-        self.send((Operation::Create, SHORT), ("BEGIN", path), || service.create_multipart(&location)).await
+        let id = self.send((Operation::Create, SHORT), ("BEGIN", path), || service.create_multipart(&location)).await?;
+        Ok(Multipart { id, has_crcs: false })
     }
 
-    async fn put_part(&self, path: &str, id: &str, number: u16, payload: &Payload) -> Result<String, Error> {
-        let ((service, location), id, index) = (self.locate(path).await?, id.to_owned(), usize::from(number) - 1);
-        let attempt = || PAYLOAD.scope(payload.clone(), service.put_part(&location, &id, index, PutPayload::new()));
+    async fn put_part(&self, path: &str, upload: &Multipart, number: u16, payload: &Payload) -> Result<String, Error> {
+        let ((service, location), id, index) = (self.locate(path).await?, upload.id.clone(), usize::from(number) - 1);
+        let md5 = hash::<Md5>(payload).await?.into();
+        let attempt =
+            || PAYLOAD.scope((payload.clone(), md5), service.put_part(&location, &id, index, PutPayload::new()));
         Ok(self.send((Operation::Part, TRANSFER), ("PUT a part of", path), attempt).await?.content_id)
     }
 
-    async fn complete(&self, path: &str, id: &str, tags: Vec<String>) -> Result<(), Error> {
-        let ((service, location), id) = (self.locate(path).await?, id.to_owned());
-        let parts: Vec<PartId> = tags.into_iter().map(|content_id| PartId { content_id }).collect();
+    async fn complete(&self, path: &str, upload: &Multipart, parts: Vec<Part>) -> Result<(), Error> {
+        let ((service, location), id) = (self.locate(path).await?, upload.id.clone());
+        let parts: Vec<PartId> = parts.into_iter().map(|part| PartId { content_id: part.tag }).collect();
         let attempt = || service.complete_multipart(&location, &id, parts.clone());
         self.send((Operation::Complete, COMPLETE), ("COMPLETE", path), attempt).await.map(drop)
     }

@@ -34,8 +34,8 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 const RESPONSE_MAX: usize = 8 << 20;
 
 tokio::task_local! {
-    /// Takes the place of the empty body of a `PUT`. The crate could only send bytes from memory, and without a checksum.
-    pub(super) static PAYLOAD: Payload;
+    /// Takes the place of the empty body of a `PUT`, with its MD5. The crate could only send bytes from memory, without a checksum.
+    pub(super) static PAYLOAD: (Payload, [u8; 16]);
 }
 
 /// HTTP client of the crate. Clones share their connections.
@@ -56,9 +56,9 @@ impl Transport {
 
     /// Gives a request the headers for [`PAYLOAD`], and returns that.
     fn load(&self, request: &mut HttpRequest) -> Result<Body, BoxError> {
-        let payload = PAYLOAD.try_with(Payload::clone)?;
+        let (payload, md5) = PAYLOAD.try_with(Clone::clone)?;
         request.headers_mut().insert(CONTENT_LENGTH, payload.len().into());
-        request.headers_mut().insert("content-md5", BASE64_STANDARD.encode(payload.md5()).try_into()?);
+        request.headers_mut().insert("content-md5", BASE64_STANDARD.encode(md5).try_into()?);
         if let Some((name, key)) = self.account.as_deref() {
             request.headers_mut().remove(AUTHORIZATION);
             AzureAuthorizer::new(key, name).try_authorize(request)?;

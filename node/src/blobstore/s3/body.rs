@@ -13,15 +13,9 @@ pub(super) fn stream(payload: &Payload) -> ByteStream {
     ByteStream::new(SdkBody::retryable(move || SdkBody::from_body_1_x(Body::new(&payload))))
 }
 
-/// Signs the digest that was computed while the buffer was filled. The store then rejects a body that was damaged in transit.
+/// Signs this SHA-256 of the body, in hexadecimal, or else only the headers.
 #[derive(Debug)]
-pub(super) struct Signed(String);
-
-impl Signed {
-    pub(super) fn new(payload: &Payload) -> Self {
-        Self(payload.sha256().to_owned())
-    }
-}
+pub(super) struct Signed(pub(super) Option<String>);
 
 impl Intercept for Signed {
     fn name(&self) -> &'static str {
@@ -35,7 +29,8 @@ impl Intercept for Signed {
         bag: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         if let Some(mut signing) = bag.load::<SigV4OperationSigningConfig>().cloned() {
-            signing.signing_options.payload_override = Some(SignableBody::Precomputed(self.0.clone()));
+            signing.signing_options.payload_override =
+                Some(self.0.clone().map_or(SignableBody::UnsignedPayload, SignableBody::Precomputed));
             bag.interceptor_state().store_put(signing);
         }
         Ok(())

@@ -68,6 +68,8 @@ pub(super) fn by_code(code: &str, status: Option<u16>, context: String) -> Error
             | "TooManyRequests"
             | "IncompleteBody"
             | "BadDigest"
+            | "InvalidDigest"
+            | "XAmzContentChecksumMismatch"
             | "XAmzContentSHA256Mismatch"
             | "InvalidPart"
             | "NoSuchUpload",
@@ -88,7 +90,9 @@ mod tests {
         assert!(matches!(error("NoSuchKey", Some(404)), Error::NotFound { .. }));
         assert!(matches!(error("NoSuchBucket", Some(404)), Error::Refused { .. }));
         assert!(matches!(error("NoSuchUpload", Some(404)), Error::Unavailable { .. }));
-        assert!(matches!(error("InvalidPart", Some(400)), Error::Unavailable { .. }));
+        for code in ["InvalidPart", "BadDigest", "InvalidDigest", "XAmzContentChecksumMismatch"] {
+            assert!(matches!(error(code, Some(400)), Error::Unavailable { .. }), "{code}");
+        }
         assert!(matches!(error("AccessDenied", Some(403)), Error::Refused { .. }));
         assert!(matches!(error("SlowDown", Some(503)), Error::Unavailable { .. }));
         assert!(matches!(error("", Some(501)), Error::Refused { .. }));

@@ -5,6 +5,7 @@
 //! CompleteMultipartUpload, or an AbortMultipartUpload that is final. Read `objects` next.
 
 mod body;
+mod checksums;
 mod client;
 mod error;
 mod hazards;
@@ -28,13 +29,19 @@ use aws_sdk_s3::{
     primitives::SdkBody,
     types::{Delete, ObjectIdentifier},
 };
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use error::map;
 use flotilla_proto::metadata::OLD_TREE;
 use futures_util::{future::join_all, stream::BoxStream};
 use md5::{Digest as _, Md5};
 use rand::seq::SliceRandom as _;
-use std::{collections::HashMap, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    ops::Range,
+    sync::{Arc, atomic::AtomicBool},
+    time::Duration,
+};
 
 /// Timeout of a DeleteObjects request, including retries and queueing.
 const DELETE: Duration = Duration::from_secs(60);
@@ -56,6 +63,8 @@ struct Shared {
     keys: keys::Keys,
     config: config::S3,
     base: Base,
+    /// See `checksums`.
+    uses_crcs: AtomicBool,
 }
 
 impl S3 {
@@ -67,7 +76,7 @@ impl S3 {
             None => client.clone(),
         };
         let base = Base::new(&config.root_directory, budget, lifecycle, metrics);
-        Ok(Self(Arc::new(Shared { client, signer, keys, config, base })))
+        Ok(Self(Arc::new(Shared { client, signer, keys, config, base, uses_crcs: AtomicBool::new(false) })))
     }
 }
 
@@ -192,6 +201,7 @@ impl BlobStore for S3 {
 
     async fn try_requests(&self, key: &Key) -> Result<(), Error> {
         bucket::trial(self.0.clone(), key).await?;
+        self.0.try_crcs(&self.0.base.path(key)).await;
         self.0.delete_one(key.clone()).await.result
     }
 
@@ -230,7 +240,8 @@ impl BlobStore for S3 {
 
     async fn write_marker(&self, marker: Bytes) -> Result<(), Error> {
         let path = format!("{}{MARKER}", self.0.base.prefix);
-        let request = self.0.put_object(&path, "application/json", Md5::digest(&marker).into());
+        let request =
+            self.0.put_object(&path, "application/json").content_md5(BASE64_STANDARD.encode(Md5::digest(&marker)));
         let request = request.body(SdkBody::from(marker).into()).send();
         let answer = async { request.await.map(drop).map_err(|error| map(error, "PUT", &path)) };
         self.0.base.send(Operation::Put, SHORT, answer).await

@@ -1,15 +1,15 @@
 //! The requests that read, write and list objects.
 
-use super::{Shared, body, error::map, requests::BYTES, uploads::bucket_is_missing};
+use super::{Shared, checksums::Checksums, error::map, uploads::bucket_is_missing};
 use crate::blobstore::{
     Error, Operation,
-    bucket::{Base, Bucket, COMPLETE, Content, Entry, Listing, PAGE, SHORT, TRANSFER},
+    bucket::{Base, Bucket, COMPLETE, Content, Entry, Listing, Multipart, PAGE, Part, SHORT, TRANSFER},
     budget::Payload,
 };
 use async_trait::async_trait;
-use aws_sdk_s3::types::{CompletedMultipartUpload, CompletedPart, Object};
+use aws_sdk_s3::types::Object;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::{ops::Range, pin::Pin};
+use std::{ops::Range, pin::Pin, sync::atomic::Ordering::Relaxed};
 
 #[async_trait]
 impl Bucket for Shared {
@@ -65,37 +65,34 @@ impl Bucket for Shared {
     }
 
     async fn put(&self, path: &str, payload: &Payload) -> Result<(), Error> {
-        let request = self.put_object(path, BYTES, payload.md5());
-        let request = request.content_length(payload.len() as i64).body(body::stream(payload));
-        let request = request.customize().interceptor(body::Signed::new(payload)).send();
-        let answer = async { request.await.map(drop).map_err(|error| map(error, "PUT", path)) };
-        self.base.send(Operation::Put, TRANSFER, answer).await
+        let request = self.send_object(path, payload, Checksums::of(payload, self.uses_crcs.load(Relaxed)).await?);
+        let answer = async { request.await.map_err(|error| map(error, "PUT", path)) };
+        self.base.send(Operation::Put, TRANSFER, answer).await.inspect_err(|error| self.note_failed_write(error))
     }
 
-    async fn create(&self, path: &str) -> Result<String, Error> {
-        let request = self.create_upload(path).send();
+    async fn create(&self, path: &str) -> Result<Multipart, Error> {
+        let has_crcs = self.uses_crcs.load(Relaxed);
+        let request = self.create_upload(path, has_crcs).send();
         let answer = async { request.await.map_err(|error| map(error, "CreateMultipartUpload", path)) };
         let missing = || Error::refused(format!("CreateMultipartUpload {path}: the response has no upload ID"));
-        self.base.send(Operation::Create, SHORT, answer).await?.upload_id.ok_or_else(missing)
+        let begun = self
+            .base
+            .send(Operation::Create, SHORT, answer)
+            .await
+            .inspect_err(|error| self.note_failed_write(error))?;
+        Ok(Multipart { id: begun.upload_id.ok_or_else(missing)?, has_crcs })
     }
 
-    async fn put_part(&self, path: &str, id: &str, number: u16, payload: &Payload) -> Result<String, Error> {
-        let request = self.upload_part(path, id, number.into(), payload.md5());
-        let request = request.content_length(payload.len() as i64).body(body::stream(payload));
-        let request = request.customize().interceptor(body::Signed::new(payload)).send();
+    async fn put_part(&self, path: &str, upload: &Multipart, number: u16, payload: &Payload) -> Result<String, Error> {
+        let request = self.send_part(path, upload, number, payload, Checksums::of(payload, upload.has_crcs).await?);
         let answer = async { request.await.map_err(|error| map(error, "UploadPart", path)) };
-        Ok(self.base.send(Operation::Part, TRANSFER, answer).await?.e_tag.unwrap_or_default())
+        self.base.send(Operation::Part, TRANSFER, answer).await.inspect_err(|error| self.note_failed_write(error))
     }
 
-    async fn complete(&self, path: &str, id: &str, tags: Vec<String>) -> Result<(), Error> {
-        let part = |(number, tag): (i32, String)| {
-            CompletedPart::builder().part_number(number).set_e_tag(Some(tag).filter(|tag| !tag.is_empty())).build()
-        };
-        let parts = CompletedMultipartUpload::builder().set_parts(Some((1..).zip(tags).map(part).collect())).build();
-        let request = self.client.complete_multipart_upload().bucket(&self.config.bucket);
-        let request = request.key(path).upload_id(id).multipart_upload(parts).send();
+    async fn complete(&self, path: &str, upload: &Multipart, parts: Vec<Part>) -> Result<(), Error> {
+        let request = self.complete_upload(path, upload, parts).send();
         let answer = async { request.await.map(drop).map_err(|error| map(error, "CompleteMultipartUpload", path)) };
-        self.base.send(Operation::Complete, COMPLETE, answer).await
+        self.base.send(Operation::Complete, COMPLETE, answer).await.inspect_err(|error| self.note_failed_write(error))
     }
 
     async fn cancel(&self, path: &str, id: &str) -> Result<(), Error> {

@@ -41,6 +41,7 @@ async fn left_clean(store: &S3) {
 #[ignore = "needs garage"]
 async fn a_real_service_keeps_the_contract() {
     let store = real();
+    store.try_requests(&contract::key()).await.unwrap();
     contract::run(&store).await;
     left_clean(&store).await;
 }

@@ -90,3 +90,46 @@ async fn objects_are_deleted_one_by_one_after_status_501() {
     assert!(store.delete(vec![key.clone()]).await[0].result.is_ok());
     assert_eq!((server.pending(), store.length(&key).await.unwrap()), (0, None));
 }
+
+/// Writes a short and a long object. True if their three bodies had a CRC-32C, and false if they had MD5 and a signed SHA-256.
+async fn sends_crcs(store: &S3, server: &Server) -> bool {
+    server.heads.lock().clear();
+    for length in [5, LONG] {
+        contract::put(store, &contract::key(), &contract::sample(length)).await;
+    }
+    let heads = server.heads.lock();
+    let bodies = heads.iter().filter(|(query, _)| query.contains("PutObject") || query.contains("partNumber"));
+    let kinds = bodies.map(|(_, head)| {
+        [
+            head.contains_key("x-amz-checksum-crc32c"),
+            head.contains_key("content-md5"),
+            head["x-amz-content-sha256"].len() == 64,
+        ]
+    });
+    let kinds: Vec<_> = kinds.collect();
+    let has_crcs = kinds[0][0];
+    assert_eq!(kinds, [[has_crcs, !has_crcs, !has_crcs]; 3]);
+    has_crcs
+}
+
+#[tokio::test]
+async fn crcs_are_sent_only_while_the_store_verifies_and_accepts_them() {
+    let (store, server, _guard) = local().await;
+    let bad_digest = Fault::Answer(400, "<Error><Code>BadDigest</Code></Error>");
+    let unknown = Fault::Answer(400, "<Error><Code>Unknown</Code></Error>");
+    // By itself, this service ignores the checksums of parts. With two faults, it rejects the right one, too.
+    for (fault, rejected_parts, passes) in
+        [(bad_digest, 0, false), (bad_digest, 2, false), (unknown, 1, false), (bad_digest, 1, true)]
+    {
+        server.fail((Method::PUT, "partNumber"), fault, rejected_parts);
+        store.0.try_crcs(&store.0.base.path(&contract::key())).await;
+        assert!(store.uploads("").await.unwrap().is_empty());
+        assert_eq!(sends_crcs(&store, &server).await, passes, "{rejected_parts} times {fault:?}");
+    }
+
+    server.fail((Method::PUT, "PutObject"), Fault::Refused, 1);
+    let mut writer = store.writer(contract::key()).await.unwrap();
+    writer.write(Bytes::from_static(b"bytes")).await.unwrap();
+    writer.finish().await.unwrap_err();
+    assert!(!sends_crcs(&store, &server).await);
+}

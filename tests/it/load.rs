@@ -1,8 +1,10 @@
 //! Runs the load generator and the comparison with Debian's `docker-registry`. `tests/run.sh deep` checks their measurements.
 
 use flotilla_tests::{
+    authority::Authority,
     cluster::{Cluster, server},
-    process::{output, run},
+    ports,
+    process::{Process, output, run},
     wait_for,
 };
 use rustix::process::Signal;
@@ -102,7 +104,26 @@ async fn a_stall_of_the_registry_counts_for_all_operations_that_were_due() {
 async fn a_row_of_the_comparison_with_docker_registry_runs() {
     let mut command = Command::new("bash");
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("../benches/compare.sh"));
-    command.args(["--quick", "--rows", "^blob GET 4 KiB$"]).env("BIN", server().parent().unwrap());
+    command.args(["--quick", "--tls", "--tokens", "--rows", "^blob GET 4 KiB$"]).env("BIN", server().parent().unwrap());
     let table = run(&mut command, LIMIT).await.unwrap();
     assert!(table.contains("| blob GET 4 KiB |"), "{table}");
+}
+
+#[tokio::test]
+async fn a_distant_client_pushes_and_pulls_over_http2() {
+    let authority = Authority::new().unwrap();
+    let cluster = Cluster::builder().nodes(1).http_section(&authority.section()).start().await.unwrap();
+    let (near, distant) = (&cluster.nodes[0].http, &ports::address());
+    let [to, port] = [near, distant].map(|address| address.rsplit_once(':').unwrap().1);
+    let arguments = ["link", "--rtt", "80", "--to", to, "--port", port];
+    let _link = Process::start("link", generator().args(arguments), &cluster.dir().join("link.log")).unwrap();
+    for scenario in ["push".to_owned(), format!("blob-get --push-url https://{near}")] {
+        let arguments = format!(
+            "run --url https://{distant} --http2 --wait 60 --no-warmup --seconds 60 --size 12MiB --objects 1 --count 2 \
+             --scenario {scenario}"
+        );
+        let line = run(generator().args(arguments.split(' ')).args(["--ca", &authority.file("ca.crt")]), LIMIT).await;
+        let outcome: serde_json::Value = serde_json::from_str(&line.unwrap()).unwrap();
+        assert!(outcome["ops"] == 2 && outcome["latency_us"]["p50"].as_f64() > Some(80e3), "{outcome}");
+    }
 }

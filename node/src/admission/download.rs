@@ -31,6 +31,13 @@ impl<T> AsRef<[u8]> for Holding<T> {
     }
 }
 
+impl Charge {
+    /// Keeps the charge until the last reference to the bytes is dropped.
+    pub(crate) fn attach(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Holding { bytes, _held: self })
+    }
+}
+
 impl Pass {
     /// Charges a response in memory until it is sent.
     pub(crate) fn send_bytes(&self, bytes: Bytes) -> Result<Bytes, Refusal> {
@@ -39,7 +46,7 @@ impl Pass {
         }
         let charge = self.take_now(bytes.len() as u64)?;
         self.count_bytes(bytes.len());
-        Ok(Bytes::from_owner(Holding { bytes, _held: charge }))
+        Ok(charge.attach(bytes))
     }
 
     /// Waits for the memory of a connection that reads `length` bytes from a bucket; `None` if they need none.

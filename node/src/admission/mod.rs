@@ -89,6 +89,11 @@ impl Admission {
         })
     }
 
+    /// The value of `limits.memory`.
+    pub(crate) fn memory(&self) -> u64 {
+        self.pool(Resource::Memory).capacity()
+    }
+
     fn pool(&self, resource: Resource) -> &Arc<Pool> {
         &self.pools[resource as usize]
     }

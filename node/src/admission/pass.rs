@@ -28,8 +28,8 @@ pub(crate) enum Refusal {
 pub(crate) struct Pass {
     admission: Arc<Admission>,
     class: Class,
-    /// True if the client sends the start of its body whether or not the node reads it.
-    sends_ahead: bool,
+    /// Bytes of its body that the client may send whether or not the node reads them.
+    sent_ahead: u64,
     began: Instant,
     /// Set by [`Pass::identify`].
     caller: OnceLock<Arc<str>>,
@@ -42,11 +42,11 @@ pub(crate) struct Pass {
 }
 
 impl Pass {
-    pub(crate) fn new(admission: &Arc<Admission>, class: Class, sends_ahead: bool) -> Arc<Self> {
+    pub(crate) fn new(admission: &Arc<Admission>, class: Class, sent_ahead: u64) -> Arc<Self> {
         Arc::new(Self {
             admission: admission.clone(),
             class,
-            sends_ahead,
+            sent_ahead,
             began: Instant::now(),
             caller: OnceLock::new(),
             repository: OnceLock::new(),
@@ -118,6 +118,10 @@ impl Pass {
         if is_allowed { Ok(()) } else { Err(self.refuse(Refusal::Rate(rate))) }
     }
 
+    pub(crate) fn sent_ahead(&self) -> u64 {
+        self.sent_ahead
+    }
+
     pub(super) fn has_begun(&self) -> bool {
         self.body.get().is_some()
     }
@@ -144,7 +148,7 @@ impl Pass {
 
     /// The same for the body of the request.
     pub(crate) async fn receive(&self, bytes: u64) -> Result<(), Refusal> {
-        if self.sends_ahead && self.has_place() {
+        if self.sent_ahead > 0 && self.has_place() {
             _ = self.body.set(self.take_now(bytes)?);
             return Ok(());
         }
@@ -155,6 +159,16 @@ impl Pass {
     pub(super) fn take_now(&self, bytes: u64) -> Result<Charge, Refusal> {
         let charge = self.pool(Resource::Memory).try_take(self.caller(), Class::Begun, bytes);
         charge.ok_or_else(|| self.refuse(Refusal::Short(Resource::Memory)))
+    }
+
+    /// Memory with which the current request is faster, but that it can do without. `None` once half of the budget is used.
+    pub(crate) fn take_spare(bytes: u64) -> Option<Charge> {
+        let pass = Self::current()?;
+        let memory = pass.pool(Resource::Memory);
+        if memory.used() + bytes > memory.capacity() / 2 {
+            return None;
+        }
+        memory.try_take(pass.caller(), pass.class, bytes)
     }
 
     /// True if the current request must read files in pieces of [`SMALL_PIECE`](super::SMALL_PIECE).

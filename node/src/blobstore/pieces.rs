@@ -16,6 +16,14 @@ use std::{
 pub(crate) const PIECE: usize = 256 * 1024;
 /// Maximum number of pieces kept for reuse.
 const KEPT_MAX: usize = 32;
+/// Unused bytes at the start of a buffer. rustls copies each record to just behind the start of a page. On AMD Zen 3, `memcpy` takes
+/// 15 times as long if its source lies less than 32 bytes before its target, modulo 4 KiB.
+pub(crate) const SKEW: usize = 64;
+
+/// A copy that is cheap to encrypt, and takes no more memory than it needs.
+pub(crate) fn copy_for_sending(bytes: &[u8]) -> Bytes {
+    Bytes::from([&[0; SKEW], bytes].concat()).slice(SKEW..)
+}
 
 /// Free pieces of one store or cache.
 #[derive(Clone, Default)]
@@ -39,7 +47,7 @@ impl Pieces {
     pub(crate) fn piece(&self, wanted: u64) -> Piece {
         let size = Self::size();
         let reused = if size == PIECE { self.0.lock().pop() } else { None };
-        let memory = reused.unwrap_or_else(|| vec![0; size].into_boxed_slice());
+        let memory = reused.unwrap_or_else(|| vec![0; SKEW + size].into_boxed_slice());
         let wanted = usize::try_from(wanted).unwrap_or(size).min(size);
         Piece { memory, wanted, filled: 0, home: self.clone() }
     }
@@ -49,7 +57,7 @@ impl Piece {
     /// Reads bytes at `start` from the page cache without blocking, possibly fewer than wanted. Fails with `AGAIN` if none are
     /// cached.
     pub(crate) fn read_cached(&mut self, file: &File, start: u64) -> rustix::io::Result<()> {
-        let mut into = [IoSliceMut::new(&mut self.memory[..self.wanted])];
+        let mut into = [IoSliceMut::new(&mut self.memory[SKEW..][..self.wanted])];
         match rustix::io::preadv2(file, &mut into, start, ReadWriteFlags::NOWAIT) {
             // End of the file, or nothing cached (Linux 5.9, some network file systems). A blocking read tells them apart.
             Ok(0) => Err(Errno::AGAIN),
@@ -65,7 +73,7 @@ impl Piece {
 
     /// Reads all wanted bytes at `start`; fewer only at the end of the file. May block.
     pub(crate) fn read(mut self, file: &File, start: u64) -> io::Result<Self> {
-        self.filled = fill(&mut self.memory[..self.wanted], file, start)?;
+        self.filled = fill(&mut self.memory[SKEW..][..self.wanted], file, start)?;
         Ok(self)
     }
 
@@ -91,14 +99,14 @@ pub(crate) fn fill(out: &mut [u8], file: &File, start: u64) -> io::Result<usize>
 
 impl AsRef<[u8]> for Piece {
     fn as_ref(&self) -> &[u8] {
-        &self.memory[..self.filled]
+        &self.memory[SKEW..][..self.filled]
     }
 }
 
 impl Drop for Piece {
     fn drop(&mut self) {
         let mut kept = self.home.0.lock();
-        if kept.len() < KEPT_MAX && self.memory.len() == PIECE {
+        if kept.len() < KEPT_MAX && self.memory.len() == SKEW + PIECE {
             kept.push(std::mem::take(&mut self.memory));
         }
     }

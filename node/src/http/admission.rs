@@ -3,6 +3,7 @@
 use super::{
     Client, Front,
     body::{Body, RequestBody},
+    connection::windows::SentAhead,
     error::Error,
     route::{Route, is_read},
     v2::endpoint::Endpoint,
@@ -13,7 +14,7 @@ use crate::{
 };
 use flotilla_proto::oci::RepositoryName;
 use futures_util::StreamExt as _;
-use http::{Response, Version, request::Parts};
+use http::{Response, request::Parts};
 use std::{
     net::{IpAddr, Ipv6Addr},
     sync::Arc,
@@ -39,7 +40,7 @@ impl Front {
             Route::Endpoint(Endpoint::Tags(_) | Endpoint::Catalog, _) | Route::Ui(_) | Route::Api(_) => Class::List,
             _ => Class::Pull,
         };
-        Pass::new(self.admission(), class, head.version >= Version::HTTP_2)
+        Pass::new(self.admission(), class, head.extensions.get::<SentAhead>().map_or(0, |bytes| bytes.0.into()))
     }
 
     /// Assigns the current request to its caller, and waits for the caller's rate.
@@ -76,11 +77,9 @@ fn address(head: &Parts) -> String {
 impl RequestBody {
     /// Waits for the memory to receive the body, of which at most `kept` bytes are held at a time.
     pub(super) async fn reserve(&self, kept: u64) -> Result<(), Refusal> {
-        let bytes = self.length().map_or(kept, |length| length.min(kept));
-        match Pass::current() {
-            Some(pass) if bytes > FREE_BYTES_MAX => pass.receive(bytes).await,
-            Some(_) | None => Ok(()),
-        }
+        let Some(pass) = Pass::current() else { return Ok(()) };
+        let bytes = kept.max(pass.sent_ahead()).min(self.length().unwrap_or(u64::MAX));
+        if bytes > FREE_BYTES_MAX { pass.receive(bytes).await } else { Ok(()) }
     }
 
     /// The same for the bytes of a blob.

@@ -4,11 +4,13 @@
 //! socket. `watch` decides when to close idle and stalled connections.
 
 use super::{
+    batches::Batches,
     client::Connection,
     listener::{Listener, Socket},
     tls::{self, Opened},
     transport::{Exchange, Pulse, Sent, Stream, Transport},
     watch::{Verdict, Watch},
+    windows::SentAhead,
 };
 use crate::{
     http::{
@@ -30,7 +32,8 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use std::{
     convert::Infallible,
-    future::Future,
+    future::{Future, poll_fn},
+    io,
     net::SocketAddr,
     pin::pin,
     sync::{
@@ -63,9 +66,10 @@ const REFUSAL_LIMIT: Duration = Duration::from_secs(2);
 const PING_LIMIT: Duration = Duration::from_secs(5);
 /// Interval of the keep-alive pings on HTTP/2 connections.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
-/// Number of requests at once on an HTTP/2 connection, and the bytes that each may send ahead.
+/// Number of requests at once on an HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
-const STREAM_WINDOW: u32 = 1 << 20;
+/// Largest window that HTTP/2 allows.
+const WINDOW_MAX: u32 = (1 << 31) - 1;
 /// Connection preface of HTTP/2.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
@@ -156,9 +160,6 @@ where
             .timer(TokioTimer::new())
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
-            .initial_stream_window_size(STREAM_WINDOW)
-            // With less, uploads that wait for spill space would stop those that could free it.
-            .initial_connection_window_size(STREAMS_MAX * STREAM_WINDOW)
             .keep_alive_interval(PING_INTERVAL);
         Self { settings, lifecycle, http1, http2, handler, requests: Arc::default() }
     }
@@ -219,7 +220,7 @@ where
     async fn http1(&self, wire: Transport, end: Connection) -> Option<Transport> {
         let pulse = wire.pulse.clone();
         let mut watch = Watch::new(pulse.clone(), self.settings.limits, true);
-        let mut connection = self.http1.serve_connection(TokioIo::new(wire), self.service(&pulse, end));
+        let mut connection = self.http1.serve_connection(TokioIo::new(wire), self.service(&pulse, end, None));
         let mut draining = pin!(self.lifecycle.draining().cancelled());
         // Polled only after the soft stop has begun, because this loop runs for every chunk.
         let mut stopping = pin!(self.lifecycle.stopping().cancelled());
@@ -272,7 +273,13 @@ where
         wire.lingers = false;
         let pulse = wire.pulse.clone();
         let mut watch = Watch::new(pulse.clone(), self.settings.limits, false);
-        let connection = self.http2.serve_connection(TokioIo::new(wire), self.service(&pulse, end));
+        let window = wire.window.bytes();
+        let mut builder = self.http2.clone();
+        // With less for the connection, uploads that wait for spill space would stop those that could free it.
+        builder.initial_stream_window_size(window).initial_connection_window_size(WINDOW_MAX.min(STREAMS_MAX * window));
+        let batches = Batches::new(wire);
+        let connection = builder
+            .serve_connection(TokioIo::new(batches.handle()), self.service(&pulse, end, Some(SentAhead(window))));
         let mut connection = pin!(connection);
         let mut draining = pin!(self.lifecycle.draining().cancelled());
         // Polled only after the soft stop has begun, because this loop runs for every chunk.
@@ -282,8 +289,8 @@ where
         loop {
             tokio::select! {
                 biased;
-                result = connection.as_mut() => {
-                    if let Err(error) = result {
+                result = poll_fn(|cx| batches.drive(connection.as_mut(), cx)) => {
+                    if let Err(error) = result.and_then(|ended| ended.map_err(io::Error::other)) {
                         debug!(%error, "connection ended early");
                     }
                     return;
@@ -321,6 +328,7 @@ where
         &self,
         pulse: &Arc<Pulse>,
         end: Connection,
+        sent_ahead: Option<SentAhead>,
     ) -> impl Service<
         Request<Incoming>,
         Response = Response<Sent>,
@@ -333,6 +341,9 @@ where
         service_fn(move |mut request: Request<Incoming>| {
             let (exchange, count) = Exchange::begin(&pulse, &requests);
             request.extensions_mut().insert(end);
+            if let Some(sent_ahead) = sent_ahead {
+                request.extensions_mut().insert(sent_ahead);
+            }
             if count > limit {
                 request.extensions_mut().insert(Overloaded);
             }

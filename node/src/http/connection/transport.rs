@@ -2,6 +2,7 @@
 //!
 //! This module does not read the clock: [`super::watch`] checks the counters periodically.
 
+use super::windows::Window;
 use crate::{http::body::Body, registry::BodyError};
 use bytes::{Buf, Bytes};
 use http_body::{Frame, SizeHint};
@@ -51,6 +52,8 @@ pub(crate) struct Transport {
     pub(crate) pulse: Arc<Pulse>,
     /// True if hyper's shutdown is ignored, because the server closes the connection itself.
     pub(crate) lingers: bool,
+    /// For HTTP/2.
+    pub(super) window: Window,
     /// Number of requests so far, and the first bytes received after them. The next request starts with these bytes, unless it
     /// was pipelined.
     opening: (Option<u32>, [u8; 5]),
@@ -64,7 +67,14 @@ pub(crate) enum Stream {
 
 impl Transport {
     pub(crate) fn new(stream: Stream) -> Self {
-        Self { stream, early: Bytes::new(), pulse: Arc::default(), lingers: true, opening: (None, [0; 5]) }
+        Self {
+            stream,
+            early: Bytes::new(),
+            pulse: Arc::default(),
+            lingers: true,
+            window: Window::default(),
+            opening: (None, [0; 5]),
+        }
     }
 
     /// Closes the connection at once. Unsent bytes are lost.
@@ -163,12 +173,8 @@ impl AsyncRead for Transport {
 }
 
 impl AsyncWrite for Transport {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        if self.swallows(bytes) {
-            return Poll::Ready(Ok(bytes.len()));
-        }
-        let result = self.stream().poll_write(cx, bytes);
-        self.wrote(result)
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -181,7 +187,11 @@ impl AsyncWrite for Transport {
         {
             return Poll::Ready(Ok(head.len()));
         }
-        let result = self.stream().poll_write_vectored(cx, pieces);
+        // Nothing more is encrypted for a client that has not taken the last bytes, so a download in small pieces holds little.
+        let result = match self.stream().poll_flush(cx)? {
+            Poll::Ready(()) => self.stream().poll_write_vectored(cx, pieces),
+            Poll::Pending => Poll::Pending,
+        };
         self.wrote(result)
     }
 

@@ -8,7 +8,10 @@ mod material;
 pub(in crate::http) use crate::files::Look;
 pub use crate::files::tls::Metrics;
 
-use super::transport::{Stream, Transport};
+use super::{
+    transport::{Stream, Transport},
+    windows::Windows,
+};
 use crate::{
     acme::{self, Challenges, Served},
     config::HttpTls,
@@ -16,11 +19,18 @@ use crate::{
 };
 use failures::Failures;
 use std::{io, sync::Arc, time::Duration};
-use tokio::{io::AsyncWriteExt as _, net::TcpStream, sync::watch, time::timeout};
+use tokio::{
+    io::AsyncWriteExt as _,
+    net::TcpStream,
+    sync::watch,
+    time::{Instant, timeout},
+};
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 /// Maximum time from accepting a connection to the end of its handshake.
 const HANDSHAKE_LIMIT: Duration = Duration::from_secs(10);
+/// Encrypted bytes for one system call.
+const WRITE_BYTES_MAX: usize = 128 << 10;
 /// First byte of a TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
 /// Response to a client that sends plain HTTP to the TLS port.
@@ -57,7 +67,7 @@ impl Reloader {
 
     /// Acceptor for a listener. It uses reloaded files, too.
     pub fn acceptor(&self) -> Acceptor {
-        Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None }
+        Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None, windows: Windows::new(0) }
     }
 }
 
@@ -67,12 +77,18 @@ pub struct Acceptor {
     current: watch::Receiver<Arc<Settings<TlsAcceptor>>>,
     failures: Arc<Failures>,
     challenges: Option<Challenges>,
+    windows: Windows,
 }
 
 impl Acceptor {
     /// Also answers the challenges of the authority that issues the certificate.
     pub fn answering(self, challenges: Challenges) -> Self {
         Self { challenges: Some(challenges), ..self }
+    }
+
+    /// Lets distant clients of HTTP/2 send further ahead, as far as this value of `limits.memory` allows.
+    pub(crate) fn with_memory(self, bytes: u64) -> Self {
+        Self { windows: Windows::new(bytes), ..self }
     }
 
     /// Performs a handshake. `None` if it was for a challenge, which ends with it.
@@ -111,9 +127,19 @@ pub(crate) async fn open(stream: TcpStream, acceptor: Option<&Acceptor>) -> Open
             _ => return Opened::Nothing,
         }
         let peer = stream.peer_addr().ok();
+        let began = Instant::now();
         match acceptor.accept(stream).await {
             Ok(None) => Opened::Nothing,
-            Ok(Some(stream)) => Opened::Transport(Transport::new(Stream::Tls(Box::new(stream)))),
+            Ok(Some(mut stream)) => {
+                let (_, session) = stream.get_mut();
+                session.set_buffer_limit(Some(WRITE_BYTES_MAX));
+                let is_http2 = session.alpn_protocol() == Some(b"h2");
+                let mut wire = Transport::new(Stream::Tls(Box::new(stream)));
+                if is_http2 {
+                    wire.window = acceptor.windows.choose(began.elapsed());
+                }
+                Opened::Transport(wire)
+            }
             Err(error) => {
                 acceptor.failures.report(peer, &error);
                 Opened::Nothing

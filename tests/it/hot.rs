@@ -54,7 +54,7 @@ async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
     let client = cluster.client();
     let (sizes, mut blobs) = ([1_000, 100_000, MIB + 7], Vec::new());
     for size in sizes {
-        blobs.push(push(&client, size, size).await);
+        blobs.push(push(&cluster.nodes[0].client(), size, size).await);
     }
     let (nodes, blobs) = (&cluster.nodes, &blobs);
     let image = |number: usize| async move {
@@ -63,8 +63,12 @@ async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
         }
     };
     stream::iter(0..1_000).for_each_concurrent(100, image).await;
-    for node in nodes {
-        assert_eq!([reads(node, "miss").await, reads(node, "bypass").await, reads(node, "failed").await], [3, 0, 0]);
+    // The blobs have four blocks, and the first node has kept them from the push.
+    for (node, misses) in nodes.iter().zip([0, 4, 4]) {
+        assert_eq!(
+            [reads(node, "miss").await, reads(node, "bypass").await, reads(node, "failed").await],
+            [misses, 0, 0]
+        );
         assert!((0..2 * sizes.iter().sum::<u64>()).contains(&read_bytes(node).await));
     }
     store.process().kill();
@@ -80,29 +84,45 @@ async fn a_thousand_pulls_read_each_blob_once_for_each_node() {
 
 #[tokio::test]
 #[ignore = "needs garage"]
-async fn damaged_and_deleted_copies_cause_no_wrong_byte() {
+async fn copies_outlast_a_crash_and_damaged_ones_cause_no_wrong_byte() {
     let store = garage().await;
-    let cluster = on_garage(&store).await.nodes(1).start().await.unwrap();
-    let (client, node) = (cluster.client(), &cluster.nodes[0]);
+    let mut cluster = on_garage(&store).await.nodes(1).start().await.unwrap();
+    let client = cluster.client();
     let blob = push(&client, 1, 20 * MIB + 5).await;
     let whole = client.get(&blob).await.unwrap().body;
-    let harms: [fn(&fs::File, &PathBuf); 4] = [
+    let harms: [fn(&fs::File, &PathBuf); 5] = [
         |_, _| {},
-        |file, _| file.write_all_at(b"wrong", 3 * MIB).unwrap(),
+        |file, _| file.write_all_at(b"wrong", MIB / 2).unwrap(),
         |file, _| file.set_len(MIB + 1).unwrap(),
+        // As after a loss of power.
+        |file, _| file.write_all_at(&vec![0; file.metadata().unwrap().len() as usize], 0).unwrap(),
         |_, path| fs::remove_file(path).unwrap(),
     ];
-    for harm in harms {
-        wait_for("a file for each chunk", LIMIT, || async {
+    for (crashes, number) in
+        [false, true].into_iter().flat_map(|crashes| (0..harms.len()).map(move |number| (crashes, number)))
+    {
+        let node = &cluster.nodes[0];
+        wait_for("a file for each block", LIMIT, || async {
             pull(&client, &blob).await;
-            (files(node).len() == 2).then_some(())
+            (files(node).len() == 21).then_some(())
         })
         .await;
-        files(node).iter().for_each(|path| harm(&fs::File::options().write(true).open(path).unwrap(), path));
+        files(node).iter().for_each(|path| harms[number](&fs::File::options().write(true).open(path).unwrap(), path));
+        if crashes {
+            cluster.nodes[0].kill();
+            cluster.restart(0).await.unwrap();
+        }
+        let node = &cluster.nodes[0];
+        let before = read_bytes(node).await;
         pull(&client, &blob).await;
-        let failed = reads(node, "failed").await;
+        assert_eq!(read_bytes(node).await - before < MIB, number == 0, "harm {number}, crashes: {crashes}");
+        let before = [reads(node, "failed").await, reads(node, "miss").await];
         pull(&client, &blob).await;
-        assert_eq!(reads(node, "failed").await, failed, "one pull drops all damaged copies of its blob");
+        assert_eq!(
+            [reads(node, "failed").await, reads(node, "miss").await],
+            before,
+            "one pull replaces all damaged copies"
+        );
         for (first, last) in
             [(0, 0), (3 * MIB - 1, 3 * MIB + 9), (16 * MIB - 3, 19 * MIB + 3), (20 * MIB, 20 * MIB + 4)]
         {
@@ -111,6 +131,7 @@ async fn damaged_and_deleted_copies_cause_no_wrong_byte() {
             assert!(part.unwrap().body == whole[first as usize..=last as usize], "{first}-{last}");
         }
     }
+    cluster.nodes[0].wait_log("is damaged, and is fetched again").await;
 }
 
 #[tokio::test]
@@ -148,16 +169,16 @@ async fn wrong_bytes_of_the_store_do_not_become_a_copy() {
     if let Storage::S3 { endpoint, .. } = &mut storage {
         endpoint.clone_from(&proxy.listen);
     }
-    let cluster = Cluster::builder().nodes(1).storage(storage).start().await.unwrap();
-    let client = cluster.client();
+    let cluster = Cluster::builder().storage(storage).start().await.unwrap();
+    let (pusher, client) = (cluster.nodes[0].client(), cluster.nodes[1].client());
     for length in [1_000, 2 * MIB] {
-        let blob = push(&client, length, length).await;
+        let blob = push(&pusher, length, length).await;
         proxy.set(Rates::only(Fault::WrongByte, 1_000));
         assert!(client.get(&blob).await.is_err());
         proxy.set(Rates::none());
         // The blob may have become suspect, which a push heals.
         let answer =
-            wait_for("the blob", LIMIT, || async { client.get(&push(&client, length, length).await).await.ok() }).await;
+            wait_for("the blob", LIMIT, || async { client.get(&push(&pusher, length, length).await).await.ok() }).await;
         assert!(blob.ends_with(&digest_of(&answer.body)));
     }
 }
@@ -190,7 +211,7 @@ async fn a_copy_is_sent_only_to_those_who_may_read_the_repository() {
         client.send(Method::GET, &blob).await.unwrap().expect(401).unwrap();
         client.send(Method::GET, &blob.replace("team/", "public/")).await.unwrap().expect(404).unwrap();
     }
-    assert_eq!([reads(&cluster.nodes[0], "miss").await, reads(&cluster.nodes[0], "hit").await], [2, 0]);
+    assert_eq!([reads(&cluster.nodes[0], "miss").await, reads(&cluster.nodes[0], "hit").await], [1, 1]);
 }
 
 #[tokio::test]
@@ -260,5 +281,22 @@ async fn only_large_blobs_without_a_copy_are_redirected_and_only_for_clients_nea
         let headers = &headers[..if range.is_empty() { 1 } else { 2 }];
         let answer = client.send_body(Method::GET, &blobs[blob], headers, empty()).await.unwrap();
         assert_eq!(answer.status, status, "blob {blob} for {from}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs garage"]
+async fn a_new_release_replaces_one_that_was_pulled_more_often() {
+    let store = garage().await;
+    let cluster = on_garage(&store).await.sections("blobcache: {disk: 32MiB}\n").start().await.unwrap();
+    let node = &cluster.nodes[1];
+    for (release, pulls) in [(1, 10), (2, 3), (3, 3)] {
+        let blob = push(&cluster.nodes[0].client(), release, 20 * MIB).await;
+        for _ in 0..pulls {
+            pull(&node.client(), &blob).await;
+        }
+        let before = read_bytes(node).await;
+        pull(&node.client(), &blob).await;
+        assert!(read_bytes(node).await - before < MIB, "release {release}");
     }
 }

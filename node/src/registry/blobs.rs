@@ -1,6 +1,11 @@
 //! Reading and unlinking blobs.
 
-use super::{Error, Inner, Registry, Served, blocks::Check, read::Read};
+use super::{
+    Error, Inner, Registry, Served,
+    blocks::{BLOCK, Check},
+    hot,
+    read::Read,
+};
 use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
@@ -22,6 +27,8 @@ use tracing::{error, warn};
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// Largest number of missing objects that are looked for at the same time.
 pub(super) const LOOKS_MAX: usize = 64;
+/// Number of blocks that are read directly from the store after the cache has failed, before it is tried again.
+const DIRECT_BLOCKS: u64 = 16;
 
 /// A blob that a repository holds.
 #[derive(Clone, Debug)]
@@ -110,16 +117,24 @@ impl Registry {
 
     /// Reads the bytes `range` of a blob; the range must lie within its size. The first object is opened before this returns.
     pub async fn read_blob(&self, blob: Blob, range: Range<u64>) -> Result<ByteStream, Error> {
+        self.read_ranges(blob, [range].into()).await
+    }
+
+    /// The same for several ranges, one after the other. No piece of the stream has bytes of two ranges.
+    pub(crate) async fn read_ranges(&self, blob: Blob, mut ranges: VecDeque<Range<u64>>) -> Result<ByteStream, Error> {
+        ranges.retain(|range| !range.is_empty());
+        let range = ranges.pop_front().unwrap_or_default();
         let Blob { digest, segments, .. } = blob;
         let mut reader = BlobReader {
             registry: self.0.clone(),
             digest,
-            segments,
+            segments: segments.into(),
             at: range.start,
             end: range.end,
+            later_ranges: ranges,
             current: None,
-            copy: None,
-            skips_copies: false,
+            cached: None,
+            cache_failed_at: None,
             ready: VecDeque::new(),
             reread: false,
         };
@@ -172,15 +187,15 @@ pub(super) fn key(segment: &wire::Segment) -> Result<Key, Error> {
 struct BlobReader {
     registry: Arc<Inner>,
     digest: Digest,
-    segments: Vec<wire::Segment>,
+    segments: Arc<[wire::Segment]>,
     /// Offset in the blob of the next byte to return.
     at: u64,
     end: u64,
+    later_ranges: VecDeque<Range<u64>>,
     current: Option<Open>,
-    /// Bytes from a copy on this node, and the offset in the blob at which they should end.
-    copy: Option<(ByteStream, u64)>,
-    /// True after a copy has failed.
-    skips_copies: bool,
+    /// Takes the place of `current` while the cache supplies the bytes.
+    cached: Option<hot::Reader>,
+    cache_failed_at: Option<u64>,
     /// Bytes to return next.
     ready: VecDeque<Bytes>,
     /// True if the record of the blob was already read a second time.
@@ -230,17 +245,27 @@ impl Open {
 }
 
 impl BlobReader {
+    /// Waits until the next byte can be read, through the cache if possible.
+    async fn open(&mut self) -> Result<(), blobstore::Error> {
+        if let Some(hot) = self.registry.settings.hot.clone() {
+            let mut ranges = self.later_ranges.clone();
+            ranges.push_front(self.at..self.end);
+            let mut cached = hot::Reader::new(hot, self.registry.blobs.clone(), self.segments.clone(), ranges);
+            if cached.wait().await? {
+                self.cached = Some(cached);
+                return Ok(());
+            }
+        }
+        self.open_object().await
+    }
+
     /// Opens the object that holds the next byte. If the object is missing, the blob may have moved to other objects: its record
     /// is read again, once.
-    async fn open(&mut self) -> Result<(), blobstore::Error> {
+    async fn open_object(&mut self) -> Result<(), blobstore::Error> {
         loop {
-            let (key, segment, wanted) = self.place()?;
-            if let Some(hot) = self.registry.settings.hot.as_ref().filter(|_| !self.skips_copies) {
-                if let Some((stream, end)) = hot.read(&self.registry, &segment, wanted.clone()).await? {
-                    self.copy = Some((stream, self.at + end - wanted.start));
-                    return Ok(());
-                }
-                self.skips_copies = true;
+            let (key, segment, mut wanted) = self.place()?;
+            if self.registry.settings.hot.is_some() {
+                wanted.end = wanted.end.min((wanted.start / BLOCK + DIRECT_BLOCKS) * BLOCK);
             }
             let (check, read) = Check::new(&segment, wanted.clone());
             match self.registry.blobs.read(&key, read.clone()).await {
@@ -263,12 +288,20 @@ impl BlobReader {
                 return Ok(Some(bytes));
             }
             if self.at >= self.end {
-                return Ok(None);
+                let Some(range) = self.later_ranges.pop_front() else { return Ok(None) };
+                self.at = range.start;
+                self.end = range.end;
             }
-            if let Some((stream, end)) = &mut self.copy {
-                match stream.next().await {
-                    Some(bytes) => self.ready.push_back(bytes?),
-                    None => (self.skips_copies, self.copy) = (self.at < *end, None),
+            if let Some(cached) = &mut self.cached {
+                match cached.next().await? {
+                    Some(bytes) => self.ready.push_back(bytes),
+                    None => {
+                        self.cached = None;
+                        // The cache gets a second try, so that clients still share their fetches, and leave no gap in it.
+                        if self.cache_failed_at.replace(self.at) == Some(self.at) {
+                            self.open_object().await?;
+                        }
+                    }
                 }
                 continue;
             }
@@ -307,7 +340,7 @@ impl BlobReader {
     /// Key and segment of the object that holds the byte `at`, and the requested range within this object.
     fn place(&self) -> Result<(Key, wire::Segment, Range<u64>), blobstore::Error> {
         let mut begin = 0;
-        for segment in &self.segments {
+        for segment in self.segments.iter() {
             let end = begin + segment.length;
             if self.at < end {
                 let key = segment.key.parse().map_err(|_| self.damaged("an object key in the metadata is invalid"))?;
@@ -354,7 +387,7 @@ impl BlobReader {
             return Err(gone);
         };
         self.reread = true;
-        self.segments = fresh;
+        self.segments = fresh.into();
         Ok(())
     }
 

@@ -83,13 +83,19 @@ impl Sums {
 }
 
 /// Splits bytes that begin at offset `at` of an object at its block boundaries.
-fn parts(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(super) fn parts(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let left = usize::try_from(BLOCK - at % BLOCK).unwrap_or(usize::MAX);
         let (part, rest) = bytes.split_at(left.min(bytes.len()));
         (at, bytes) = (at + part.len() as u64, rest);
         (!part.is_empty()).then_some(part)
     })
+}
+
+/// True if each block of the object has a checksum.
+pub(super) fn has_sums(segment: &wire::Segment) -> bool {
+    let sums = if segment.crcs.is_empty() { &segment.blocks } else { &segment.crcs };
+    sums.len() as u64 == segment.length.div_ceil(BLOCK) * SUM as u64
 }
 
 /// Verifies the checksums of an object while it is read, starting at a block boundary.
@@ -109,8 +115,7 @@ impl Check {
             true => (&segment.blocks, Sum::Fletcher(Box::default())),
             false => (&segment.crcs, Sum::Crc(0)),
         };
-        let is_known = sums.len() as u64 == length.div_ceil(BLOCK) * SUM as u64;
-        let sums = if is_known { sums.clone() } else { Bytes::new() };
+        let sums = if has_sums(segment) { sums.clone() } else { Bytes::new() };
         let read = match sums.is_empty() {
             true => wanted,
             false => wanted.start - wanted.start % BLOCK..wanted.end.next_multiple_of(BLOCK).min(length),

@@ -3,6 +3,7 @@
 use super::{
     Body, Error, Registry,
     blocks::Sums,
+    hot::Copier,
     session::{Received, Session},
 };
 use crate::{
@@ -43,6 +44,7 @@ impl Registry {
         let began = Instant::now();
         let mut touched = began;
         let mut seen = session.looked_up; // not `began`: reading bytes back may have taken long
+        let mut copier = None;
         while let Some(bytes) = self.next(body).await? {
             received.length += bytes.len() as u64;
             received.hasher.update(&bytes);
@@ -51,7 +53,11 @@ impl Registry {
             if received.object.is_none() {
                 let key = self.mint(session)?;
                 let writer = self.0.blobs.writer(key.clone()).await.map_err(Error::NotStored)?;
+                copier = Copier::new(&self.0.settings, &key);
                 received.object = Some((key, writer));
+            }
+            if let Some(copier) = &mut copier {
+                copier.add(&bytes);
             }
             if let Some((_, writer)) = &mut received.object {
                 writer.write(bytes).await.map_err(Error::NotStored)?;
@@ -63,6 +69,9 @@ impl Registry {
             if began.elapsed().as_secs() > REQUEST_SECONDS_MAX {
                 return Err(Error::BodyIncomplete("the request took more than 20 hours".into()));
             }
+        }
+        if let Some(copier) = copier {
+            copier.finish();
         }
         self.still_open(session, &mut seen).await
     }

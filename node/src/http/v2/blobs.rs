@@ -1,6 +1,6 @@
 use super::{Context, deleted, empty, mark_degraded};
 use crate::auth::{Grant, Pull};
-use crate::blobstore::{self, ByteStream};
+use crate::blobstore::ByteStream;
 use crate::events::Pulled;
 use crate::http::{
     Client,
@@ -14,7 +14,7 @@ use crate::http::{
 use crate::proxy::{self, Arriving, Image, Kind, Proxy};
 use crate::registry::{self, Blob, Registry, Served};
 use flotilla_proto::oci::{Digest, ErrorCode, RepositoryName};
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Response, StatusCode, header};
 use std::{future::ready, net::IpAddr, ops::Range};
 
@@ -94,7 +94,6 @@ fn add_event(request: &Context<'_>, name: &RepositoryName, digest: Digest, size:
 }
 
 /// Source of a blob's bytes.
-#[derive(Clone)]
 enum Source {
     /// The blob store.
     Store(Registry, Blob),
@@ -114,6 +113,15 @@ impl Source {
         match self {
             Self::Store(registry, blob) => registry.read_blob(blob, range).await,
             Self::Upstream(arriving) => Ok(arriving.read_soon(range)),
+        }
+    }
+
+    async fn read_ranges(self, ranges: Vec<Range<u64>>) -> Result<ByteStream, registry::Error> {
+        match self {
+            Self::Store(registry, blob) => registry.read_ranges(blob, ranges.into()).await,
+            Self::Upstream(arriving) => {
+                Ok(stream::iter(ranges).flat_map(move |range| arriving.read_soon(range)).boxed())
+            }
         }
     }
 }
@@ -194,29 +202,21 @@ fn content(status: StatusCode, length: u64, media_type: HeaderValue) -> Response
 /// Response with several ranges. The first one is opened before this returns, so that its failure becomes an error response.
 async fn several(source: Source, size: u64, parts: Vec<Range<u64>>) -> Result<Response<Body>, Error> {
     let Multipart { content_type, heads, tail, length } = Multipart::new(&parts, size, "application/octet-stream");
-    let mut first = match parts.first() {
-        Some(part) => Some(source.clone().read(part.clone()).await?),
-        None => None,
-    };
-    let framed = stream::iter(parts.into_iter().zip(heads)).flat_map(move |(part, head)| {
-        let bytes = match first.take() {
-            Some(opened) => opened,
-            None => stream::once(source.clone().read(part).map_err(of_the_store)).try_flatten().boxed(),
-        };
-        stream::once(ready(Ok(head))).chain(bytes)
+    let pieces = source.read_ranges(parts.clone()).await?;
+    let mut parts = parts.into_iter().zip(heads);
+    let mut left_in_part = 0;
+    let framed = pieces.flat_map(move |piece| {
+        let head = (left_in_part == 0).then(|| parts.next()).flatten().map(|(part, head)| {
+            left_in_part = part.end - part.start;
+            Ok(head)
+        });
+        left_in_part -= piece.as_ref().map_or(0, |bytes| bytes.len() as u64);
+        stream::iter(head.into_iter().chain([piece]))
     });
     let mut response = content(StatusCode::PARTIAL_CONTENT, length, headers::value(content_type));
     let stream = framed.chain(stream::once(ready(Ok(tail)))).boxed();
     *response.body_mut() = Body::Stream { stream, left: length };
     Ok(response)
-}
-
-/// Converts an error that breaks off a response body. It is only logged: the client has already received the headers.
-fn of_the_store(error: registry::Error) -> blobstore::Error {
-    match error {
-        registry::Error::BlobStore(error) => error,
-        other => blobstore::Error::Refused { context: other.to_string(), source: None },
-    }
 }
 
 /// end-10: removes a blob from a repository, at once or after the manifests that reference it.

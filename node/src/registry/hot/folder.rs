@@ -1,103 +1,199 @@
-//! The files of the cache. They share the disk with the Raft log, and leave it room.
+//! The folder of the cache, with a file for each block. It shares the disk with the Raft log, and leaves it room.
 
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use super::block::Id;
+use crate::{registry::blocks::BLOCK, telemetry::Throttle};
+use parking_lot::Mutex;
+use rustix::fs::statvfs;
 use std::{
+    collections::VecDeque,
+    fmt,
     fs::{self, File},
     io,
     path::{Path, PathBuf},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
+    time::Duration,
 };
-use tokio::{runtime::Handle, task::spawn_blocking};
+use tokio::{runtime::Handle, task::spawn_blocking, time::Instant};
 
 /// The cache leaves this part of the disk free, as a divisor, or else [`SPARE_MAX`] bytes.
 const SPARE_SHARE: u64 = 4;
 const SPARE_MAX: u64 = 16 << 30;
+/// Time without new files after a write has failed.
+const PAUSE: Duration = Duration::from_secs(10);
 
+#[derive(Default)]
 pub(super) struct Folder {
     data_dir: PathBuf,
-    /// Bytes of all files. Those that were evicted stay until their last reader has ended.
+    /// Bytes that may stay without a reader.
+    capacity: AtomicU64,
+    /// Bytes of all files. That includes those on their way, and evicted ones that a reader still holds.
     used: AtomicU64,
-    used_max: u64,
-    next: AtomicU64,
+    next_serial: AtomicU64,
+    /// Files that one thread is deleting. Each leaves the queue after it is gone.
+    doomed: Mutex<VecDeque<Name>>,
+    paused_until: Mutex<Option<Instant>>,
+    warned: Throttle,
+    is_closed: AtomicBool,
+}
+
+/// The name of a file. It has all that a start needs, so that no file is opened then.
+#[derive(Clone, Copy)]
+pub(super) struct Name {
+    /// Orders the files, and keeps a new copy apart from one that is being deleted.
+    serial: u64,
+    pub(super) id: Id,
+    /// Of the block.
+    pub(super) length: u64,
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.serial, hex::encode(self.id.0), self.length)
+    }
+}
+
+impl Name {
+    fn parse(text: &str) -> Option<Self> {
+        let mut fields = text.split('-');
+        let name = Self {
+            serial: fields.next()?.parse().ok()?,
+            id: Id(hex::FromHex::from_hex(fields.next()?).ok()?),
+            length: fields.next()?.parse().ok()?,
+        };
+        (name.length <= BLOCK && name.to_string() == text).then_some(name)
+    }
+}
+
+/// Tells a block that a reader waits for from one that may be useful later.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Need {
+    Now,
+    Later,
 }
 
 /// A file of the cache, which need not exist yet. It is deleted when this value is dropped.
 pub(super) struct CacheFile {
     folder: Arc<Folder>,
-    pub(super) path: PathBuf,
-    length: u64,
+    pub(super) name: Name,
 }
 
 impl Folder {
-    /// Deletes the files of the last run. Blocks.
-    pub(super) fn open(data_dir: &Path, bytes: u64) -> Arc<Self> {
-        // A new file needs room before it can evict others.
-        let used_max = bytes.saturating_add(bytes / 2);
-        let folder = Self { data_dir: data_dir.to_owned(), used: 0.into(), used_max, next: 0.into() };
-        if let Err(error) = fs::remove_dir_all(folder.path())
-            && error.kind() != io::ErrorKind::NotFound
-        {
-            tracing::warn!("cannot empty {}: {error}", folder.path().display());
+    /// Also returns the files of the last run, the oldest first. Blocks.
+    pub(super) fn open(data_dir: &Path, capacity: u64) -> (Arc<Self>, Vec<CacheFile>) {
+        let folder = Arc::new(Self { data_dir: data_dir.to_owned(), ..Self::default() });
+        let mut names = Vec::new();
+        for entry in fs::read_dir(folder.path()).into_iter().flatten().map_while(Result::ok) {
+            let text = entry.file_name().into_string().unwrap_or_default();
+            names.extend(Name::parse(&text));
+            // The files of 3461b62 have a number as their name, and cannot be verified.
+            if text.parse::<u64>().is_ok() {
+                _ = fs::remove_file(entry.path());
+            }
         }
-        Arc::new(folder)
+        names.sort_unstable_by_key(|name| name.serial);
+        let used = names.iter().map(|name| name.length).sum();
+        folder.used.store(used, Relaxed);
+        folder.next_serial.store(names.last().map_or(0, |name| name.serial.wrapping_add(1)), Relaxed);
+        folder.set_capacity(capacity, used);
+        let files = names.into_iter().map(|name| CacheFile { folder: folder.clone(), name }).collect();
+        (folder, files)
+    }
+
+    /// Leaves all files for the next run.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Relaxed);
     }
 
     fn path(&self) -> PathBuf {
         self.data_dir.join("blobcache")
     }
 
-    /// A name for a file with this length; `None` if the files are too large already.
-    pub(super) fn file(self: &Arc<Self>, length: u64) -> Option<CacheFile> {
-        self.used
-            .fetch_update(Relaxed, Relaxed, |used| Some(used + length).filter(|used| *used <= self.used_max))
-            .ok()?;
+    pub(super) fn report_failed_read(&self, error: &io::Error) {
+        // Operators may delete files.
+        if error.kind() != io::ErrorKind::NotFound {
+            self.warned
+                .warn(|| format!("a copy in {} is damaged, and is fetched again: {error}", self.path().display()));
+        }
+    }
+
+    /// Reserves room for a block. It evicts others only once it has arrived, so the files may exceed the capacity by up to a half.
+    pub(super) fn reserve(self: &Arc<Self>, id: Id, length: u64, need: Need) -> Option<CacheFile> {
+        if self.paused_until.lock().is_some_and(|end| Instant::now() < end) {
+            return None;
+        }
+        let capacity = self.capacity.load(Relaxed);
+        let used_max = capacity + capacity / if need == Need::Now { 2 } else { 4 };
+        self.used.fetch_update(Relaxed, Relaxed, |used| Some(used + length).filter(|used| *used <= used_max)).ok()?;
         Some(CacheFile {
             folder: self.clone(),
-            path: self.path().join(self.next.fetch_add(1, Relaxed).to_string()),
-            length,
+            name: Name { serial: self.next_serial.fetch_add(1, Relaxed), id, length },
         })
     }
 
-    /// True if the disk has less room than the cache must leave.
-    pub(super) async fn is_short(self: &Arc<Self>) -> bool {
+    /// Sets the capacity to `wanted`, or to what the disk allows, and returns it. The cache has `held` bytes now.
+    pub(super) async fn fit(self: &Arc<Self>, wanted: u64, held: u64) -> u64 {
         let folder = self.clone();
-        !spawn_blocking(move || folder.has_room(0)).await.unwrap_or(false)
+        _ = spawn_blocking(move || folder.set_capacity(wanted, held)).await;
+        self.capacity.load(Relaxed)
     }
 
-    fn has_room(&self, length: u64) -> bool {
-        statvfs(&self.data_dir).is_ok_and(|disk| {
-            disk.f_bavail * disk.f_frsize >= length + (disk.f_blocks * disk.f_frsize / SPARE_SHARE).min(SPARE_MAX)
-        })
+    fn set_capacity(&self, wanted: u64, held: u64) {
+        // A third is for the excess that `reserve` allows.
+        self.capacity.store(wanted.min(self.room(held) / 3 * 2), Relaxed);
+    }
+
+    /// Bytes that new files could take if `held` bytes were deleted. Blocks.
+    fn room(&self, held: u64) -> u64 {
+        let Ok(disk) = statvfs(&self.data_dir) else { return 0 };
+        let spare = (disk.f_blocks * disk.f_frsize / SPARE_SHARE).min(SPARE_MAX);
+        (disk.f_bavail * disk.f_frsize + held).saturating_sub(spare)
+    }
+
+    fn delete_doomed(&self) {
+        let mut next = self.doomed.lock().front().copied();
+        while let Some(name) = next {
+            // It may never have been created.
+            _ = fs::remove_file(self.path().join(name.to_string()));
+            self.used.fetch_sub(name.length, Relaxed);
+            let mut doomed = self.doomed.lock();
+            doomed.pop_front();
+            next = doomed.front().copied();
+        }
     }
 }
 
 impl CacheFile {
-    /// Creates the file, if the disk has room for it. Blocks.
-    pub(super) fn create(&self) -> io::Result<File> {
-        if !self.folder.has_room(self.length) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        fs::create_dir_all(self.folder.path())?;
-        let file = File::create(&self.path)?;
-        // So that the next file sees the room that is really left. Not every file system can do this.
-        let _ = fallocate(&file, FallocateFlags::empty(), 0, self.length);
-        Ok(file)
+    pub(super) fn path(&self) -> PathBuf {
+        self.folder.path().join(self.name.to_string())
+    }
+
+    /// Creates the file, if the disk has room for it, and lets `fill` write it. Blocks.
+    pub(super) fn create(&self, fill: impl FnOnce(File) -> io::Result<()>) -> io::Result<()> {
+        let folder = &self.folder;
+        let created = if folder.room(0) < self.name.length {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            File::create(self.path())
+                .or_else(|_| fs::create_dir_all(folder.path()).and_then(|()| File::create(self.path())))
+        };
+        created.and_then(fill).inspect_err(|error| {
+            *folder.paused_until.lock() = Some(Instant::now() + PAUSE);
+            folder.warned.warn(|| format!("cannot keep copies of blobs in {}: {error}", folder.path().display()));
+        })
     }
 }
 
 impl Drop for CacheFile {
     fn drop(&mut self) {
-        let (folder, path, length) = (self.folder.clone(), std::mem::take(&mut self.path), self.length);
-        // Without a runtime the process ends, and the next one deletes the file.
-        if let Ok(runtime) = Handle::try_current() {
-            runtime.spawn_blocking(move || {
-                // It may never have been created.
-                let _ = fs::remove_file(path);
-                folder.used.fetch_sub(length, Relaxed);
-            });
+        let Some(runtime) = Handle::try_current().ok().filter(|_| !self.folder.is_closed.load(Relaxed)) else { return };
+        let mut doomed = self.folder.doomed.lock();
+        doomed.push_back(self.name);
+        if doomed.len() == 1 {
+            let folder = self.folder.clone();
+            runtime.spawn_blocking(move || folder.delete_doomed());
         }
     }
 }

@@ -1,64 +1,49 @@
-//! Copies of hot blobs on this node: small objects in memory, and larger ones on the disk, in chunks. A copy is found by its object
-//! key, which is never reused, so none is ever outdated. Callers check link and permission first.
+//! Copies of blobs on this node, in the blocks that have checksums: small objects in memory, and larger ones on the disk. A block is
+//! found by its object key, which is never reused, so none is ever outdated. Callers check link and permission first.
 //!
-//! The first reader of a chunk starts one task that reads it from the store, and all readers follow this task (`chunk`). Whenever a
-//! copy fails, the reader continues with the store. So copies may be lost or damaged at any time.
+//! A `reader` holds the blocks that it needs next, and starts a `fetch` for those that nobody holds. A `push` adds blocks, too.
+//! `ranking` decides which blocks stay without a reader. Whenever a copy fails, the caller continues with the store, so copies may be
+//! lost or damaged at any time.
 
-mod chunk;
+mod block;
+mod fetch;
+mod file;
 mod folder;
+mod push;
+mod ranking;
+mod reader;
+#[cfg(test)]
+mod tests;
 
-use super::Inner;
+pub(super) use push::Copier;
+pub(super) use reader::Reader;
+
+use super::blocks::BLOCK;
 use crate::{
-    blobstore::{self, ByteStream, pieces::Pieces},
+    blobstore::pieces::{PIECE, Pieces},
     config::BlobCache,
     lifecycle::Lifecycle,
 };
-use chunk::{Chunk, Failure, PIECE};
+use block::{Block, Content, Failure, Id, Index};
 use flotilla_proto::wire::metadata as wire;
 use folder::Folder;
+use parking_lot::Mutex;
 use prometheus_client::{
     metrics::{counter::Counter, family::Family},
     registry::Registry,
 };
-use quick_cache::{OptionsBuilder, Weighter, sync::DefaultLifecycle};
-use std::{fmt, hash::RandomState, ops::Range, path::Path, sync::Arc, time::Duration};
+use ranking::Ranking;
+use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 
-/// Size of a chunk: a multiple of the blocks that have checksums. A range of a cold blob reads at most this much in vain.
-const CHUNK: u64 = 16 << 20;
-/// Bytes that each copy counts for in addition, so that their number is limited, too.
+/// Objects of up to this size stay in memory.
+const SMALL_MAX: u64 = PIECE as u64;
+/// Bytes that each block counts for in addition, so that their number is limited, too.
 const OVERHEAD: u64 = 1 << 10;
-/// Largest number of chunks that are read from the store at a time. Each holds about 1 MiB of memory.
-const FILLS_MAX: usize = 32;
-/// Share of the room for copies that were read again. A scan only replaces the rest.
-const PROTECTED: f64 = 0.75;
 /// Time between two looks at the free room of the disk.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Object key, and offset of the chunk.
-type Place = (String, u64);
-type Tier = quick_cache::sync::Cache<Place, Arc<Chunk>, ByLength, RandomState>;
-
-#[derive(Clone)]
-struct ByLength;
-
-impl Weighter<Place, Arc<Chunk>> for ByLength {
-    fn weight(&self, _: &Place, chunk: &Arc<Chunk>) -> u64 {
-        chunk.length() + OVERHEAD
-    }
-}
-
-/// Copies of `bytes` in all, which usually have the size `usual`.
-fn tier(bytes: u64, usual: u64) -> anyhow::Result<Tier> {
-    let items = usize::try_from(bytes / usual)?.min(1 << 18);
-    let options = OptionsBuilder::new()
-        .shards(1)
-        .weight_capacity(bytes)
-        .estimated_items_capacity(items)
-        .hot_allocation(PROTECTED)
-        .build()?;
-    Ok(Tier::with_options(options, ByLength, RandomState::new(), DefaultLifecycle::default()))
-}
+type Tier = Mutex<Ranking<Id, Arc<Block>>>;
 
 /// Counters of the cache. Clones share their values.
 #[derive(Clone, Default)]
@@ -71,7 +56,7 @@ impl Metrics {
         for result in ["hit", "miss", "bypass", "failed"] {
             drop(metrics.0.get_or_create(&[("result", result)]));
         }
-        registry.register("flotilla_blobcache_reads", "Reads of chunks of blobs, by result", metrics.0.clone());
+        registry.register("flotilla_blobcache_reads", "Reads of blocks of blobs, by result", metrics.0.clone());
         metrics
     }
 
@@ -82,12 +67,18 @@ impl Metrics {
 
 /// The cache of a node.
 pub struct Hot {
+    config: BlobCache,
+    index: Arc<Index>,
     memory: Tier,
     disk: Tier,
     folder: Arc<Folder>,
     pieces: Pieces,
-    fills: Arc<Semaphore>,
+    /// A permit for each fetch that no client is charged for.
+    fetches: Arc<Semaphore>,
+    /// A permit for each block of a push that is in memory.
+    pushed_blocks: Arc<Semaphore>,
     metrics: Metrics,
+    lifecycle: Lifecycle,
 }
 
 impl fmt::Debug for Hot {
@@ -97,117 +88,98 @@ impl fmt::Debug for Hot {
 }
 
 impl Hot {
-    /// Opens an empty cache in the data directory. Blocks.
+    /// Opens the cache in the data directory, with the files of the last run. Blocks.
     ///
     /// # Errors
-    /// If a size is too large for this machine.
+    /// None: a node works without its folder.
     pub fn open(
         config: BlobCache,
         data_dir: &Path,
         metrics: Metrics,
         lifecycle: &Lifecycle,
     ) -> anyhow::Result<Arc<Self>> {
+        let (folder, files) = Folder::open(data_dir, config.disk.0);
+        let index = Arc::<Index>::default();
+        let mut disk = Ranking::new(config.disk.0);
+        for file in files {
+            let block = Block::new(file.name.id, file.name.length, &index);
+            block.settle(Ok(Content::File(file)));
+            index.lock().insert(block.id, Arc::downgrade(&block));
+            disk.restore(block.id, block.length + OVERHEAD, block);
+        }
         let hot = Arc::new(Self {
-            memory: tier(config.memory.0, 8 << 10)?,
-            disk: tier(config.disk.0, 2 << 20)?,
-            folder: Folder::open(data_dir, config.disk.0),
+            config,
+            index,
+            memory: Mutex::new(Ranking::new(config.memory.0)),
+            disk: Mutex::new(disk),
+            folder,
             pieces: Pieces::default(),
-            fills: Arc::new(Semaphore::new(FILLS_MAX)),
+            fetches: Arc::new(Semaphore::new(fetch::TURNS)),
+            pushed_blocks: Arc::new(Semaphore::new(push::BLOCKS_MAX)),
             metrics,
+            lifecycle: lifecycle.clone(),
         });
-        let (watched, stop) = (hot.clone(), lifecycle.draining().clone());
-        lifecycle.spawn(async move {
-            while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
-                // The log may have grown.
-                if !watched.disk.is_empty() && watched.folder.is_short().await {
-                    watched.disk.clear();
-                }
-            }
-        });
+        lifecycle.spawn(hot.clone().follow_free_space());
         Ok(hot)
     }
 
-    fn tier(&self, is_small: bool) -> &Tier {
-        if is_small { &self.memory } else { &self.disk }
+    async fn follow_free_space(self: Arc<Self>) {
+        while self.lifecycle.draining().run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
+            let held = self.disk.lock().bytes();
+            let capacity = self.folder.fit(self.config.disk.0, held).await;
+            let _evicted = self.disk.lock().resize(capacity);
+        }
     }
 
     /// True if this node has a copy of the whole object, or is making it.
     pub(super) fn has(&self, segment: &wire::Segment) -> bool {
-        let tier = self.tier(segment.length <= PIECE);
-        (0..segment.length.div_ceil(CHUNK)).all(|chunk| tier.contains_key(&(segment.key.clone(), chunk * CHUNK)))
+        ids(segment).all(|id| self.index.lock().contains_key(&id))
     }
 
-    /// Verified bytes of an object from the beginning of `wanted`, up to the end of their chunk, and the offset at which they
-    /// should end. They end early if the copy fails, and this returns `None` if there is none: the caller then reads from the store.
-    ///
-    /// # Errors
-    /// If the store is unavailable. The caller would wait for it a second time.
-    pub(super) async fn read(
-        self: &Arc<Self>,
-        registry: &Arc<Inner>,
-        segment: &wire::Segment,
-        wanted: Range<u64>,
-    ) -> Result<Option<(ByteStream, u64)>, blobstore::Error> {
-        let start = wanted.start / CHUNK * CHUNK;
-        let (part, place) = (start..segment.length.min(start + CHUNK), (segment.key.clone(), start));
-        let (range, is_small) = (wanted.start - start..wanted.end.min(part.end) - start, segment.length <= PIECE);
-        let mut result = "hit";
-        let found = self.tier(is_small).get_or_insert_with(&place, || {
-            result = "miss";
-            self.fill(registry, segment, part, is_small).ok_or(())
-        });
-        let Ok(chunk) = found else {
-            self.metrics.count("bypass");
-            return Ok(None);
+    /// True if a small object of this length would not be evicted at once.
+    fn fits_in_memory(&self, length: u64) -> bool {
+        (length + OVERHEAD) * 2 <= self.config.memory.0
+    }
+
+    /// Ends the wait for a block.
+    fn settle(&self, block: &Arc<Block>, result: Result<Content, Failure>) {
+        if result.is_err() {
+            block.unlist();
+        }
+        block.settle(result);
+        self.keep(block, None);
+    }
+
+    /// Offers a block to its tier. `read` has the bytes of it that a reader has asked for.
+    fn keep(&self, block: &Arc<Block>, read: Option<Range<u64>>) {
+        let tier = match block.content() {
+            Some(Ok(Content::Small(_))) => &self.memory,
+            Some(Ok(Content::File(_))) => &self.disk,
+            Some(Ok(Content::Passing(_)) | Err(_)) | None => return,
         };
-        self.metrics.count(result);
-        let (hot, failed, chunks) = (self.clone(), chunk.clone(), segment.length.div_ceil(CHUNK));
-        let forget = move || {
-            hot.metrics.count("failed");
-            let tier = hot.tier(is_small);
-            // What harmed this file may have harmed the others, and a reader finds only the first.
-            if tier.remove_if(&place, |chunk| Arc::ptr_eq(chunk, &failed)).is_some() && failed.is_filled() {
-                (0..chunks).for_each(|chunk| drop(tier.remove(&(place.0.clone(), chunk * CHUNK))));
-            }
-        };
-        match chunk.wait_for(range.start + 1).await {
-            Ok(()) => Ok(Some((chunk.read(range.clone(), self.pieces.clone(), forget), start + range.end))),
-            Err(failure) => {
-                forget();
-                match failure {
-                    Failure::Unavailable(context) => Err(blobstore::Error::Unavailable { context, source: None }),
-                    Failure::Other => Ok(None),
-                }
-            }
+        if block.is_listed() {
+            let _evicted = tier.lock().offer(block.id, block.length + OVERHEAD, block.clone(), read);
         }
     }
 
-    /// A new chunk that is being read from the store. `None` if there is no room for it, or too many are.
-    fn fill(
-        self: &Arc<Self>,
-        registry: &Arc<Inner>,
-        segment: &wire::Segment,
-        part: Range<u64>,
-        is_small: bool,
-    ) -> Option<Arc<Chunk>> {
-        let length = part.end - part.start;
-        // The tier would drop a larger one at once.
-        if (length + OVERHEAD) * 2 > self.tier(is_small).capacity() {
-            return None;
-        }
-        let turn = self.fills.clone().try_acquire_owned().ok()?;
-        let chunk = Arc::new(Chunk::new(length, if is_small { None } else { Some(self.folder.file(length)?) }));
-        let (hot, filled, blobs, segment) = (self.clone(), chunk.clone(), registry.blobs.clone(), segment.clone());
-        let stop = registry.lifecycle.stopping().clone();
-        registry.lifecycle.spawn(async move {
-            let place = (segment.key.clone(), part.start);
-            let result = stop.run_until_cancelled(filled.fill(&*blobs, &segment, part)).await;
-            if let Err(failure) = result.unwrap_or(Err(Failure::Other)) {
-                hot.tier(is_small).remove_if(&place, |chunk| Arc::ptr_eq(chunk, &filled));
-                filled.fail(failure);
+    /// Drops all copies of a blob, of which one is `damaged`: its cause may have harmed the others, too.
+    fn forget(&self, damaged: &Block, segments: &[wire::Segment]) {
+        // Otherwise another reader has done this, and the present copies are new.
+        if damaged.is_listed() {
+            for id in segments.iter().flat_map(ids) {
+                self.index.lock().remove(&id);
+                let _evicted = self.disk.lock().remove(id);
             }
-            drop(turn);
-        });
-        Some(chunk)
+        }
     }
+}
+
+impl Drop for Hot {
+    fn drop(&mut self) {
+        self.folder.close();
+    }
+}
+
+fn ids(segment: &wire::Segment) -> impl Iterator<Item = Id> {
+    (0..segment.length.div_ceil(BLOCK)).map(|number| Id::of(segment, number))
 }

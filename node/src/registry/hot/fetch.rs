@@ -1,0 +1,160 @@
+//! One request to the store, for consecutive blocks of an object. It runs at the speed of the store, and ends early once no reader
+//! holds any of its remaining blocks.
+
+use super::{
+    Hot, SMALL_MAX,
+    block::{Block, Content, Failure, Id},
+    file,
+    folder::{CacheFile, Need},
+};
+use crate::{
+    admission::{CONNECTION_BYTES, Charge, Pass},
+    blobstore::{BlobStore, pieces},
+    registry::blocks::{BLOCK, Check},
+};
+use bytes::Bytes;
+use flotilla_proto::wire::metadata as wire;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use std::{
+    collections::VecDeque,
+    ops::Range,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+use tokio::{sync::OwnedSemaphorePermit, time::timeout};
+use tracing::Instrument as _;
+
+/// Number of fetches that run on the node's own memory. Half of them are kept for blocks that a reader waits for.
+pub(super) const TURNS: usize = 32;
+/// Longest wait for a turn. Then each reader asks the store itself, within the share of its caller.
+const TURN_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Memory of a fetch: the buffers of its connection, and one block.
+const FETCH_BYTES: u64 = CONNECTION_BYTES + BLOCK;
+
+/// The place that a block gets when it arrives.
+pub(super) enum Room {
+    Small,
+    File(CacheFile),
+    Passing(Charge),
+}
+
+impl Room {
+    pub(super) fn find(hot: &Hot, segment: &wire::Segment, id: Id, length: u64, need: Need) -> Option<Self> {
+        if segment.length <= SMALL_MAX {
+            return hot.fits_in_memory(length).then_some(Self::Small);
+        }
+        hot.folder.reserve(id, length, need).map(Self::File).or_else(|| Pass::take_spare(length).map(Self::Passing))
+    }
+
+    /// Takes the bytes out of `buffer`.
+    pub(super) async fn fill(self, buffer: &mut Vec<u8>) -> Result<Content, Failure> {
+        let content = match self {
+            Self::Small => Content::Small(pieces::copy_for_sending(buffer)),
+            Self::Passing(charge) => Content::Passing(charge.attach(pieces::copy_for_sending(buffer))),
+            Self::File(file) => return file::write(file, buffer).await,
+        };
+        buffer.clear();
+        Ok(content)
+    }
+}
+
+pub(super) struct Fetch {
+    hot: Arc<Hot>,
+    segment: wire::Segment,
+    /// Whole blocks of the object.
+    range: Range<u64>,
+    /// Those that have not arrived.
+    blocks: VecDeque<Weak<Block>>,
+    rooms: Vec<Room>,
+    /// One of these covers its memory. With neither, it waits for a turn.
+    turn: Option<OwnedSemaphorePermit>,
+    charge: Option<Charge>,
+}
+
+impl Fetch {
+    /// A fetch that begins at the offset `start`, still without blocks. `None` if it would only read ahead, and memory is scarce.
+    pub(super) fn new(hot: &Arc<Hot>, segment: &wire::Segment, start: u64, need: Need) -> Option<Self> {
+        let are_plenty = hot.fetches.available_permits() > TURNS / 2;
+        let turn = if are_plenty { hot.fetches.clone().try_acquire_owned().ok() } else { None };
+        let charge = if turn.is_none() { Pass::take_spare(FETCH_BYTES) } else { None };
+        (turn.is_some() || charge.is_some() || need == Need::Now).then(|| Self {
+            hot: hot.clone(),
+            segment: segment.clone(),
+            range: start..start,
+            blocks: VecDeque::new(),
+            rooms: Vec::new(),
+            turn,
+            charge,
+        })
+    }
+
+    /// Offset of the block that could be added next.
+    pub(super) fn end(&self) -> u64 {
+        self.range.end
+    }
+
+    pub(super) fn add(&mut self, block: &Arc<Block>, room: Room) {
+        self.range.end += block.length;
+        self.blocks.push_back(Arc::downgrade(block));
+        self.rooms.push(room);
+    }
+
+    pub(super) fn start(mut self, store: Arc<dyn BlobStore>) {
+        let lifecycle = self.hot.lifecycle.clone();
+        let stopping = lifecycle.stopping().clone();
+        let work = async move {
+            if let Some(Err(failure)) = stopping.run_until_cancelled(self.run(&*store)).await {
+                self.fail(&failure);
+            }
+        };
+        lifecycle.spawn(work.in_current_span());
+    }
+
+    async fn run(&mut self, store: &dyn BlobStore) -> Result<(), Failure> {
+        if self.turn.is_none() && self.charge.is_none() {
+            let turn = timeout(TURN_WAIT_MAX, self.hot.fetches.clone().acquire_owned()).await;
+            self.turn = Some(turn.ok().and_then(Result::ok).ok_or(Failure::Other)?);
+        }
+        self.check_wanted()?;
+        let (mut check, mut rest) = Check::new(&self.segment, self.range.clone());
+        let mut stream = store.read(&self.segment.key.parse().map_err(|_| Failure::Other)?, rest.clone()).await?;
+        let mut buffer = Vec::new();
+        let mut frame = Bytes::new();
+        for room in std::mem::take(&mut self.rooms) {
+            let length = BLOCK.min(rest.end - rest.start) as usize;
+            buffer.reserve_exact(length);
+            while buffer.len() < length {
+                if frame.is_empty() {
+                    frame = stream.try_next().await?.ok_or(Failure::Other)?;
+                }
+                self.check_wanted()?;
+                buffer.extend_from_slice(&frame.split_to(frame.len().min(length - buffer.len())));
+            }
+            check.update(&buffer).map_err(|_| Failure::Other)?;
+            let content = room.fill(&mut buffer).await?;
+            rest.start += length as u64;
+            if let Some(block) = self.blocks.pop_front().and_then(|block| block.upgrade()) {
+                self.hot.settle(&block, Ok(content));
+            }
+        }
+        // The connection is only used again if its body was read to the end.
+        drop(stream.next().await);
+        Ok(())
+    }
+
+    fn check_wanted(&self) -> Result<(), Failure> {
+        self.blocks.iter().any(|block| block.strong_count() > 0).then_some(()).ok_or(Failure::Other)
+    }
+
+    fn fail(&mut self, failure: &Failure) {
+        for block in self.blocks.drain(..).filter_map(|block| block.upgrade()) {
+            self.hot.settle(&block, Err(failure.clone()));
+        }
+    }
+}
+
+impl Drop for Fetch {
+    fn drop(&mut self) {
+        self.fail(&Failure::Other);
+    }
+}

@@ -1,0 +1,87 @@
+//! Copies a new object into the cache while it is pushed. The push never waits for this: without room or memory, a block is left out.
+//! Nobody can find the blocks of a push that fails, and they are soon evicted.
+
+use super::{
+    Hot, SMALL_MAX,
+    block::{Block, Id},
+    fetch::Room,
+    folder::Need,
+};
+use crate::{
+    blobstore::Key,
+    registry::{
+        Settings,
+        blocks::{self, BLOCK},
+    },
+};
+use std::sync::Arc;
+use tokio::sync::OwnedSemaphorePermit;
+
+/// Number of blocks that all pushes may be filling or writing.
+pub(super) const BLOCKS_MAX: usize = 24;
+
+pub(in crate::registry) struct Copier {
+    hot: Arc<Hot>,
+    key: Key,
+    length: u64,
+    /// Bytes beyond this length are not copied.
+    length_max: u64,
+    /// The bytes of the current block, unless it is left out.
+    block: Option<(Vec<u8>, OwnedSemaphorePermit)>,
+}
+
+impl Copier {
+    /// `None` on a node without a cache.
+    pub(in crate::registry) fn new(settings: &Settings, key: &Key) -> Option<Self> {
+        let hot = settings.hot.clone()?;
+        // The end of a longer object would evict its start.
+        let mut length_max = SMALL_MAX.max(hot.config.disk.0 / 2);
+        // A copy would be of no use to clients that are redirected, or would end their redirects.
+        if settings.redirect && settings.redirect_networks.as_ref().is_none_or(|networks| !networks.is_empty()) {
+            length_max = length_max.min(settings.redirect_above);
+        }
+        Some(Self { hot, key: key.clone(), length: 0, length_max, block: None })
+    }
+
+    pub(in crate::registry) fn add(&mut self, bytes: &[u8]) {
+        for part in blocks::parts(self.length, bytes) {
+            if self.length + part.len() as u64 > self.length_max {
+                self.block = None;
+            } else if self.length.is_multiple_of(BLOCK) {
+                let permit = self.hot.pushed_blocks.clone().try_acquire_owned().ok();
+                self.block = permit.map(|permit| (Vec::with_capacity(BLOCK as usize), permit));
+            }
+            if let Some((buffer, _)) = &mut self.block {
+                buffer.extend_from_slice(part);
+            }
+            self.length += part.len() as u64;
+            if self.length.is_multiple_of(BLOCK) {
+                self.keep_block();
+            }
+        }
+    }
+
+    /// Must only be called at the true end of the object.
+    pub(in crate::registry) fn finish(mut self) {
+        self.keep_block();
+    }
+
+    fn keep_block(&mut self) {
+        let Some((mut buffer, permit)) = self.block.take() else { return };
+        let hot = self.hot.clone();
+        let id = Id::of_new(self.key.as_str(), (self.length - 1) / BLOCK);
+        let length = buffer.len() as u64;
+        let room = if self.length <= SMALL_MAX {
+            hot.fits_in_memory(length).then_some(Room::Small)
+        } else {
+            hot.folder.reserve(id, length, Need::Later).map(Room::File)
+        };
+        let Some(room) = room else { return };
+        let block = Block::new(id, length, &hot.index);
+        hot.index.lock().insert(id, Arc::downgrade(&block));
+        self.hot.lifecycle.spawn(async move {
+            hot.settle(&block, room.fill(&mut buffer).await);
+            drop(permit);
+        });
+    }
+}

@@ -291,12 +291,16 @@ async fn a_new_release_replaces_one_that_was_pulled_more_often() {
     let cluster = on_garage(&store).await.sections("blobcache: {disk: 32MiB}\n").start().await.unwrap();
     let node = &cluster.nodes[1];
     for (release, pulls) in [(1, 10), (2, 3), (3, 3)] {
-        let blob = push(&cluster.nodes[0].client(), release, 20 * MIB).await;
-        for _ in 0..pulls {
-            pull(&node.client(), &blob).await;
+        let mut layers = Vec::new();
+        for layer in 0..4 {
+            layers.push(push(&cluster.nodes[0].client(), 10 * release + layer, 5 * MIB).await);
         }
-        let before = read_bytes(node).await;
-        pull(&node.client(), &blob).await;
-        assert!(read_bytes(node).await - before < MIB, "release {release}");
+        for number in 0..pulls {
+            let before = read_bytes(node).await;
+            for layer in &layers {
+                pull(&node.client(), layer).await;
+            }
+            assert!(number < 2 || read_bytes(node).await - before < MIB, "pull {number} of release {release}");
+        }
     }
 }

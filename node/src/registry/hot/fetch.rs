@@ -120,7 +120,7 @@ impl Fetch {
         let mut stream = store.read(&self.segment.key.parse().map_err(|_| Failure::Other)?, rest.clone()).await?;
         let mut buffer = Vec::new();
         let mut frame = Bytes::new();
-        for room in std::mem::take(&mut self.rooms) {
+        for mut room in std::mem::take(&mut self.rooms) {
             let length = BLOCK.min(rest.end - rest.start) as usize;
             buffer.reserve_exact(length);
             while buffer.len() < length {
@@ -131,6 +131,11 @@ impl Fetch {
                 buffer.extend_from_slice(&frame.split_to(frame.len().min(length - buffer.len())));
             }
             check.update(&buffer).map_err(|_| Failure::Other)?;
+            if let Room::Passing(_) = room {
+                // The blocks before this one may have evicted others in the meantime.
+                let id = Id::of(&self.segment, rest.start / BLOCK);
+                room = self.hot.folder.reserve(id, length as u64, Need::Now).map_or(room, Room::File);
+            }
             let content = room.fill(&mut buffer).await?;
             rest.start += length as u64;
             if let Some(block) = self.blocks.pop_front().and_then(|block| block.upgrade()) {

@@ -29,10 +29,10 @@ pub(super) struct Folder {
     data_dir: PathBuf,
     /// Bytes that may stay without a reader.
     capacity: AtomicU64,
-    /// Bytes of all files. That includes those on their way, and evicted ones that a reader still holds.
+    /// Bytes of all files. That includes those on their way, and evicted ones that a reader still holds, but no doomed ones.
     used: AtomicU64,
     next_serial: AtomicU64,
-    /// Files that one thread is deleting. Each leaves the queue after it is gone.
+    /// Files that one thread is deleting. The first one leaves the queue after it is gone.
     doomed: Mutex<VecDeque<Name>>,
     paused_until: Mutex<Option<Instant>>,
     warned: Throttle,
@@ -152,12 +152,26 @@ impl Folder {
         (disk.f_bavail * disk.f_frsize + held).saturating_sub(spare)
     }
 
+    fn delete(&self, name: Name) {
+        // It may never have been created.
+        _ = fs::remove_file(self.path().join(name.to_string()));
+    }
+
+    /// Deletes this many bytes of the files that wait for it, so that new files cannot outrun the thread that deletes. Blocks.
+    fn help_deleting(&self, mut bytes: u64) {
+        let take_waiting = || Some(self.doomed.lock()).filter(|doomed| doomed.len() > 1)?.pop_back();
+        while bytes > 0
+            && let Some(name) = take_waiting()
+        {
+            self.delete(name);
+            bytes = bytes.saturating_sub(name.length);
+        }
+    }
+
     fn delete_doomed(&self) {
         let mut next = self.doomed.lock().front().copied();
         while let Some(name) = next {
-            // It may never have been created.
-            _ = fs::remove_file(self.path().join(name.to_string()));
-            self.used.fetch_sub(name.length, Relaxed);
+            self.delete(name);
             let mut doomed = self.doomed.lock();
             doomed.pop_front();
             next = doomed.front().copied();
@@ -173,6 +187,7 @@ impl CacheFile {
     /// Creates the file, if the disk has room for it, and lets `fill` write it. Blocks.
     pub(super) fn create(&self, fill: impl FnOnce(File) -> io::Result<()>) -> io::Result<()> {
         let folder = &self.folder;
+        folder.help_deleting(self.name.length);
         let created = if folder.room(0) < self.name.length {
             Err(io::ErrorKind::StorageFull.into())
         } else {
@@ -189,6 +204,7 @@ impl CacheFile {
 impl Drop for CacheFile {
     fn drop(&mut self) {
         let Some(runtime) = Handle::try_current().ok().filter(|_| !self.folder.is_closed.load(Relaxed)) else { return };
+        self.folder.used.fetch_sub(self.name.length, Relaxed);
         let mut doomed = self.folder.doomed.lock();
         doomed.push_back(self.name);
         if doomed.len() == 1 {

@@ -1,5 +1,6 @@
 use super::*;
 use crate::{
+    admission::{Admission, Class, Pass},
     blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, Page, Upload, contract, memory::Memory},
     config::Room,
     registry::blocks::Sums,
@@ -227,6 +228,17 @@ async fn more_cold_layers_than_turns_are_read_once() {
     let pulls = join_all(blobs.iter().cycle().take(5 * blobs.len()).map(|blob| node.read(blob, blob.whole()))).await;
     assert!(!pulls.contains(&false));
     assert_eq!(node.fetched(), blobs.len() as u64 * (BLOCK + 1));
+}
+
+#[tokio::test]
+async fn a_full_cache_keeps_blocks_for_which_it_had_no_room_when_they_were_requested() {
+    let node = Node::new(8);
+    let (old, new) = (node.blob(&[7 * BLOCK]).await, node.blob(&[6 * BLOCK]).await);
+    for (blob, blocks) in [(&old, 7), (&new, 6), (&new, 0)] {
+        let pass = Pass::new(&Admission::new(None, 512 * BLOCK, 0), Class::Pull, 0);
+        assert!(pass.scope(node.read(blob, blob.whole())).await);
+        assert_eq!(node.fetched(), blocks * BLOCK);
+    }
 }
 
 #[tokio::test]

@@ -67,8 +67,11 @@ free_port() {
   local port
   while :; do
     port=$((30000 + RANDOM % 2700)) # above the ports of the tests, below those of outgoing connections
+    # A server that got this port may not listen yet.
+    [ ! -e "$work/data/port-$port" ] || continue
     (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null || break
   done
+  touch "$work/data/port-$port"
   echo "$port"
 }
 

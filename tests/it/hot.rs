@@ -247,8 +247,9 @@ async fn slow_clients_hold_no_more_than_the_buffers_of_their_connections() {
     let grown = cluster.nodes[0].process().peak_rss() - before;
     println!("{} slow clients: {} MiB more", held.len(), grown / MIB);
     assert!(grown < (4 + held.len() as u64) * MIB, "{} MiB", grown / MIB);
-    let on_disk: u64 = files(&cluster.nodes[0]).iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum();
-    assert!(on_disk <= 60 * MIB, "{on_disk}");
+    // Evicted files are deleted in the background. The slow clients still hold theirs.
+    let on_disk = || files(&cluster.nodes[0]).iter().filter_map(|file| Some(file.metadata().ok()?.len())).sum::<u64>();
+    wait_for("at most 60 MiB on the disk", LIMIT, || async { (on_disk() <= 60 * MIB).then_some(()) }).await;
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! The folder of the cache, with a file for each block. It shares the disk with the Raft log, and leaves it room.
 
-use super::block::Id;
+use super::{OVERHEAD, block::Id};
 use crate::{registry::blocks::BLOCK, telemetry::Throttle};
 use parking_lot::Mutex;
 use rustix::fs::statvfs;
@@ -94,7 +94,7 @@ impl Folder {
             }
         }
         names.sort_unstable_by_key(|name| name.serial);
-        let used = names.iter().map(|name| name.length).sum();
+        let used = names.iter().map(|name| name.length + OVERHEAD).sum();
         folder.used.store(used, Relaxed);
         folder.next_serial.store(names.last().map_or(0, |name| name.serial.wrapping_add(1)), Relaxed);
         folder.set_capacity(capacity, used);
@@ -126,7 +126,9 @@ impl Folder {
         }
         let capacity = self.capacity.load(Relaxed);
         let used_max = capacity + capacity / if need == Need::Now { 2 } else { 4 };
-        self.used.fetch_update(Relaxed, Relaxed, |used| Some(used + length).filter(|used| *used <= used_max)).ok()?;
+        self.used
+            .fetch_update(Relaxed, Relaxed, |used| Some(used + length + OVERHEAD).filter(|used| *used <= used_max))
+            .ok()?;
         Some(CacheFile {
             folder: self.clone(),
             name: Name { serial: self.next_serial.fetch_add(1, Relaxed), id, length },
@@ -204,7 +206,7 @@ impl CacheFile {
 impl Drop for CacheFile {
     fn drop(&mut self) {
         let Some(runtime) = Handle::try_current().ok().filter(|_| !self.folder.is_closed.load(Relaxed)) else { return };
-        self.folder.used.fetch_sub(self.name.length, Relaxed);
+        self.folder.used.fetch_sub(self.name.length + OVERHEAD, Relaxed);
         let mut doomed = self.folder.doomed.lock();
         doomed.push_back(self.name);
         if doomed.len() == 1 {

@@ -168,7 +168,8 @@ async fn deletes_do_what_their_question_says_and_are_audited() {
 #[ignore = "needs garage"]
 async fn a_list_remembers_platforms_and_does_not_wait_for_a_store_that_hangs() {
     let mut store = garage().await;
-    let site = Site::prepare(on_garage(&store).await.nodes(1), "").start().await;
+    // The copy of a pushed config would answer in place of the store.
+    let site = Site::prepare(on_garage(&store).await.nodes(1), "blobcache: {memory: off}\n").start().await;
     let platforms = || site.all("tags/app?order=name", 9, ("images", "platforms"));
     site.image("app", "a", "amd64", 1).await;
     wait_for("the platform", LIMIT, || async { (platforms().await == json!([["linux/amd64"]])).then_some(()) }).await;

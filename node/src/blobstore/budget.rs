@@ -221,6 +221,10 @@ impl Buffer {
         self.length
     }
 
+    pub(super) fn has_spilled(&self) -> bool {
+        self.spill.is_some()
+    }
+
     /// Appends `bytes`; waits while the budget is exhausted.
     pub(super) async fn push(&mut self, mut bytes: Bytes) -> Result<(), Error> {
         self.crc32c = crc32c::crc32c_append(self.crc32c, &bytes);

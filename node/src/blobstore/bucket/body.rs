@@ -14,8 +14,8 @@ use std::{
 };
 use tokio::task::JoinHandle;
 
-/// Bytes per read of a spill file.
-const CHUNK: usize = 256 * 1024;
+/// Bytes per read of a spill file. Each connection holds several such reads.
+const CHUNK: usize = 64 * 1024;
 /// Maximum size of a frame from memory. The connection may copy a frame into its own buffer.
 const STEP: usize = 64 * 1024;
 

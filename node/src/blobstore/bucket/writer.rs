@@ -15,6 +15,8 @@ const PARTS_MAX: u16 = 9_000;
 /// Largest object: 140.6 GiB.
 pub(in crate::blobstore) const OBJECT_BYTES_MAX: u64 = PARTS_MAX as u64 * PART as u64;
 const PARTS_IN_FLIGHT: usize = 3;
+/// The same while the buffers are used up: a part from the disk needs further memory for its connection.
+const SPILLED_PARTS_IN_FLIGHT: usize = 2;
 
 /// Buffers up to one part. An object that fits into it is written by one request, a longer one by a multipart upload.
 pub(in crate::blobstore) struct Writer {
@@ -58,7 +60,8 @@ impl Writer {
             Some(upload) => upload,
             none => none.insert(Upload::create(self.bucket.clone(), self.path.clone()).await?),
         };
-        while upload.running.len() >= PARTS_IN_FLIGHT {
+        let running_max = if self.buffer.has_spilled() { SPILLED_PARTS_IN_FLIGHT } else { PARTS_IN_FLIGHT };
+        while upload.running.len() >= running_max {
             upload.reap().await?;
         }
         let full = std::mem::replace(&mut self.buffer, self.bucket.base().budget.buffer_on(self.disk.clone()));

@@ -38,7 +38,7 @@ use tokio::sync::Semaphore;
 
 /// Objects of up to this size stay in memory.
 const SMALL_MAX: u64 = PIECE as u64;
-/// Bytes that each block counts for in addition, so that their number is limited, too.
+/// Bytes that each block counts for in addition: for its checksums, and so that their number is limited, too.
 const OVERHEAD: u64 = 1 << 10;
 /// Time between two looks at the free room of the disk.
 const LOOK: Duration = Duration::from_secs(1);
@@ -77,6 +77,8 @@ pub struct Hot {
     fetches: Arc<Semaphore>,
     /// A permit for each block of a push that is in memory.
     pushed_blocks: Arc<Semaphore>,
+    /// Their buffers, while these are empty. The allocator would hold more than that for each thread.
+    push_buffers: Mutex<Vec<Vec<u8>>>,
     metrics: Metrics,
     lifecycle: Lifecycle,
 }
@@ -116,6 +118,7 @@ impl Hot {
             pieces: Pieces::default(),
             fetches: Arc::new(Semaphore::new(fetch::TURNS)),
             pushed_blocks: Arc::new(Semaphore::new(push::BLOCKS_MAX)),
+            push_buffers: Mutex::default(),
             metrics,
             lifecycle: lifecycle.clone(),
         });

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// Number of blocks that all pushes may be filling or writing.
-pub(super) const BLOCKS_MAX: usize = 24;
+pub(super) const BLOCKS_MAX: usize = 8;
 
 pub(in crate::registry) struct Copier {
     hot: Arc<Hot>,
@@ -49,7 +49,7 @@ impl Copier {
                 self.block = None;
             } else if self.length.is_multiple_of(BLOCK) {
                 let permit = self.hot.pushed_blocks.clone().try_acquire_owned().ok();
-                self.block = permit.map(|permit| (Vec::with_capacity(BLOCK as usize), permit));
+                self.block = permit.map(|permit| (self.empty_buffer(), permit));
             }
             if let Some((buffer, _)) = &mut self.block {
                 buffer.extend_from_slice(part);
@@ -64,6 +64,12 @@ impl Copier {
     /// Must only be called at the true end of the object.
     pub(in crate::registry) fn finish(mut self) {
         self.keep_block();
+    }
+
+    fn empty_buffer(&self) -> Vec<u8> {
+        let mut buffer = self.hot.push_buffers.lock().pop().unwrap_or_default();
+        buffer.reserve_exact(BLOCK as usize);
+        buffer
     }
 
     fn keep_block(&mut self) {
@@ -81,6 +87,7 @@ impl Copier {
         hot.index.lock().insert(id, Arc::downgrade(&block));
         self.hot.lifecycle.spawn(async move {
             hot.settle(&block, room.fill(&mut buffer).await);
+            hot.push_buffers.lock().push(buffer);
             drop(permit);
         });
     }

@@ -1,8 +1,10 @@
-//! Operator API: JSON requests (`flotilla_proto::admin::ask`) over the Unix socket in a node's data directory, or to its cluster
-//! port with mutual TLS.
+//! Operator API: JSON requests (`flotilla_proto::admin::ask`) over the Unix socket in a node's data directory, to its cluster
+//! port with mutual TLS, or to the public port with a login.
 
+mod api;
 mod requests;
 
+pub use api::Api;
 pub use requests::*;
 
 use crate::http::{Client, Settings};
@@ -33,6 +35,8 @@ pub enum Node {
     Socket(PathBuf),
     /// Over its cluster port.
     Port(Port),
+    /// Over the public port, with the rights of a login.
+    Api(Api),
 }
 
 /// A cluster port. The connection is opened by the first request.
@@ -115,10 +119,12 @@ impl Node {
     /// # Errors
     /// If the node cannot be reached, rejects the request, or sends a response that this version cannot read.
     pub async fn ask<R: ask::Request>(&self, request: R) -> Result<R::Answer, Error> {
-        let json = serde_json::to_vec(&request.into()).map_err(|error| Error::Answer(error.into()))?;
+        let ask = request.into();
+        let json = || serde_json::to_vec(&ask).map(Bytes::from).map_err(|error| Error::Answer(error.into()));
         let (status, body) = match self {
-            Self::Socket(path) => ask_socket(path, json.into()).await?,
-            Self::Port(port) => ask_port(port, json.into()).await?,
+            Self::Api(api) => api.ask(&ask).await?,
+            Self::Socket(path) => ask_socket(path, json()?).await?,
+            Self::Port(port) => ask_port(port, json()?).await?,
         };
         if !(200..300).contains(&status) {
             return Err(Error::Refused { status, text: reason(&body) });
@@ -149,10 +155,10 @@ async fn ask_socket(path: &Path, json: Bytes) -> Result<(u16, Bytes), Error> {
     Ok((answer.status.as_u16(), answer.body))
 }
 
-/// Error message of a response: `{"error": "…"}`.
+/// Error message of a response: `{"error": "…"}`, or at the public port as in `/v2/`.
 fn reason(body: &[u8]) -> String {
     let words = serde_json::from_slice::<serde_json::Value>(body)
         .ok()
-        .and_then(|body| Some(body["error"].as_str()?.to_owned()));
+        .and_then(|body| Some(body["error"].as_str().or(body["errors"][0]["message"].as_str())?.to_owned()));
     words.unwrap_or_else(|| String::from_utf8_lossy(body).into_owned())
 }

@@ -22,10 +22,11 @@ pub fn version(prefix: &str, built: &str) -> &'static str {
     format!("{prefix}{}+{commit}", env!("CARGO_PKG_VERSION")).leak()
 }
 
-pub(crate) fn try_parse(
-    command: Command,
-    arguments: impl Iterator<Item = OsString>,
-) -> Result<ArgMatches, clap::Error> {
+/// Like [`parse`], for any arguments.
+///
+/// # Errors
+/// If they are wrong, or ask for the help.
+pub fn try_parse(command: Command, arguments: impl Iterator<Item = OsString>) -> Result<ArgMatches, clap::Error> {
     let mut names = vec!["help".to_owned()];
     add_names(&command, &mut names);
     let mut is_over = false;

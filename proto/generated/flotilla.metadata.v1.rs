@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -206,6 +206,14 @@ pub mod command {
         RecordReport(super::RecordReport),
         #[prost(message, tag = "116")]
         NoteBlock(super::NoteBlock),
+        #[prost(message, tag = "117")]
+        SetNamespace(super::SetNamespace),
+        #[prost(message, tag = "118")]
+        SetWebhook(super::SetWebhook),
+        #[prost(message, tag = "119")]
+        NoteDeliveries(super::NoteDeliveries),
+        #[prost(message, tag = "120")]
+        SetDescription(super::SetDescription),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -451,6 +459,9 @@ pub struct Guard {
     /// present targets of the tags of a push that are build caches; needs feature level 5
     #[prost(bytes = "bytes", repeated, tag = "5")]
     pub build_caches: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// must be `Namespace.guarded_version` of the repository's namespace
+    #[prost(uint64, tag = "6")]
+    pub document_version: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagExpectation {
@@ -794,6 +805,8 @@ pub struct RemoveTags {
     pub repository: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "3")]
     pub tags: ::prost::alloc::vec::Vec<DueTag>,
+    #[prost(uint64, tag = "4")]
+    pub document_version: u64,
 }
 /// `order` is that of the tag, and `pulled_mono` the latest of its manifest and the children of that.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -822,6 +835,8 @@ pub struct RemoveImages {
     pub repository: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", repeated, tag = "3")]
     pub digests: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "4")]
+    pub document_version: u64,
 }
 /// Like `DeleteRepository`, but the content stays for `Keeping.undo_ms`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1012,6 +1027,8 @@ pub struct CacheManifest {
 pub struct UseManifests {
     #[prost(message, repeated, tag = "1")]
     pub manifests: ::prost::alloc::vec::Vec<LinkId>,
+    #[prost(message, repeated, tag = "2")]
+    pub pulls: ::prost::alloc::vec::Vec<PullCount>,
 }
 /// Removes cached manifests that were last pulled at `until_mono` or before, the longest unused first, up to `limit` (max. 1,000).
 /// Also removes their tags, and the blobs that no other manifest of the repository references. Has no effect unless garbage
@@ -1397,6 +1414,9 @@ pub struct Cluster {
     /// first key that the index by digest may lack; empty if it lacks none
     #[prost(bytes = "bytes", tag = "23")]
     pub unlocated: ::prost::bytes::Bytes,
+    /// absent until a policy names owners, or a namespace has settings
+    #[prost(message, optional, tag = "24")]
+    pub namespaces: ::core::option::Option<Namespaces>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -1488,6 +1508,9 @@ pub struct Keeping {
     /// the breaker does not count what retention removes
     #[prost(bool, tag = "9")]
     pub confirmed: bool,
+    /// number of the newest run that belongs to no namespace; 0: see `runs`
+    #[prost(uint64, tag = "10")]
+    pub policy_run: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Access {
@@ -1543,6 +1566,12 @@ pub struct Policy {
     pub secret_life_ms: u64,
     #[prost(message, repeated, tag = "12")]
     pub rates: ::prost::alloc::vec::Vec<RateRule>,
+    #[prost(string, repeated, tag = "13")]
+    pub admins: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "14")]
+    pub auditors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "15")]
+    pub owners: ::core::option::Option<OwnerLimits>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RateRule {
@@ -1909,6 +1938,9 @@ pub struct Repository {
     /// it has left the trash at `at_wall`; what it had then stays until `until_mono`
     #[prost(message, optional, tag = "15")]
     pub restored: ::core::option::Option<TrashedRepository>,
+    /// counted from feature level 5 on
+    #[prost(uint64, tag = "16")]
+    pub pulls: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrashedRepository {
@@ -2161,6 +2193,9 @@ pub struct Tag {
     /// `at_wall` is from its home site or from registry:2, so `order` says nothing about its age
     #[prost(bool, tag = "8")]
     pub copied: bool,
+    /// like `spared_version`, for the document of its namespace
+    #[prost(uint64, tag = "9")]
+    pub spared_document: u64,
 }
 /// Earlier targets of a tag, newest first, key (repository, tag). It exists while the tag does, also in the trash.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2169,7 +2204,7 @@ pub struct TagHistory {
     pub former: ::prost::alloc::vec::Vec<Tag>,
 }
 /// Removals by retention that are undone together, key (number).
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Run {
     #[prost(uint64, tag = "1")]
     pub policy_version: u64,
@@ -2193,6 +2228,11 @@ pub struct Run {
     pub untagged: u64,
     #[prost(uint64, tag = "10")]
     pub restored_untagged: u64,
+    /// set if the document of this namespace had rules of retention
+    #[prost(string, tag = "11")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "12")]
+    pub document_version: u64,
 }
 /// A cluster or host that reports the images that it runs, key (name).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2763,6 +2803,158 @@ pub struct Finding {
     #[prost(uint64, tag = "8")]
     pub more: u64,
 }
+/// What the policy allows to owners.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnerLimits {
+    /// rules for anonymous pulls
+    #[prost(bool, tag = "1")]
+    pub public: bool,
+    /// their exceptions for findings also apply to the trust rules of the policy
+    #[prost(bool, tag = "2")]
+    pub exceptions: bool,
+    /// hosts
+    #[prost(string, repeated, tag = "3")]
+    pub webhooks: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Totals over all namespaces.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Namespaces {
+    /// number of changes of documents
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(uint64, tag = "2")]
+    pub documents: u64,
+    #[prost(uint64, tag = "3")]
+    pub retention_rules: u64,
+    #[prost(uint64, tag = "4")]
+    pub webhooks: u64,
+    /// number of events that were ever added to an activity
+    #[prost(uint64, tag = "5")]
+    pub events: u64,
+}
+/// The part of a namespace that requests read. Its document is a `Policy` in a table of its own.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Namespace {
+    /// of the document
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// `Namespaces.revision` after its last change
+    #[prost(uint64, tag = "2")]
+    pub revision: u64,
+    #[prost(uint64, tag = "3")]
+    pub applied_mono: u64,
+    /// `version` if the document limits tags or bytes; otherwise 0
+    #[prost(uint64, tag = "4")]
+    pub guarded_version: u64,
+    #[prost(uint64, tag = "5")]
+    pub retention_rules: u64,
+    /// number of its newest run
+    #[prost(uint64, tag = "6")]
+    pub run: u64,
+}
+/// Replaces the version before `document.version`, if the policy still has the version of the plan.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetNamespace {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub document: ::core::option::Option<Policy>,
+    #[prost(uint64, tag = "3")]
+    pub policy_version: u64,
+    #[prost(string, tag = "4")]
+    pub summary: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct WebhookTarget {
+    /// tells it from an earlier one of the same name
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    /// scheme, host and port of the URL
+    #[prost(string, tag = "2")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub url: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub authorization: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "5")]
+    pub chat: bool,
+    /// empty: all
+    #[prost(string, repeated, tag = "6")]
+    pub events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "7")]
+    pub added_by: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Webhook {
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<WebhookTarget>,
+    /// number of the last event of the activity that is dealt with
+    #[prost(uint64, tag = "2")]
+    pub cursor: u64,
+    /// the newest first
+    #[prost(message, repeated, tag = "3")]
+    pub deliveries: ::prost::alloc::vec::Vec<Delivery>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Delivery {
+    #[prost(uint64, tag = "1")]
+    pub at_wall: u64,
+    #[prost(string, tag = "2")]
+    pub event: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub accepted: bool,
+    #[prost(string, tag = "4")]
+    pub result: ::prost::alloc::string::String,
+}
+/// Adds, replaces or removes a webhook. `expected_id` is that of the present one, or empty.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetWebhook {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub expected_id: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "4")]
+    pub target: ::core::option::Option<WebhookTarget>,
+}
+/// `deliveries` has the oldest first. The cursor never moves back.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoteDeliveries {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "4")]
+    pub cursor: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub deliveries: ::prost::alloc::vec::Vec<Delivery>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Description {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+}
+/// Replaces the version before `description.version`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetDescription {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub description: ::core::option::Option<Description>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PullCount {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ActorKind {
@@ -3000,6 +3192,13 @@ pub enum EventKind {
     /// one for each scan result with new findings
     NewFinding = 13,
     BlockImage = 14,
+    /// Only in the activity of a namespace:
+    ChangeSettings = 15,
+    FillQuota = 16,
+    /// stands for all tags and images of one command
+    ApplyRetention = 17,
+    /// a tag was set to an image from its history
+    RollBack = 18,
 }
 impl EventKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3023,6 +3222,10 @@ impl EventKind {
             Self::UndeleteRepository => "EVENT_KIND_UNDELETE_REPOSITORY",
             Self::NewFinding => "EVENT_KIND_NEW_FINDING",
             Self::BlockImage => "EVENT_KIND_BLOCK_IMAGE",
+            Self::ChangeSettings => "EVENT_KIND_CHANGE_SETTINGS",
+            Self::FillQuota => "EVENT_KIND_FILL_QUOTA",
+            Self::ApplyRetention => "EVENT_KIND_APPLY_RETENTION",
+            Self::RollBack => "EVENT_KIND_ROLL_BACK",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3043,6 +3246,10 @@ impl EventKind {
             "EVENT_KIND_UNDELETE_REPOSITORY" => Some(Self::UndeleteRepository),
             "EVENT_KIND_NEW_FINDING" => Some(Self::NewFinding),
             "EVENT_KIND_BLOCK_IMAGE" => Some(Self::BlockImage),
+            "EVENT_KIND_CHANGE_SETTINGS" => Some(Self::ChangeSettings),
+            "EVENT_KIND_FILL_QUOTA" => Some(Self::FillQuota),
+            "EVENT_KIND_APPLY_RETENTION" => Some(Self::ApplyRetention),
+            "EVENT_KIND_ROLL_BACK" => Some(Self::RollBack),
             _ => None,
         }
     }

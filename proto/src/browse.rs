@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 /// Order of a list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Order {
     /// By the last push, newest first.
@@ -18,6 +19,28 @@ pub enum Order {
     Pushed,
     /// By name, in byte order.
     Name,
+    /// By name, with numbers by their value: `1.2.0` before `1.10.0`.
+    Version,
+    /// By size, largest first.
+    Size,
+    /// By the last pull, newest first.
+    Pulled,
+}
+
+impl Order {
+    /// All orders.
+    pub const ALL: &[Self] = &[Self::Pushed, Self::Name, Self::Version, Self::Size, Self::Pulled];
+
+    /// Its name in queries and in JSON.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Pushed => "pushed",
+            Self::Name => "name",
+            Self::Version => "version",
+            Self::Size => "size",
+            Self::Pulled => "pulled",
+        }
+    }
 }
 
 /// Position of a page in its list.
@@ -50,6 +73,7 @@ impl<'de> Deserialize<'de> for Time {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Stamp {
     pub at: Time,
     pub by: Option<String>,
@@ -89,12 +113,14 @@ pub fn with_display_name(name: &str, display_name: Option<&str>) -> String {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Named {
     pub digest: String,
     pub tag: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Repositories {
     pub totals: Option<Totals>,
     pub namespace: Option<Namespace>,
@@ -108,18 +134,21 @@ pub struct Repositories {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Totals {
     pub repositories: u64,
     pub size: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Namespace {
     pub used: u64,
     pub quota: Option<u64>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Folder {
     pub name: String,
     pub repositories: usize,
@@ -127,6 +156,7 @@ pub struct Folder {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Repository {
     pub name: String,
     pub tags: u64,
@@ -135,9 +165,12 @@ pub struct Repository {
     pub created: Time,
     pub pushed: Stamp,
     pub pulled: Option<Time>,
+    #[serde(default)]
+    pub pulls: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Images {
     pub repository: Repository,
     pub images: Vec<Summary>,
@@ -151,6 +184,7 @@ pub struct Images {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Summary {
     pub tag: Option<String>,
     pub digest: String,
@@ -166,6 +200,7 @@ pub struct Summary {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trash {
     pub repository: Repository,
     pub items: Vec<Trashed>,
@@ -175,6 +210,7 @@ pub struct Trash {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trashed {
     pub tag: Option<String>,
     pub digest: String,
@@ -183,12 +219,14 @@ pub struct Trashed {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Holders {
     pub images: Vec<Holder>,
     pub more: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Holder {
     pub repository: String,
     pub image: Named,
@@ -196,6 +234,7 @@ pub struct Holder {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Image {
     pub repository: String,
     pub tag: Option<String>,
@@ -221,6 +260,7 @@ pub struct Image {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Kept {
     pub immutable: bool,
     pub until: Option<Time>,
@@ -228,6 +268,7 @@ pub struct Kept {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Former {
     pub digest: String,
     pub set: Stamp,
@@ -235,6 +276,7 @@ pub struct Former {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Platform {
     pub name: String,
     pub digest: String,
@@ -242,6 +284,7 @@ pub struct Platform {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Content {
     pub digest: String,
     pub kind: String,
@@ -254,6 +297,7 @@ pub struct Content {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Layer {
     pub digest: String,
     pub size: u64,
@@ -262,6 +306,7 @@ pub struct Layer {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Config {
     pub command: Vec<String>,
     pub user: String,
@@ -272,6 +317,7 @@ pub struct Config {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Attached {
     pub kind: String,
     pub artifact_type: String,
@@ -280,6 +326,7 @@ pub struct Attached {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Deletion {
     pub images: Vec<Doomed>,
     pub freed: u64,
@@ -291,6 +338,7 @@ pub struct Deletion {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Doomed {
     pub digest: String,
     pub selected_tags: Vec<String>,

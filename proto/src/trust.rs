@@ -22,6 +22,7 @@ pub const TEXT_BYTES_MAX: usize = 128;
 pub const FAILURE_BYTES_MAX: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     Unknown,
@@ -58,6 +59,7 @@ impl fmt::Display for Severity {
 
 /// A scanner's question for work.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Wanted {
     pub database: Time,
@@ -66,6 +68,7 @@ pub struct Wanted {
 
 /// The answer to it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Due {
     pub image: Option<String>,
     pub next: Option<String>,
@@ -73,6 +76,7 @@ pub struct Due {
 
 /// The result of a scan. It has either findings or a failure.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Report {
     pub digest: String,
@@ -82,6 +86,7 @@ pub struct Report {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Finding {
     pub id: String,
     pub package: String,
@@ -104,6 +109,7 @@ impl fmt::Display for Finding {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Counts {
     pub critical: u64,
     pub high: u64,
@@ -135,6 +141,7 @@ impl fmt::Display for Counts {
 
 /// The verdicts of all rules about an image, and its last scan.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trust {
     pub rules: Vec<Ruling>,
     pub scan: Option<Scan>,
@@ -149,8 +156,12 @@ impl Trust {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Ruling {
     pub rule: usize,
+    /// The namespace whose document has the rule; `None` for the policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     pub outcome: Outcome,
     pub reason: String,
 }
@@ -161,14 +172,16 @@ impl Ruling {
 
     /// The name of the rule in a sentence.
     pub fn source(&self) -> String {
-        match self.rule {
-            Self::BLOCKED_DIGEST => "the policy".to_owned(),
-            number => format!("trust rule {number}"),
+        match (self.rule, self.namespace.as_deref()) {
+            (Self::BLOCKED_DIGEST, None) => "the policy".to_owned(),
+            (Self::BLOCKED_DIGEST, Some(namespace)) => format!("the namespace {namespace}"),
+            (number, namespace) => format!("trust rule {number}{}", crate::admin::namespaces::of_document(namespace)),
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Outcome {
     Passes,
@@ -183,6 +196,7 @@ impl fmt::Display for Outcome {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Scan {
     pub at: Time,
     pub database: Time,
@@ -194,6 +208,7 @@ pub struct Scan {
 
 /// Images with a finding.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Affected {
     pub images: Vec<Case>,
     pub uncertain: u64,
@@ -203,6 +218,7 @@ pub struct Affected {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Case {
     #[serde(flatten)]
     pub holder: Holder,
@@ -212,6 +228,7 @@ pub struct Case {
 
 /// Images that a new policy would block, and the present one does not.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Blocks {
     /// Their number.
     pub count: u64,

@@ -5,8 +5,15 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use std::sync::LazyLock;
 
-static DOCUMENT: LazyLock<Value> =
-    LazyLock::new(|| serde_yaml_ng::from_str(include_str!("../../docs/openapi.yaml")).expect("YAML"));
+static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
+    let texts = [include_str!("../../docs/openapi.yaml"), include_str!("../../node/src/web/operations.yaml")];
+    let [mut document, operations]: [Value; 2] = texts.map(|text| serde_yaml_ng::from_str(text).expect("YAML"));
+    for part in ["/paths", "/components/schemas"] {
+        let more = operations.pointer(part).and_then(Value::as_object).expect(part).clone();
+        document.pointer_mut(part).and_then(Value::as_object_mut).expect(part).extend(more);
+    }
+    document
+});
 
 /// Checks an answer, if it is one of the API.
 ///
@@ -40,8 +47,11 @@ fn validate(schema: &Value, value: &Value) -> Result<(), String> {
         match keyword.as_str() {
             "$ref" => validate(rule.as_str().and_then(|path| DOCUMENT.pointer(&path[1..])).ok_or("no schema")?, value)?,
             "type" => holds(list.iter().any(|name| name == type_of(value)))?,
-            "enum" => holds(list.contains(value))?,
+            "enum" | "const" => holds(list.contains(value))?,
             "oneOf" => holds(list.iter().filter(|schema| validate(schema, value).is_ok()).count() == 1)?,
+            "anyOf" => holds(list.iter().any(|schema| validate(schema, value).is_ok()))?,
+            "minimum" => holds(!value.is_number() || value.as_f64() >= rule.as_f64())?,
+            "maximum" => holds(value.as_f64() <= rule.as_f64())?,
             "required" => holds(list.iter().filter_map(Value::as_str).all(|name| value.get(name).is_some()))?,
             "items" => value.as_array().into_iter().flatten().try_for_each(|item| validate(rule, item))?,
             "properties" => fields

@@ -48,17 +48,25 @@ pub(super) struct Secret {
 
 /// Asks a credential helper for the password for `host`.
 pub(super) async fn ask(command: &str, host: &str) -> Result<Secret, Error> {
-    let result = timeout(HELPER_TIMEOUT, run(command, host)).await.unwrap_or_else(|late| Err(late.into()));
+    let output = call(command, "get", host).await?;
+    // The error of the parser could contain the password.
+    let source = "its output is not JSON with 'Username' and 'Secret'".into();
+    serde_json::from_slice(&output).map_err(|_| Error::Helper { command: command.to_owned(), source })
+}
+
+/// Runs a credential helper, and returns its output.
+pub(super) async fn call(command: &str, verb: &str, text: &str) -> Result<Vec<u8>, Error> {
+    let result = timeout(HELPER_TIMEOUT, run(command, verb, text)).await.unwrap_or_else(|late| Err(late.into()));
     result.map_err(|source| Error::Helper { command: command.to_owned(), source })
 }
 
-async fn run(command: &str, host: &str) -> Result<Secret, Box<dyn std::error::Error + Send + Sync>> {
+async fn run(command: &str, verb: &str, text: &str) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
     let mut process = Command::new(command);
-    process.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+    process.arg(verb).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let mut process = process.spawn()?;
     if let Some(mut input) = process.stdin.take() {
         // A helper that does not read its input can still succeed.
-        let _ = input.write_all(host.as_bytes()).await;
+        let _ = input.write_all(text.as_bytes()).await;
     }
     let output = process.wait_with_output().await?;
     if !output.status.success() {
@@ -66,8 +74,7 @@ async fn run(command: &str, host: &str) -> Result<Secret, Box<dyn std::error::Er
         let text: String = String::from_utf8_lossy(&output.stdout).trim().chars().take(200).collect();
         return Err(format!("{}: {text}", output.status).into());
     }
-    // The error of the parser could contain the password.
-    serde_json::from_slice(&output.stdout).map_err(|_| "its output is not JSON with 'Username' and 'Secret'".into())
+    Ok(output.stdout)
 }
 
 #[cfg(test)]

@@ -1,10 +1,17 @@
 //! The logins that docker and podman have stored.
 
-use super::{Credentials, credentials::ask};
+use super::{
+    Credentials,
+    credentials::{ask, call},
+};
 use crate::{Error, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use serde_json::Value;
-use std::{env, io, path::PathBuf};
+use serde_json::{Value, json};
+use std::{
+    env, fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
 
 /// The files with logins, in the order in which they count.
 fn files() -> Vec<PathBuf> {
@@ -55,6 +62,60 @@ impl Credentials {
         }
         Ok(Self::Anonymous)
     }
+
+    /// Stores a password for `host` as `docker login` does, or for other credentials removes it. Returns the file or the helper.
+    ///
+    /// # Errors
+    /// [`Error::Helper`] if the file or the helper cannot be used. Then the file is unchanged.
+    pub async fn store_for(&self, host: &str) -> Result<String, Error> {
+        let path = files().into_iter().next().ok_or_else(|| Error::Helper {
+            command: "config.json".to_owned(),
+            source: "set HOME or DOCKER_CONFIG".into(),
+        })?;
+        let unusable = |source| Error::Helper { command: path.display().to_string(), source };
+        let content = match text::read(&path, text::FILE_BYTES_MAX) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            content => content.map_err(|error| unusable(error.into()))?,
+        };
+        let parsed = if content.trim().is_empty() { Some(json!({})) } else { serde_json::from_str(&content).ok() };
+        let mut file = parsed.filter(Value::is_object).ok_or_else(|| unusable("the file is not JSON".into()))?;
+        let helper = file["credHelpers"][host].as_str().or(file["credsStore"].as_str());
+        let helper = helper.filter(|name| !name.is_empty()).map(|name| format!("docker-credential-{name}"));
+
+        let mut logins = file["auths"].as_object().cloned().unwrap_or_default();
+        logins.retain(|key, _| host_of(key) != host);
+        match (self, &helper) {
+            (Self::Password { username, password }, Some(helper)) => {
+                call(
+                    helper,
+                    "store",
+                    &json!({"ServerURL": host, "Username": username, "Secret": password}).to_string(),
+                )
+                .await?;
+                logins.insert(host.to_owned(), json!({}));
+            }
+            (Self::Password { username, password }, None) => {
+                _ = logins.insert(host.to_owned(), json!({"auth": STANDARD.encode(format!("{username}:{password}"))}))
+            }
+            (_, Some(helper)) => _ = call(helper, "erase", host).await?,
+            (_, None) => {}
+        }
+        file["auths"] = logins.into();
+        replace(&path, &format!("{file:#}\n")).map_err(|error| unusable(error.into()))?;
+        Ok(helper.unwrap_or_else(|| path.display().to_string()))
+    }
+}
+
+/// Replaces a file, or the target of a link, in one step. Only its user can read the new one.
+fn replace(path: &Path, content: &str) -> io::Result<()> {
+    let path = fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+    let folder = path.parent().unwrap_or(&path);
+    fs::create_dir_all(folder)?;
+    let mut file = tempfile::NamedTempFile::new_in(folder)?;
+    file.write_all(content.as_bytes())?;
+    file.as_file().sync_all()?;
+    file.persist(&path)?;
+    Ok(())
 }
 
 /// Flotilla and Azure take an identity token as the password, too.

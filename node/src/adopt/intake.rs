@@ -85,7 +85,7 @@ impl Adopter {
     /// The items as those of a command. Each new blob comes with the first one that needs it.
     fn encode(&self, items: &[Item]) -> Result<Vec<wire::AdoptItem>> {
         let (view, mut seen, mut encoded) = (self.view()?, HashSet::new(), Vec::new());
-        let rules = self.registry.rules(&view)?;
+
         for Item { repository, link, at_wall, change } in items {
             let (name, mut blobs) = (repository.as_str(), Vec::new());
             let (change, tag) = match change {
@@ -118,13 +118,9 @@ impl Adopter {
                 Change::GoneTag(tag) => (adopt_item::Change::GoneTag(tag.to_string()), Some(tag)),
                 Change::GoneManifest(digest) => (adopt_item::Change::GoneManifest(digest.to_bytes().into()), None),
             };
+            let rules = self.registry.rules(&view, name)?;
             let free = tag.map(Tag::to_string).into_iter().filter(|tag| rules.immutable(name, tag).is_none()).collect();
-            let guard = Some(wire::Guard {
-                version: rules.guarded_version(),
-                free,
-                quotas: rules.quotas_of(name),
-                ..Default::default()
-            });
+            let guard = Some(wire::Guard { free, quotas: rules.quotas_of(name), ..rules.guard() });
             let (link, at_wall, repository) = (link.clone(), *at_wall, name.to_owned());
             encoded.push(wire::AdoptItem { link, at_wall, repository, guard, blobs, change: Some(change) });
         }

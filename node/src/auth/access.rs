@@ -237,6 +237,14 @@ impl Access {
         }
     }
 
+    /// The same as the local state has it now, not a moment ago.
+    pub(crate) fn newest_policy(&self) -> Policy {
+        if let Some(records) = self.records() {
+            records.look();
+        }
+        self.policy()
+    }
+
     fn stored(&self) -> Stored {
         self.replicated.as_ref().map_or(Stored::Nothing, |replicated| replicated.records.stored())
     }

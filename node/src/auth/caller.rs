@@ -133,6 +133,7 @@ impl Caller {
         match right {
             Right::Pull | Right::Push | Right::Delete => true,
             Right::Manage => matches!(self, Self::User(_)) || matches!(self, Self::Person(person) if !person.is_kept),
+            Right::Own => !matches!(self, Self::Anonymous | Self::Guest(_) | Self::Bearer(..)),
             Right::Scan | Right::Report => !matches!(self, Self::Anonymous | Self::Guest(_)),
         }
     }

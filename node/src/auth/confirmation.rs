@@ -6,7 +6,7 @@ use flotilla_client::words::count;
 use flotilla_proto::admin::{access::Mistake, keeping::Removals};
 use flotilla_proto::{metadata::REMOVAL_LEVEL, wire::metadata as wire};
 
-fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
+pub(super) fn retention(policy: &wire::Policy) -> &[wire::RetentionRule] {
     policy.keep.as_ref().map_or(&[], |keep| &keep.retention)
 }
 

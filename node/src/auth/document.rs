@@ -1,6 +1,8 @@
-//! The policy as the YAML document that operators write.
+//! The policy as the YAML document that operators write. The document of a namespace has some of its keys (`namespace`).
 
 mod keep;
+mod namespace;
+pub(super) mod owners;
 mod rates;
 mod trust;
 
@@ -27,8 +29,10 @@ const NAME_BYTES_MAX: usize = 512;
 const EXPANDED_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
 /// Maximum number of mistakes that are named.
 const MISTAKES_MAX: usize = 200;
+/// The place of a mistake that belongs to no key.
+const FILE: &str = "the file";
 const RULE: &str = "write `- {repositories: [\"team/**\"], users: [ann], rights: [pull, push]}`";
-const RIGHTS: [&str; 6] = ["pull", "push", "delete", "manage", "scan", "report"];
+const RIGHTS: [&str; 7] = ["pull", "push", "delete", "manage", "own", "scan", "report"];
 
 /// A document without mistakes.
 #[derive(Debug, Default, PartialEq)]
@@ -42,11 +46,20 @@ pub(super) struct Document {
     /// `robots.maxlife`; 0 for no limit.
     pub(super) secret_life_ms: u64,
     pub(super) rates: Vec<wire::RateRule>,
+    pub(super) admins: Vec<String>,
+    pub(super) auditors: Vec<String>,
+    pub(super) owners: wire::OwnerLimits,
+    /// `None` for the policy.
+    pub(super) namespace: Option<String>,
 }
 
 /// Collects the mistakes of a document.
 #[derive(Default)]
 struct Reader(Vec<Mistake>);
+
+fn policy_keys() -> Vec<&'static str> {
+    [&["version", "groups", "rules", "robots", "rates"], owners::KEYS, keep::KEYS, trust::KEYS].concat()
+}
 
 /// A rule in one line.
 pub(super) fn line(wire::PolicyRule { repositories, users, rights, tags, except }: &wire::PolicyRule) -> String {
@@ -57,6 +70,10 @@ pub(super) fn line(wire::PolicyRule { repositories, users, rights, tags, except 
 /// The rules of trust in a document; `None` if it has mistakes.
 pub fn trust_rules(text: &str) -> Option<wire::TrustRules> {
     Some(Document::read(text).ok()?.trust)
+}
+
+fn gives(rule: &wire::PolicyRule, right: Right) -> bool {
+    rule.rights.iter().any(|name| name == right.as_str())
 }
 
 fn list(texts: &[String]) -> String {
@@ -75,8 +92,16 @@ fn nearest(word: &str, known: &[&str]) -> String {
 impl Document {
     /// Reads a document, or names all its mistakes.
     pub(super) fn read(text: &str) -> Result<Self, Vec<Mistake>> {
+        Self::read_for(None, text)
+    }
+
+    /// The same for the policy or a namespace.
+    pub(super) fn read_for(namespace: Option<&str>, text: &str) -> Result<Self, Vec<Mistake>> {
         let mut reader = Reader::default();
-        let document = reader.document(text);
+        let document = match namespace {
+            Some(name) => reader.namespace(name, text),
+            None => reader.document(text),
+        };
         let sizes = document
             .rules
             .iter()
@@ -96,7 +121,9 @@ impl Document {
     /// The document without the comments and the layout of its author.
     pub(super) fn write(&self) -> String {
         let mut text = self.version.map(|version| format!("version: {version}\n")).unwrap_or_default();
-        text += if self.groups.is_empty() { "groups: {}\n" } else { "groups:\n" };
+        if self.namespace.is_none() {
+            text += if self.groups.is_empty() { "groups: {}\n" } else { "groups:\n" };
+        }
         // Writing to a `String` cannot fail.
         for wire::PolicyGroup { name, members } in &self.groups {
             let _ = writeln!(text, "  {}: {}", Value::from(name.as_str()), list(members));
@@ -106,16 +133,19 @@ impl Document {
             + &keep::write(&self.keep)
             + &trust::write(&self.trust)
             + &rates::write(&self.rates)
-            + &self.robots_line().map(|line| line + "\n").unwrap_or_default()
+            + &self.single_lines().map(|line| line + "\n").collect::<String>()
     }
 
-    fn robots_line(&self) -> Option<String> {
-        (self.secret_life_ms > 0).then(|| format!("robots: {{maxlife: {}}}", keep::span(self.secret_life_ms)))
+    /// The keys that take one line each.
+    fn single_lines(&self) -> impl Iterator<Item = String> {
+        let robots =
+            (self.secret_life_ms > 0).then(|| format!("robots: {{maxlife: {}}}", keep::span(self.secret_life_ms)));
+        robots.into_iter().chain(owners::lines(self))
     }
 
     /// The document of a record, without its version.
     pub(super) fn of_record(record: wire::Policy) -> Self {
-        let wire::Policy { groups, rules, keep, trust, secret_life_ms, rates, .. } = record;
+        let wire::Policy { groups, rules, keep, trust, secret_life_ms, rates, admins, auditors, owners, .. } = record;
         Self {
             version: None,
             groups,
@@ -124,6 +154,10 @@ impl Document {
             trust: trust.unwrap_or_default(),
             secret_life_ms,
             rates,
+            admins,
+            auditors,
+            owners: owners.unwrap_or_default(),
+            namespace: None,
         }
     }
 
@@ -131,6 +165,10 @@ impl Document {
     pub(super) fn needs_level_5(&self) -> Option<Mistake> {
         let (place, feature) = if self.secret_life_ms > 0 {
             ("robots", "`maxlife`")
+        } else if owners::lines(self).next().is_some() {
+            ("the file", "each of `admins`, `auditors` and `owners`")
+        } else if self.rules.iter().any(|rule| gives(rule, Right::Own)) {
+            ("rules", "the right `own`")
         } else if !self.rates.is_empty() {
             ("rates", "a rate")
         } else if self.groups.iter().flat_map(|group| &group.members).any(|member| member.starts_with('@')) {
@@ -152,7 +190,11 @@ impl Document {
         let this = Self { version: Some(version), ..self };
         let lines = written.lines().filter(|line| !line.starts_with("version:") && line.trim_end() != "---");
         let text = lines.fold(format!("version: {version}\n"), |text, line| text + line + "\n");
-        let text = if Self::read(&text).is_ok_and(|read| read == this) { text } else { this.write() };
+        let text = if Self::read_for(this.namespace.as_deref(), &text).is_ok_and(|read| read == this) {
+            text
+        } else {
+            this.write()
+        };
         wire::Policy {
             version,
             text,
@@ -161,6 +203,9 @@ impl Document {
             keep: Some(this.keep),
             secret_life_ms: this.secret_life_ms,
             rates: this.rates,
+            admins: this.admins,
+            auditors: this.auditors,
+            owners: Some(this.owners).filter(|owners| owners.encoded_len() > 0),
             trust: Some(this.trust).filter(|trust| trust.encoded_len() > 0),
             ..Default::default()
         }
@@ -177,7 +222,7 @@ impl Document {
             .chain(self.rules.iter().map(|rule| format!("rule {}", line(rule))))
             .chain(keep::facts(&self.keep))
             .chain(trust::facts(&self.trust))
-            .chain(self.robots_line())
+            .chain(self.single_lines())
             .chain((1..).zip(&self.rates).map(|(number, rule)| format!("rate {number} {}", rates::line(rule))))
             .collect()
     }
@@ -190,25 +235,24 @@ impl Reader {
         }
     }
 
+    fn yaml(&mut self, text: &str) -> Option<Value> {
+        let note = |(problem, fix): (String, &str)| {
+            self.note(FILE, problem, fix.replace("special characters", "`@`, `*` or `{`"))
+        };
+        whole_yaml(text).map_err(note).ok()
+    }
+
     fn document(&mut self, text: &str) -> Document {
-        let place = "the file";
-        let parsed = match text.len() > POLICY_BYTES_MAX {
-            true => Err(("it is larger than 1 MiB".to_owned(), "use groups, and parts like `{team}`")),
-            false => whole_yaml(text),
-        };
-        let value = match parsed {
-            Ok(value) => value,
-            Err((problem, fix)) => {
-                self.note(place, problem, fix.replace("special characters", "`@`, `*` or `{`"));
-                return Document::default();
-            }
-        };
+        if text.len() > POLICY_BYTES_MAX {
+            self.note(FILE, "it is larger than 1 MiB", "use groups, and parts like `{team}`");
+            return Document::default();
+        }
+        self.yaml(text).map(|value| self.sections(&value)).unwrap_or_default()
+    }
+
+    fn sections(&mut self, value: &Value) -> Document {
         let fields = value.as_object().cloned().unwrap_or_default();
-        self.known_keys(
-            place,
-            &fields,
-            &[&["version", "groups", "rules", "robots", "rates"], keep::KEYS, trust::KEYS].concat(),
-        );
+        self.known_keys(FILE, &fields, &policy_keys());
         let version = fields.get("version").map(Value::as_u64);
         if version == Some(None) {
             self.note("version", "expected a number", "keep what `flotillactl policy get` printed, or remove the line");
@@ -235,9 +279,13 @@ impl Reader {
             version: version.flatten(),
             groups,
             rules: rules.collect(),
-            keep: self.keep(&value),
-            trust: self.trust(&value),
-            rates: self.rates(&value),
+            keep: self.keep(value),
+            trust: self.trust(value),
+            rates: self.rates(value),
+            admins: self.role("admins", value),
+            auditors: self.role("auditors", value),
+            owners: self.owner_limits(&value["owners"]),
+            namespace: None,
             secret_life_ms: self.secret_life(&value["robots"]),
         }
     }
@@ -357,7 +405,11 @@ impl Reader {
                 "give `pull`, `manage`, `scan` and `report` by a rule without `tags`",
             );
         }
-        wire::PolicyRule { repositories, users, rights, tags, except }
+        let rule = wire::PolicyRule { repositories, users, rights, tags, except };
+        if gives(&rule, Right::Own) {
+            self.ownership(place, &rule);
+        }
+        rule
     }
 
     /// `needed` are the parts that the repositories of the rule have.

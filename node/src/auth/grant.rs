@@ -20,6 +20,7 @@ impl Right {
             Self::Manage => &[Self::Manage],
             Self::Scan => &[Self::Scan],
             Self::Report => &[Self::Report],
+            Self::Own => &[Self::Own],
         }
     }
 }
@@ -107,6 +108,13 @@ impl<K> Grant<K> {
     /// The request that got this permission, if its changes cause events.
     pub(crate) fn request(&self) -> Option<Arc<RequestInfo>> {
         self.request.clone()
+    }
+}
+
+impl Grant<Push> {
+    /// Whoever pushes may also pull.
+    pub(crate) fn to_pull(&self) -> Grant<Pull> {
+        Grant { is_for_client: self.is_for_client, ..Grant::new(self.repository.clone(), None) }
     }
 }
 

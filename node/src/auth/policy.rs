@@ -9,7 +9,10 @@ use super::{
     rules::{self, Identity, Reason, Rules},
     token::Claims,
 };
-use crate::admission::Rate;
+use crate::{
+    admission::Rate,
+    metadata::{self, View},
+};
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use quick_cache::sync::Cache;
 use sha2::{Digest as _, Sha256};
@@ -26,12 +29,23 @@ struct Inner {
     rules: Rules,
     /// 0 for rules that are not from the cluster's log.
     version: u64,
+    /// Number of changes of the documents of namespaces.
+    revision: u64,
     /// True if nobody has chosen rules or users.
     is_open: bool,
     /// True if anonymous clients may do anything.
     is_public: bool,
     /// Recent decisions by a hash over their question, so that the cost of a request does not grow with rules and groups.
     decided: Option<Cache<[u8; 32], bool>>,
+}
+
+/// The part that the policy gives to a caller in the whole registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// Only rules give it rights.
+    User,
+    Auditor,
+    Admin,
 }
 
 /// The policy does not permit the request.
@@ -53,13 +67,49 @@ const DECIDED_MAX: usize = 100_000;
 impl Policy {
     /// A policy of the rules of a configuration.
     pub fn new(rules: Vec<Rule>) -> Self {
-        Self::of(Rules::of_configuration(rules), 0, false)
+        Self::of(Rules::of_configuration(rules), 0, 0, false)
     }
 
-    /// The policy of the cluster's log.
-    pub(super) fn stored(policy: wire::Policy) -> Self {
+    /// The policy of the cluster's log, with the documents of all namespaces. It shares the unchanged ones with that from `before`.
+    pub(super) fn stored(view: &View, before: Option<&Self>) -> Result<Self, metadata::Error> {
+        let policy = view.policy()?.unwrap_or_default();
         let version = policy.version;
-        Self::of(Rules::of_policy(policy), version, false)
+        let before = before.filter(|before| before.version() == version);
+        let mut rules = Rules::of_policy(policy);
+        for (name, record) in view.namespaces()? {
+            let known = before.and_then(|before| before.rules().document(&name));
+            let document = match known.filter(|known| known.version == record.version) {
+                Some(known) => known.clone(),
+                None => rules.prepare(view.document(&name)?),
+            };
+            rules.add_document(name, document);
+        }
+        Ok(Self::of(rules, version, view.cluster()?.namespaces.unwrap_or_default().revision, false))
+    }
+
+    /// True if the cluster has these rules.
+    pub(super) fn is_current(&self, cluster: &wire::Cluster) -> bool {
+        self.0.version == cluster.access.unwrap_or_default().policy_version
+            && self.0.revision == cluster.namespaces.unwrap_or_default().revision
+    }
+
+    /// No token has a role. Neither has the robot of a team, because the team can get its secret.
+    pub(crate) fn role(&self, caller: &Caller) -> Role {
+        let identity = Identity { name: caller.name(), ..caller.identity() };
+        if caller.claims().is_some() || caller.team().is_some() {
+            Role::User
+        } else if self.0.rules.is_admin(identity) {
+            Role::Admin
+        } else if self.0.rules.is_auditor(identity) {
+            Role::Auditor
+        } else {
+            Role::User
+        }
+    }
+
+    /// True if the caller may change the document of a namespace.
+    pub(crate) fn owns(&self, caller: &Caller, namespace: &str) -> bool {
+        self.scope_of(caller, Right::Own).is_some_and(|scope| scope.contains_all(&format!("{namespace}/")))
     }
 
     /// Every client has full access.
@@ -75,13 +125,13 @@ impl Policy {
     fn all(who: Who) -> Self {
         let is_open = who == Who::Anyone;
         let rule = Rule { repositories: vec![ALL.into()], who: vec![who], rights: Right::ALL.to_vec() };
-        Self::of(Rules::of_configuration(vec![rule]), 0, is_open)
+        Self::of(Rules::of_configuration(vec![rule]), 0, 0, is_open)
     }
 
-    fn of(rules: Rules, version: u64, is_open: bool) -> Self {
+    fn of(rules: Rules, version: u64, revision: u64, is_open: bool) -> Self {
         let decided = (version > 0 || rules.written().len() > FEW).then(|| Cache::new(DECIDED_MAX));
         let is_public = rules.gives(Identity::default(), Right::Pull);
-        Self(Arc::new(Inner { rules, version, is_open, is_public, decided }))
+        Self(Arc::new(Inner { rules, version, revision, is_open, is_public, decided }))
     }
 
     /// Version of the policy in the cluster's log; 0 for the rules of a configuration.
@@ -104,7 +154,9 @@ impl Policy {
             Caller::Guest(_) | Caller::Bearer(..) | Caller::Robot(_) => true,
             Caller::Anonymous => self.0.is_public,
             Caller::User(_) | Caller::Person(_) | Caller::Workload(_) => {
-                self.0.rules.gives(caller.identity(), Right::Pull)
+                self.remembered(caller.identity(), Right::Pull, "", || {
+                    self.0.rules.gives(caller.identity(), Right::Pull)
+                })
             }
         }
     }
@@ -196,7 +248,13 @@ impl Policy {
 
     /// True if a rule gives the right.
     fn gives(&self, identity: Identity<'_>, right: Right, repository: &str) -> bool {
-        let decide = || self.0.rules.reasons(identity, right, repository).next().is_some();
+        self.remembered(identity, right, repository, || {
+            self.0.rules.reasons(identity, right, repository).next().is_some()
+        })
+    }
+
+    /// The recent answer to a question, or else that of `decide`. An empty repository stands for any.
+    fn remembered(&self, identity: Identity<'_>, right: Right, repository: &str, decide: impl Fn() -> bool) -> bool {
         let Some(decided) = &self.0.decided else { return decide() };
         let mut question = Sha256::new_with_prefix([right as u8, u8::from(identity.is_person)]);
         question.update([u8::from(identity.name.is_some())]);

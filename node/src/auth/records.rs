@@ -1,7 +1,7 @@
 //! The records about access in the cluster's state, as this node reads and changes them.
 
 use super::{NotVerified, Person, Policy};
-use crate::metadata::{self, MetadataStore, View};
+use crate::metadata::{self, MetadataStore, Terms, View};
 use flotilla_proto::{metadata::changes::Change, wire::metadata as wire};
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest as _, Sha256};
@@ -106,13 +106,19 @@ impl Records {
     /// Reads the local state now. Returns the last result if it cannot be read.
     pub(super) fn look(&self) -> Stored {
         let (looked, before) = (Instant::now(), self.known.read().0.clone());
-        let read = self.metadata.view().and_then(|view| match (view.cluster()?.access, &before) {
-            (None, _) => Ok(Stored::Nothing),
-            (Some(wire::Access { policy_version: 0, .. }), _) => Ok(Stored::Accounts),
-            (Some(access), Stored::Policy(policy)) if policy.version() == access.policy_version => Ok(before.clone()),
-            (Some(wire::Access { policy_version, .. }), _) => {
-                info!("version {policy_version} of the policy is in force; the configuration gives no rights");
-                Ok(Stored::Policy(Policy::stored(view.policy()?.unwrap_or_default())))
+        let former = if let Stored::Policy(policy) = &before { Some(policy) } else { None };
+        let read = self.metadata.view().and_then(|view| {
+            let cluster = view.cluster()?;
+            match cluster.access.map(|access| access.policy_version) {
+                None => Ok(Stored::Nothing),
+                Some(0) => Ok(Stored::Accounts),
+                Some(_) if former.is_some_and(|policy| policy.is_current(&cluster)) => Ok(before.clone()),
+                Some(version) => {
+                    if former.is_none_or(|policy| policy.version() != version) {
+                        info!("version {version} of the policy is in force; the configuration gives no rights");
+                    }
+                    Ok(Stored::Policy(Policy::stored(&view, former)?))
+                }
             }
         });
         let Ok(stored) = read else { return before };
@@ -180,8 +186,18 @@ impl Records {
 
     /// Proposes a change, and returns the number of changed records.
     pub(super) async fn change<C: Change<Outcome = wire::Done>>(&self, change: C) -> Result<u64, Error> {
+        self.change_by(None, change).await
+    }
+
+    /// The same for a change that the activity of a namespace shows.
+    pub(super) async fn change_by<C: Change<Outcome = wire::Done>>(
+        &self,
+        actor: Option<wire::Actor>,
+        change: C,
+    ) -> Result<u64, Error> {
         self.ensure_level(C::ROW.level)?;
-        let count = self.metadata.change(change).await?.count;
+        let request = actor.map(|actor| wire::RequestInfo { actor: Some(actor), ..Default::default() });
+        let count = self.metadata.change_with(change, Terms::by(request.as_ref())).await?.count;
         self.look();
         Ok(count)
     }

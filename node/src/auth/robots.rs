@@ -107,7 +107,7 @@ impl Allowed {
             Some(Right::Manage) => {
                 Err(Error::Invalid("a robot cannot have `manage`: only people create robots".to_owned()))
             }
-            right => right.ok_or_else(|| wrong("has other rights than pull, push, delete, scan and report")),
+            right => right.ok_or_else(|| wrong("has other rights than pull, push, delete, own, scan and report")),
         };
         let rights: BTreeSet<Right> = rights.split(',').map(right).collect::<Result<_, _>>()?;
         Ok(Self { pattern: pattern.to_owned(), rights: rights.into_iter().collect() })

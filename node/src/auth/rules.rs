@@ -5,10 +5,11 @@ use super::{
     pattern::{Parts, Template, matches},
 };
 use crate::admission::Rate;
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use std::{
     borrow::Cow,
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    sync::Arc,
 };
 
 /// In the `users` of a rule: every caller.
@@ -41,6 +42,15 @@ pub(super) const ANONYMOUS: &str = "$anonymous";
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     rules: Vec<Prepared>,
+    /// By their namespaces.
+    documents: BTreeMap<String, Arc<NamespaceRules>>,
+    /// The groups that documents name in full, and the patterns of further ones.
+    groups_in_documents: HashSet<String>,
+    patterns_in_documents: Vec<Template>,
+    /// `owners.public`
+    allows_public: bool,
+    admins: Vec<Subject>,
+    auditors: Vec<Subject>,
     /// Groups by their members.
     groups: HashMap<String, Vec<String>>,
     /// Groups by the groups that they contain.
@@ -60,6 +70,17 @@ pub(super) struct Rules {
     /// True if a rule has `tags`.
     pub(super) limits_tags: bool,
 }
+
+/// The rules of a namespace's document.
+#[derive(Debug)]
+pub(super) struct NamespaceRules {
+    pub(super) version: u64,
+    rules: Vec<Prepared>,
+    exempt: Vec<Subject>,
+}
+
+/// A rule with its namespace, if it has one, and its position.
+type Placed<'a> = (Option<&'a str>, usize, &'a Prepared);
 
 #[derive(Debug)]
 struct Prepared {
@@ -83,6 +104,8 @@ enum Subject {
 pub(super) struct Reason<'a> {
     /// Position of the rule, from 0.
     pub(super) number: usize,
+    /// The namespace whose document has the rule; `None` for the policy.
+    pub(super) namespace: Option<&'a str>,
     pub(super) rule: &'a wire::PolicyRule,
     /// Group through which it applies.
     pub(super) group: Option<&'a str>,
@@ -91,7 +114,9 @@ pub(super) struct Reason<'a> {
 /// True if `rights` include `right`. All but `report` include pulls: the responses to pushes and deletes would reveal the
 /// content anyway.
 pub(super) fn include(rights: &[Right], right: Right) -> bool {
-    rights.contains(&right) || right == Right::Pull && rights.iter().any(|own| *own != Right::Report)
+    rights.contains(&right)
+        || right == Right::Pull && rights.iter().any(|own| *own != Right::Report)
+        || rights.contains(&Right::Own) && matches!(right, Right::Push | Right::Delete | Right::Manage)
 }
 
 fn subjects<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<Subject> {
@@ -173,7 +198,76 @@ impl Rules {
             rates,
             gives_scan,
             limits_tags,
+            allows_public: policy.owners.is_some_and(|owners| owners.public),
+            admins: subjects(&policy.admins),
+            auditors: subjects(&policy.auditors),
+            ..Self::default()
         }
+    }
+
+    /// The rules of a document, as far as this policy allows them.
+    pub(super) fn prepare(&self, document: wire::Policy) -> Arc<NamespaceRules> {
+        let prepare = |mut rule: wire::PolicyRule| {
+            rule.users.retain(|user| self.allows_public || user != ANYONE);
+            let subjects = subjects(&rule.users);
+            Prepared::new(rule, subjects)
+        };
+        let exempt = subjects(document.trust.iter().flat_map(|trust| &trust.rules).flat_map(|rule| &rule.exempt));
+        Arc::new(NamespaceRules {
+            version: document.version,
+            rules: document.rules.into_iter().map(prepare).collect(),
+            exempt,
+        })
+    }
+
+    pub(super) fn add_document(&mut self, namespace: String, document: Arc<NamespaceRules>) {
+        for subject in document.rules.iter().flat_map(|rule| &rule.subjects).chain(&document.exempt) {
+            let Subject::Group(template) = subject else { continue };
+            match template.as_literal() {
+                Some(group) => _ = self.groups_in_documents.insert(group.to_owned()),
+                None => self.patterns_in_documents.push(template.clone()),
+            }
+        }
+        self.limits_tags |= document.rules.iter().any(|rule| !rule.written.tags.is_empty());
+        self.documents.insert(namespace, document);
+    }
+
+    pub(super) fn document(&self, namespace: &str) -> Option<&Arc<NamespaceRules>> {
+        self.documents.get(namespace)
+    }
+
+    pub(super) fn is_admin(&self, caller: Identity<'_>) -> bool {
+        self.find(&self.admins, caller, |_, _| Some(())).is_some()
+    }
+
+    pub(super) fn is_auditor(&self, caller: Identity<'_>) -> bool {
+        self.find(&self.auditors, caller, |_, _| Some(())).is_some()
+    }
+
+    /// The rules of the policy, and then those of these documents.
+    fn placed<'a>(
+        &'a self,
+        documents: impl IntoIterator<Item = (&'a String, &'a Arc<NamespaceRules>)>,
+    ) -> impl Iterator<Item = Placed<'a>> {
+        let lists = documents.into_iter().map(|(name, document)| (Some(name.as_str()), &document.rules));
+        [(None, &self.rules)].into_iter().chain(lists).flat_map(|(namespace, rules)| {
+            rules.iter().enumerate().map(move |(number, rule)| (namespace, number, rule))
+        })
+    }
+
+    /// The rules that can apply to a repository. Those of other namespaces are never among them.
+    fn placed_for<'a>(&'a self, repository: &str) -> impl Iterator<Item = Placed<'a>> + use<'a> {
+        self.placed(namespace_of(repository).and_then(|name| self.documents.get_key_value(name)))
+    }
+
+    /// The same as people write them.
+    pub(super) fn written_for(&self, repository: &str) -> impl Iterator<Item = Reason<'_>> {
+        self.placed_for(repository).map(|(namespace, number, rule)| Reason {
+            number,
+            namespace,
+            rule: &rule.written,
+            group: None,
+        })
     }
 
     /// The rules as people write them.
@@ -198,9 +292,11 @@ impl Rules {
         direct.chain(outer)
     }
 
-    /// The users whom rules and groups name in full.
-    pub(super) fn named_users(&self) -> impl Iterator<Item = &str> {
-        self.rules.iter().flat_map(Prepared::named_users).chain(self.groups.keys().map(String::as_str))
+    /// The users whom the rules for a repository and groups name in full.
+    pub(super) fn named_users(&self, repository: &str) -> impl Iterator<Item = &str> {
+        self.placed_for(repository)
+            .flat_map(|(.., rule)| rule.named_users())
+            .chain(self.groups.keys().map(String::as_str))
     }
 
     /// The users whom the rule at this position names in full.
@@ -213,9 +309,14 @@ impl Rules {
         self.parents.keys()
     }
 
-    /// The callers in `ignorepulls`, `exempt` and `rates`.
+    /// The callers in `admins`, `auditors`, `ignorepulls`, `exempt` and `rates`.
     fn singled_out(&self) -> impl Iterator<Item = &Subject> {
-        self.ignored.iter().chain(&self.exempt).chain(self.rates.iter().flat_map(|(subjects, _)| subjects))
+        self.ignored
+            .iter()
+            .chain(&self.exempt)
+            .chain(&self.admins)
+            .chain(&self.auditors)
+            .chain(self.rates.iter().flat_map(|(subjects, _)| subjects))
     }
 
     /// The first rate that names the caller.
@@ -223,7 +324,7 @@ impl Rules {
         self.rates.iter().find_map(|(subjects, rate)| self.find(subjects, caller, |_, _| Some(*rate)))?
     }
 
-    /// True if `ignorepulls`, `exempt` or `rates` has a name that a user must not give to a robot. With parts, as in `robot:{team}/ci`, the
+    /// True if the policy singles out a name that a user must not give to a robot. With parts, as in `robot:{team}/ci`, the
     /// operator means the robots of teams.
     pub(super) fn reserves(&self, robot: &str) -> bool {
         self.singled_out().any(|subject| match subject {
@@ -233,10 +334,12 @@ impl Rules {
         })
     }
 
-    /// True if a rule, another group, `ignorepulls`, `exempt` or `rates` names the group.
+    /// True if the policy or a document names the group.
     pub(super) fn names_group(&self, group: &str) -> bool {
         let mut subjects = self.rules.iter().flat_map(|rule| &rule.subjects).chain(self.singled_out());
         self.parents.contains_key(group)
+            || self.groups_in_documents.contains(group)
+            || self.patterns_in_documents.iter().any(|template| template.bind(group).is_some())
             || subjects.any(|subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some()))
     }
 
@@ -259,16 +362,18 @@ impl Rules {
     ) -> impl Iterator<Item = Reason<'a>> {
         // The repository rules out most rules, and is compared faster than many groups.
         let may_fit = move |rule: &Prepared| rule.repositories.iter().any(|(_, loose)| matches(loose, repository));
-        self.giving(right).filter(move |(_, rule)| may_fit(rule)).filter_map(move |(number, rule)| {
+        let fitting =
+            self.placed_for(repository).filter(move |(.., rule)| include(&rule.rights, right) && may_fit(rule));
+        fitting.filter_map(move |(namespace, number, rule)| {
             let fits = |parts: &Parts<'_>| patterns(rule, parts).any(|pattern| matches(&pattern, repository));
             let group = self.find(&rule.subjects, caller, |group, parts| fits(parts).then_some(group))?;
-            Some(Reason { number, rule: &rule.written, group })
+            Some(Reason { number, namespace, rule: &rule.written, group })
         })
     }
 
     /// True if the caller has `right` on any repository.
     pub(super) fn gives(&self, caller: Identity<'_>, right: Right) -> bool {
-        self.giving(right).any(|(_, rule)| self.find(&rule.subjects, caller, |_, _| Some(())).is_some())
+        self.giving(right).any(|(.., rule)| self.find(&rule.subjects, caller, |_, _| Some(())).is_some())
     }
 
     /// Patterns of the repositories on which the caller has `right` for all tags.
@@ -283,11 +388,12 @@ impl Rules {
     /// Patterns of the repositories on which the caller has `right` for any tags, each with its reason.
     pub(super) fn given<'a>(&'a self, caller: Identity<'a>, right: Right) -> Vec<(String, Reason<'a>)> {
         let mut all = Vec::new();
-        for (number, rule) in self.giving(right) {
+        for (namespace, number, rule) in self.giving(right) {
             self.find(&rule.subjects, caller, |group, parts| {
                 all.extend(
-                    patterns(rule, parts)
-                        .map(|pattern| (pattern.into_owned(), Reason { number, rule: &rule.written, group })),
+                    patterns(rule, parts).map(|pattern| {
+                        (pattern.into_owned(), Reason { number, namespace, rule: &rule.written, group })
+                    }),
                 );
                 None::<()>
             });
@@ -295,8 +401,8 @@ impl Rules {
         all
     }
 
-    fn giving(&self, right: Right) -> impl Iterator<Item = (usize, &Prepared)> {
-        self.rules.iter().enumerate().filter(move |(_, rule)| include(&rule.rights, right))
+    fn giving(&self, right: Right) -> impl Iterator<Item = Placed<'_>> {
+        self.placed(&self.documents).filter(move |(.., rule)| include(&rule.rights, right))
     }
 
     /// Calls `visit` for each way in which the subjects mean the caller, with the group and the parts, until it returns a value.

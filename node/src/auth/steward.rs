@@ -1,9 +1,11 @@
 //! Operations of operators on access. This file reads, plans and applies the policy.
 //!
 //! `warnings` finds what a policy probably does not mean. `check` and `who` say what it permits. `accounts` shows and blocks people.
+//! `namespaces` reads, plans and applies their documents.
 
 mod accounts;
 mod check;
+mod namespaces;
 mod warnings;
 mod who;
 
@@ -14,7 +16,7 @@ use super::{
     records::{Error, Records},
     robots::Robots,
 };
-use crate::{clock, keeping, metadata};
+use crate::{clock, keeping};
 
 use flotilla_proto::{
     admin::access::{self, Mistake, Plan},
@@ -56,6 +58,13 @@ impl Steward<'_> {
         Ok(self.prepare(text).await?.0)
     }
 
+    /// The same with the record of the document, unless it has mistakes.
+    pub(crate) async fn plan_with_record(&self, text: &str) -> Result<(Plan, Option<wire::Policy>), Error> {
+        let plan = self.plan(text).await?;
+        let document = Document::read(text).ok().filter(|_| plan.mistakes.is_empty());
+        Ok((plan, document.map(|document| document.record(text, 0))))
+    }
+
     /// Makes a document the policy, if the version `replaces` is still in force. `removes` confirms the number of tags that go.
     pub async fn apply(&self, text: &str, replaces: u64, removes: Option<u64>) -> Result<Plan, Error> {
         let (plan, record) = self.prepare(text).await?;
@@ -79,36 +88,22 @@ impl Steward<'_> {
     /// The plan, and the next version if there is to be one.
     async fn prepare(&self, text: &str) -> Result<(Plan, Option<wire::Policy>), Error> {
         let in_force = self.present().await?;
-        let version = in_force.version;
-        let mut plan = Plan { version, ..Plan::default() };
         let document = match Document::read(text) {
             Ok(document) => document,
-            Err(mistakes) => return Ok((Plan { mistakes, ..plan }, None)),
+            Err(mistakes) => return Ok((Plan { version: in_force.version, mistakes, ..Plan::default() }, None)),
         };
-        let before = Document::of_record(in_force.clone()).facts();
-        let after = document.facts();
-        plan.changes.extend(before.difference(&after).map(|fact| format!("- {fact}")));
-        plan.changes.extend(after.difference(&before).map(|fact| format!("+ {fact}")));
-        plan.warnings = self.warnings(&document).await?;
-        let outdated = document.version.filter(|base| *base != version);
-        // A file that is applied a second time still names the version before.
-        let is_same = version > 0 && plan.changes.is_empty();
-        if let Some(base) = outdated.filter(|_| !is_same) {
-            plan.mistakes.push(Mistake {
-                place: "version".to_owned(),
-                problem: format!("the file was made from version {base}, but version {version} is in force"),
-                fix: format!("take over what changed (flotillactl policy get), then write `version: {version}`"),
-            });
-        }
+        let warnings = self.warnings(&document).await?;
+        let too_new = document.needs_level_5();
+        let (mut plan, mut record) = compare(&in_force, document, text);
+        plan.warnings = warnings;
         let cluster = self.records.metadata.view()?.cluster()?;
         if cluster.feature_level < ACCOUNTS_LEVEL {
-            plan.mistakes.extend(document.needs_level_5());
+            plan.mistakes.extend(too_new);
         }
-        let mut record = document.record(text, version + 1);
+
         plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);
         plan.mistakes.extend(succeed(&mut record, &in_force, &cluster));
-        let has_same_text = record.text.lines().skip(1).eq(in_force.text.lines().skip(1));
-        plan.is_new = plan.mistakes.is_empty() && outdated.is_none() && !(is_same && has_same_text);
+        plan.is_new &= plan.mistakes.is_empty();
         if plan.mistakes.is_empty() {
             self.forecast(&record, &mut plan).await?;
         }
@@ -123,8 +118,7 @@ impl Steward<'_> {
             true => Arc::new(keeping::Rules::new(next.clone(), view.mono()?)),
             false => keeping::Latest::default().of(&view)?,
         };
-        let forecast = tokio::task::spawn_blocking(move || rules.forecast(&view)).await;
-        let (removals, warnings) = forecast.map_err(|error| metadata::Error::Unexpected(error.to_string()))??;
+        let (removals, warnings) = self.records.scan(move |view| rules.forecast(view)).await?;
         plan.removals = removals.map(|removals| weigh(removals, next));
         plan.warnings.extend(warnings);
         plan.warnings.truncate(WARNINGS_MAX);
@@ -149,6 +143,33 @@ impl Steward<'_> {
     fn is_from_directory(&self, name: &str) -> bool {
         source_of(name).is_some_and(|source| self.access.people().is_directory(source))
     }
+}
+
+/// The changes that a document with this text makes, and its record as the next version.
+fn compare(in_force: &wire::Policy, document: Document, text: &str) -> (Plan, wire::Policy) {
+    let version = in_force.version;
+    let mut plan = Plan { version, ..Plan::default() };
+    let before = Document::of_record(in_force.clone()).facts();
+    let after = document.facts();
+    plan.changes.extend(before.difference(&after).map(|fact| format!("- {fact}")));
+    plan.changes.extend(after.difference(&before).map(|fact| format!("+ {fact}")));
+
+    let outdated = document.version.filter(|base| *base != version);
+    // A file that is applied a second time still names the version before.
+    let is_same = version > 0 && plan.changes.is_empty();
+    if let Some(base) = outdated.filter(|_| !is_same) {
+        let command =
+            document.namespace.as_ref().map_or_else(|| "policy get".to_owned(), |name| format!("namespace get {name}"));
+        plan.mistakes.push(Mistake {
+            place: "version".to_owned(),
+            problem: format!("the file was made from version {base}, but version {version} is in force"),
+            fix: format!("take over what changed (flotillactl {command}), then write `version: {version}`"),
+        });
+    }
+    let record = document.record(text, version + 1);
+    let has_same_text = record.text.lines().skip(1).eq(in_force.text.lines().skip(1));
+    plan.is_new = outdated.is_none() && !(is_same && has_same_text);
+    (plan, record)
 }
 
 /// The start of a name, up to its colon.

@@ -43,7 +43,7 @@ impl Config {
     /// Rights that the storage settings leave to anybody.
     fn possible_rights(&self) -> Vec<Right> {
         let is_possible = |right: &Right| match right {
-            Right::Pull | Right::Manage | Right::Scan | Right::Report => true,
+            Right::Pull | Right::Manage | Right::Scan | Right::Report | Right::Own => true,
             Right::Push => !self.storage.read_only,
             Right::Delete => !self.storage.read_only && self.storage.delete,
         };

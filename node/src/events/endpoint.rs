@@ -202,7 +202,7 @@ impl Endpoint {
 }
 
 /// Headers for every server.
-fn harmless(media_type: &'static str) -> HeaderMap {
+pub(super) fn harmless(media_type: &'static str) -> HeaderMap {
     let values = [(header::USER_AGENT, AGENT), (header::CONTENT_TYPE, HeaderValue::from_static(media_type))];
     values.into_iter().collect()
 }

@@ -104,7 +104,12 @@ fn is_zero(size: &u64) -> bool {
 pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
     let of_manifest = event.media_type.as_str();
     Some(match event.kind() {
-        EventKind::PushManifest | EventKind::UndeleteManifest | EventKind::UndeleteTag => ("push", of_manifest),
+        EventKind::ChangeSettings => ("settings", ""),
+        EventKind::FillQuota => ("quota", ""),
+        EventKind::ApplyRetention => ("retention", ""),
+        EventKind::PushManifest | EventKind::RollBack | EventKind::UndeleteManifest | EventKind::UndeleteTag => {
+            ("push", of_manifest)
+        }
         EventKind::PushBlob => ("push", BLOB),
         EventKind::MountBlob => ("mount", BLOB),
         EventKind::PullManifest => ("pull", of_manifest),
@@ -120,7 +125,16 @@ pub fn class(event: &wire::Event) -> Option<(&'static str, &str)> {
 
 /// Writes the body for an event; `None` if no endpoint gets such events.
 pub fn body(event: &wire::Event, references: &[Reference], source: Source) -> Option<Vec<u8>> {
-    let (action, media_type) = class(event)?;
+    Some(body_as(class(event)?, event, references, source))
+}
+
+/// The same for an event of this class.
+pub(super) fn body_as(
+    (action, media_type): (&'static str, &str),
+    event: &wire::Event,
+    references: &[Reference],
+    source: Source,
+) -> Vec<u8> {
     let none = wire::RequestInfo::default();
     let request = event.request.as_ref().unwrap_or(&none);
     let digest = Digest::from_bytes(&event.digest).filter(|_| event.kind() != EventKind::DeleteTag);
@@ -153,7 +167,7 @@ pub fn body(event: &wire::Event, references: &[Reference], source: Source) -> Op
         source,
         detail: &event.detail,
     };
-    Some(serde_json::to_vec(&Envelope { events: [event] }).expect("texts and numbers can always be written"))
+    serde_json::to_vec(&Envelope { events: [event] }).expect("texts and numbers can always be written")
 }
 
 fn name(actor: &wire::Actor) -> &str {

@@ -2,12 +2,13 @@
 //!
 //! The state has the events about changes (`metadata::state`), and the leader sends them (`deliver`). Each node sends those
 //! about the pulls of its own clients, from a queue on its disk (`pulls`). `endpoint` sends a single event until it is
-//! accepted. Read `envelope` next.
+//! accepted. Read `envelope` next. The webhooks that owners add are in `namespace`.
 
 mod deliver;
 mod endpoint;
 mod envelope;
 mod metrics;
+pub(crate) mod namespace;
 mod pull_line;
 mod pulls;
 pub mod settings;

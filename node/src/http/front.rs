@@ -12,6 +12,7 @@ use crate::{
     events::Pulls,
     health::Health,
     lifecycle::Readiness,
+    operator::Operators,
     proxy::Proxy,
     registry::Registry,
 };
@@ -88,6 +89,7 @@ struct Inner {
     setup: Setup,
     admission: Arc<Admission>,
     cluster_id: Option<String>,
+    operators: Option<Arc<Operators>>,
     /// Random first half of this process's request ids. The second half is a counter.
     process: u32,
     requests: AtomicU64,
@@ -97,16 +99,33 @@ impl Front {
     /// Creates the server from its components.
     pub fn new(setup: Setup) -> Self {
         let admission = Admission::new(None, SPILL_DEFAULT as u64, setup.limits.requests);
-        Self::of_cluster(setup, None, admission)
+        Self::of_cluster(setup, None, admission, None)
     }
 
     /// Like [`Front::new`], for a server that names its cluster to clients that ask.
-    pub(crate) fn of_cluster(setup: Setup, cluster_id: Option<String>, admission: Arc<Admission>) -> Self {
-        Self(Arc::new(Inner { setup, cluster_id, admission, process: rand::random(), requests: AtomicU64::new(0) }))
+    pub(crate) fn of_cluster(
+        setup: Setup,
+        cluster_id: Option<String>,
+        admission: Arc<Admission>,
+        operators: Option<Arc<Operators>>,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            setup,
+            cluster_id,
+            operators,
+            admission,
+            process: rand::random(),
+            requests: AtomicU64::new(0),
+        }))
     }
 
     pub(super) fn admission(&self) -> &Arc<Admission> {
         &self.0.admission
+    }
+
+    /// Answers the operations of the API.
+    pub(super) fn operators(&self) -> Option<&Arc<Operators>> {
+        self.0.operators.as_ref()
     }
 
     pub(super) fn cluster_id(&self) -> Option<&str> {

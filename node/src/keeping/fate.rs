@@ -217,7 +217,7 @@ impl Rules {
         let mut fates = Vec::new();
         let named = named.map_or_else(|| self.named(view, name, repository.id), Ok)?;
         for Named { name: tag, record, among_last, .. } in self.ranked(name, named) {
-            let is_wanted = wanted(&tag) && self.immutable(name, &tag).is_none();
+            let is_wanted = wanted(&tag) && self.immutable(name, &tag).is_none() && !self.is_excepted(name, &tag);
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));
             let Some(manifest) = view.manifest(repository.id, &digest)?.filter(is_pushed) else { continue };
@@ -235,7 +235,7 @@ impl Rules {
             let hold = holds.of(&record.digest, &manifest, Some(&tag))?.filter(|hold| hold.until() > until_mono);
             let until_mono = hold.as_ref().filter(|hold| hold.ends()).map_or(until_mono, Hold::until);
             let tag = wire::DueTag { name: tag, order: record.order, pulled_mono: pulled.unwrap_or(0) };
-            let is_spared = record.spared_version >= self.retention_version;
+            let is_spared = self.spares(&record, rule);
             fates.push(Fate { tag, digest, rule, until_mono, by_pull, pulled, among_last, is_spared, hold });
         }
         Ok(fates)

@@ -3,7 +3,7 @@
 use super::reasons::{explain, time_at};
 use super::{Fate, Rules, matches_any, names};
 use crate::metadata::query::{Order, Repository, RepositoryId};
-use crate::metadata::{Error, View, state::holds::Hold};
+use crate::metadata::{ByNamespace, Error, View, state::holds::Hold};
 use flotilla_client::words::{count, size};
 use flotilla_proto::admin::keeping::{Removal, Removals};
 use flotilla_proto::metadata::{HOUR_MS, REMOVAL_LEVEL};
@@ -21,9 +21,12 @@ const RECENT_MS: u64 = 48 * HOUR_MS;
 
 impl Rules {
     /// The tags that retention removes if it runs now, and warnings. Reads all tags of the repositories that its rules name.
+    /// The rules of a namespace give the result for that namespace, and those of a policy for all, with their documents.
     pub fn forecast(&self, view: &View) -> Result<(Option<Removals>, Vec<String>), Error> {
         let (cluster, mut warnings) = (view.cluster()?, Vec::new());
-        for (namespace, limit) in &self.quotas {
+        let own = self.document.as_ref().map(|document| document.namespace.as_str());
+        let folder = own.map(|name| format!("{name}/")).unwrap_or_default();
+        for (namespace, limit) in self.quotas.iter().filter(|(path, _)| format!("{path}/").starts_with(&folder)) {
             let used = view.usage(namespace)?.bytes;
             if used >= *limit {
                 warnings.push(format!("{namespace} has {} and is full at once: it takes no new images", size(used)));
@@ -32,23 +35,30 @@ impl Rules {
             }
         }
         for (number, set) in (1..).zip(&self.immutable) {
-            if view.list_repositories(Order::Name, "", &[], 1, &|name| matches_any(&set.repositories, name))?.is_empty()
+            let rule = self.immutable_origin(number);
+            if rule.namespace == own
+                && view
+                    .list_repositories(Order::Name, &folder, &[], 1, &|name| matches_any(&set.repositories, name))?
+                    .is_empty()
             {
-                warnings.push(format!("immutable rule {number} names no repository that exists"));
+                warnings.push(format!("immutable {rule} names no repository that exists"));
             }
         }
-        if self.retention.is_empty() {
+        if self.retention.is_empty() && (own.is_some() || !self.has_any_retention(&cluster)) {
             return Ok((None, warnings));
         }
         warnings.extend(self.obstacle(&cluster).map(str::to_owned));
         warnings.extend(self.untagged_risk(cluster.feature_level, view.gc()?.0.untagged_ms > 0).map(str::to_owned));
-        let (mut removals, mut idle, mut after) =
-            (Removals::default(), BTreeSet::from_iter(1..=self.retention.len()), None);
+        let mut removals = Removals::default();
+        let mut idle: BTreeSet<usize> =
+            (1..=self.retention.len()).filter(|number| self.retention_origin(*number).namespace == own).collect();
+        let mut after = Vec::new();
+        let documents = ByNamespace::default();
         loop {
-            let page = view.repositories(after.as_deref(), PAGE)?;
+            let page = view.list_repositories(Order::Name, &folder, &after, PAGE, &|_| true)?;
             let Some(last) = page.last() else { break };
-            after = Some(last.to_string());
-            for name in page {
+            after.clone_from(&last.cursor);
+            for name in page.iter().flat_map(|listed| listed.name.parse()) {
                 let Some(repository) = view.repository(&name)?.filter(|repository| !repository.cached) else {
                     continue;
                 };
@@ -58,13 +68,18 @@ impl Rules {
                         idle.remove(&number);
                     }
                 }
-                let fates = self.all_fates(view, (name.as_str(), &repository))?;
+                let merge = |name: &str, record, document| Ok(self.with(name, record, document));
+                let merged = if own.is_none() { documents.get(view, &cluster, name.as_str(), merge)? } else { None };
+                let rules = merged.as_deref().unwrap_or(self);
+                let fates = rules.all_fates(view, (name.as_str(), &repository))?;
                 warnings.extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX));
-                add(&mut removals, view, (name.as_str(), &repository), fates)?;
+                add(&mut removals, rules, view, (name.as_str(), &repository), fates)?;
             }
         }
         removals.needs_number = removals.now() * 10 > removals.all_tags;
-        warnings.extend(idle.iter().map(|number| format!("retention rule {number} names no tag that exists")));
+        warnings.extend(
+            idle.iter().map(|number| format!("retention {} names no tag that exists", self.retention_origin(*number))),
+        );
         Ok((Some(removals), warnings))
     }
 
@@ -92,6 +107,7 @@ fn doubt(name: &str, fates: &[Fate]) -> Option<String> {
 /// Adds the fates of one repository.
 fn add(
     removals: &mut Removals,
+    rules: &Rules,
     view: &View,
     (name, repository): (&str, &Repository),
     fates: Vec<Fate>,
@@ -100,11 +116,13 @@ fn add(
     let mut due = Vec::new();
     let mut going = BTreeSet::new();
     for fate in fates.into_iter().rev().filter(Fate::is_outranked) {
+        let origin = rules.retention_origin(fate.rule);
         let removal = Removal {
             repository: name.to_owned(),
             tag: fate.tag.name.clone(),
             digest: fate.digest.to_string(),
-            rule: fate.rule,
+            rule: origin.number,
+            namespace: origin.namespace.map(str::to_owned),
             pulled: fate.pulled.map(|pulled| time_at(pulled, mono)),
             at: (fate.expires() && !fate.is_due(mono)).then(|| time_at(fate.until_mono, mono)),
             kept: fate.hold.as_ref().map(|hold| explain(hold, mono)),

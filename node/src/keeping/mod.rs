@@ -9,18 +9,18 @@ pub use fate::Fate;
 pub(crate) use reasons::runs_in;
 
 use crate::metadata::{
-    Error, View,
+    ByNamespace, Error, View,
     state::{holds, paths},
 };
-use flotilla_proto::{oci::content, pattern::matches, wire::metadata as wire};
+use flotilla_proto::{admin::namespaces::of_document, oci::content, pattern::matches, wire::metadata as wire};
 use parking_lot::RwLock;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// Upper estimate of the size of the events for a removed tag with its image and signatures.
 const EVENT_BYTES_PER_TAG: u64 = 2_048;
 
-/// The rules of one version of the policy.
-#[derive(Debug, Default)]
+/// The rules of one version of the policy. For a namespace, those of its document follow them.
+#[derive(Clone, Debug, Default)]
 pub struct Rules {
     version: u64,
     /// Replicated time from which they are in force.
@@ -30,14 +30,50 @@ pub struct Rules {
     immutable: Vec<wire::TagSet>,
     retention: Vec<wire::RetentionRule>,
     quotas: BTreeMap<String, u64>,
+    guarded_version: u64,
+    document: Option<Document>,
+}
+
+/// The document whose rules follow those of the policy.
+#[derive(Clone, Debug)]
+struct Document {
+    namespace: String,
+    record: wire::Namespace,
+    retention_version: u64,
+    /// Numbers of the rules that the policy has.
+    immutable_before: usize,
+    retention_before: usize,
+}
+
+/// A rule, as people find it.
+pub(crate) struct Origin<'a> {
+    /// From 1, within its document.
+    pub(crate) number: usize,
+    /// `None` for the policy.
+    pub(crate) namespace: Option<&'a str>,
+}
+
+impl fmt::Display for Origin<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "rule {}{}", self.number, of_document(self.namespace))
+    }
 }
 
 /// The rules that a node has read last.
 #[derive(Default)]
-pub struct Latest(RwLock<Arc<Rules>>);
+pub struct Latest(RwLock<Arc<Rules>>, ByNamespace<Rules>);
 
 impl Latest {
-    /// The rules that are in force in a view.
+    /// The rules that are in force for a repository.
+    pub(crate) fn at(&self, view: &View, repository: &str) -> Result<Arc<Rules>, Error> {
+        let policy = self.of(view)?;
+        let merged = self.1.get(view, &view.cluster()?, repository, |name, record, document| {
+            Ok(policy.with(name, record, document))
+        })?;
+        Ok(merged.unwrap_or(policy))
+    }
+
+    /// The rules of the policy that is in force in a view.
     pub fn of(&self, view: &View) -> Result<Arc<Rules>, Error> {
         let (cluster, known) = (view.cluster()?, self.0.read().clone());
         if known.version == cluster.access.map_or(0, |access| access.policy_version) {
@@ -69,9 +105,87 @@ impl Rules {
     /// The rules of a policy that is in force from `applied_mono` on.
     pub fn new(policy: wire::Policy, applied_mono: u64) -> Self {
         let wire::KeepRules { immutable, retention, quotas, .. } = policy.keep.unwrap_or_default();
+        let guarded_version = if immutable.is_empty() && quotas.is_empty() { 0 } else { policy.version };
         let quotas = quotas.into_iter().map(|quota| (quota.namespace, quota.bytes)).collect();
         let retention_version = if policy.retention_version > 0 { policy.retention_version } else { policy.version };
-        Self { version: policy.version, applied_mono, retention_version, immutable, retention, quotas }
+        Self {
+            version: policy.version,
+            applied_mono,
+            retention_version,
+            immutable,
+            retention,
+            quotas,
+            guarded_version,
+            document: None,
+        }
+    }
+
+    /// Adds the document of a namespace to the rules of a policy. It cannot loosen them: one rule is enough to make a tag immutable
+    /// or to keep it, and the lower quota counts.
+    pub(crate) fn with(&self, namespace: &str, record: wire::Namespace, document: wire::Policy) -> Self {
+        let wire::KeepRules { immutable, retention, quotas, .. } = document.keep.unwrap_or_default();
+        let mut rules = self.clone();
+        rules.applied_mono = self.applied_mono.max(record.applied_mono);
+        rules.immutable.extend(immutable);
+        rules.retention.extend(retention);
+        for wire::Quota { namespace, bytes } in quotas {
+            rules.quotas.entry(namespace).and_modify(|limit| *limit = bytes.min(*limit)).or_insert(bytes);
+        }
+        rules.document = Some(Document {
+            namespace: namespace.to_owned(),
+            record,
+            retention_version: document.retention_version,
+            immutable_before: self.immutable.len(),
+            retention_before: self.retention.len(),
+        });
+        rules
+    }
+
+    /// Version of the namespace's document; 0 if there is none.
+    pub(crate) fn document_version(&self) -> u64 {
+        self.document.as_ref().map_or(0, |document| document.record.version)
+    }
+
+    /// A guard that names these rules, and allows nothing yet.
+    pub(crate) fn guard(&self) -> wire::Guard {
+        let document_version = self.document.as_ref().map_or(0, |document| document.record.guarded_version);
+        wire::Guard { version: self.guarded_version, document_version, ..wire::Guard::default() }
+    }
+
+    fn origin(&self, number: usize, before: fn(&Document) -> usize) -> Origin<'_> {
+        match self.document.as_ref().filter(|document| number > before(document)) {
+            Some(document) => Origin { number: number - before(document), namespace: Some(&document.namespace) },
+            None => Origin { number, namespace: None },
+        }
+    }
+
+    pub(crate) fn immutable_origin(&self, number: usize) -> Origin<'_> {
+        self.origin(number, |document| document.immutable_before)
+    }
+
+    fn retention_origin(&self, number: usize) -> Origin<'_> {
+        self.origin(number, |document| document.retention_before)
+    }
+
+    /// True if the policy keeps a tag by `except`, and none of its rules names it. Then no rule of a document applies to it.
+    fn is_excepted(&self, repository: &str, tag: &str) -> bool {
+        let Some(document) = &self.document else { return false };
+        let sets = self.retention[..document.retention_before].iter().flat_map(|rule| &rule.set);
+        let mut sets =
+            sets.filter(|set| matches_any(&set.repositories, repository) && matches_any(&set.tags, tag)).peekable();
+        sets.peek().is_some() && sets.all(|set| matches_any(&set.except, tag))
+    }
+
+    /// True if a tag was restored, and the rules of retention have not changed since. If the `rule` that decides is one
+    /// of a document, changes of the policy do not count.
+    fn spares(&self, tag: &wire::Tag, rule: usize) -> bool {
+        (tag.spared_version >= self.retention_version || self.retention_origin(rule).namespace.is_some())
+            && self.document.as_ref().is_none_or(|document| tag.spared_document >= document.retention_version)
+    }
+
+    /// True if the policy or any document has rules of retention.
+    pub(crate) fn has_any_retention(&self, cluster: &wire::Cluster) -> bool {
+        !self.retention.is_empty() || cluster.namespaces.is_some_and(|all| all.retention_rules > 0)
     }
 
     /// Version of the policy.
@@ -81,7 +195,7 @@ impl Rules {
 
     /// The version that guards must name; 0 if commands need none.
     pub fn guarded_version(&self) -> u64 {
-        if self.immutable.is_empty() && self.quotas.is_empty() { 0 } else { self.version }
+        self.guarded_version
     }
 
     /// Number of the first rule that makes a tag immutable, from 1.
@@ -131,12 +245,12 @@ impl Rules {
 
     /// True if there is retention, and it waits because its events would push others out of the feed.
     pub fn waits_for_events(&self, cluster: &wire::Cluster) -> bool {
-        !self.retention.is_empty() && room_for_events(cluster) == 0
+        self.has_any_retention(cluster) && room_for_events(cluster) == 0
     }
 
     /// Reason why retention removes nothing now, with what to do.
     pub fn obstacle(&self, cluster: &wire::Cluster) -> Option<&'static str> {
-        if !self.retention.is_empty() && cluster.gc.as_ref().is_some_and(|gc| gc.mode() != wire::GcMode::On) {
+        if self.has_any_retention(cluster) && cluster.gc.as_ref().is_some_and(|gc| gc.mode() != wire::GcMode::On) {
             return Some("retention waits, because garbage collection is not on: see flotillactl gc status");
         }
         self.waits_for_events(cluster).then_some(

@@ -35,25 +35,26 @@ pub(super) fn time_at(mono: u64, now_mono: u64) -> Time {
 }
 
 impl Fate {
-    fn describe(&self, mono: u64) -> Kept {
+    fn describe(&self, rules: &Rules, mono: u64) -> Kept {
+        let own = rules.retention_origin(self.rule);
         let left = self.until_mono.saturating_sub(mono);
-        let by_time = format!("retention rule {} keeps it for another {}", self.rule, duration(left));
-        let reason = match (&self.hold, self.among_last) {
+        let by_time = format!("retention {own} keeps it for another {}", duration(left));
+        let reason = match (&self.hold, self.among_last.map(|rank| (rules.retention_origin(rank.rule), rank))) {
             (Some(hold), _) => explain(hold, mono),
             _ if self.is_spared => "it was restored, and stays until the rules of retention change".to_owned(),
-            (_, Some(Rank { rule, last, is_doubtful: true })) => {
+            (_, Some((rule, Rank { last, is_doubtful: true, .. }))) => {
                 format!(
-                    "its push time is doubtful, so retention rule {rule} keeps it while it may be among the last {}",
+                    "its push time is doubtful, so retention {rule} keeps it while it may be among the last {}",
                     count(last, "tag")
                 )
             }
-            (_, Some(Rank { rule, last, .. })) if left > 0 => {
-                format!("{by_time}, and rule {rule} while it is among the last {}", count(last, "tag"))
+            (_, Some((rule, Rank { last, .. }))) if left > 0 => {
+                format!("{by_time}, and {rule} while it is among the last {}", count(last, "tag"))
             }
-            (_, Some(Rank { rule, last, .. })) => {
-                format!("retention rule {rule} keeps it while it is among the last {}", count(last, "tag"))
+            (_, Some((rule, Rank { last, .. }))) => {
+                format!("retention {rule} keeps it while it is among the last {}", count(last, "tag"))
             }
-            _ if left == 0 => format!("retention rule {} does not keep it any longer", self.rule),
+            _ if left == 0 => format!("retention {own} does not keep it any longer"),
             _ if self.by_pull => format!("{by_time}, or longer if it is pulled"),
             _ => by_time,
         };
@@ -73,11 +74,11 @@ impl Rules {
         if self.retention_of(name).iter().any(|(.., set)| tags.iter().any(|tag| names(set, tag))) {
             let mono = view.mono()?;
             let fates = self.fates_of(view, (name, repository), tags)?;
-            kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(mono))));
+            kept.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.describe(self, mono))));
         }
         for tag in tags.iter().filter(|_| !repository.cached) {
-            let Some(rule) = self.immutable(name, tag) else { continue };
-            let reason = format!("immutable rule {rule} forbids moving or deleting it");
+            let Some(rule) = self.immutable(name, tag).map(|number| self.immutable_origin(number)) else { continue };
+            let reason = format!("immutable {rule} forbids moving or deleting it");
             kept.insert((*tag).to_owned(), Kept { immutable: true, until: None, reason });
         }
         Ok(kept)
@@ -97,7 +98,7 @@ impl Rules {
         let hold = holds.of(&digest.to_bytes(), &manifest, None)?.filter(|hold| hold.until() > cluster.mono);
         let reason = hold.as_ref().map(|hold| explain(hold, cluster.mono));
         let is_image = view.untagged_image(repository.id, digest)?.is_some();
-        let Some(rule) = holds.untagged_rule().filter(|_| is_image) else {
+        let Some(rule) = holds.untagged_rule().filter(|_| is_image).map(|number| self.retention_origin(number)) else {
             let is_lost = matches!(manifest.waits, Some(Waits::LostMono(_)));
             let is_collected = is_lost || is_image && view.gc()?.0.untagged_ms > 0;
             return Ok(reason.filter(|_| is_collected).map(|reason| Kept { immutable: false, until: None, reason }));
@@ -107,7 +108,7 @@ impl Rules {
             immutable: false,
             until: (until < u64::MAX).then(|| time_at(until, cluster.mono)),
             reason: format!(
-                "retention rule {rule} removes untagged images; {}",
+                "retention {rule} removes untagged images; {}",
                 reason.as_deref().unwrap_or("nothing keeps this one")
             ),
         }))

@@ -9,6 +9,7 @@
 //!
 //! The module `raft` contains the production implementation of [`MetadataStore`]. Read `state/apply.rs` next.
 
+mod by_namespace;
 pub mod inspect;
 pub mod local;
 pub(crate) mod overlay;
@@ -21,6 +22,7 @@ use flotilla_proto::metadata::{WEB_LEVEL, changes::Change};
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
+pub(crate) use by_namespace::ByNamespace;
 /// Request that leads to a change. Stored with the events of the change.
 pub use flotilla_proto::wire::metadata::RequestInfo;
 /// Command that changes the metadata, named in the imperative (`PutManifest`).
@@ -133,6 +135,11 @@ impl Terms<'_> {
     /// Terms of a change without a request.
     pub fn within(limit: Duration) -> Self {
         Self { deadline: Instant::now() + limit, request: None, keeps_actor: false }
+    }
+
+    /// For a change whose actor is stored, also while events are off.
+    pub(crate) fn by(request: Option<&RequestInfo>) -> Terms<'_> {
+        Terms { request, keeps_actor: true, ..Terms::default() }
     }
 }
 

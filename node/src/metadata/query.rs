@@ -7,6 +7,7 @@ mod browse;
 mod cached;
 mod events;
 mod keeping;
+mod namespaces;
 mod replication;
 mod running;
 mod scans;

@@ -31,7 +31,7 @@ use crate::{
     blobstore::BlobStore,
     config::Limits,
     config::{Config, Gc},
-    events::{self, Pulls, Webhooks, settings::EventSettings},
+    events::{self, Pulls, Webhooks, namespace::Dispatcher, settings::EventSettings},
     health::Health,
     http,
     lifecycle::{Lifecycle, Readiness},
@@ -154,7 +154,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
     metrics.register("flotilla_store_fenced", "1 while another cluster owns the blob store", fenced.clone());
     let count_problems = problem::count(node.reporter(), &mut metrics);
     // These services run until this function returns.
-    let mut services = node.serve_operators(opened.ops.take(), Arc::new(metrics))?;
+    let (mut services, operators) = node.serve_operators(opened.ops.take(), Arc::new(metrics))?;
     node.register_problems(&opened);
     services.spawn(count_problems);
     services.spawn(node.outage.clone().run());
@@ -168,7 +168,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         ownership.watch(&raft, &lifecycle, fence).await;
     });
 
-    let mut running = Running { services, accepting: None, archiver: None };
+    let mut running = Running { services, operators, accepting: None, archiver: None };
     let result = tokio::select! {
         failed = node.serve(opened, &mut running, gc_metrics, backup_metrics) => failed.map(drop),
         failure = node.raft.failed() => Err(failure.into()),
@@ -190,6 +190,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
 /// The parts that a node has started so far.
 struct Running {
     services: JoinSet<()>,
+    operators: Arc<operator::Operators>,
     /// Accepts clients at the public address.
     accepting: Option<JoinHandle<()>>,
     archiver: Option<Arc<Archiver>>,
@@ -256,9 +257,11 @@ impl Node {
         self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
-        if self.config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", "")) {
-            self.supervisor.run(Blocks { registry: self.registry.clone(), cursor: String::new() }, blocks::INTERVAL);
-        }
+        let is_wanted = self.config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", ""));
+        self.supervisor.run(
+            Blocks { registry: self.registry.clone(), cursor: String::new(), is_wanted: Box::new(move || is_wanted) },
+            blocks::INTERVAL,
+        );
         proxy::run(self.proxy.as_ref(), metadata.clone(), &self.supervisor);
         if let Some(webhooks) = &self.webhooks {
             webhooks.run(&self.supervisor);
@@ -336,7 +339,7 @@ impl Node {
                 cluster_id = &mut establish => (cluster_id?, false),
                 cluster_id = self.can_serve_pulls() => (cluster_id, true),
             };
-            running.accepting = Some(self.accept(opened, cluster_id)?);
+            running.accepting = Some(self.accept(opened, cluster_id, running.operators.clone())?);
             if is_early {
                 self.say(Readiness::Degraded);
                 tokio::select! {
@@ -350,6 +353,7 @@ impl Node {
         running.archiver = backup::open(&self.config, &self.raft, &self.blobs, backup_metrics)?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
+        self.supervisor.run(Dispatcher::new(self.raft.clone())?, Dispatcher::INTERVAL);
         self.supervisor.run(settings_of_events, settings::INTERVAL);
         if let Some(archiver) = &running.archiver {
             backup::run(archiver, &mut running.services, &self.supervisor);

@@ -33,7 +33,7 @@ impl Node {
         &self,
         ops: Option<TcpSocket>,
         metrics: Arc<MetricsRegistry>,
-    ) -> anyhow::Result<JoinSet<()>> {
+    ) -> anyhow::Result<(JoinSet<()>, Arc<Operators>)> {
         let socket =
             operator::socket::bind(&self.config.data_dir.join(SOCKET)).context("cannot open the operators' socket")?;
         let mut services = JoinSet::new();
@@ -58,9 +58,10 @@ impl Node {
         );
         operators.set_addresses(self.addresses());
         self.raft.serve_operators(operator::at_port(&operators));
-        let answer = move |from, json| operators.clone().answer(from, json);
+        let at_socket = operators.clone();
+        let answer = move |from, json| at_socket.clone().answer(from, json);
         services.spawn(operator::socket::serve(socket, self.lifecycle.clone(), answer));
-        Ok(services)
+        Ok((services, operators))
     }
 
     fn addresses(&self) -> Addresses {
@@ -71,7 +72,12 @@ impl Node {
     }
 
     /// Starts to accept clients at the public address.
-    pub(super) fn accept(&self, opened: Opened, cluster_id: String) -> anyhow::Result<JoinHandle<()>> {
+    pub(super) fn accept(
+        &self,
+        opened: Opened,
+        cluster_id: String,
+        operators: Arc<Operators>,
+    ) -> anyhow::Result<JoinHandle<()>> {
         let Opened { checks, public, mut tls, ordered, .. } = opened;
         let metadata = self.outage.metadata();
         if let Some(Ordered { wanted, served, metrics }) = ordered {
@@ -109,7 +115,7 @@ impl Node {
             pulls: self.pulls(),
             web: Some(web),
         };
-        let front = http::Front::of_cluster(setup, Some(cluster_id), self.admission.clone());
+        let front = http::Front::of_cluster(setup, Some(cluster_id), self.admission.clone(), Some(operators));
         let settings = server::Settings {
             metrics: Some(self.http_metrics.clone()),
             limits,

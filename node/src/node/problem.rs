@@ -69,7 +69,7 @@ impl Node {
         let raft = self.raft.clone();
         problems.register(kinds::SCANNER, move || {
             let view = if raft.is_leader() { registry.metadata().view().ok()? } else { return None };
-            trust::problem(&view, &*registry.trust_rules(&view).ok()?)
+            trust::problem(&view, &registry.trust_rules(&view, "").ok()?.policy)
         });
     }
 }

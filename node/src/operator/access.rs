@@ -1,6 +1,6 @@
 //! Requests about the policy, robots and logins.
 
-use super::{Operators, names::repository_name};
+use super::{Desk, Operators, Sender, names::repository_name};
 use crate::auth::{
     self, Steward, StoredLogins,
     robots::{Manager, Robots},
@@ -23,6 +23,15 @@ pub(super) fn refused(error: auth::Error) -> anyhow::Error {
     }
 }
 
+/// The permission of a sender to see and change robots.
+pub(super) fn manager(from: &Sender, desk: &Desk) -> anyhow::Result<Manager> {
+    match from {
+        Sender::Operator(_) => Ok(Manager::of_operator()),
+        Sender::User(user) if desk.user().is_none() => Ok(Manager::of_admin(user.caller.clone())),
+        Sender::User(user) => Manager::of(&user.policy, &user.caller).context("the caller manages no repository"),
+    }
+}
+
 impl Operators {
     pub(super) fn steward(&self) -> anyhow::Result<Steward<'_>> {
         self.access.steward().context(STATELESS)
@@ -36,9 +45,14 @@ impl Operators {
         self.access.logins().context(STATELESS)
     }
 
-    pub(super) async fn check_access(&self, asked: CheckAccess) -> anyhow::Result<Verdict> {
+    pub(super) async fn check_access(&self, desk: &Desk, asked: CheckAccess) -> anyhow::Result<Verdict> {
         let repository = self.name_in_rules(&asked.repository)?;
-        self.steward()?.check(asked, &repository).await.map_err(refused)
+        let mut verdict = self.steward()?.check(asked, &repository).await.map_err(refused)?;
+        // An owner learns only the group that matters.
+        if desk.user().is_some() {
+            verdict.groups.clear();
+        }
+        Ok(verdict)
     }
 
     pub(super) async fn list_access(&self, repository: &str) -> anyhow::Result<AccessList> {
@@ -52,12 +66,12 @@ impl Operators {
     }
 
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.
-    pub(super) async fn create_robot(&self, asked: CreateRobot) -> anyhow::Result<Credentials> {
+    pub(super) async fn create_robot(&self, manager: &Manager, asked: CreateRobot) -> anyhow::Result<Credentials> {
         self.steward()?.policy().await.map_err(refused)?;
         if !self.access.checks_credentials() {
             let next = "say first who may do what: flotillactl policy get > policy.yml, edit it, flotillactl policy apply policy.yml";
             return Err(Refused(format!("this registry has no users and asks nobody for a password; {next}")).into());
         }
-        self.robots()?.create(&Manager::of_operator(), asked).await.map_err(refused)
+        self.robots()?.create(manager, asked).await.map_err(refused)
     }
 }

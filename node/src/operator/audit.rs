@@ -1,6 +1,6 @@
 //! Lines of the audit log for requests of operators.
 
-use super::Asker;
+use super::{Asker, Sender};
 use crate::{audit::cut, auth::robots, clock};
 use flotilla_proto::{
     admin::access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, RotateRobot},
@@ -12,7 +12,7 @@ use flotilla_proto::{
     admin::keeping::{Rollback, UndoRun},
     admin::replication::{Order, SteerReplication},
     oci::Tag,
-    oci::{Algorithm, Digest, Reference, RepositoryName},
+    oci::{Algorithm, Digest, ImageName, Reference, RepositoryName, Selector},
 };
 use serde::Serialize;
 use std::net::IpAddr;
@@ -24,7 +24,8 @@ struct Line {
     event: &'static str,
     outcome: &'static str,
     status: u16,
-    user: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user: Option<String>,
     auth: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     uid: Option<u32>,
@@ -75,10 +76,14 @@ struct Change {
     run: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     rule: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<String>,
 }
 
 /// Line for a request that was answered with `status`, with a line break; `None` if the request changes nothing.
-pub(super) fn line(from: &Asker, ask: &Ask, status: u16) -> Option<Vec<u8>> {
+pub(super) fn line(from: &Sender, ask: &Ask, status: u16) -> Option<Vec<u8>> {
     if !ask.changes() {
         return None;
     }
@@ -97,10 +102,16 @@ pub(super) fn line(from: &Asker, ask: &Ask, status: u16) -> Option<Vec<u8>> {
     } else {
         "POST"
     };
-    let mut line = Line { time, event, outcome, status, user: "operator", method, change, ..Line::default() };
+    let user = Some("operator".to_owned());
+    let mut line = Line { time, event, outcome, status, user, method, change, ..Line::default() };
     match from {
-        Asker::Socket { uid } => (line.auth, line.uid) = ("socket", *uid),
-        Asker::Port { from, certificate } => {
+        Sender::User(user) => {
+            line.user = user.caller.name().map(|name| cut(name).to_owned());
+            line.auth = user.auth;
+            line.from = user.request.address.parse().ok();
+        }
+        Sender::Operator(Asker::Socket { uid }) => (line.auth, line.uid) = ("socket", *uid),
+        Sender::Operator(Asker::Port { from, certificate }) => {
             (line.auth, line.from, line.certificate) = ("certificate", *from, Some(format!("sha256:{certificate}")));
         }
     }
@@ -234,7 +245,42 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
                 Change { object: Some("login"), login: is_shown.then(|| cut(which).to_owned()), ..Change::default() },
             )
         }
-        Ask::GetPolicy(_)
+        Ask::ApplyNamespace(asked) => (
+            "apply",
+            Change {
+                object: Some("namespace"),
+                namespace: repository(&asked.namespace),
+                digest: Some(Digest::of(Algorithm::Sha256, asked.text.as_bytes()).to_string()),
+                version: Some(asked.replaces.saturating_add(1)),
+                removes: asked.removes,
+                ..Change::default()
+            },
+        ),
+        Ask::AddWebhook(asked) => ("create", of_webhook(repository(&asked.namespace), &asked.name)),
+        Ask::DeleteWebhook(asked) => ("delete", of_webhook(repository(&asked.namespace), &asked.name)),
+        Ask::TestWebhook(asked) => ("test", of_webhook(repository(&asked.namespace), &asked.name)),
+        Ask::SetDescription(asked) => (
+            "describe",
+            Change { object: Some("repository"), repository: repository(&asked.repository), ..Change::default() },
+        ),
+        Ask::TagImage(asked) => {
+            let source = asked.from.parse().ok().map(|image: ImageName| image.to_string());
+            let mut change = Change { object: Some("tag"), source, ..Change::default() };
+            if let Ok(ImageName { repository, selector: Selector::Tag(tag) }) = asked.to.parse() {
+                change.repository = Some(repository.to_string());
+                change.reference = Some(tag.to_string());
+            }
+            ("tag", change)
+        }
+        Ask::GetCaller(_)
+        | Ask::ListNamespaces(_)
+        | Ask::GetNamespace(_)
+        | Ask::PlanNamespace(_)
+        | Ask::GetActivity(_)
+        | Ask::ListWebhooks(_)
+        | Ask::GetDescription(_)
+        | Ask::GetChart(_)
+        | Ask::GetPolicy(_)
         | Ask::PlanPolicy(_)
         | Ask::CheckAccess(_)
         | Ask::TestAccess(_)
@@ -269,6 +315,11 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
     }
 }
 
+fn of_webhook(namespace: Option<String>, name: &str) -> Change {
+    let reference = name.parse::<Tag>().ok().map(|name| name.to_string());
+    Change { object: Some("webhook"), namespace, reference, ..Change::default() }
+}
+
 fn of_account(name: &str) -> Change {
     // A secret may have been pasted in place of the name.
     let account = (!name.starts_with("flotilla_")).then(|| cut(name).to_owned());
@@ -290,7 +341,7 @@ mod tests {
     use flotilla_proto::admin::{Collect, Verify, ask::GetStatus};
 
     fn shown(from: &Asker, ask: impl Into<Ask>, status: u16) -> Option<serde_json::Value> {
-        let line = line(from, &ask.into(), status)?;
+        let line = line(&Sender::Operator(from.clone()), &ask.into(), status)?;
         assert_eq!(line.last(), Some(&b'\n'));
         let mut line: serde_json::Value = serde_json::from_slice(&line).unwrap();
         assert!(line.as_object_mut().unwrap().remove("time").is_some());

@@ -1,7 +1,8 @@
+use super::User;
 use super::keeping::with_rules;
 use super::names::{self, repository_name};
 use crate::{
-    auth::{Grant, Kind},
+    auth::{Grant, Kind, Listing, Pull},
     blobstore::Key,
     metadata::{self, MetadataStore, RequestInfo, Terms, View},
     registry::{self, Registry},
@@ -9,6 +10,7 @@ use crate::{
 use anyhow::{Context, bail};
 use flotilla_proto::{
     admin::{Collect, Collected, Collection, Delays, Deleted, Refused, Undeleted, Why},
+    browse::Stamp,
     metadata::{
         START_DELETE_MAX, WORK_MAX,
         changes::{Change, ModeOutcome},
@@ -37,6 +39,8 @@ pub struct Desk {
     metadata: Arc<dyn MetadataStore>,
     /// Request of the operator, for the events of its changes.
     request: Option<RequestInfo>,
+    /// Set for a caller who has only the rights that rules give.
+    user: Option<Arc<User>>,
     /// Hash of the last list of an adoption that this node has shown to an operator.
     pub(super) shown_list: Arc<parking_lot::Mutex<Option<String>>>,
 }
@@ -44,7 +48,7 @@ pub struct Desk {
 impl Desk {
     /// Desk for this registry.
     pub fn new(registry: Registry) -> Self {
-        Self { metadata: registry.metadata().clone(), registry, request: None, shown_list: Arc::default() }
+        Self { metadata: registry.metadata().clone(), registry, request: None, user: None, shown_list: Arc::default() }
     }
 
     /// Adds the request that the desk will answer.
@@ -52,12 +56,46 @@ impl Desk {
         Self { request: Some(request), ..self }
     }
 
+    /// The same for a caller without a role.
+    pub(super) fn for_user(self, user: Arc<User>) -> Self {
+        Self { request: Some(user.request.clone()), user: Some(user), ..self }
+    }
+
+    pub(super) fn user(&self) -> Option<&Arc<User>> {
+        self.user.as_ref()
+    }
+
+    pub(super) fn request(&self) -> Option<RequestInfo> {
+        self.request.clone()
+    }
+
+    pub(super) fn actor(&self) -> Option<wire::Actor> {
+        self.request.as_ref()?.actor.clone()
+    }
+
+    /// The sender in a sentence.
+    pub(super) fn who(&self) -> String {
+        Stamp::new(0, self.actor()).by.unwrap_or_else(|| "an operator".to_owned())
+    }
+
+    /// The state with every acknowledged change.
+    pub(super) async fn view(&self) -> anyhow::Result<View> {
+        self.metadata.catch_up().await?;
+        Ok(self.metadata.view()?)
+    }
+
+    pub(super) fn listing(&self) -> anyhow::Result<Listing> {
+        self.user()
+            .map_or(Some(Listing::of_operator()), |user| user.policy.listing(&user.caller))
+            .context("the caller may list nothing")
+    }
+
     pub(super) fn registry(&self) -> &Registry {
         &self.registry
     }
 
     pub(super) async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, metadata::Error> {
-        self.metadata.change_with(change, Terms { request: self.request.as_ref(), ..Terms::default() }).await
+        self.metadata.change_with(change, Terms::by(self.request.as_ref())).await
     }
 
     /// Permission for a repository that must exist.
@@ -65,11 +103,13 @@ impl Desk {
         let name = repository_name(repository)?;
         self.metadata.catch_up().await?;
         names::repository(&self.metadata.view()?, &name)?;
-        Ok(self.permit(name))
+        self.permit(name)
     }
 
-    pub(super) fn permit<K: Kind>(&self, name: RepositoryName) -> Grant<K> {
-        Grant::of_operator(name, self.request.clone())
+    pub(super) fn permit<K: Kind>(&self, name: RepositoryName) -> anyhow::Result<Grant<K>> {
+        let Some(user) = &self.user else { return Ok(Grant::of_operator(name, self.request.clone())) };
+        let grant = user.policy.grant(&user.caller, &name).map_err(|denied| Refused(denied.to_string()))?;
+        Ok(grant.for_request(user.request.clone()))
     }
 
     /// Status of collection in this node's copy of the state.
@@ -213,10 +253,17 @@ impl Desk {
     /// Everything that references a digest. Without a repository, `what` may also be an object key, an image, or the beginning of
     /// a digest.
     pub async fn why(&self, repository: Option<&str>, what: &str) -> anyhow::Result<Why> {
-        let name = repository.map(repository_name).transpose()?;
-        self.metadata.catch_up().await?;
-        let view = self.metadata.view()?;
-        let (what, rules) = (what.to_owned(), self.registry.rules(&view)?);
+        let mut name = repository.map(repository_name).transpose()?;
+        let view = self.view().await?;
+        let mut what = what.to_owned();
+        let is_limited = self.user.is_some();
+        if is_limited && name.is_none() {
+            let image: ImageName = names::parse(&what, "image")?;
+            what = names::content(&view, &image)?.to_string();
+            name = Some(image.repository);
+        }
+        name.clone().map(|name| self.permit::<Pull>(name)).transpose()?;
+        let registry = self.registry.clone();
 
         let find = move |view: &View| -> anyhow::Result<Why> {
             if let Ok(digest) = what.parse::<Digest>() {
@@ -242,9 +289,11 @@ impl Desk {
             };
             Ok(view.why(Some(&image.repository), &names::content(view, &image)?)?)
         };
-        tokio::task::spawn_blocking(move || with_rules(&view, &rules, find(&view)?))
+        let why = tokio::task::spawn_blocking(move || with_rules(&view, &registry, find(&view)?))
             .await
-            .context("the query failed")?
+            .context("the query failed")??;
+        // The store would tell what other repositories have.
+        Ok(if is_limited { Why { blob: None, condemned: Vec::new(), ..why } } else { why })
     }
 
     /// Manifests and tags of a repository that can be undeleted.
@@ -261,7 +310,7 @@ impl Desk {
     pub async fn delete(&self, repository: &str, reference: &str) -> anyhow::Result<()> {
         let selected = names::parse(reference, "tag or digest")?;
         self.registry.delete(&self.grant(repository).await?, &selected).await.map_err(refusal)?;
-        info!("an operator deleted {reference} of {repository}");
+        info!("{} deleted {reference} of {repository}", self.who());
         Ok(())
     }
 
@@ -274,7 +323,7 @@ impl Desk {
             // A manifest that was pushed again may still have tags in the trash. Otherwise this says why nothing is restored.
             None => self.registry.restore(&grant, &reference).await.map_err(refusal)?,
         };
-        info!(tags, "an operator undeleted {reference} of {repository}");
+        info!(tags, "{} undeleted {reference} of {repository}", self.who());
         Ok(Undeleted { tags })
     }
 }
@@ -291,9 +340,12 @@ pub(super) fn refusal(error: registry::Error) -> anyhow::Error {
     match error {
         registry::Error::Conflict(reason) | registry::Error::Forbidden(reason) => Refused(reason).into(),
         registry::Error::NameUnknown(name) => Refused(format!("there is no repository {name}")).into(),
-        error @ (registry::Error::ManifestUnknown(_) | registry::Error::PreconditionFailed) => {
-            Refused(error.to_string()).into()
-        }
+        error @ (registry::Error::ManifestUnknown(_)
+        | registry::Error::PreconditionFailed
+        | registry::Error::Invalid(_)
+        | registry::Error::ReadOnly
+        | registry::Error::DeletesDisabled
+        | registry::Error::Cached(_)) => Refused(error.to_string()).into(),
         registry::Error::Metadata(error) => error.into(),
         error => error.into(),
     }

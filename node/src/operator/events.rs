@@ -76,7 +76,10 @@ fn cursor(view: &View, since: &str) -> anyhow::Result<u64> {
 
 fn shown(number: u64, event: wire::Event) -> Event {
     let (name, object) = match event.kind() {
-        EventKind::PushManifest => ("push", "manifest"),
+        EventKind::ChangeSettings => ("settings", "repository"),
+        EventKind::FillQuota => ("quota", "repository"),
+        EventKind::ApplyRetention => ("retention", "repository"),
+        EventKind::PushManifest | EventKind::RollBack => ("push", "manifest"),
         EventKind::PushBlob => ("push", "blob"),
         EventKind::MountBlob => ("mount", "blob"),
         EventKind::DeleteManifest => ("delete", "manifest"),

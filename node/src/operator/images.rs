@@ -1,19 +1,19 @@
 //! Lists and descriptions of images for operators. They are those of the web page.
 
-use super::{desk::refusal, names};
+use super::{Desk, desk::refusal, names};
 use crate::{
-    auth::{Grant, Listing},
-    metadata::View,
     registry::{
         Registry,
         browse::{Browser, Selection},
     },
+    web::Answer,
 };
 use anyhow::Result;
 use flotilla_proto::{
     admin::{
         Refused,
         ask::{FindAffected, Inspect, ListImages, ListRepositories, Wanted},
+        repositories::Chart,
     },
     browse::{Image, Images, Repositories},
     oci::{ImageName, Reference, Selector},
@@ -25,56 +25,70 @@ const ITEMS_MAX: usize = 100;
 
 /// Reads with its own threads and limits, so that visitors of the page cannot keep operators waiting.
 pub(super) struct Catalog {
-    registry: Registry,
     browser: Browser,
 }
 
 impl Catalog {
     pub(super) fn new(registry: Registry) -> Self {
-        Self { browser: Browser::new(registry.clone()), registry }
+        Self { browser: Browser::new(registry) }
     }
 
-    /// The state with every acknowledged change.
-    async fn view(&self) -> Result<View> {
-        self.registry.metadata().catch_up().await?;
-        Ok(self.registry.metadata().view()?)
-    }
-
-    pub(super) async fn repositories(&self, ListRepositories { mut page }: ListRepositories) -> Result<Repositories> {
+    pub(super) async fn repositories(
+        &self,
+        desk: &Desk,
+        ListRepositories { mut page }: ListRepositories,
+    ) -> Result<Repositories> {
         page.text.make_ascii_lowercase();
-        self.view().await?;
-        self.browser
-            .repositories(&Listing::of_operator(), String::new(), selection(page, false)?)
-            .await
-            .map_err(refusal)
+        desk.view().await?;
+        let list = self.browser.repositories(&desk.listing()?, String::new(), selection(page, false)?).await;
+        Ok(shown_to(desk, list.map_err(refusal)?))
     }
 
-    pub(super) async fn images(&self, asked: ListImages) -> Result<Images> {
-        let name = names::repository_name(&asked.repository)?;
-        names::repository(&self.view().await?, &name)?;
-        let (grant, selection) = (Grant::of_operator(name, None), selection(asked.page, !asked.signatures)?);
-        match asked.untagged {
-            true => self.browser.untagged(&grant, selection).await.map_err(refusal),
-            false => self.browser.tags(&grant, selection).await.map_err(refusal),
-        }
+    pub(super) async fn images(&self, desk: &Desk, asked: ListImages) -> Result<Images> {
+        let grant = desk.grant(&asked.repository).await?;
+        let selection = selection(asked.page, !asked.signatures)?;
+        let list = match asked.untagged {
+            true => self.browser.untagged(&grant, selection).await,
+            false => self.browser.tags(&grant, selection).await,
+        };
+        Ok(shown_to(desk, list.map_err(refusal)?))
     }
 
-    pub(super) async fn affected(&self, FindAffected { finding, cursor }: FindAffected) -> Result<Affected> {
-        self.view().await?;
-        self.browser.affected(&Listing::of_operator(), finding, cursor).await.map_err(refusal)
+    pub(super) async fn affected(
+        &self,
+        desk: &Desk,
+        FindAffected { finding, cursor }: FindAffected,
+    ) -> Result<Affected> {
+        desk.view().await?;
+        self.browser.affected(&desk.listing()?, finding, cursor).await.map_err(refusal)
     }
 
-    pub(super) async fn inspect(&self, Inspect { image, platform }: Inspect) -> Result<Image> {
+    pub(super) async fn inspect(&self, desk: &Desk, Inspect { image, platform }: Inspect) -> Result<Image> {
         let image: ImageName = names::parse(&image, "image")?;
         let platform = platform.map(|digest| names::parse(&digest, "digest")).transpose()?;
-        let digest = names::image(&self.view().await?, &image)?;
+        let digest = names::image(&desk.view().await?, &image)?;
         let reference = match image.selector {
             Selector::Tag(tag) => Reference::Tag(tag),
             Selector::Digest(_) => Reference::Digest(digest),
         };
-        let (grant, everything) = (Grant::of_operator(image.repository, None), Listing::of_operator().everything());
-        self.browser.image(&grant, &reference, platform, everything).await.map_err(refusal)
+        let everything = desk.listing().ok().and_then(|listing| listing.everything());
+        let found = self.browser.image(&desk.permit(image.repository)?, &reference, platform, everything).await;
+        Ok(shown_to(desk, found.map_err(refusal)?))
     }
+
+    pub(super) async fn chart(&self, desk: &Desk, image: &str) -> Result<Chart> {
+        let image: ImageName = names::parse(image, "image")?;
+        let digest = names::image(&desk.view().await?, &image)?;
+        self.browser.chart(&desk.permit(image.repository)?, digest).await.map_err(refusal)
+    }
+}
+
+/// Anonymous callers see no login names.
+fn shown_to<T: Answer>(desk: &Desk, mut answer: T) -> T {
+    if desk.user().is_some_and(|user| user.caller.name().is_none_or(str::is_empty)) {
+        answer.hide_users();
+    }
+    answer
 }
 
 fn selection(Wanted { text, order, cursor }: Wanted, folds: bool) -> Result<Selection> {

@@ -2,9 +2,11 @@
 
 use super::{Desk, desk::refusal, names};
 use crate::{
+    auth::Right,
     clock,
     keeping::{Rules, runs_in},
     metadata::{View, state::paths},
+    registry::Registry,
 };
 use anyhow::{Context as _, Result, bail};
 use bytes::Bytes;
@@ -28,8 +30,7 @@ const PARTS_MAX: usize = 10_000;
 impl Desk {
     /// The state with every acknowledged change, if the cluster records what these requests need.
     async fn keeping_view(&self) -> Result<View> {
-        self.registry().metadata().catch_up().await?;
-        let view = self.registry().metadata().view()?;
+        let view = self.view().await?;
         if view.cluster()?.keeping.is_none() {
             bail!(Refused(
                 "the cluster does not record this yet: upgrade all nodes, then run flotillactl cluster upgrade".into()
@@ -43,18 +44,32 @@ impl Desk {
         let (tag, from, to) =
             (names::parse(&tag, "tag")?, names::parse(&from, "digest")?, names::parse(&to, "digest")?);
         self.registry().move_tag(&self.grant(&repository).await?, &tag, from, to).await.map_err(refusal)?;
-        info!("an operator moved {repository}:{tag} back to {to}");
+        info!("{} moved {repository}:{tag} back to {to}", self.who());
         Ok(())
     }
 
     /// State and runs of retention.
     pub async fn retention(&self) -> Result<Retention> {
         let view = self.keeping_view().await?;
-        let (rules, cluster, mut runs) = (self.registry().rules(&view)?, view.cluster()?, Vec::new());
-        for (run, wire::Run { policy_version: version, began_wall, tags, images, undone, .. }) in view.runs()? {
+        let (rules, cluster, mut runs) = (self.registry().policy_rules(&view)?, view.cluster()?, Vec::new());
+        let owned = self.user().map(|user| user.policy.scope_of(&user.caller, Right::Own));
+        let sees = |name: &str| {
+            owned.as_ref().is_none_or(|scope| {
+                !name.is_empty() && scope.as_ref().is_some_and(|scope| scope.contains_all(&format!("{name}/")))
+            })
+        };
+        let in_documents: u64 =
+            view.namespaces()?.iter().filter(|(name, _)| sees(name)).map(|(_, record)| record.retention_rules).sum();
+        for (run, wire::Run { policy_version: version, began_wall, tags, images, undone, namespace, .. }) in
+            view.runs()?
+        {
+            if !sees(&namespace) {
+                continue;
+            }
+            let namespace = Some(namespace).filter(|name| !name.is_empty());
             let left = view.run_kept_until(run)?.map(|until| until.saturating_sub(cluster.mono));
             let until = left.map(|left| Time(clock::wall_ms().saturating_add(left)));
-            runs.push(Run { run, version, began: Time(began_wall), tags, images, undone, until });
+            runs.push(Run { run, version, namespace, began: Time(began_wall), tags, images, undone, until });
         }
         let read_only = self
             .registry()
@@ -62,7 +77,7 @@ impl Desk {
             .read_only
             .then_some("retention waits while the leader is read-only, as this node is");
         Ok(Retention {
-            rules: rules.retention_rules(),
+            rules: rules.retention_rules() + usize::try_from(in_documents)?,
             waits: rules.obstacle(&cluster).or(read_only).map(str::to_owned),
             runs,
         })
@@ -71,12 +86,14 @@ impl Desk {
     /// Restores what a run has removed. It can be repeated.
     pub async fn undo(&self, run: u64) -> Result<Undone> {
         let view = self.keeping_view().await?;
-        let Some((_, record)) = view.runs()?.into_iter().find(|(number, _)| *number == run) else {
+        let Some(record) = view.run(run)? else {
             bail!(Refused(format!("there is no run {run}; `flotillactl retention status` lists them")));
         };
         if view.run_kept_until(run)?.is_none() && !record.undone {
             bail!(Refused(format!("the trash has nothing of run {run} any more")));
         }
+        let folder = format!("{}/", record.namespace);
+        self.ensure_room(&view, &folder, 1)?;
         drop(view);
         let mut after = Bytes::new();
         loop {
@@ -87,12 +104,26 @@ impl Desk {
             }
         }
         let view = self.registry().metadata().view()?;
-        let record = view.runs()?.into_iter().find(|(number, _)| *number == run).map_or(record, |(_, now)| now);
-        let rules = self.registry().rules(&view)?;
-        let goes_on = rules.version() == record.policy_version && rules.obstacle(&view.cluster()?).is_none();
-        info!(tags = record.restored, "an operator undid run {run} of retention");
+        let record = view.run(run)?.unwrap_or(record);
+        let rules = self.registry().rules(&view, &folder)?;
+        let goes_on = rules.version() == record.policy_version
+            && rules.document_version() == record.document_version
+            && rules.obstacle(&view.cluster()?).is_none();
+        info!(tags = record.restored, "{} undid run {run} of retention", self.who());
         let left = (record.tags + record.untagged).saturating_sub(record.restored + record.restored_untagged);
         Ok(Undone { tags: record.restored, untagged: record.restored_untagged, left, goes_on })
+    }
+
+    /// Fails if a caller without a role would exceed a quota by restoring `bytes` in a repository, or anywhere in a folder.
+    pub(super) fn ensure_room(&self, view: &View, path: &str, bytes: u64) -> Result<()> {
+        let applies =
+            |name: &str| paths(path).any(|above| above == name) || path.ends_with('/') && name.starts_with(path);
+        for (name, limit) in self.registry().rules(view, path)?.quotas() {
+            if self.user().is_some() && applies(name) && view.usage(name)?.bytes.saturating_add(bytes) > *limit {
+                bail!(Refused(format!("the quota of {name} has no room for this: delete images, or ask an operator")));
+            }
+        }
+        Ok(())
     }
 
     /// Usage of a namespace, or of all if `path` is empty.
@@ -102,7 +133,7 @@ impl Desk {
             names::repository_name(&path)?;
         }
         let view = self.keeping_view().await?;
-        let rules = self.registry().rules(&view)?;
+        let rules = self.registry().rules(&view, &format!("{path}/"))?;
         tokio::task::spawn_blocking(move || usage(&view, &rules, &path)).await.context("the query failed")?
     }
 }
@@ -147,13 +178,14 @@ fn usage(view: &View, rules: &Rules, path: &str) -> Result<Usage> {
 }
 
 /// Adds what the rules say about each tag, and what else keeps the manifest.
-pub(super) fn with_rules(view: &View, rules: &Rules, mut why: Why) -> Result<Why> {
+pub(super) fn with_rules(view: &View, registry: &Registry, mut why: Why) -> Result<Why> {
     for place in why.places.iter_mut().filter(|place| !place.deleted) {
         let Some((manifest, repository)) = place.manifest.as_mut().zip(view.repository(&place.repository.parse()?)?)
         else {
             continue;
         };
         let tags: Vec<_> = manifest.tags.iter().map(|holder| holder.tag.as_str()).collect();
+        let rules = registry.rules(view, &place.repository)?;
         let mut kept = rules.kept(view, (&place.repository, &repository), &tags)?;
         manifest.tags.iter_mut().for_each(|holder| holder.kept = kept.remove(&holder.tag).map(|kept| kept.reason));
         let digest = why.asked.parse()?;

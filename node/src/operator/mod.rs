@@ -1,5 +1,6 @@
 //! Requests of operators (`flotilla_proto::admin::ask`). They arrive at the socket in the data directory (`socket`) or, with
-//! mutual TLS, at the cluster port (`raft::port::operators`). [`Operators::answer`] handles both.
+//! mutual TLS, at the cluster port (`raft::port::operators`). [`Operators::answer`] handles both. `users` admits the same
+//! requests at the public port, for callers with the rights that they need.
 
 mod access;
 mod adoption;
@@ -11,6 +12,7 @@ mod images;
 mod keeping;
 mod metrics;
 mod names;
+mod namespaces;
 mod nodes;
 mod rehearsal;
 mod replication;
@@ -23,12 +25,14 @@ pub(crate) mod status;
 mod tests;
 mod trust;
 mod upgrade;
+mod users;
 
 pub use desk::Desk;
 pub use metrics::StateMetrics;
 pub use rehearsal::Rehearsal;
 pub use status::Reporter;
 pub use trust::ScannerMetrics;
+pub(crate) use users::User;
 
 #[doc(hidden)]
 pub use crate::released::operator::*;
@@ -38,22 +42,23 @@ pub use {crate::workers::gc::verify::Verifier, flotilla_proto::admin::Refused};
 
 use crate::{
     audit::Audit,
-    auth::{Access, robots::Manager},
+    auth::Access,
     backup,
     lifecycle::Lifecycle,
-    metadata::{MetadataStore, RequestInfo},
+    metadata::{self, MetadataStore, RequestInfo},
     ownership::Ownership,
     proxy::Proxy,
     raft::{self, RaftStore},
 };
 use access::refused;
+use anyhow::Context as _;
 use bytes::Bytes;
 use flotilla_proto::{
     admin::{
         Collect, Decided, Verify,
         access::{
-            ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots,
-            PlanPolicy, RotateRobot, TestAccess,
+            ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ListLogins,
+            ListRobots, PlanPolicy, RotateRobot, TestAccess,
         },
         accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
@@ -68,7 +73,12 @@ use flotilla_proto::{
             GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
         },
         load::GetLoad,
+        namespaces::{
+            AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
+            PlanNamespace, TestWebhook,
+        },
         replication::{GetReplication, SteerReplication},
+        repositories::{GetChart, GetDescription, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
     },
     wire::metadata::{Actor, ActorKind},
@@ -79,9 +89,12 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{runtime::Handle, sync::Semaphore};
+use tokio::{
+    runtime::Handle,
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
 
-/// Maximum number of concurrent requests.
+/// Maximum number of concurrent requests of operators, and of users.
 const REQUESTS_MAX: usize = 64;
 /// Longest wait for the leader.
 const LEADER_WAIT: Duration = Duration::from_secs(20);
@@ -116,6 +129,12 @@ impl Asker {
     }
 }
 
+/// Sender of a request at any port.
+enum Sender {
+    Operator(Asker),
+    User(Arc<User>),
+}
+
 /// Answers all requests of operators.
 pub struct Operators {
     raft: Arc<RaftStore>,
@@ -124,6 +143,7 @@ pub struct Operators {
     access: Arc<Access>,
     desk: Desk,
     images: images::Catalog,
+    images_of_users: images::Catalog,
     verifier: Verifier,
     proxy: Option<Proxy>,
     audit: Option<Audit>,
@@ -131,6 +151,7 @@ pub struct Operators {
     /// Runtime that answers the requests.
     runtime: Handle,
     places: Arc<Semaphore>,
+    places_of_users: Arc<Semaphore>,
     addresses: OnceLock<Addresses>,
 }
 
@@ -152,6 +173,7 @@ impl Operators {
             reporter,
             access,
             images: images::Catalog::new(desk.registry().clone()),
+            images_of_users: images::Catalog::new(desk.registry().clone()),
             desk,
             verifier,
             proxy,
@@ -159,6 +181,7 @@ impl Operators {
             lifecycle,
             runtime: Handle::current(),
             places,
+            places_of_users: Arc::new(Semaphore::new(REQUESTS_MAX)),
             addresses: OnceLock::new(),
         })
     }
@@ -178,18 +201,21 @@ impl Operators {
         let Ok(place) = self.places.clone().try_acquire_owned() else {
             return refusal(StatusCode::SERVICE_UNAVAILABLE, "too many concurrent operator requests; try again later");
         };
+        match self.execute(Sender::Operator(from), ask, place).await {
+            Ok(json) => (StatusCode::OK.as_u16(), json),
+            Err(error) => refusal(status_of(&error), &format!("{error:#}")),
+        }
+    }
+
+    async fn execute(self: Arc<Self>, from: Sender, ask: Ask, place: OwnedSemaphorePermit) -> anyhow::Result<Bytes> {
         let answer = {
             let (this, _inside) = (self.clone(), self.runtime.enter());
             self.lifecycle.spawn(async move {
-                let draining = this.lifecycle.draining().clone();
-                let answered = match draining.run_until_cancelled(this.run(&from, ask.clone())).await {
-                    Some(Ok(json)) => (StatusCode::OK.as_u16(), json),
-                    Some(Err(error)) if error.is::<Refused>() => refusal(StatusCode::CONFLICT, &format!("{error:#}")),
-                    Some(Err(error)) => refusal(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")),
-                    None => refusal(StatusCode::SERVICE_UNAVAILABLE, "the node is stopping"),
-                };
+                let answered = this.lifecycle.draining().run_until_cancelled(this.run(&from, ask.clone())).await;
+                let answered = answered.unwrap_or_else(|| Err(metadata::Error::Stopping.into()));
+                let status = answered.as_ref().map_or_else(status_of, |_| StatusCode::OK);
                 if let Some(audit) = &this.audit
-                    && let Some(line) = audit::line(&from, &ask, answered.0)
+                    && let Some(line) = audit::line(&from, &ask, status.as_u16())
                 {
                     audit.write(line).await;
                 }
@@ -197,14 +223,36 @@ impl Operators {
                 answered
             })
         };
-        answer
-            .await
-            .unwrap_or_else(|_| refusal(StatusCode::INTERNAL_SERVER_ERROR, "the request failed; see the node's log"))
+        answer.await.context("the request failed; see the node's log")?
     }
 
-    async fn run(&self, from: &Asker, ask: Ask) -> anyhow::Result<Bytes> {
-        let desk = self.desk.clone().for_request(from.request());
+    async fn run(&self, from: &Sender, ask: Ask) -> anyhow::Result<Bytes> {
+        let desk = match from {
+            Sender::Operator(asker) => self.desk.clone().for_request(asker.request()),
+            Sender::User(user) if user.has_role_for(ask.operation()) => {
+                self.desk.clone().for_request(user.request.clone())
+            }
+            Sender::User(user) => self.desk.clone().for_user(user.clone()),
+        };
+        let images = if desk.user().is_some() { &self.images_of_users } else { &self.images };
+        let manager = || access::manager(from, &desk);
         match ask {
+            Ask::GetCaller(_) => reply::<GetCaller>(desk.who()),
+            Ask::ListNamespaces(_) => reply::<ListNamespaces>(desk.namespaces().await?),
+            Ask::GetNamespace(GetNamespace { namespace }) => reply::<GetNamespace>(
+                self.steward()?.namespace(namespaces::checked(&namespace)?).await.map_err(refused)?,
+            ),
+            Ask::PlanNamespace(asked) => reply::<PlanNamespace>(self.plan_namespace(&desk, asked).await?),
+            Ask::ApplyNamespace(asked) => reply::<ApplyNamespace>(self.apply_namespace(&desk, asked).await?),
+            Ask::GetActivity(asked) => reply::<GetActivity>(desk.activity(asked).await?),
+            Ask::ListWebhooks(asked) => reply::<ListWebhooks>(desk.webhooks(&asked.namespace).await?),
+            Ask::AddWebhook(asked) => desk.add_webhook(asked).await.and_then(reply::<AddWebhook>),
+            Ask::DeleteWebhook(asked) => desk.delete_webhook(asked).await.and_then(reply::<DeleteWebhook>),
+            Ask::TestWebhook(asked) => reply::<TestWebhook>(desk.test_webhook(asked).await?),
+            Ask::TagImage(asked) => reply::<TagImage>(desk.tag(asked).await?.to_string()),
+            Ask::GetDescription(asked) => reply::<GetDescription>(desk.description(&asked.repository).await?),
+            Ask::SetDescription(asked) => desk.describe(asked).await.and_then(reply::<SetDescription>),
+            Ask::GetChart(asked) => reply::<GetChart>(images.chart(&desk, &asked.image).await?),
             Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.reporter.status(hash).await?),
             Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
             Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
@@ -237,10 +285,10 @@ impl Operators {
                 desk.delete(&repository, &reference).await?;
                 reply::<DeleteImage>(())
             }
-            Ask::ListRepositories(asked) => reply::<ListRepositories>(self.images.repositories(asked).await?),
-            Ask::ListImages(asked) => reply::<ListImages>(self.images.images(asked).await?),
-            Ask::Inspect(asked) => reply::<Inspect>(self.images.inspect(asked).await?),
-            Ask::FindAffected(asked) => reply::<FindAffected>(self.images.affected(asked).await?),
+            Ask::ListRepositories(asked) => reply::<ListRepositories>(images.repositories(&desk, asked).await?),
+            Ask::ListImages(asked) => reply::<ListImages>(images.images(&desk, asked).await?),
+            Ask::Inspect(asked) => reply::<Inspect>(images.inspect(&desk, asked).await?),
+            Ask::FindAffected(asked) => reply::<FindAffected>(images.affected(&desk, asked).await?),
             Ask::AcceptTag(AcceptTag { image }) => reply::<AcceptTag>(self.proxy()?.accept(&image).await?.to_string()),
             Ask::Verify(verify) => reply::<Verify>(self.verifier.start(verify)?),
             Ask::GetVerification(_) => reply::<GetVerification>(self.verifier.look()),
@@ -264,19 +312,19 @@ impl Operators {
             Ask::GetAddresses(_) => reply::<GetAddresses>(self.addresses.get().cloned().unwrap_or_default()),
             Ask::GetProxy(_) => reply::<GetProxy>(self.proxy()?.status().await?),
             Ask::PurgeProxy(PurgeProxy { name }) => {
-                reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), Some(from.request())).await?)
+                reply::<PurgeProxy>(self.proxy()?.purge(name.as_deref(), desk.request()).await?)
             }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
             Ask::GetPolicy(_) => reply::<GetPolicy>(self.steward()?.policy().await.map_err(refused)?),
             Ask::PlanPolicy(PlanPolicy { text }) => {
-                let plan = self.steward()?.plan(&text).await.map_err(refused)?;
-                reply::<PlanPolicy>(desk.with_trust(plan, &text).await?)
+                let (plan, record) = self.steward()?.plan_with_record(&text).await.map_err(refused)?;
+                reply::<PlanPolicy>(desk.with_trust(plan, None, record).await?)
             }
             Ask::ApplyPolicy(ApplyPolicy { text, replaces, removes }) => {
                 reply::<ApplyPolicy>(self.steward()?.apply(&text, replaces, removes).await.map_err(refused)?)
             }
             Ask::TestAccess(asked) => reply::<TestAccess>(self.access.test(asked).await),
-            Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(asked).await?),
+            Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(&desk, asked).await?),
             Ask::ListAccess(asked) => reply::<ListAccess>(self.list_access(&asked.repository).await?),
             Ask::ListAccounts(asked) => {
                 reply::<ListAccounts>(self.steward()?.accounts(&asked.text).await.map_err(refused)?)
@@ -291,17 +339,21 @@ impl Operators {
             Ask::ReleaseName(asked) => {
                 reply::<ReleaseName>(self.steward()?.release(&asked.name).await.map_err(refused)?)
             }
-            Ask::CreateRobot(asked) => reply::<CreateRobot>(self.create_robot(asked).await?),
+            Ask::CreateRobot(asked) => reply::<CreateRobot>(self.create_robot(&manager()?, asked).await?),
             Ask::RotateRobot(asked) => {
-                reply::<RotateRobot>(self.robots()?.rotate(&Manager::of_operator(), asked).await.map_err(refused)?)
+                let rotated = match desk.user().map(|user| &user.caller) {
+                    Some(crate::auth::Caller::Robot(robot)) => {
+                        self.robots()?.rotate_own(&self.access, robot, asked).await
+                    }
+                    _ => self.robots()?.rotate(&manager()?, asked).await,
+                };
+                reply::<RotateRobot>(rotated.map_err(refused)?)
             }
             Ask::DeleteRobot(DeleteRobot { name }) => {
-                self.robots()?.delete(&Manager::of_operator(), &name).await.map_err(refused)?;
+                self.robots()?.delete(&manager()?, &name).await.map_err(refused)?;
                 reply::<DeleteRobot>(())
             }
-            Ask::ListRobots(_) => {
-                reply::<ListRobots>(self.robots()?.list(&Manager::of_operator()).await.map_err(refused)?)
-            }
+            Ask::ListRobots(_) => reply::<ListRobots>(self.robots()?.list(&manager()?).await.map_err(refused)?),
             Ask::ListLogins(ListLogins { text }) => {
                 reply::<ListLogins>(self.logins()?.list(&text).await.map_err(refused)?)
             }
@@ -335,6 +387,16 @@ impl Operators {
     fn proxy(&self) -> Result<&Proxy, Refused> {
         let absent = || Refused("the configuration of this node has no upstreams: set `proxy.remoteurl`".to_owned());
         self.proxy.as_ref().ok_or_else(absent)
+    }
+}
+
+fn status_of(error: &anyhow::Error) -> StatusCode {
+    if error.is::<Refused>() {
+        StatusCode::CONFLICT
+    } else if error.is::<tokio::task::JoinError>() {
+        StatusCode::INTERNAL_SERVER_ERROR
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
     }
 }
 

@@ -1,15 +1,21 @@
-//! Requests about whole repositories: into the trash, out of it, or away for good.
+//! Requests about repositories: their descriptions, new tags, and the way into the trash and out of it.
 
-use super::{Desk, desk::refusal, names::repository_name};
-use crate::clock;
-use anyhow::{Result, bail};
+use super::{
+    Desk,
+    desk::refusal,
+    names::{self, repository_name},
+};
+use crate::{auth::Delete, clock, replication::Promotion};
+use anyhow::{Result, bail, ensure};
 use flotilla_proto::{
     admin::{
         Refused,
         keeping::{DeletedRepository, UndeleteRepository},
+        repositories::{Description, SetDescription, TagImage},
     },
     browse::Time,
     metadata::changes::UndeleteRepositoryOutcome,
+    oci::{Digest, ImageName, Selector},
     wire::metadata as wire,
 };
 use tracing::info;
@@ -20,16 +26,45 @@ const LISTED_MAX: usize = 10_000;
 const REPORTED_MAX: usize = 100;
 
 impl Desk {
+    pub(super) async fn description(&self, repository: &str) -> Result<Description> {
+        self.registry().description(&self.grant(repository).await?).await.map_err(refusal)
+    }
+
+    pub(super) async fn describe(&self, SetDescription { repository, text, replaces }: SetDescription) -> Result<()> {
+        self.view_with_namespaces().await?;
+        self.registry().describe(&self.grant(&repository).await?, text, replaces).await.map_err(refusal)
+    }
+
+    pub(super) async fn tag(&self, TagImage { from, to, replace }: TagImage) -> Result<Digest> {
+        let source: ImageName = names::parse(&from, "image")?;
+        let target: ImageName = names::parse(&to, "image")?;
+        let tag = match target.selector {
+            Selector::Tag(tag) if ImageName::without_host(&to).contains(':') => tag,
+            _ => bail!(Refused("write the target with its tag, like prod/api:v1".to_owned())),
+        };
+        self.registry().check_local(&target.repository).map_err(refusal)?;
+        let digest = names::image(&self.view().await?, &source)?;
+        let caller = self.user().map(|user| (user.policy.clone(), user.caller.clone()));
+        let promotion =
+            Promotion { from: self.permit(source.repository)?, to: self.permit(target.repository)?, caller };
+        promotion.run(self.registry(), digest, &tag, replace).await.map_err(refusal)?;
+        Ok(digest)
+    }
+
     /// Deletes a repository, like [`Registry::delete_repository`](crate::registry::Registry::delete_repository).
     pub async fn delete_repository(&self, repository: &str) -> Result<()> {
+        // Below this feature level, there would be no way back.
+        if self.user().is_some() {
+            self.view_with_namespaces().await?;
+        }
         self.registry().delete_repository(&self.grant(repository).await?).await.map_err(refusal)?;
-        info!("an operator deleted the repository {repository}");
+        info!("{} deleted the repository {repository}", self.who());
         Ok(())
     }
 
     pub(crate) async fn purge_repository(&self, repository: &str) -> Result<()> {
-        self.registry().purge_repository(&self.permit(repository_name(repository)?)).await.map_err(refusal)?;
-        info!("an operator deleted the repository {repository} for good");
+        self.registry().purge_repository(&self.permit(repository_name(repository)?)?).await.map_err(refusal)?;
+        info!("{} deleted the repository {repository} for good", self.who());
         Ok(())
     }
 
@@ -40,8 +75,17 @@ impl Desk {
         let new_name = repository_name(new_name.as_ref().unwrap_or(&name))?;
         let unknown =
             || Refused(format!("the trash has no repository {name}; `flotillactl repository trash` shows all"));
-        if self.deleted_repositories(Some(&name)).await?.is_empty() {
-            bail!(unknown());
+        let deleted = self.deleted_repositories(Some(&name)).await?.into_iter().next().ok_or_else(unknown)?;
+        if self.user().is_some() {
+            // Another name has other rules.
+            ensure!(
+                new_name.as_str() == name,
+                Refused("only an operator can restore a repository under another name".to_owned())
+            );
+            let grant = self.permit::<Delete>(new_name.clone())?;
+            self.registry().check_write(&grant).map_err(refusal)?;
+            ensure!(grant.has_all_tags(), Refused(format!("this needs the right to delete all tags of {name}")));
+            self.ensure_room(&self.registry().metadata().view()?, &name, deleted.size)?;
         }
         if self.registry().check_local(&new_name).is_err() {
             bail!(Refused(format!("{new_name} belongs to an upstream: choose a name of proxy.local with --as")));
@@ -52,7 +96,7 @@ impl Desk {
             UndeleteRepositoryOutcome::Done(wire::Done { count: 0 }) => bail!(Refused(format!(
                 "the name {new_name} is in use: choose another one with --as, and copy the images back with `flotillactl copy`"
             ))),
-            UndeleteRepositoryOutcome::Done(_) => info!("an operator restored the repository {name} as {new_name}"),
+            UndeleteRepositoryOutcome::Done(_) => info!("{} restored the repository {name} as {new_name}", self.who()),
         }
         Ok(())
     }
@@ -73,6 +117,11 @@ impl Desk {
             deleted.until = Time(clock::wall_ms().saturating_add(trashed.until_mono).saturating_sub(mono));
             Ok(deleted)
         };
-        view.trashed_repositories(name.as_ref(), LISTED_MAX)?.into_iter().map(describe).collect()
+        let scope = self.listing()?.scope();
+        view.trashed_repositories(name.as_ref(), LISTED_MAX)?
+            .into_iter()
+            .filter(|record| scope.contains(&record.name))
+            .map(describe)
+            .collect()
     }
 }

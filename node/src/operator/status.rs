@@ -98,7 +98,7 @@ pub(crate) async fn status(
     let adoption = store.view().and_then(|view| adopt::status(&view)).unwrap_or_default().filter(|it| !it.committed);
     let unadopted = adoption.as_ref().map(adopt::problems).unwrap_or_default();
     let uncommitted = adoption
-        .filter(|adoption| adoption.owns_tree || rules.retention_rules() > 0)
+        .filter(|adoption| adoption.owns_tree || rules.has_any_retention(&cluster))
         .map(|_| "nothing of registry:2 is deleted from the store until flotillactl adopt commit".to_owned());
     // After a recovery, and after the breaker has tripped, an operator has to resume collection.
     let is_recovered = cluster.store.is_some_and(|store| !store.earlier.is_empty());

@@ -2,10 +2,9 @@
 
 use super::Desk;
 use crate::{
-    auth,
     metadata::{View, query::Order},
     registry::Registry,
-    trust,
+    trust::{self, InForce},
 };
 use flotilla_proto::{admin::access::Plan, metadata::HOUR_MS, oci::Digest, wire::metadata as wire};
 use prometheus_client::{
@@ -26,10 +25,22 @@ const FALLBACK: &str = "but containerd goes to the upstream when a mirror refuse
 pub struct ScannerMetrics(pub Registry);
 
 impl Desk {
-    /// Adds what the rules of trust in a document do to the present images.
-    pub(crate) async fn with_trust(&self, mut plan: Plan, text: &str) -> anyhow::Result<Plan> {
-        let Some(next) = auth::trust_rules(text).filter(|_| plan.mistakes.is_empty()) else { return Ok(plan) };
-        plan.blocks = self.registry().forecast_blocks(&next).await?;
+    /// Adds what the rules of trust in a document do to the present images. Without a namespace, it is the policy.
+    pub(crate) async fn with_trust(
+        &self,
+        mut plan: Plan,
+        namespace: Option<&str>,
+        document: Option<wire::Policy>,
+    ) -> anyhow::Result<Plan> {
+        let Some(document) = document else { return Ok(plan) };
+        let next = document.trust.clone().unwrap_or_default();
+        let folder = namespace.map(|name| format!("{name}/")).unwrap_or_default();
+        let present = self.registry().trust_rules(&self.registry().metadata().view()?, "")?;
+        let in_force = match namespace {
+            Some(name) => present.with(name, document),
+            None => InForce::of_policy(document),
+        };
+        plan.blocks = self.registry().forecast_blocks(&folder, &in_force).await?;
         let view = self.registry().metadata().view()?;
         let now = view.cluster()?;
         for (number, rule) in (1..).zip(&next.rules) {
@@ -40,11 +51,11 @@ impl Desk {
             // A pattern may name an upstream of which nothing is cached yet.
             let names_cache =
                 rule.repositories.iter().any(|pattern| is_cached(&pattern.replace("**", "a/a").replace('*', "a")))
-                    || !view.list_repositories(Order::Name, "", &[], 1, &is_cached)?.is_empty();
+                    || !view.list_repositories(Order::Name, &folder, &[], 1, &is_cached)?.is_empty();
             if names_cache && !rule.warns {
                 plan.warnings.push(format!("trust rule {number} names cached repositories, {FALLBACK}"));
             }
-            let flaw = if view.list_repositories(Order::Name, "", &[], 1, &is_named)?.is_empty() {
+            let flaw = if view.list_repositories(Order::Name, &folder, &[], 1, &is_named)?.is_empty() {
                 "names no repository that exists"
             } else if rule.severity.is_some() && now.scanning.is_none() {
                 "needs a scanner, and none has run yet: see flotillactl scan"
@@ -55,13 +66,13 @@ impl Desk {
             };
             plan.warnings.push(format!("trust rule {number} {flaw}"));
         }
-        if !next.blocked.is_empty() && self.registry().settings().upstreams.is_some() {
+        if namespace.is_none() && !next.blocked.is_empty() && self.registry().settings().upstreams.is_some() {
             plan.warnings.push(format!("`blocked` also applies to cached repositories, {FALLBACK}"));
         }
-        let present = self.registry().trust_rules(&view)?;
-        let added = next.blocked.iter().filter(|blocked| !present.blocked.contains(blocked));
+        let present = self.registry().trust_rules(&view, &folder)?;
+        let added = next.blocked.iter().filter(|blocked| !present.sets().any(|(_, set)| set.blocked.contains(blocked)));
         for digest in added.filter_map(|blocked| Digest::from_bytes(&blocked.digest)).take(DIGESTS_MAX) {
-            plan.warnings.extend(block_warning(&view, &next, digest)?);
+            plan.warnings.extend(block_warning(&view, &folder, &next, digest)?);
         }
         for (number, exception) in (1..).zip(&next.exceptions) {
             match exception.until_wall.saturating_sub(now.wall) {
@@ -75,8 +86,13 @@ impl Desk {
 }
 
 /// The warning about a blocked digest that may be a typo, or that stands for others.
-fn block_warning(view: &View, rules: &wire::TrustRules, digest: Digest) -> anyhow::Result<Option<String>> {
-    for name in view.repositories_with(&digest.to_string().parse()?, DIGESTS_MAX, &|_| true)? {
+fn block_warning(
+    view: &View,
+    folder: &str,
+    rules: &wire::TrustRules,
+    digest: Digest,
+) -> anyhow::Result<Option<String>> {
+    for name in view.repositories_with(&digest.to_string().parse()?, DIGESTS_MAX, &|name| name.starts_with(folder))? {
         let Some(repository) = view.repository(&name)? else { continue };
         let Some(manifest) = view.manifest(repository.id, &digest)? else { continue };
         let is_listed = |child| rules.blocked.iter().any(|blocked| blocked.digest == child);
@@ -98,7 +114,8 @@ impl Collector for ScannerMetrics {
         let read = self.0.metadata().view().and_then(|view| {
             let cluster = view.cluster()?;
             let age = cluster.scanning.map(|scanning| cluster.wall.saturating_sub(scanning.database_wall));
-            Ok(trust::silence(&view, &*self.0.trust_rules(&view)?)?.map(|silence| (silence, age.unwrap_or(0))))
+            Ok(trust::silence(&view, &self.0.trust_rules(&view, "")?.policy)?
+                .map(|silence| (silence, age.unwrap_or(0))))
         });
         let (silence, age) = read.ok().flatten().unwrap_or_default();
         for (name, help, ms) in [

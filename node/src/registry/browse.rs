@@ -5,6 +5,7 @@
 
 mod affected;
 mod attached;
+mod chart;
 mod configs;
 mod deletion;
 mod documents;
@@ -14,6 +15,7 @@ mod names;
 mod raw;
 mod search;
 mod selection;
+mod sorted;
 
 pub(crate) use affected::Filter;
 pub(super) use names::Names;
@@ -37,7 +39,7 @@ use flotilla_proto::{
     trust::ImageState,
 };
 use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 
 /// Largest number of tags, indexes, referrers or other items that are named beside an image.
 const NAMED_MAX: usize = 20;
@@ -48,12 +50,19 @@ pub struct Browser {
     threads: Threads,
 
     configs: Arc<Configs>,
+    /// Has a permit for each chart that is in memory.
+    charts: Semaphore,
 }
 
 impl Browser {
     /// A browser for this registry.
     pub fn new(registry: Registry) -> Self {
-        Self { threads: Threads::new(), configs: Arc::new(Configs::new(registry.clone())), registry }
+        Self {
+            charts: Semaphore::new(chart::READING_MAX),
+            threads: Threads::new(),
+            configs: Arc::new(Configs::new(registry.clone())),
+            registry,
+        }
     }
 
     /// Waits until the local state has every acknowledged change. Without a leader, returns the age of the state, or fails if it is

@@ -3,7 +3,7 @@
 
 use super::{Error, Registry};
 use crate::{
-    auth::{Grant, Kind},
+    auth::{Grant, Kind, Push},
     keeping::Rules,
     metadata::{
         self, View,
@@ -16,7 +16,7 @@ use flotilla_proto::{
         REMOVAL_LEVEL, TAGS_DELETED_MAX,
         changes::{Change, Guarded},
     },
-    oci::{Digest, content},
+    oci::{Digest, Tag, content},
     wire::metadata as wire,
 };
 use wire::forbidden::Reason;
@@ -49,23 +49,38 @@ impl Registry {
                 Ok(outcome) => return Ok(outcome),
                 Err(Some(Reason::Quota(exceeded))) => return Err(self.no_room(exceeded).await),
                 // If the tag may be changed, it was set after the guard was made.
-                Err(Some(Reason::Tag(tag))) => check_tag(&*self.rules(&self.0.metadata.view()?)?, grant, &tag)?,
+                Err(Some(Reason::Tag(tag))) => {
+                    check_tag(&*self.rules(&self.0.metadata.view()?, grant.repository().as_str())?, grant, &tag)?
+                }
                 Err(None) => {}
             }
         }
         Err(metadata::Error::Overloaded.into())
     }
 
+    /// Fails if a push could not set this tag now. Returns true if it points to another image.
+    pub(crate) async fn would_move(&self, grant: &Grant<Push>, tag: &Tag, digest: Digest) -> Result<bool, Error> {
+        check_right(grant, tag.as_str())?;
+        let view = self.view().await?;
+        let Some(repository) = view.repository(grant.repository())? else { return Ok(false) };
+        let moves = view.tag(repository.id, tag)?.is_some_and(|target| target.digest != digest);
+        if moves {
+            check_tag(&*self.rules(&view, grant.repository().as_str())?, grant, tag.as_str())?;
+        }
+        Ok(moves)
+    }
+
     /// `None` if no rule limits the command. No barrier is needed, except before a refusal: apply notices an old state.
     async fn guard<K: Kind>(&self, grant: &Grant<K>, effect: Effect<'_>) -> Result<Option<wire::Guard>, Error> {
         let view = self.0.metadata.view()?;
-        if self.rules(&view)?.guarded_version() == 0 && grant.has_all_tags() {
+        let name = grant.repository().as_str();
+        if self.rules(&view, name)?.guard() == wire::Guard::default() && grant.has_all_tags() {
             return Ok(None);
         }
         let reads_tags = matches!(effect, Effect::DeleteManifest(_) | Effect::DeleteRepository);
         let view = if reads_tags { self.view().await? } else { view };
-        let (name, rules) = (grant.repository().as_str(), self.rules(&view)?);
-        let mut guard = wire::Guard { version: rules.guarded_version(), ..wire::Guard::default() };
+        let rules = self.rules(&view, name)?;
+        let mut guard = rules.guard();
         let repository = view.repository(grant.repository())?;
         // The tags of a cached repository follow their upstream.
         let no_rules = Rules::default();
@@ -133,7 +148,9 @@ fn check_tag<K>(rules: &Rules, grant: &Grant<K>, tag: &str) -> Result<(), Error>
     check_right(grant, tag)?;
     let name = grant.repository();
     let Some(rule) = rules.immutable(name.as_str(), tag) else { return Ok(()) };
+    let rule = rules.immutable_origin(rule);
+    let document = if rule.namespace.is_none() { " of the policy" } else { "" };
     Err(Error::Forbidden(format!(
-        "the tag {name}:{tag} is immutable and cannot be moved or deleted (immutable rule {rule} of the policy)"
+        "the tag {name}:{tag} is immutable and cannot be moved or deleted (immutable {rule}{document})"
     )))
 }

@@ -3,16 +3,17 @@
 use super::{
     Error, Registry,
     browse::platform_name,
-    trust::{Verdict, guards, rules_for},
+    trust::{Verdict, rules_for},
 };
 use crate::{
     auth::{Grant, Pull},
     keeping::runs_in,
     metadata::query::RepositoryId,
-    trust::{findings, signatures::Signers},
+    trust::{InForce, findings, signatures::Signers},
 };
 use flotilla_client::{text::visible, words::short};
 use flotilla_proto::{
+    admin::namespaces::of_document,
     browse::Time,
     oci::{Digest, Reference},
     trust::{Admission, Counts, ImageState, Outcome, Scan, ScanState, System, Trust},
@@ -32,7 +33,7 @@ struct Assessment<'a> {
     registry: &'a Registry,
     grant: &'a Grant<Pull>,
     id: RepositoryId,
-    rules: &'a wire::TrustRules,
+    rules: &'a InForce,
     has_scanner: bool,
     top: Digest,
     state: ImageState,
@@ -51,17 +52,17 @@ impl Registry {
         let view = self.0.metadata.view()?;
         let name = grant.repository();
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
-        let keeping = self.rules(&view)?;
+        let keeping = self.rules(&view, name.as_str())?;
         let mut state = ImageState::default();
         state.immutable = tag.is_some_and(|tag| keeping.immutable(name.as_str(), tag).is_some());
         if view.has_running(name.as_str())? {
             state.runs = runs_in(&view, name, &Reference::Digest(top))?;
         }
-        let rules = self.trust_rules(&view)?;
-        let has_scanner = view.cluster()?.scanning.is_some()
-            || rules_for(&rules, grant).iter().any(|(_, rule)| rule.severity.is_some());
+        let rules = self.trust_rules(&view, name.as_str())?;
+        let has_scanner =
+            view.cluster()?.scanning.is_some() || rules.rules_for(name.as_str()).any(|rule| rule.severity.is_some());
         drop(view);
-        if !has_scanner && rules.keys.is_empty() && !guards(&rules, name.as_str()) {
+        if !has_scanner && rules.sets().all(|(_, set)| set.keys.is_empty()) && !rules.guards(name.as_str()) {
             return Ok(state);
         }
 
@@ -83,7 +84,7 @@ impl Registry {
         let view = self.0.metadata.view()?;
         let Some(id) = view.repository(grant.repository())?.map(|repository| repository.id) else { return Ok(None) };
         let Some(body) = view.manifest_body(id, &digest)? else { return Ok(None) };
-        let rules = self.trust_rules(&view)?;
+        let rules = self.trust_rules(&view, grant.repository().as_str())?;
         let record = view.scan(id, &digest)?.unwrap_or_default();
         let scan = view.findings(id, &digest)?.map(|found| describe(&record, &found));
         drop(view);
@@ -135,7 +136,7 @@ impl Assessment<'_> {
     }
 
     async fn add(&mut self, digest: Digest, body: &[u8], scan: &wire::Scan) -> Result<(), Error> {
-        for Verdict { ruling, error } in self.registry.rulings(self.rules, self.grant, digest, body).await? {
+        for Verdict { ruling, error, .. } in self.registry.rulings(self.rules, self.grant, digest, body).await? {
             let pull = match ruling.outcome {
                 Outcome::Passes => continue,
                 _ if error.is_some() => Admission::Unknown,
@@ -184,15 +185,24 @@ impl Assessment<'_> {
 
     /// The keys that have signed every platform, or the artifact.
     async fn signers(&self) -> Vec<String> {
-        let own = rules_for(self.rules, self.grant);
-        let mut names: Vec<String> = self.rules.keys.iter().map(|key| key.name.clone()).collect();
+        let mut signers = Vec::new();
+        for (namespace, set) in self.rules.sets() {
+            // The key of a document must not pass for one of the policy.
+            signers.extend(self.signers_in(set).await.into_iter().map(|name| name + &of_document(namespace)));
+        }
+        signers
+    }
+
+    async fn signers_in(&self, rules: &wire::TrustRules) -> Vec<String> {
+        let own = rules_for(rules, self.grant);
+        let mut names: Vec<String> = rules.keys.iter().map(|key| key.name.clone()).collect();
         names.sort_by_key(|name| !own.iter().any(|(_, rule)| rule.signed_by.contains(name)));
         let digests = if self.platforms.is_empty() { std::slice::from_ref(&self.top) } else { &self.platforms };
         let mut signers = Vec::new();
         'keys: for name in names.into_iter().take(KEYS_MAX) {
             for digest in digests {
                 yield_now().await;
-                let key = Signers::named(self.rules, std::slice::from_ref(&name));
+                let key = Signers::named(rules, std::slice::from_ref(&name));
                 if !self.registry.is_signed(self.grant, (self.id, *digest), key).await.unwrap_or(false) {
                     continue 'keys;
                 }

@@ -10,6 +10,7 @@ pub mod browse;
 mod cached;
 mod catalog;
 mod commits;
+mod descriptions;
 mod error;
 mod guards;
 pub mod hot;
@@ -80,6 +81,7 @@ struct Inner {
     looks: Arc<Semaphore>,
     rules: keeping::Latest,
     pulls: pulls::Noted,
+    pull_counts: pulls::Counts,
     missed: missed::Missed,
     trust: trust::Latest,
     signers: signers::Verified,
@@ -111,6 +113,7 @@ impl Registry {
             looks,
             rules,
             pulls,
+            pull_counts: pulls::Counts::default(),
             missed: missed::Missed::default(),
             trust,
             signers,
@@ -129,8 +132,13 @@ impl Registry {
         &*self.0.blobs
     }
 
-    /// The rules of the policy about what is kept.
-    pub(crate) fn rules(&self, view: &View) -> Result<Arc<keeping::Rules>, metadata::Error> {
+    /// The rules about what is kept in a repository, or in a folder that ends with a slash.
+    pub(crate) fn rules(&self, view: &View, repository: &str) -> Result<Arc<keeping::Rules>, metadata::Error> {
+        self.0.rules.at(view, repository)
+    }
+
+    /// The same without the document of any namespace.
+    pub(crate) fn policy_rules(&self, view: &View) -> Result<Arc<keeping::Rules>, metadata::Error> {
         self.0.rules.of(view)
     }
 

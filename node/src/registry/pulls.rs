@@ -1,21 +1,23 @@
 //! The last pull of each manifest. A node remembers the pulls of a few seconds, and records only those that retention or the
-//! eviction of cached images must know, so few pulls cause a log entry.
+//! eviction of cached images must know, so few pulls cause a log entry. The numbers of pulls go with those entries, or
+//! else are written every few minutes.
 
 use super::Registry;
 use crate::auth::{Grant, Pull};
 use crate::metadata::Error;
 use flotilla_proto::{
-    metadata::WORK_MAX,
+    metadata::{NAMESPACES_LEVEL, WORK_MAX},
     oci::{Digest, RepositoryName},
     wire::metadata as wire,
 };
 use parking_lot::Mutex;
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
     iter::once,
     mem::take,
     time::Duration,
 };
+use tokio::time::Instant;
 use wire::manifest::Waits;
 
 /// Maximum number of manifests that a node remembers. Further ones are ignored.
@@ -26,7 +28,43 @@ const SHARE: u64 = 16;
 /// Manifests whose pulls this node has not recorded yet.
 pub(super) type Noted = Mutex<HashSet<(RepositoryName, Digest)>>;
 
+/// Longest time for which a number of pulls waits for a log entry.
+const COUNT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// Numbers of pulls that this node has not recorded yet.
+#[derive(Default)]
+pub(super) struct Counts(Mutex<Counted>);
+
+#[derive(Default)]
+struct Counted {
+    by_repository: HashMap<RepositoryName, u64>,
+    since: Option<Instant>,
+}
+
+impl Counts {
+    /// Takes them if they have waited long enough, or if it `is_time` anyway.
+    fn take(&self, is_time: bool) -> Vec<wire::PullCount> {
+        let mut counted = self.0.lock();
+        if !is_time && counted.since.is_none_or(|since| since.elapsed() < COUNT_INTERVAL) {
+            return Vec::new();
+        }
+        let all = take(&mut *counted).by_repository.into_iter();
+        drop(counted);
+        all.map(|(name, count)| wire::PullCount { repository: name.to_string(), count }).collect()
+    }
+}
+
 impl Registry {
+    pub(crate) fn count_pull(&self, grant: &Grant<Pull>) {
+        let mut counted = self.0.pull_counts.0.lock();
+        counted.since.get_or_insert_with(Instant::now);
+        if let Some(count) = counted.by_repository.get_mut(grant.repository()) {
+            *count += 1;
+        } else if counted.by_repository.len() < NOTED_MAX {
+            counted.by_repository.insert(grant.repository().clone(), 1);
+        }
+    }
+
     /// Remembers that a client has asked for a manifest.
     pub fn note_pull(&self, grant: &Grant<Pull>, digest: Digest) {
         let (pull, mut noted) = ((grant.repository().clone(), digest), self.0.pulls.lock());
@@ -39,13 +77,26 @@ impl Registry {
     /// `cached_ttl` is the time for which cached images stay, if no size limits that.
     pub async fn record_pulls(&self, cached_ttl: Option<Duration>) -> Result<u64, Error> {
         let noted = take(&mut *self.0.pulls.lock());
-        if noted.is_empty() {
-            return Ok(0);
-        }
         let record = async {
+            let outdated = if noted.is_empty() { Vec::new() } else { self.outdated(&noted, cached_ttl)? };
+            // A write that fails may still be applied, so its numbers are dropped. Otherwise they could count twice.
+            let mut pulls = if self.is_degraded() {
+                Vec::new()
+            } else {
+                self.0.pull_counts.take(!outdated.is_empty() || self.0.lifecycle.draining().is_cancelled())
+            };
+            if !pulls.is_empty() && self.0.metadata.view()?.cluster()?.feature_level < NAMESPACES_LEVEL {
+                pulls.clear();
+            }
+            let mut manifests = outdated.into_iter();
+            let mut pulls = pulls.into_iter();
             let mut count = 0;
-            for manifests in self.outdated(&noted, cached_ttl)?.chunks(WORK_MAX) {
-                count += self.0.metadata.change(wire::UseManifests { manifests: manifests.to_vec() }).await?.count;
+            while manifests.len() + pulls.len() > 0 {
+                let change = wire::UseManifests {
+                    manifests: manifests.by_ref().take(WORK_MAX).collect(),
+                    pulls: pulls.by_ref().take(WORK_MAX).collect(),
+                };
+                count += self.0.metadata.change(change).await?.count;
             }
             Ok(count)
         };
@@ -66,12 +117,12 @@ impl Registry {
         cached_ttl: Option<Duration>,
     ) -> Result<Vec<wire::LinkId>, Error> {
         let view = self.0.metadata.view()?;
-        let (wire::Cluster { mono, keeping, .. }, step) = (view.cluster()?, self.rules(&view)?.pull_step_ms());
+        let wire::Cluster { mono, keeping, .. } = view.cluster()?;
         let cached_age = match cached_ttl {
             Some(ttl) => u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
             None => mono.saturating_sub(view.longest_unused()?.unwrap_or(mono)),
         };
-        let is_outdated = |manifest: wire::Manifest| match manifest.waits {
+        let is_outdated = |manifest: wire::Manifest, step: u64| match manifest.waits {
             Some(Waits::UsedMono(at)) => mono.saturating_sub(at) > cached_age / SHARE,
             // Only a pull after the removal of its holder keeps it.
             Some(Waits::LostMono(_))
@@ -85,9 +136,12 @@ impl Registry {
         for (name, digest) in noted {
             let Some(id) = view.repository(name)?.map(|repository| repository.id) else { continue };
             let Some(pulled) = view.manifest(id, digest)? else { continue };
+            let step = self.rules(&view, name.as_str())?.pull_step_ms();
             let children = pulled.children.iter().filter(|_| matches!(pulled.waits, Some(Waits::UsedMono(_))));
             for digest in once(*digest).chain(children.filter_map(|child| Digest::from_bytes(child))) {
-                outdated.extend(view.manifest(id, &digest)?.is_some_and(is_outdated).then_some((id, digest)));
+                outdated.extend(
+                    view.manifest(id, &digest)?.is_some_and(|it| is_outdated(it, step)).then_some((id, digest)),
+                );
             }
         }
         let ids = outdated.into_iter().map(|(id, digest)| wire::LinkId {

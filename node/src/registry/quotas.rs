@@ -48,7 +48,8 @@ impl Registry {
     }
 
     fn quotas(&self, view: &View, grant: &Grant<Push>) -> Result<Vec<wire::Quota>, Error> {
-        Ok(if grant.is_for_client() { self.rules(view)?.quotas_of(grant.repository().as_str()) } else { Vec::new() })
+        let name = grant.repository().as_str();
+        Ok(if grant.is_for_client() { self.rules(view, name)?.quotas_of(name) } else { Vec::new() })
     }
 
     fn full(&self, view: &View, grant: &Grant<Push>) -> Result<Option<wire::QuotaExceeded>, Error> {

@@ -6,6 +6,7 @@ use crate::{
     auth::{Grant, Pull},
     metadata::{self, View},
 };
+use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -81,7 +82,10 @@ impl Registry {
     /// Waits for a leader, or until the node serves without one. In that case, returns the age of its state.
     async fn await_state(&self, read: Read, deadline: Instant) -> Result<Option<Duration>, Error> {
         let metadata = &self.0.metadata;
-        let policy = || metadata.view()?.cluster().map(|cluster| cluster.access.map(|access| access.policy_version));
+        let versions = |cluster: wire::Cluster| {
+            (cluster.access.map(|access| access.policy_version), cluster.namespaces.map(|all| all.revision))
+        };
+        let policy = || metadata.view()?.cluster().map(versions);
         let checked_by = policy()?;
         let decided = async {
             loop {

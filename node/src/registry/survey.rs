@@ -2,10 +2,10 @@
 
 use super::{
     Error, Registry,
-    trust::{YOUNG_MS, guards},
+    trust::YOUNG_MS,
     walk::{Place, Walk},
 };
-use crate::auth::Grant;
+use crate::{auth::Grant, metadata::ByNamespace, trust::InForce};
 use flotilla_proto::{
     metadata::REPORTS_LEVEL,
     trust::{Blocks, Outcome},
@@ -23,13 +23,23 @@ const LISTED_MAX: usize = 1_000;
 const STEP: usize = 500;
 
 impl Registry {
-    /// The images that `next` blocks and the present rules do not; `None` if the rules are the same. Only for operators.
-    pub(crate) async fn forecast_blocks(&self, next: &wire::TrustRules) -> Result<Option<Blocks>, Error> {
-        let present = self.trust_rules(&self.0.metadata.view()?)?;
-        if *present == *next {
+    /// The images that `next` blocks and the present rules do not; `None` if the rules are the same. `folder` has the namespace whose
+    /// document is in `next`, or is empty for a policy.
+    pub(crate) async fn forecast_blocks(&self, folder: &str, next: &InForce) -> Result<Option<Blocks>, Error> {
+        if *self.trust_rules(&self.0.metadata.view()?, folder)? == *next {
             return Ok(None);
         }
-        let mut walk = Walk::new("", |name| guards(next, name))?;
+        let documents = ByNamespace::default();
+        let with_document = |name: &str| -> Result<_, Error> {
+            if !folder.is_empty() {
+                return Ok(None);
+            }
+            let view = self.0.metadata.view()?;
+            Ok(documents.get(&view, &view.cluster()?, name, |name, _, document| Ok(next.with(name, document)))?)
+        };
+        let is_guarded =
+            |name: &str| with_document(name).map_or(true, |both| both.as_deref().unwrap_or(next).guards(name));
+        let mut walk = Walk::new(folder, |name| name.starts_with(folder) && is_guarded(name))?;
         let mut blocks = Blocks::default();
         let mut has_gaps = false;
         let deadline = Instant::now() + LIMIT;
@@ -38,8 +48,10 @@ impl Registry {
             let Some(place) = walk.next(&self.0.metadata.view()?)? else {
                 return Ok(Some(Blocks { is_complete: !has_gaps, ..blocks }));
             };
+            let present = self.trust_rules(&self.0.metadata.view()?, place.0.as_str())?;
+            let both = with_document(place.0.as_str())?;
             // An operator must be able to change the policy while the store is away.
-            let block = self.block(next, &place).await;
+            let block = self.block(both.as_deref().unwrap_or(next), &place).await;
             has_gaps |= block.is_err();
             if let Ok(Some(reason)) = block
                 && !matches!(self.block(&present, &place).await, Ok(Some(_)))
@@ -69,13 +81,7 @@ impl Registry {
         if now.feature_level < REPORTS_LEVEL {
             return Ok(0);
         }
-        let rules = self.trust_rules(&self.0.metadata.view()?)?;
-        // It is no news that a young image still lacks its scan or its signature.
-        let mut for_young = (*rules).clone();
-        for rule in &mut for_young.rules {
-            rule.allows_unscanned = true;
-            rule.signed_by.clear();
-        }
+
         let mut walk = Walk::new(cursor, |_| true)?;
         let mut changes = 0;
         let deadline = Instant::now() + LIMIT;
@@ -89,8 +95,11 @@ impl Registry {
             let (name, id, digest) = &place;
             let is_announced = view.is_block_announced(*id, digest)?;
             let is_young = view.manifest(*id, digest)?.is_some_and(|record| now.wall < record.created_wall + YOUNG_MS);
+            let rules = self.trust_rules(&view, name.as_str())?;
             drop(view);
-            match self.block(if is_young { &for_young } else { &rules }, &place).await {
+            // It is no news that a young image still lacks its scan or its signature.
+            let lenient = is_young.then(|| rules.for_young_images());
+            match self.block(lenient.as_ref().unwrap_or(&rules), &place).await {
                 Ok(reason) if reason.is_some() != is_announced => {
                     let note = wire::NoteBlock {
                         repository_id: id.as_bytes().to_vec().into(),
@@ -108,7 +117,7 @@ impl Registry {
     }
 
     /// The first rule that blocks a manifest, with its reason.
-    async fn block(&self, rules: &wire::TrustRules, (name, id, digest): &Place) -> Result<Option<String>, Error> {
+    async fn block(&self, rules: &InForce, (name, id, digest): &Place) -> Result<Option<String>, Error> {
         let Some(body) = self.0.metadata.view()?.manifest_body(*id, digest)? else { return Ok(None) };
         let verdicts = self.rulings(rules, &Grant::of_operator(name.clone(), None), *digest, &body).await?;
         let Some(verdict) = verdicts.into_iter().find(|verdict| verdict.ruling.outcome == Outcome::Blocks) else {

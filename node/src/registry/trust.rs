@@ -4,8 +4,8 @@
 use super::{Error, Registry, signers::with_indexes};
 use crate::{
     auth::{Grant, Pull},
-    metadata::{self, View, query::RepositoryId},
-    trust::{self, findings, names, signatures::Signers},
+    metadata::{self, ByNamespace, View, query::RepositoryId},
+    trust::{self, InForce, findings, names, signatures::Signers},
 };
 use bytes::Bytes;
 use flotilla_client::text::visible;
@@ -25,8 +25,13 @@ const POLL: Duration = Duration::from_millis(100);
 /// Age of an image from which no pull waits. Otherwise an absent scanner would slow all pulls down.
 pub(super) const YOUNG_MS: u64 = 5 * 60 * 1_000;
 
-/// The rules that a node has read last, with the version of their policy.
-pub(super) type Latest = RwLock<(u64, Arc<wire::TrustRules>)>;
+/// The rules that a node has read last.
+#[derive(Default)]
+pub(super) struct Latest {
+    /// With the version of the policy.
+    policy: RwLock<(u64, Arc<InForce>)>,
+    namespaces: ByNamespace<InForce>,
+}
 
 /// A rule that an image does not pass.
 #[derive(Debug)]
@@ -38,7 +43,9 @@ pub struct Objection {
 }
 
 /// The verdict of one rule. With an error, it is that for an image that does not pass.
-pub(super) struct Verdict {
+pub(super) struct Verdict<'a> {
+    /// The callers whom it does not bind.
+    pub(super) exempt: &'a [String],
     pub(super) ruling: Ruling,
     pub(super) error: Option<Error>,
 }
@@ -50,27 +57,34 @@ enum DigestRule {
 }
 
 impl Registry {
-    /// The rules of trust that are in force in a view.
-    pub(crate) fn trust_rules(&self, view: &View) -> Result<Arc<wire::TrustRules>, metadata::Error> {
-        let (version, known) =
-            (view.cluster()?.access.map_or(0, |access| access.policy_version), self.0.trust.read().clone());
-        if known.0 == version {
-            return Ok(known.1);
+    /// The rules of trust that are in force for a repository. For an empty name, these are only those of the policy.
+    pub(crate) fn trust_rules(&self, view: &View, repository: &str) -> Result<Arc<InForce>, metadata::Error> {
+        let cluster = view.cluster()?;
+        let version = cluster.access.map_or(0, |access| access.policy_version);
+        let (known_version, mut policy) = self.0.trust.policy.read().clone();
+        if known_version != version {
+            policy = Arc::new(InForce::of_policy(view.policy()?.unwrap_or_default()));
+            *self.0.trust.policy.write() = (version, policy.clone());
         }
-        let rules = Arc::new(view.policy()?.and_then(|policy| policy.trust).unwrap_or_default());
-        *self.0.trust.write() = (version, Arc::clone(&rules));
-        Ok(rules)
+        let both = self
+            .0
+            .trust
+            .namespaces
+            .get(view, &cluster, repository, |name, _, document| Ok(policy.with(name, document)))?;
+        Ok(both.unwrap_or(policy))
     }
 
     /// True if a trust rule names the repository.
     pub(crate) fn has_trust_rule(&self, grant: &Grant<Pull>) -> Result<bool, Error> {
-        Ok(!rules_for(&*self.trust_rules(&self.0.metadata.view()?)?, grant).is_empty())
+        let name = grant.repository().as_str();
+        Ok(self.trust_rules(&self.0.metadata.view()?, name)?.rules_for(name).next().is_some())
     }
 
     /// The bytes of a blob that is also a manifest of the repository, if the policy may object to that.
     pub(crate) fn guarded_manifest(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Bytes>, Error> {
         let view = self.0.metadata.view()?;
-        if !guards(&*self.trust_rules(&view)?, grant.repository().as_str()) {
+        let name = grant.repository().as_str();
+        if !self.trust_rules(&view, name)?.guards(name) {
             return Ok(None);
         }
         let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
@@ -87,21 +101,24 @@ impl Registry {
         (digest, body): (Digest, &[u8]),
         is_exempt: &(dyn Fn(&[String]) -> bool + Sync),
     ) -> Result<Option<Objection>, Error> {
-        let rules = self.trust_rules(&self.0.metadata.view()?)?;
+        let rules = self.trust_rules(&self.0.metadata.view()?, grant.repository().as_str())?;
         let binds = |rule: &wire::TrustRule| !rule.warns && !is_exempt(&rule.exempt);
-        if rules_for(&rules, grant).iter().any(|(_, rule)| rule.severity.is_some() && binds(rule)) {
+        let needs_scan = |set: &wire::TrustRules| {
+            rules_for(set, grant).iter().any(|(_, rule)| rule.severity.is_some() && binds(rule))
+        };
+        let awaiting = rules.sets().find(|(_, set)| needs_scan(set));
+        if let Some((_, set)) = awaiting {
             let deadline = Instant::now() + SCAN_WAIT;
             while Instant::now() < deadline
-                && self.awaits_scan(&rules, grant, digest)?
+                && self.awaits_scan(set, grant, digest)?
                 && matches!(self.is_runnable(grant, digest, body).await, Ok(true))
             {
                 sleep(POLL).await;
             }
         }
         let mut warning = None;
-        for Verdict { ruling, error } in self.rulings(&rules, grant, digest, body).await? {
-            let refuses = ruling.outcome == Outcome::Blocks
-                && (ruling.rule == Ruling::BLOCKED_DIGEST || binds(&rules.rules[ruling.rule - 1]));
+        for Verdict { ruling, error, exempt } in self.rulings(&rules, grant, digest, body).await? {
+            let refuses = ruling.outcome == Outcome::Blocks && (exempt.is_empty() || !is_exempt(exempt));
             match error {
                 Some(error) if refuses => return Err(error),
                 None if refuses => return Ok(Some(Objection { ruling, refuses })),
@@ -124,18 +141,39 @@ impl Registry {
     }
 
     /// The verdicts of all rules that judge a manifest. An empty `body` counts as that of an image.
-    pub(super) async fn rulings(
+    pub(super) async fn rulings<'a>(
         &self,
-        rules: &wire::TrustRules,
+        rules: &'a InForce,
         grant: &Grant<Pull>,
         digest: Digest,
         body: &[u8],
-    ) -> Result<Vec<Verdict>, Error> {
-        if !guards(rules, grant.repository().as_str()) {
-            return Ok(Vec::new());
+    ) -> Result<Vec<Verdict<'a>>, Error> {
+        let mut verdicts = Vec::new();
+        if rules.guards(grant.repository().as_str()) {
+            for (namespace, set) in rules.sets() {
+                verdicts.extend(self.rulings_of(namespace, set, grant, digest, body).await?);
+            }
         }
-        let verdict = |rule, outcome, reason: &str, error| Verdict {
-            ruling: Ruling { rule, outcome, reason: visible(reason).into_owned() },
+        Ok(verdicts)
+    }
+
+    /// The same for the rules of one document.
+    async fn rulings_of<'a>(
+        &self,
+        namespace: Option<&str>,
+        rules: &'a wire::TrustRules,
+        grant: &Grant<Pull>,
+        digest: Digest,
+        body: &[u8],
+    ) -> Result<Vec<Verdict<'a>>, Error> {
+        let verdict = |rule: usize, outcome, reason: &str, error| Verdict {
+            exempt: if rule == Ruling::BLOCKED_DIGEST { &[] } else { &rules.rules[rule - 1].exempt },
+            ruling: Ruling {
+                rule,
+                namespace: namespace.map(str::to_owned),
+                outcome,
+                reason: visible(reason).into_owned(),
+            },
             error,
         };
         let exception = match digest_rule(&self.0.metadata.view()?, rules, grant.repository(), digest)? {
@@ -222,11 +260,6 @@ impl Registry {
         checks.extend(system.gap().map(|gap| if blocks_gap { Err(gap) } else { Ok(gap) }));
         Ok(checks)
     }
-}
-
-/// True if the policy may object to a manifest of the repository.
-pub(super) fn guards(rules: &wire::TrustRules, repository: &str) -> bool {
-    !rules.blocked.is_empty() || rules.rules.iter().any(|rule| names(&rule.repositories, repository))
 }
 
 /// The rules that name a repository, each with its number.

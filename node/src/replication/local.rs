@@ -1,7 +1,8 @@
 //! This registry as the source or the target of a rule. It uses the operations of clients, but its reads are no pulls.
 
+use super::Promotion;
 use crate::{
-    auth::{Grant, Kind},
+    auth::{Grant, Pull, Push},
     metadata::{self, View},
     registry::{self, Chunk, NewManifest, Registry},
 };
@@ -20,9 +21,15 @@ const UPLOADS_MAX: usize = 1_000;
 
 pub(super) struct Local {
     registry: Registry,
-    rule: String,
+    authority: Authority,
     /// Uploads whose source has failed. The next copy of the blob continues them.
     uploads: Mutex<HashMap<(RepositoryName, Digest), Uuid>>,
+}
+
+/// The source of the permissions.
+enum Authority {
+    Rule(String),
+    Promotion(Box<Promotion>),
 }
 
 pub(super) fn failed(error: impl Into<registry::Error>) -> Error {
@@ -53,11 +60,26 @@ pub(super) fn repositories(view: &View) -> Result<Vec<RepositoryName>, metadata:
 
 impl Local {
     pub(super) fn new(registry: Registry, rule: &str) -> Self {
-        Self { registry, rule: rule.to_owned(), uploads: Mutex::default() }
+        Self { registry, authority: Authority::Rule(rule.to_owned()), uploads: Mutex::default() }
     }
 
-    fn grant<K: Kind>(&self, repository: &RepositoryName) -> Grant<K> {
-        Grant::of_rule(repository.clone(), &self.rule)
+    pub(super) fn promoting(registry: Registry, promotion: Promotion) -> Self {
+        Self { registry, authority: Authority::Promotion(Box::new(promotion)), uploads: Mutex::default() }
+    }
+
+    fn grant(&self, repository: &RepositoryName) -> Grant<Pull> {
+        match &self.authority {
+            Authority::Rule(rule) => Grant::of_rule(repository.clone(), rule),
+            Authority::Promotion(promotion) if promotion.to.repository() == repository => promotion.to.to_pull(),
+            Authority::Promotion(promotion) => promotion.from.clone(),
+        }
+    }
+
+    fn push_grant(&self, repository: &RepositoryName) -> Grant<Push> {
+        match &self.authority {
+            Authority::Rule(rule) => Grant::of_rule(repository.clone(), rule),
+            Authority::Promotion(promotion) => promotion.to.clone(),
+        }
     }
 
     pub(super) fn view(&self) -> Result<View, Error> {
@@ -96,6 +118,9 @@ impl Source for Local {
     async fn manifest(&self, repository: &RepositoryName, digest: Digest) -> Result<Document, Error> {
         let stored = found(self.registry.manifest(&self.grant(repository), &Reference::Digest(digest)).await)?;
         let stored = stored.ok_or_else(|| Error::Missing(format!("the manifest {digest}")))?.value;
+        if let Authority::Promotion(promotion) = &self.authority {
+            promotion.admit(&self.registry, digest, &stored.body).await.map_err(failed)?;
+        }
         Document::new(digest, &stored.manifest.media_type, stored.body)
     }
 
@@ -125,11 +150,11 @@ impl Source for Local {
 impl Target for Local {
     async fn mount(&self, repository: &RepositoryName, digest: Digest, from: &RepositoryName) -> Result<bool, Error> {
         let source = registry::Source::Repository(self.grant(from));
-        Ok(self.registry.mount(&source, &self.grant(repository), digest).await.map_err(failed)?.is_some())
+        Ok(self.registry.mount(&source, &self.push_grant(repository), digest).await.map_err(failed)?.is_some())
     }
 
     async fn put_blob(&self, repository: &RepositoryName, feed: &Feed<'_>) -> Result<(), Error> {
-        let (registry, grant, key) = (&self.registry, self.grant(repository), (repository.clone(), feed.digest));
+        let (registry, grant, key) = (&self.registry, self.push_grant(repository), (repository.clone(), feed.digest));
         let earlier = self.uploads.lock().remove(&key);
         let continued = match earlier {
             Some(id) => registry.upload_status(&grant, id).await.ok().filter(|upload| upload.offset <= feed.size),
@@ -177,7 +202,7 @@ impl Target for Local {
             condition: tagging.filter(|tagging| tagging.if_absent).map(|_| &is_free as registry::Condition<'_>),
             pushed: tagging.and_then(|tagging| tagging.pushed),
         };
-        match self.registry.put_manifest(&self.grant(repository), new).await {
+        match self.registry.put_manifest(&self.push_grant(repository), new).await {
             Err(registry::Error::PreconditionFailed) => Err(Error::Taken),
             put => put.map(drop).map_err(failed),
         }

@@ -7,10 +7,12 @@
 mod compare;
 mod link;
 mod local;
+mod promotion;
 mod queue;
 mod report;
 mod runner;
 
+pub(crate) use promotion::Promotion;
 pub use report::{Metrics, describe, steer};
 
 use crate::{

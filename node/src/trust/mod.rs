@@ -3,11 +3,13 @@
 //! `registry::trust` reads what they need, and decides.
 
 pub mod findings;
+mod in_force;
 pub(crate) mod keyless;
 pub(crate) mod report;
 pub mod signatures;
 
 pub use flotilla_proto::oci::content::is_runnable as is_image;
+pub(crate) use in_force::InForce;
 
 use crate::metadata::{Error, View};
 use flotilla_client::words::duration;

@@ -28,8 +28,21 @@ pub static ALL: LazyLock<[Asset; 3]> = LazyLock::new(|| {
 });
 
 /// Description of `/api/v1`.
-pub static OPENAPI: LazyLock<serde_json::Value> =
-    LazyLock::new(|| serde_yaml_ng::from_str(include_str!("openapi.yaml")).expect("tests read it, too"));
+pub static OPENAPI: LazyLock<serde_json::Value> = LazyLock::new(|| {
+    let [mut document, operations]: [serde_json::Value; 2] =
+        [include_str!("openapi.yaml"), include_str!("operations.yaml")]
+            .map(|text| serde_yaml_ng::from_str(text).expect("tests read it, too"));
+    for part in ["/paths", "/components/schemas"] {
+        if let Some((all, more)) = document
+            .pointer_mut(part)
+            .and_then(|all| all.as_object_mut())
+            .zip(operations.pointer(part).and_then(|more| more.as_object()))
+        {
+            all.extend(more.clone());
+        }
+    }
+    document
+});
 
 /// The file with the ending of `name`. During an upgrade, a page of another version may ask for it under another hash.
 pub fn find(name: &str) -> Option<&'static Asset> {

@@ -4,7 +4,7 @@ use super::{
     assets,
     words::{duration, short},
 };
-use flotilla_proto::browse::Named;
+use flotilla_proto::{browse::Named, metadata::QUOTA_WARNING_PERCENT};
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{sync::Arc, time::Duration};
@@ -30,6 +30,12 @@ pub struct Frame {
     pub manages: bool,
     /// True if the reader can see and begin logins.
     pub has_logins: bool,
+    /// True if the reader may see the settings of any namespace.
+    pub has_namespaces: bool,
+    /// The namespace of this page, if the reader may see its settings.
+    pub settings_of: Option<String>,
+    /// True if the reader can push to the repository of this page now.
+    pub pushes: bool,
     /// True if `/api/v1` is on.
     pub has_api: bool,
     /// True if the reader can delete in the repository of this page now.
@@ -102,6 +108,7 @@ impl Frame {
         let is_cluster = self.here.starts_with("-/cluster");
         let is_robots = self.here.starts_with(super::robots::PATH);
         let is_findings = self.here.starts_with(super::findings::PATH);
+        let is_namespaces = self.here.starts_with(super::namespace::PATH);
         let is_logins = self.here.starts_with(super::logins::PATH);
         html! {
             header {
@@ -109,7 +116,8 @@ impl Frame {
                 div {
                     a.brand href=(self.path("")) { svg aria-hidden="true" { use href="#fleet" {} } "Flotilla" }
                     nav.tabs aria-label="Main" {
-                        (tab("Repositories", &self.path(""), !is_cluster && !is_robots && !is_logins && !is_findings))
+                        (tab("Repositories", &self.path(""), !is_cluster && !is_robots && !is_logins && !is_findings && !is_namespaces))
+                        @if self.has_namespaces { (tab("Namespaces", &self.path(super::namespace::PATH), is_namespaces)) }
                         (tab("Findings", &self.path(super::findings::PATH), is_findings))
                         @if self.has_logins { (tab("Logins", &self.path(super::logins::PATH), is_logins)) }
                         @if self.manages { (tab("Robots", &self.path(super::robots::PATH), is_robots)) }
@@ -128,6 +136,11 @@ impl Frame {
                 }
             }
         }
+    }
+
+    /// Link to the settings of this page's namespace.
+    pub(super) fn settings_button(&self) -> Markup {
+        html! { @if let Some(name) = &self.settings_of { a.btn href=(self.path(&format!("{}/{name}", super::namespace::PATH))) { "Settings of " (name) } } }
     }
 
     /// Links to the folders of a name, and with `is_below` to its repository.
@@ -172,6 +185,21 @@ pub(super) fn label<'a>(tag: Option<&'a str>, digest: &'a str) -> &'a str {
 
 pub(super) fn tab(text: impl Render, path: &str, is_current: bool) -> Markup {
     html! { a href=(path) aria-current=[is_current.then_some("page")] { (text) } }
+}
+
+/// The reason why a form had no effect.
+pub(super) fn alert(failure: Option<&str>) -> Markup {
+    html! { @if let Some(failure) = failure { p.note.bad role="alert" { "That did not work: " (failure) "." } } }
+}
+
+/// The warning about a quota that is nearly used up.
+pub(super) fn quota_warning(used: u64, quota: Option<u64>) -> Markup {
+    let percent = quota.map_or(0, |quota| used.saturating_mul(100) / quota.max(1));
+    html! {
+        @if percent >= QUOTA_WARNING_PERCENT {
+            p.note.warn { "The quota is " (percent) " % full. Pushes that do not fit are refused: delete images, or set retention." }
+        }
+    }
 }
 
 /// Only visible if the script runs.

@@ -46,6 +46,9 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
         div.two {
             div.stack {
                 @if let Some(known) = &image.trust { (trust::scan(frame, known, platform, &findings::report_page(name, digest))) }
+                @if kind == "chart" {
+                    p.card.text { a href=(frame.path(&format!("-/chart/{name}@{digest}"))) { "README and values of this chart" } }
+                }
                 @if let Some(shown) = shown {
                     (layers(frame, name, shown))
                     @if let Some(config) = &shown.config {
@@ -76,6 +79,10 @@ pub fn page(frame: &Frame, image: &Image) -> Markup {
                         li { a href=(frame.path(&format!("-/raw/{name}@{digest}"))) { (text) } }
                     } } }
                 } }
+                @if frame.pushes || frame.user.is_some() {
+                    @let query = [("digest", image.digest.as_str()), ("tag", image.tag.as_deref().unwrap_or_default())];
+                    div.buttons { a.btn href=(frame.query(&format!("-/tag/{name}"), &query)) { "Tag or promote…" } }
+                }
                 @if frame.deletes && !image.kept.as_ref().is_some_and(|kept| kept.immutable) {
                     form.buttons method="post" action=(frame.path(&format!("-/deletion/{name}"))) data-asks {
                         input type="hidden" name="reference" value=(suffix[1..]);
@@ -208,7 +215,14 @@ fn history(frame: &Frame, image: &Image) -> Markup {
                     code { (short(&former.digest)) } " (deleted)"
                 }
                 small { "pushed " (ago(former.set.at)) " by " (by(&former.set)) }
-            } } } } }
+            }
+                @let can_return = frame.pushes && former.exists && former.digest != image.digest;
+                @if let Some(tag) = image.tag.as_ref().filter(|_| can_return && !image.kept.as_ref().is_some_and(|kept| kept.immutable)) {
+                    @let query = [("tag", tag.as_str()), ("from", &image.digest), ("to", &former.digest)];
+                    a.btn href=(frame.query(&format!("-/rollback/{}", image.repository), &query))
+                        aria-label={ "Roll back to " (short(&former.digest)) } { "Roll back" }
+                }
+            } } } }
         }
     }
 }

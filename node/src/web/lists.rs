@@ -1,6 +1,6 @@
 //! Pages with lists: repositories, the content of one, and the results of a search for images.
 
-use super::frame::{command, copy_button, label, suffix, tab};
+use super::frame::{command, copy_button, label, quota_warning, suffix, tab};
 use super::words::{ago, by, count, number, pull, short, size, until};
 use super::{Frame, findings, trust};
 use crate::registry::browse::Selection;
@@ -9,6 +9,8 @@ use maud::{Markup, html};
 
 /// Number of platforms that a row names.
 const PLATFORMS_MAX: usize = 3;
+
+const TAG: &str = "Tag";
 
 /// Links between the pages of one list.
 struct Pages<'a> {
@@ -24,16 +26,21 @@ struct Pages<'a> {
 
 impl Pages<'_> {
     fn path(&self, order: Order, cursor: &str) -> String {
-        let order = if order == Order::Name { "name" } else { "" };
+        let order = if order == Order::Pushed { "" } else { order.as_str() };
         self.frame.query(self.page, &[("q", &self.selection.text), ("order", order), ("cursor", cursor)])
     }
 
     /// Heading of a column that sorts the list.
     fn column(&self, text: &str, order: Order) -> Markup {
+        let is_number = order == Order::Size;
+        let is_current = order == self.order || order == Order::Name && self.order == Order::Version;
         let (direction, arrow) = if order == Order::Name { ("ascending", " ↑") } else { ("descending", " ↓") };
+        let link =
+            |text: &str, order| html! { a href=(self.path(order, "")) { (text) @if order == self.order { (arrow) } } };
         html! {
-            th scope="col" aria-sort=[(order == self.order).then_some(direction)] {
-                a href=(self.path(order, "")) { (text) @if order == self.order { (arrow) } }
+            th.num[is_number].wide[is_number || order == Order::Pulled] scope="col" aria-sort=[is_current.then_some(direction)] {
+                (link(text, order))
+                @if text == TAG { " · " (link("Version", Order::Version)) }
             }
         }
     }
@@ -42,6 +49,9 @@ impl Pages<'_> {
     fn around(&self, list: &Markup) -> Markup {
         let has_others = self.next.is_some() || !self.selection.cursor.is_empty();
         html! {
+            @if self.order != self.selection.order && self.selection.order != Order::Pushed {
+                p.bar.soft { "This list is too long for that order. A filter makes it shorter." }
+            }
             @if has_others { (self.links("Pages")) }
             (list)
             @if self.shown > 0 { (self.links("Pages, below the list")) }
@@ -84,7 +94,11 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
                     @if let Some(quota) = namespace.quota { " of a quota of " b { (size(quota)) } }
                 }
             }
-        } @if !folder.is_empty() { a.btn href=(frame.query(findings::PATH, &[("namespace", folder)])) { "Findings here" } } }
+        } @if !folder.is_empty() { div.buttons {
+            (frame.settings_button())
+            a.btn href=(frame.query(findings::PATH, &[("namespace", folder)])) { "Findings here" }
+        } } }
+        @if let Some(namespace) = &list.namespace { (quota_warning(namespace.used, namespace.quota)) }
         @if !list.folders.is_empty() {
             ul.chips aria-label="Folders" {
                 @for inner in &list.folders {
@@ -99,8 +113,8 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
             @if !list.repositories.is_empty() {
                 table {
                     thead { tr {
-                        (pages.column("Name", Order::Name)) th.num scope="col" { "Tags" } th.num.wide scope="col" { "Size" }
-                        (pages.column("Last push", Order::Pushed)) th.wide scope="col" { "By" } th.wide scope="col" { "Last pull" }
+                        (pages.column("Name", Order::Name)) th.num scope="col" { "Tags" } (pages.column("Size", Order::Size))
+                        (pages.column("Last push", Order::Pushed)) th.wide scope="col" { "By" } (pages.column("Last pull", Order::Pulled))
                     } }
                     tbody { @for row in &list.repositories { tr {
                         td.name { a href=(frame.path(&row.name)) { (name(&row.name, &selection.text)) } }
@@ -134,10 +148,20 @@ fn name(name: &str, text: &str) -> Markup {
 }
 
 /// A page of a repository. `current` is its path, and `pull` the command that it offers.
-fn repository(frame: &Frame, repository: &Repository, current: &str, pull: Option<String>, content: &Markup) -> Markup {
+pub(super) fn repository(
+    frame: &Frame,
+    repository: &Repository,
+    current: &str,
+    pull: Option<String>,
+    content: &Markup,
+) -> Markup {
     let name = &repository.name;
-    let tabs =
-        [("Tags", name.clone()), ("Untagged", format!("-/untagged/{name}")), ("Deleted", format!("-/deleted/{name}"))];
+    let tabs = [
+        ("Tags", name.clone()),
+        ("Untagged", format!("-/untagged/{name}")),
+        ("Deleted", format!("-/deleted/{name}")),
+        ("About", format!("-/about/{name}")),
+    ];
     let content = html! {
         div.head {
             div {
@@ -146,6 +170,7 @@ fn repository(frame: &Frame, repository: &Repository, current: &str, pull: Optio
                 p.facts {
                     b { (count(repository.tags, "tag")) } " · " b { (size(repository.size)) } " · created " (ago(repository.created))
                     @if let Some(used) = repository.used { " · images use " (size(used)) }
+                    @if repository.pulls > 0 { " · " (count(repository.pulls, "pull")) }
                     @if let Some(pulled) = repository.pulled { " · pulled " (ago(pulled)) }
                 }
             }
@@ -166,10 +191,11 @@ pub fn tags(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
         form action=(frame.path(pages.page)) data-results="#rows" {
             input type="search" name="q" value=(selection.text) aria-label="Filter tags" placeholder="Tag or digest"
                 autocomplete="off";
-            @if list.order == Order::Name { input type="hidden" name="order" value="name"; }
+            @if list.order != Order::Pushed { input type="hidden" name="order" value=(list.order.as_str()); }
         }
     };
-    let columns = [pages.column("Tag", Order::Name), pages.column("Pushed", Order::Pushed)];
+    let columns = [(TAG, Order::Name), ("Size", Order::Size), ("Pushed", Order::Pushed), ("Last pull", Order::Pulled)]
+        .map(|(text, order)| pages.column(text, order));
     let latest = list.latest.as_ref().map(|kind| (kind, ":latest".to_owned()));
     let first = list.images.first().map(|first| (&first.kind, suffix(first.tag.as_deref(), &first.digest)));
     let pull = latest.or(first).map(|(kind, suffix)| frame.pull(kind, pages.page, &suffix));
@@ -196,12 +222,13 @@ fn pages_of<'a>(frame: &'a Frame, page: &'a str, selection: &'a Selection, list:
 pub fn untagged(frame: &Frame, selection: &Selection, list: &Images) -> Markup {
     let page = &format!("-/untagged/{}", list.repository.name);
     let note = html! { p.soft { "These images have no tag and are not part of another image." } };
-    let columns = ["Digest", "Pushed"].map(|text| html! { th scope="col" { (text) } });
+    let columns = [("Digest", None), ("Size", Some("num wide")), ("Pushed", None), ("Last pull", Some("wide"))]
+        .map(|(text, class)| html! { th class=[class] scope="col" { (text) } });
     let content = images(&pages_of(frame, page, selection, list), &note, &columns, list);
     repository(frame, &list.repository, page, None, &content)
 }
 
-fn images(pages: &Pages<'_>, tools: &Markup, [first, pushed]: &[Markup; 2], list: &Images) -> Markup {
+fn images(pages: &Pages<'_>, tools: &Markup, [first, size, pushed, pulled]: &[Markup; 4], list: &Images) -> Markup {
     let (frame, name) = (pages.frame, &list.repository.name);
     html! {
         div.bar { (tools) @if frame.deletes { button.btn form="rows" { "Delete selected" } } }
@@ -216,8 +243,8 @@ fn images(pages: &Pages<'_>, tools: &Markup, [first, pushed]: &[Markup; 2], list
                                 span.away { "Select" } input type="checkbox" data-all aria-label="Select all on this page";
                             }
                         }
-                        (first) th.wide scope="col" { "Platforms" } th.num.wide scope="col" { "Size" } (pushed)
-                        th.wide scope="col" { "Last pull" }
+                        (first) th.wide scope="col" { "Platforms" } (size) (pushed)
+                        (pulled)
                         th.tight.wide scope="col" { span.away { "Pull command" } }
                     } }
                     tbody { @for image in &list.images { (row(frame, name, image)) } }

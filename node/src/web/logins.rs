@@ -76,7 +76,7 @@ pub fn secret(frame: &Frame, name: &str, secret: &str, life: Duration) -> Markup
             p.note.warn { "Paste it now: it is not shown again." }
             (command(&format!("echo {secret} | docker login -u {user} --password-stdin {}", frame.host)))
             p.soft {
-                "podman and skopeo take the same arguments. The login lasts " (duration(life.as_secs() * 1_000)) "."
+                "podman, skopeo and flotillactl take the same arguments. The login lasts " (duration(life.as_secs() * 1_000)) "."
             }
             p { a href=(frame.path(PATH)) { "Back to your logins" } }
         }

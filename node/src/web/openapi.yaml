@@ -271,7 +271,7 @@ components:
     platform: {name: platform, in: query, schema: {type: string}, description: Digest of a manifest in the index.}
     reference: {name: reference, in: query, required: true, schema: {type: array, items: {type: string}}, description: Tags or digests.}
   schemas:
-    Order: {type: string, enum: [pushed, name], default: pushed, description: Below feature level 3 the order is always by name.}
+    Order: {type: string, enum: [pushed, name, version, size, pulled], default: pushed, description: 'The order is by name in place of pushed below feature level 3, and in place of the last three for more than 10,000 items.'}
     Next: {type: [string, 'null'], description: Cursor of the next page; null on the last one. A short page need not be the last.}
     Kind: {type: string, enum: [image, chart, build cache, model, SBOM, provenance, attestation, signature, artifact, unknown]}
     Errors:
@@ -347,6 +347,7 @@ components:
         tags: {type: integer}
         size: {type: integer, description: 'Its blobs and manifests. Other repositories may share blobs.'}
         used: {type: [integer, 'null'], description: 'Blobs that its images reference, as quotas count. Null until they are counted.'}
+        pulls: {type: integer, description: 'Pulls since feature level 5. Up to five minutes late.'}
         created: {type: string, format: date-time}
         pushed: {$ref: '#/components/schemas/Stamp'}
         pulled: {$ref: '#/components/schemas/Pulled'}
@@ -510,6 +511,7 @@ components:
       required: [rule, outcome, reason]
       properties:
         rule: {type: integer, description: 'From 1; 0 for a blocked digest.'}
+        namespace: {type: string, description: Set if the rule is in the document of this namespace.}
         outcome: {type: string, enum: [passes, warns, blocks]}
         reason: {type: string}
     Scan:

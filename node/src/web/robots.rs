@@ -15,7 +15,6 @@ const PATTERNS_MAX: usize = 10;
 
 /// The reader's robots, and the form for a new one. `typed` and `failure` are from the last attempt.
 pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobot, failure: Option<&str>) -> Markup {
-    let example = format!("{}:pull,push", managed.first().map_or("team/**", String::as_str));
     let content = html! {
         div.head { div { h1 { "Robots" } p.facts { "Accounts for machines. A robot that you create never has more rights than your team." } } }
         @if let Some(failure) = failure { p.note.bad role="alert" { "Nothing was changed: " (failure) "." } }
@@ -24,34 +23,42 @@ pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobo
                 @for robot in &list.robots { (row(frame, robot)) }
                 @if list.robots.is_empty() { li { "Your repositories have no robot yet." } }
             }
-            form.card method="post" action=(frame.path(PATH)) {
-                h2 { "New robot" }
-                div.text {
-                    label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci" spellcheck="false" required; }
-                    label {
-                        "Rights"
-                        input type="text" name="allow" value=(typed.allow.join(" ")) placeholder=(example) spellcheck="false" required;
-                        small {
-                            "Put a space between several entries. You manage "
-                            (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
-                            @if managed.len() > PATTERNS_MAX { " and more" }
-                            ". It can also pull what your team may pull; if it pushes, it gets what every user may pull."
-                        }
-                    }
-                    label {
-                        "Life of its secret"
-                        input type="text" name="life" value=[&typed.life];
-                        small { "Like 12h or 30d, or never. By default " (LIFE) ", or less if the policy limits it." }
-                    }
-                    button.btn.main { "Create" }
-                }
-            }
+            (creation(frame, managed, typed))
         }
     };
     frame.page("Robots", &content)
 }
 
-fn row(frame: &Frame, robot: &Robot) -> Markup {
+/// The form for a new robot.
+pub(super) fn creation(frame: &Frame, managed: &[String], typed: &CreateRobot) -> Markup {
+    let example = format!("{}:pull,push", managed.first().map_or("team/**", String::as_str));
+    html! {
+        form.card method="post" action=(frame.path(PATH)) {
+            h2 { "New robot" }
+            div.text {
+                label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci" spellcheck="false" required; }
+                label {
+                    "Rights"
+                    input type="text" name="allow" value=(typed.allow.join(" ")) placeholder=(example) spellcheck="false" required;
+                    small {
+                        "Put a space between several entries. You manage "
+                        (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
+                        @if managed.len() > PATTERNS_MAX { " and more" }
+                        ". It can also pull what your team may pull; if it pushes, it gets what every user may pull."
+                    }
+                }
+                label {
+                    "Life of its secret"
+                    input type="text" name="life" value=[&typed.life];
+                    small { "Like 12h or 30d, or never. By default " (LIFE) ", or less if the policy limits it." }
+                }
+                button.btn.main { "Create" }
+            }
+        }
+    }
+}
+
+pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
     html! { li {
         div {
             b { (robot.full_name()) } @if robot.expired { " " span.tag.bad { "expired" } }

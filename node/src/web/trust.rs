@@ -4,6 +4,7 @@ use super::words::{ago, count};
 use super::{Frame, findings};
 use crate::registry::browse::Filter;
 use flotilla_client::text::visible;
+use flotilla_proto::admin::namespaces::of_document;
 use flotilla_proto::trust::{Admission, Affected, ImageState, Outcome, Ruling, ScanState, Severity, System, Trust};
 use maud::{Markup, html};
 
@@ -60,7 +61,8 @@ pub(super) fn rulings(trust: &Trust, platform: &str) -> Markup {
     html! {
         @if !trust.rules.is_empty() {
             section.card { h2 { "Trust " span.soft { (platform) } } ul.plain { @for ruling in &trust.rules { li { div {
-                @if ruling.rule == Ruling::BLOCKED_DIGEST { "The policy " } @else { "Rule " (ruling.rule) " " }
+                @if ruling.rule == Ruling::BLOCKED_DIGEST { "The policy" } @else { "Rule " (ruling.rule) }
+                (of_document(ruling.namespace.as_deref())) " "
                 span.tag.bad[ruling.outcome == Outcome::Blocks].warn[ruling.outcome == Outcome::Warns]
                     .good[ruling.outcome == Outcome::Passes] { (ruling.outcome) }
                 small { (ruling.reason) }

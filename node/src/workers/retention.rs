@@ -8,7 +8,7 @@ mod tests;
 
 use super::{Report, Worker, gc::Pace, pulls::LastPulls};
 use crate::{
-    keeping::{Fate, Rules, room_for_events},
+    keeping::{Fate, room_for_events},
     metadata::{self, View},
     registry::Registry,
 };
@@ -16,7 +16,6 @@ use async_trait::async_trait;
 use flotilla_proto::wire::metadata as wire;
 use std::{
     collections::{BTreeSet, HashMap},
-    sync::Arc,
     time::Duration,
 };
 use tokio::{task::spawn_blocking, time::Instant};
@@ -59,11 +58,18 @@ struct Round {
     recent: (Instant, u64),
     /// The time for which tags are judged: all pulls before it are recorded.
     settled: Option<u64>,
-    /// `Keeping.tag_writes` when all repositories were read last, and the earliest time to read them again.
-    read: Option<(u64, u64)>,
+    /// The changes up to the last reading of all repositories, and the earliest time to read them again.
+    read: Option<(Changes, u64)>,
     /// For each repository, the time at which it is read, and the earliest such time.
     slots: HashMap<String, (u64, u64)>,
     queue: BTreeSet<(u64, String)>,
+}
+
+/// Counters of the changes that affect single repositories.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Changes {
+    tags: u64,
+    documents: u64,
 }
 
 impl Round {
@@ -79,15 +85,18 @@ impl Round {
         self.queue.insert((at, name));
     }
 
-    /// Schedules the repositories whose tags have changed; at first, all.
-    async fn notice_changes(&mut self, view: View, rules: Arc<Rules>) -> anyhow::Result<()> {
+    /// Schedules the repositories whose tags or rules have changed; at first, all.
+    async fn notice_changes(&mut self, view: View, registry: Registry) -> anyhow::Result<()> {
         let cluster = view.cluster()?;
-        let writes = cluster.keeping.map_or(0, |keeping| keeping.tag_writes);
+        let writes = Changes {
+            tags: cluster.keeping.map_or(0, |keeping| keeping.tag_writes),
+            documents: cluster.namespaces.map_or(0, |all| all.revision),
+        };
         if self.read.is_some_and(|(seen, earliest)| seen == writes || earliest > cluster.mono) {
             return Ok(());
         }
         let seen = self.read.map(|(seen, _)| seen);
-        for name in spawn_blocking(move || changed(&view, &rules, seen)).await?? {
+        for name in spawn_blocking(move || changed(&view, &registry, seen)).await?? {
             let (at, earliest) = self.slots.get(&name).copied().unwrap_or_default();
             self.schedule(name, at.min(earliest), earliest);
         }
@@ -96,15 +105,22 @@ impl Round {
     }
 }
 
-/// Repositories with rules in which a tag was written after the write `seen`.
-fn changed(view: &View, rules: &Rules, seen: Option<u64>) -> Result<Vec<String>, metadata::Error> {
+/// Repositories with rules that have changes after those that were `seen`.
+fn changed(view: &View, registry: &Registry, seen: Option<Changes>) -> Result<Vec<String>, metadata::Error> {
+    let cluster = view.cluster()?;
     let (mut names, mut after) = (Vec::new(), None);
     loop {
         let page = view.repository_records("", after.as_deref(), PAGE)?;
         let Some(last) = page.last() else { return Ok(names) };
         after = Some(last.name.clone());
-        let page = page.into_iter().filter(|repository| Some(repository.tag_write) > seen);
-        names.extend(page.map(|repository| repository.name).filter(|name| rules.has_retention(name)));
+        for wire::Repository { name, tag_write, .. } in page {
+            let revision = view.namespace_of(&cluster, &name)?.revision;
+            if seen.is_none_or(|seen| tag_write > seen.tags || revision > seen.documents)
+                && registry.rules(view, &name)?.has_retention(&name)
+            {
+                names.push(name);
+            }
+        }
     }
 }
 
@@ -119,22 +135,18 @@ impl Retention {
 
     /// Judges the tags of a repository at the time `settled`, and removes those that are due. Returns their number, the next time to
     /// read the repository, and the earliest such time.
-    async fn clean(
-        &mut self,
-        name: &str,
-        rules: &Arc<Rules>,
-        settled: u64,
-        stop: &CancellationToken,
-    ) -> anyhow::Result<(u64, u64, u64)> {
+    async fn clean(&mut self, name: &str, settled: u64, stop: &CancellationToken) -> anyhow::Result<(u64, u64, u64)> {
         let (began, metadata) = (Instant::now(), self.registry.metadata());
         let view = metadata.view()?;
         let Some(repository) = view.repository(&name.parse()?)? else { return Ok((0, u64::MAX, 0)) };
+        let rules = self.registry.rules(&view, name)?;
         let untagged_ms = rules.untagged_ms(name);
         let earliest = settled + 1 + repository.tags + untagged_ms.map_or(0, |_| repository.manifests);
         // An image that loses its tag after this reading is not due earlier.
         let latest = untagged_ms.map_or(u64::MAX, |ms| settled.saturating_add(ms));
         let policy_version = rules.version();
-        let (rules, owned) = (rules.clone(), name.to_owned());
+        let document_version = rules.document_version();
+        let owned = name.to_owned();
         let fates = spawn_blocking(move || rules.all_fates(&view, (&owned, &repository))).await??;
         let (due, later): (Vec<_>, Vec<_>) =
             fates.into_iter().filter(Fate::expires).partition(|fate| fate.is_due(settled));
@@ -154,10 +166,13 @@ impl Retention {
             let repository = name.to_owned();
             let count = if is_untagged {
                 let digests = rest[..sent].iter().map(|fate| fate.digest.to_bytes().into()).collect();
-                metadata.change(wire::RemoveImages { policy_version, repository, digests }).await?.count
+                metadata
+                    .change(wire::RemoveImages { policy_version, repository, digests, document_version })
+                    .await?
+                    .count
             } else {
                 let tags = rest[..sent].iter().map(|fate| fate.tag.clone()).collect();
-                metadata.change(wire::RemoveTags { policy_version, repository, tags }).await?.count
+                metadata.change(wire::RemoveTags { policy_version, repository, tags, document_version }).await?.count
             };
             self.pace.spend(count);
             if count == 0 {
@@ -179,8 +194,11 @@ impl Worker for Retention {
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let view = self.registry.metadata().view()?;
-        let (cluster, rules, before) = (view.cluster()?, self.registry.rules(&view)?, self.round.take());
-        if rules.retention_rules() == 0 || rules.obstacle(&cluster).is_some() || self.registry.settings().read_only {
+        let (cluster, rules, before) = (view.cluster()?, self.registry.policy_rules(&view)?, self.round.take());
+        if !rules.has_any_retention(&cluster)
+            || rules.obstacle(&cluster).is_some()
+            || self.registry.settings().read_only
+        {
             return Ok(Report::default());
         }
         let adopts = cluster.adoption.as_ref().is_some_and(|adoption| adoption.committed_mono.is_none());
@@ -190,7 +208,7 @@ impl Worker for Retention {
         if round.recent.0.elapsed() >= SETTLE {
             (round.settled, round.recent) = (Some(round.recent.1), (Instant::now(), cluster.mono));
         }
-        round.notice_changes(view, rules.clone()).await?;
+        round.notice_changes(view, self.registry.clone()).await?;
         let (began, mut report) = (Instant::now(), Report::default());
         while let Some(settled) = round.settled
             && let Some((_, name)) = round.queue.first().filter(|(at, _)| *at <= settled).cloned()
@@ -199,7 +217,7 @@ impl Worker for Retention {
                 report.more = true;
                 break;
             }
-            let (removed, at, earliest) = self.clean(&name, &rules, settled, stop).await?;
+            let (removed, at, earliest) = self.clean(&name, settled, stop).await?;
             round.schedule(name, at, earliest);
             report.done += removed;
         }

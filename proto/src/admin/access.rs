@@ -11,13 +11,21 @@ pub const LIFE: &str = "90d";
 /// Time for which the former secret of a robot still works if none is chosen.
 pub const OVERLAP: &str = "1d";
 
+/// Asks for the name under which rules know the caller.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GetCaller {}
+
 /// Asks for the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetPolicy {}
 
 /// The policy in force.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Policy {
     /// Number of changes so far. At 0, the text has the rules of the node's configuration.
     pub version: u64,
@@ -29,6 +37,7 @@ pub struct Policy {
 
 /// Asks what a document would change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PlanPolicy {
     /// The document.
@@ -37,6 +46,7 @@ pub struct PlanPolicy {
 
 /// Makes a document the policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ApplyPolicy {
     /// The document.
@@ -50,6 +60,7 @@ pub struct ApplyPolicy {
 
 /// Effect of a document.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Plan {
     /// The version in force.
     pub version: u64,
@@ -69,6 +80,7 @@ pub struct Plan {
 
 /// A mistake in a document.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Mistake {
     /// Its place, like `rule 2`.
     pub place: String,
@@ -80,6 +92,7 @@ pub struct Mistake {
 
 /// Asks if a caller has a right.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CheckAccess {
     /// Name of a user, `robot:NAME`, `SOURCE:NAME` for a caller from a source, or `$anonymous`.
@@ -89,12 +102,13 @@ pub struct CheckAccess {
     pub groups: Vec<String>,
     /// Name of the repository.
     pub repository: String,
-    /// `pull`, `push`, `delete` or `manage`.
+    /// `pull`, `push`, `delete`, `manage`, `own`, `scan` or `report`.
     pub action: String,
 }
 
 /// Answer to [`CheckAccess`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Verdict {
     /// True if the caller has the right.
     pub allowed: bool,
@@ -104,6 +118,9 @@ pub struct Verdict {
     pub version: u64,
     /// Number of the first rule that gives the right, from 1. `None` also if the list of a robot gives it.
     pub number: Option<usize>,
+    /// The namespace whose document has the rule; `None` for the policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// That rule, or the entry in the list of the robot.
     pub rule: Option<String>,
     /// Group through which the rule applies.
@@ -116,6 +133,7 @@ pub struct Verdict {
 
 /// Creates a robot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CreateRobot {
     /// Its name.
@@ -129,6 +147,7 @@ pub struct CreateRobot {
 
 /// Gives a robot a new secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RotateRobot {
     /// Its name.
@@ -143,6 +162,7 @@ pub struct RotateRobot {
 
 /// Deletes a robot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DeleteRobot {
     /// Its name.
@@ -151,11 +171,13 @@ pub struct DeleteRobot {
 
 /// Asks for all robots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ListRobots {}
 
 /// Robots, by name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Robots {
     /// The robots.
     pub robots: Vec<Robot>,
@@ -163,6 +185,7 @@ pub struct Robots {
 
 /// An account for a machine.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Robot {
     /// The name to log in with, and to rotate or delete it by. It has the namespace only if the caller sees another robot of this name.
     pub name: String,
@@ -203,6 +226,7 @@ impl Robot {
 
 /// A robot with its new secret, which is never shown again.
 #[derive(Clone, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Credentials {
     /// The robot.
     #[serde(flatten)]
@@ -213,6 +237,7 @@ pub struct Credentials {
 
 /// Asks for logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ListLogins {
     /// Only those of callers whose name contains this text.
@@ -222,6 +247,7 @@ pub struct ListLogins {
 
 /// Ends logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct EndLogins {
     /// The id of a login, or the name of a caller for all of its logins.
@@ -230,6 +256,7 @@ pub struct EndLogins {
 
 /// Logins, the newest first.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Logins {
     /// At most 10,000 of them.
     pub logins: Vec<Login>,
@@ -239,6 +266,7 @@ pub struct Logins {
 
 /// A login of a workload, or of a user of LDAP or OpenID Connect.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Login {
     /// Its id, as in the audit log.
     pub id: String,
@@ -262,6 +290,7 @@ pub struct Login {
 
 /// Purpose of a login.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum LoginKind {
     /// For the clients of a job or a pod.
@@ -275,6 +304,7 @@ pub enum LoginKind {
 
 /// Tries each source of people on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TestAccess {
     /// The name as a user would type it. With `SOURCE:` before it, only that source is tried.
@@ -285,7 +315,8 @@ pub struct TestAccess {
 }
 
 /// A password, which is never printed.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Password(pub String);
 
 impl std::fmt::Debug for Password {
@@ -296,6 +327,7 @@ impl std::fmt::Debug for Password {
 
 /// Answer to [`TestAccess`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trial {
     /// The user as rules name them; `None` if no source accepts them.
     pub user: Option<String>,
@@ -307,6 +339,7 @@ pub struct Trial {
 
 /// One step of a [`Trial`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Step {
     /// The section of the configuration, or the URL of a server.
     pub source: String,

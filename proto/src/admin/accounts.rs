@@ -9,6 +9,7 @@ pub const LISTED_MAX: usize = 10_000;
 
 /// Asks for accounts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ListAccounts {
@@ -18,6 +19,7 @@ pub struct ListAccounts {
 
 /// Asks for an account with its logins and secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ShowAccount {
@@ -27,6 +29,7 @@ pub struct ShowAccount {
 
 /// Blocks an account, and ends its logins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct BlockAccount {
@@ -42,6 +45,7 @@ pub struct BlockAccount {
 
 /// Lets a blocked account log in again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct UnblockAccount {
@@ -51,6 +55,7 @@ pub struct UnblockAccount {
 
 /// Frees a name for another account. The answer is the number of released names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ReleaseName {
@@ -60,6 +65,7 @@ pub struct ReleaseName {
 
 /// Asks for everybody who can reach a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ListAccess {
@@ -69,6 +75,7 @@ pub struct ListAccess {
 
 /// Accounts, by name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Accounts {
     /// At most [`LISTED_MAX`] of them.
@@ -79,6 +86,7 @@ pub struct Accounts {
 
 /// The account of a person.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Account {
     /// Its name in rules and logs.
@@ -101,6 +109,7 @@ pub struct Account {
 
 /// An account with its credentials.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Details {
     /// The account.
@@ -118,6 +127,7 @@ pub struct Details {
 
 /// A secret of a robot that a person has received.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct ReceivedSecret {
     /// Full name of the robot.
@@ -136,6 +146,7 @@ pub struct ReceivedSecret {
 
 /// Everybody who can reach a repository.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct AccessList {
     /// Version of the policy; 0 for the rules of the node's configuration.
@@ -150,6 +161,7 @@ pub struct AccessList {
 
 /// The rights that one rule gives to one caller or group.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct AccessEntry {
     /// A caller, `@group`, `$authenticated` or `$all`.
@@ -160,6 +172,9 @@ pub struct AccessEntry {
     pub rights: Vec<String>,
     /// Number of the rule, from 1. `None` if the list of a robot alone gives the rights.
     pub number: Option<usize>,
+    /// The namespace whose document has the rule; `None` for the policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// The rule, or the entry in the list of the robot.
     pub rule: String,
     /// Group through which the rule applies.

@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 
 /// Asks for the state of the adoption.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetAdoption {}
 
 /// Asks for another pass. It has ended when [`Adoption::done`] has reached `wanted` of the answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RunAdoption {
     /// Also delete what was deleted in the old registry since the last pass.
@@ -18,6 +20,7 @@ pub struct RunAdoption {
 
 /// Ends the adoption. The last pass must have found no changes and no conflicts. Run a pass and a verification first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct CommitAdoption {
     /// Accepts the [`List`] if this node has last shown the same one, for [`ReviewAdoption`] or a refused commit.
@@ -27,12 +30,14 @@ pub struct CommitAdoption {
 
 /// Asks for the state of the adoption with its [`List`], in order to show that to the operator.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ReviewAdoption {}
 
 /// Ends the adoption like [`CommitAdoption`], and gives up a [`List`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct AcceptAdoption {
@@ -49,6 +54,7 @@ impl AcceptAdoption {
 
 /// Chooses a side for a name, and asks for a pass without deletes like [`RunAdoption`]. Needs feature level 5.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ResolveAdoption {
@@ -69,6 +75,7 @@ impl ResolveAdoption {
 
 /// One of the two registries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Side {
@@ -80,6 +87,7 @@ pub enum Side {
 
 /// The content that a commit gives up: all findings of the last pass but the notes, and the lost blobs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct List {
     /// Hash of all entries, including those that are not named.
@@ -94,6 +102,7 @@ pub struct List {
 
 /// State of the adoption.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Adoption {
     /// Number of the last pass that was asked for.
     pub wanted: u64,
@@ -113,6 +122,7 @@ pub struct Adoption {
 
 /// Progress or result of a pass.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Report {
     /// Its number.
     pub pass: u64,
@@ -138,6 +148,7 @@ pub struct Report {
 
 /// An entry of the old tree that is damaged, not supported, or worth a note.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Finding {
     /// A repository, an image, or a path in the old tree.
     pub name: String,
@@ -153,6 +164,7 @@ pub struct Finding {
 
 /// The meaning of a finding for the commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Kind {

@@ -1,9 +1,9 @@
 //! Requests of operators as JSON: `{"ask": "Explain", "what": "sha256:…"}`. The socket in a node's data directory and its cluster
-//! port accept the same requests.
+//! port accept all of them. The public port has them as operations of `/api/v1`, for callers with the rights in their rows.
 
 use super::access::{
-    self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetPolicy, ListLogins, ListRobots, PlanPolicy,
-    RotateRobot, TestAccess,
+    self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ListLogins, ListRobots,
+    PlanPolicy, RotateRobot, TestAccess,
 };
 use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount};
 use super::addresses::{Addresses, GetAddresses};
@@ -14,7 +14,13 @@ use super::keeping::{
     self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
 };
 use super::load::{GetLoad, Load};
+use super::namespaces::{
+    self, AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
+    PlanNamespace, TestWebhook,
+};
+use super::operations::{Need, Operation, Subject as _};
 use super::replication::{GetReplication, Replication, SteerReplication};
+use super::repositories::{self, GetChart, GetDescription, SetDescription, TagImage};
 use super::running::{ForgetSource, ListSources, Source};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
@@ -30,9 +36,12 @@ pub trait Request: Into<Ask> {
     type Answer: Serialize + DeserializeOwned;
 }
 
-/// Declares the enum of all requests. Each line is a request type and the type of its response.
+/// Declares all requests. A row has the request, its response, `reads` or `changes`, and all that its caller needs. A right is
+/// followed by the field that names its subject; of several fields, the first that is set.
 macro_rules! asks {
-    ($($request:ident => $answer:ty,)*) => {
+    (@reads) => { false };
+    (@changes) => { true };
+    ($($request:ident => $answer:ty, $effect:ident, [$($need:ident $(($($field:ident)|+))?),+];)*) => {
         /// All requests.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         #[serde(tag = "ask")]
@@ -43,9 +52,41 @@ macro_rules! asks {
         impl Ask {
             /// Values of `ask` that this version supports.
             pub const NAMES: &[&str] = &[$(stringify!($request)),*];
+
+            /// The rows of all requests.
+            pub const OPERATIONS: &[Operation] = &[$($request::OPERATION),*];
+
+            /// The row of this request.
+            pub const fn operation(&self) -> Operation {
+                match self {
+                    $(Self::$request(_) => $request::OPERATION,)*
+                }
+            }
+
+            /// All that the caller needs, each with the text that names its subject.
+            pub fn needs(&self) -> Vec<(Need, String)> {
+                match self {
+                    $(Self::$request(_request) => {
+                        vec![$((Need::$need, None$($(.or(_request.$field.subject()))+)?.unwrap_or_default())),+]
+                    })*
+                }
+            }
         }
 
+        /// Each row with the schemas of its request and its response.
+        #[cfg(test)]
+        pub(super) const SCHEMAS: &[(Operation, super::openapi::Schemas)] =
+            &[$(($request::OPERATION, super::openapi::schemas::<$request, $answer>)),*];
+
         $(
+            impl $request {
+                const OPERATION: Operation = Operation {
+                    name: stringify!($request),
+                    changes: asks!(@$effect),
+                    needs: &[$((Need::$need, &[$($(stringify!($field)),+)?])),+],
+                };
+            }
+
             impl From<$request> for Ask {
                 fn from(request: $request) -> Self {
                     Self::$request(request)
@@ -60,72 +101,86 @@ macro_rules! asks {
 }
 
 asks! {
-    GetStatus => Status,
-    Collect => Collected,
-    GetCollection => Collection,
-    SetCollection => Collection,
-    Explain => Why,
-    GetTrash => Deleted,
-    Undelete => Undeleted,
-    DeleteRepository => (),
-    Verify => Verification,
-    GetVerification => Verification,
-    RemoveNode => Seats,
-    ReplaceNode => Seats,
-    PromoteNode => Seats,
-    TransferLeader => Seats,
-    SetVoters => Seats,
-    UpgradeCluster => Upgrade,
-    GetBackup => Backup,
-    GetProxy => CacheStatus,
-    PurgeProxy => Purged,
-    GetEvents => Events,
-    GetAuditMarks => Vec<AuditMark>,
-    TakeStore => Decided,
-    YieldStore => Decided,
-    ListRepositories => Repositories,
-    ListImages => Images,
-    Inspect => Image,
-    DeleteImage => (),
-    GetPolicy => access::Policy,
-    PlanPolicy => access::Plan,
-    ApplyPolicy => access::Plan,
-    CheckAccess => access::Verdict,
-    TestAccess => access::Trial,
-    CreateRobot => access::Credentials,
-    RotateRobot => access::Credentials,
-    DeleteRobot => (),
-    ListRobots => access::Robots,
-    ListLogins => access::Logins,
-    EndLogins => access::Logins,
-    ListAccounts => accounts::Accounts,
-    ShowAccount => accounts::Details,
-    BlockAccount => accounts::Details,
-    UnblockAccount => accounts::Details,
-    ReleaseName => u64,
-    ListAccess => accounts::AccessList,
-    Rollback => (),
-    GetRetention => keeping::Retention,
-    UndoRun => keeping::Undone,
-    GetUsage => keeping::Usage,
-    PurgeRepository => (),
-    UndeleteRepository => (),
-    ListDeletedRepositories => Vec<keeping::DeletedRepository>,
-    ListSources => Vec<Source>,
-    ForgetSource => (),
-    GetAdoption => Adoption,
-    RunAdoption => Adoption,
-    CommitAdoption => Adoption,
-    ReviewAdoption => Adoption,
-    ResolveAdoption => Adoption,
-    AcceptAdoption => Adoption,
-    GetReplication => Replication,
-    SteerReplication => Replication,
-    FindAffected => Affected,
-    AcceptTag => String,
-    GetWorkers => Workers,
-    GetLoad => Load,
-    GetAddresses => Addresses,
+    GetStatus => Status, reads, [Cluster];
+    Collect => Collected, changes, [Cluster];
+    GetCollection => Collection, reads, [Cluster];
+    SetCollection => Collection, changes, [Cluster];
+    Explain => Why, reads, [Login, Pull(repository | what)];
+    GetTrash => Deleted, reads, [Login, Pull(repository)];
+    Undelete => Undeleted, changes, [Delete(repository)];
+    DeleteRepository => (), changes, [Delete(name)];
+    Verify => Verification, changes, [Cluster];
+    GetVerification => Verification, reads, [Cluster];
+    RemoveNode => Seats, changes, [Cluster];
+    ReplaceNode => Seats, changes, [Cluster];
+    PromoteNode => Seats, changes, [Cluster];
+    TransferLeader => Seats, changes, [Cluster];
+    SetVoters => Seats, changes, [Cluster];
+    UpgradeCluster => Upgrade, changes, [Cluster];
+    GetBackup => Backup, reads, [Cluster];
+    GetProxy => CacheStatus, reads, [Audit];
+    PurgeProxy => Purged, changes, [Admin];
+    GetEvents => Events, reads, [Audit];
+    GetAuditMarks => Vec<AuditMark>, reads, [Audit];
+    TakeStore => Decided, changes, [Cluster];
+    YieldStore => Decided, changes, [Cluster];
+    ListRepositories => Repositories, reads, [List];
+    ListImages => Images, reads, [Pull(repository)];
+    Inspect => Image, reads, [Pull(image)];
+    DeleteImage => (), changes, [Delete(repository)];
+    GetPolicy => access::Policy, reads, [Audit];
+    PlanPolicy => access::Plan, reads, [Audit];
+    ApplyPolicy => access::Plan, changes, [Admin];
+    CheckAccess => access::Verdict, reads, [Own(repository)];
+    TestAccess => access::Trial, reads, [Admin];
+    CreateRobot => access::Credentials, changes, [Manage];
+    RotateRobot => access::Credentials, changes, [Manage];
+    DeleteRobot => (), changes, [Manage];
+    ListRobots => access::Robots, reads, [Manage];
+    ListLogins => access::Logins, reads, [Audit];
+    EndLogins => access::Logins, changes, [Admin];
+    ListAccounts => accounts::Accounts, reads, [Audit];
+    ShowAccount => accounts::Details, reads, [Audit];
+    BlockAccount => accounts::Details, changes, [Admin];
+    UnblockAccount => accounts::Details, changes, [Admin];
+    ReleaseName => u64, changes, [Admin];
+    ListAccess => accounts::AccessList, reads, [Own(repository)];
+    Rollback => (), changes, [Push(repository)];
+    GetRetention => keeping::Retention, reads, [Login, List];
+    UndoRun => keeping::Undone, changes, [OwnRun(run)];
+    GetUsage => keeping::Usage, reads, [PullAll(path)];
+    PurgeRepository => (), changes, [Admin];
+    UndeleteRepository => (), changes, [Delete(name)];
+    ListDeletedRepositories => Vec<keeping::DeletedRepository>, reads, [Login, List];
+    ListSources => Vec<Source>, reads, [Audit];
+    ForgetSource => (), changes, [Admin];
+    GetAdoption => Adoption, reads, [Cluster];
+    RunAdoption => Adoption, changes, [Cluster];
+    CommitAdoption => Adoption, changes, [Cluster];
+    ReviewAdoption => Adoption, reads, [Cluster];
+    ResolveAdoption => Adoption, changes, [Cluster];
+    AcceptAdoption => Adoption, changes, [Cluster];
+    GetReplication => Replication, reads, [Audit];
+    SteerReplication => Replication, changes, [Admin];
+    FindAffected => Affected, reads, [List];
+    AcceptTag => String, changes, [Admin];
+    GetWorkers => Workers, reads, [Cluster];
+    GetLoad => Load, reads, [Cluster];
+    GetAddresses => Addresses, reads, [Cluster];
+    GetCaller => String, reads, [Login];
+    ListNamespaces => Vec<String>, reads, [Login, List];
+    GetNamespace => namespaces::Settings, reads, [OwnNamespace(namespace)];
+    PlanNamespace => access::Plan, reads, [OwnNamespace(namespace)];
+    ApplyNamespace => access::Plan, changes, [OwnNamespace(namespace)];
+    GetActivity => namespaces::Activity, reads, [OwnNamespace(namespace)];
+    ListWebhooks => Vec<namespaces::Webhook>, reads, [OwnNamespace(namespace)];
+    AddWebhook => (), changes, [OwnNamespace(namespace)];
+    DeleteWebhook => (), changes, [OwnNamespace(namespace)];
+    TestWebhook => namespaces::Delivery, changes, [OwnNamespace(namespace)];
+    TagImage => String, changes, [Pull(from), Push(to)];
+    GetDescription => repositories::Description, reads, [Pull(repository)];
+    SetDescription => (), changes, [Push(repository)];
+    GetChart => repositories::Chart, reads, [Pull(image)];
 }
 
 impl Ask {
@@ -134,76 +189,14 @@ impl Ask {
         match self {
             Self::Collect(collect) => !collect.dry_run,
             Self::UpgradeCluster(upgrade) => !upgrade.dry_run,
-            Self::SetCollection(_)
-            | Self::Undelete(_)
-            | Self::DeleteRepository(_)
-            | Self::PurgeRepository(_)
-            | Self::UndeleteRepository(_)
-            | Self::ForgetSource(_)
-            | Self::DeleteImage(_)
-            | Self::Verify(_)
-            | Self::RemoveNode(_)
-            | Self::ReplaceNode(_)
-            | Self::PromoteNode(_)
-            | Self::TransferLeader(_)
-            | Self::SetVoters(_)
-            | Self::TakeStore(_)
-            | Self::YieldStore(_)
-            | Self::ApplyPolicy(_)
-            | Self::CreateRobot(_)
-            | Self::RotateRobot(_)
-            | Self::DeleteRobot(_)
-            | Self::EndLogins(_)
-            | Self::BlockAccount(_)
-            | Self::UnblockAccount(_)
-            | Self::ReleaseName(_)
-            | Self::Rollback(_)
-            | Self::UndoRun(_)
-            | Self::RunAdoption(_)
-            | Self::CommitAdoption(_)
-            | Self::ResolveAdoption(_)
-            | Self::AcceptAdoption(_)
-            | Self::SteerReplication(_)
-            | Self::AcceptTag(_)
-            | Self::PurgeProxy(_) => true,
-            Self::GetStatus(_)
-            | Self::GetCollection(_)
-            | Self::Explain(_)
-            | Self::GetTrash(_)
-            | Self::ListDeletedRepositories(_)
-            | Self::ListSources(_)
-            | Self::GetVerification(_)
-            | Self::GetBackup(_)
-            | Self::GetWorkers(_)
-            | Self::GetLoad(_)
-            | Self::GetProxy(_)
-            | Self::GetAddresses(_)
-            | Self::GetEvents(_)
-            | Self::ListRepositories(_)
-            | Self::ListImages(_)
-            | Self::Inspect(_)
-            | Self::FindAffected(_)
-            | Self::GetPolicy(_)
-            | Self::PlanPolicy(_)
-            | Self::CheckAccess(_)
-            | Self::TestAccess(_)
-            | Self::ListRobots(_)
-            | Self::ListLogins(_)
-            | Self::ListAccounts(_)
-            | Self::ShowAccount(_)
-            | Self::ListAccess(_)
-            | Self::GetRetention(_)
-            | Self::GetUsage(_)
-            | Self::GetAdoption(_)
-            | Self::ReviewAdoption(_)
-            | Self::GetReplication(_)
-            | Self::GetAuditMarks(_) => false,
+            other => other.operation().changes,
         }
     }
 }
 
 /// Asks for the state of a node and its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetStatus {
     /// Also hash the node's whole state, which reads all of it.
@@ -213,11 +206,13 @@ pub struct GetStatus {
 
 /// Makes the node's cluster the owner of the blob store. A node without metadata restores it from the archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TakeStore {}
 
 /// Sets the node's metadata aside. The node continues with that of the cluster that owns the blob store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct YieldStore {
     /// Also if the node only lacks a majority.
@@ -227,11 +222,13 @@ pub struct YieldStore {
 
 /// Asks for the mode, delays and queues of garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetCollection {}
 
 /// Pauses or resumes garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetCollection {
     /// `on`, `paused` or `verify`.
@@ -243,6 +240,7 @@ pub struct SetCollection {
 
 /// Asks for everything that keeps a manifest, a blob or an object of the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Explain {
     /// Only search this repository.
@@ -254,6 +252,7 @@ pub struct Explain {
 
 /// Asks for the deleted manifests and tags of a repository that can be restored.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetTrash {
     /// Name of the repository.
@@ -262,6 +261,7 @@ pub struct GetTrash {
 
 /// Restores a deleted tag with its manifest, or a deleted manifest with its tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Undelete {
     /// Name of the repository.
@@ -272,6 +272,7 @@ pub struct Undelete {
 
 /// The wanted page of a list. It has at most 100 items.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Wanted {
     /// Only names that contain this text.
@@ -284,6 +285,7 @@ pub struct Wanted {
 
 /// Asks for repositories.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct ListRepositories {
     /// The page.
@@ -292,6 +294,7 @@ pub struct ListRepositories {
 
 /// Asks for the tags of a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct ListImages {
     /// Name of the repository.
@@ -306,6 +309,7 @@ pub struct ListImages {
 
 /// Asks for the description of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Inspect {
     /// The image, like `team/app:v1` ([`ImageName`](crate::oci::ImageName)).
@@ -317,6 +321,7 @@ pub struct Inspect {
 
 /// Deletes a tag, or a manifest with its tags.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DeleteImage {
     /// Name of the repository.
@@ -327,6 +332,7 @@ pub struct DeleteImage {
 
 /// Moves a repository with all its content to the trash. A cached one, and any below feature level 5, is deleted for good.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct DeleteRepository {
     /// Name of the repository.
@@ -335,6 +341,7 @@ pub struct DeleteRepository {
 
 /// Asks for the progress of the running verification, or the result of the last one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetVerification {}
 
@@ -342,6 +349,7 @@ pub struct GetVerification {}
 ///
 /// In this and the following requests, a node is given by its ID, its name or its address, which must match exactly one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
     /// The node to remove.
@@ -350,6 +358,7 @@ pub struct RemoveNode {
 
 /// Removes a node like [`RemoveNode`], but only if a learner can take its seat.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceNode {
     /// The node to remove.
@@ -361,6 +370,7 @@ pub struct ReplaceNode {
 
 /// Makes a learner a voter. It takes a free seat, or that of a voter that does not answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PromoteNode {
     /// The learner.
@@ -369,6 +379,7 @@ pub struct PromoteNode {
 
 /// Hands leadership over to another voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct TransferLeader {
     /// The next leader; `None` for the best voter.
@@ -378,6 +389,7 @@ pub struct TransferLeader {
 
 /// Sets the number of voters that the cluster should have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SetVoters {
     /// 1, 3, 5 or 7.
@@ -386,6 +398,7 @@ pub struct SetVoters {
 
 /// Raises the feature level of the cluster to the highest one that all members support. After that, older versions cannot start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct UpgradeCluster {
     /// Only report what would change.
@@ -395,22 +408,26 @@ pub struct UpgradeCluster {
 
 /// Asks for the moments that can be restored from the archive of the metadata. Lists the archive in the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetBackup {}
 
 /// Asks for the results of the node's background workers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct GetWorkers {}
 
 /// Asks for the state of the pull-through cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetProxy {}
 
 /// Removes images from the pull-through cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct PurgeProxy {
     /// Name of an upstream or an image; `None` for all.
@@ -420,6 +437,7 @@ pub struct PurgeProxy {
 
 /// Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct AcceptTag {
     /// Like `docker.io/library/alpine:3`.
@@ -428,6 +446,7 @@ pub struct AcceptTag {
 
 /// Asks for a page of the images that have a finding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct FindAffected {
     /// Like `CVE-2024-3094`.
@@ -439,6 +458,7 @@ pub struct FindAffected {
 
 /// Asks for stored events, at most 1,000 at a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetEvents {
     /// Cursor of the last event that the reader has, a time in UTC like `2026-01-31T08:00`, or an age like `1h`. `None`: the
@@ -452,6 +472,7 @@ pub struct GetEvents {
 
 /// Asks for the last known line of each audit log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetAuditMarks {}
 

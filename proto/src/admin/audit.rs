@@ -3,6 +3,7 @@ use serde::{Deserialize, Serialize};
 
 /// Last line of an audit log that the cluster knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct AuditMark {
     /// ID of the log.
     pub log: String,

@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Archive of the metadata in the blob store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Backup {
     /// Common prefix of its objects in the store.
     pub prefix: String,
@@ -20,6 +21,7 @@ pub struct Backup {
 
 /// Moments without a gap.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Span {
     /// The first moment.
     pub from: Moment,
@@ -29,6 +31,7 @@ pub struct Span {
 
 /// A moment in the history of the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Moment {
     /// Index of the last log entry.
     pub index: u64,
@@ -38,6 +41,7 @@ pub struct Moment {
 
 /// Result of a decision about the blob store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Decided {
     /// Description of the effect, and the next steps.
     pub message: String,

@@ -3,6 +3,7 @@ use serde::{Deserialize, Serialize};
 
 /// Stored events after a cursor, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Events {
     /// Set if events after the cursor were deleted before the reader got them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -17,6 +18,7 @@ pub struct Events {
 
 /// Events that are deleted, because they were too old or needed too much space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Gap {
     /// Cursor of the last one. The next event is the oldest that can be read.
     pub cursor: u64,
@@ -26,6 +28,7 @@ pub struct Gap {
 
 /// A change of the registry's content. Fields that do not apply are absent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Event {
     /// Cursor after this event.
     pub cursor: u64,
@@ -79,6 +82,7 @@ pub struct Event {
 
 /// Person or component that made a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Actor {
     /// `user`, `anonymous`, `operator`, `collection` (garbage collection), `cache` (the pull-through cache), `retention`,
     /// `adoption` (from registry:2) or `unknown`.
@@ -106,6 +110,7 @@ impl From<wire::Actor> for Actor {
 
 /// Who made a change, and when.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Change {
     /// Person or component; `unknown` if events were off.
     pub by: Actor,

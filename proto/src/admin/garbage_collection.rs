@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Collects the garbage that is due, in the whole cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Collect {
     /// Only list what would be deleted.
@@ -12,6 +13,7 @@ pub struct Collect {
 
 /// Response to [`Collect`]: everything that was deleted, or would be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Collected {
     /// Number of blobs that are kept.
     pub marked: u64,
@@ -41,6 +43,7 @@ pub struct Collected {
 
 /// The state of garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Collection {
     /// `on`, `paused` or `verify`.
     pub mode: String,
@@ -66,6 +69,7 @@ pub struct Collection {
 
 /// Delays of garbage collection in milliseconds, as replicated in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Delays {
     /// `gc.grace`
     pub grace_ms: u64,
@@ -81,6 +85,7 @@ pub struct Delays {
 
 /// A queue of garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Queue {
     /// Name of the queue.
     pub name: String,

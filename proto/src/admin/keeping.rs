@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// Effect of rules of retention on the present content.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Removals {
     /// Number of tags that go now.
@@ -46,6 +47,7 @@ impl Removals {
 
 /// A tag or an untagged image that goes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Removal {
     /// Name of its repository.
     pub repository: String,
@@ -55,6 +57,9 @@ pub struct Removal {
     pub digest: String,
     /// Number of the rule of retention that names it, from 1. Of several, the one that has kept it longest.
     pub rule: usize,
+    /// The namespace whose document has the rule; `None` for the policy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// Last recorded pull.
     pub pulled: Option<Time>,
     /// Time at which it goes, if that is later and known.
@@ -65,6 +70,7 @@ pub struct Removal {
 
 /// Points a tag to an earlier target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct Rollback {
     /// Name of the repository.
@@ -79,11 +85,13 @@ pub struct Rollback {
 
 /// Asks for the state of retention.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetRetention {}
 
 /// State of retention.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Retention {
     /// Number of rules.
     pub rules: usize,
@@ -95,11 +103,15 @@ pub struct Retention {
 
 /// Removals that are undone together.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Run {
     /// Its number.
     pub run: u64,
     /// Version of the policy whose rules it followed.
     pub version: u64,
+    /// The namespace whose document it has followed, too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub namespace: Option<String>,
     /// Time of its first removal.
     pub began: Time,
     /// Number of removed tags.
@@ -114,6 +126,7 @@ pub struct Run {
 
 /// Restores what a run has removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct UndoRun {
     /// Number of the run.
@@ -122,6 +135,7 @@ pub struct UndoRun {
 
 /// Answer to [`UndoRun`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Undone {
     /// Number of tags that this and earlier requests have restored.
     pub tags: u64,
@@ -136,6 +150,7 @@ pub struct Undone {
 
 /// Asks for the usage of a namespace and of its parts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetUsage {
     /// The namespace; empty for the whole registry.
@@ -145,6 +160,7 @@ pub struct GetUsage {
 
 /// Answer to [`GetUsage`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Usage {
     /// The namespace.
     pub total: Used,
@@ -158,6 +174,7 @@ pub struct Usage {
 
 /// Usage of a path and of all below it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Used {
     /// The path.
     pub path: String,
@@ -180,6 +197,7 @@ pub struct Used {
 
 /// Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PurgeRepository {
@@ -189,6 +207,7 @@ pub struct PurgeRepository {
 
 /// Restores the repository of a name that was deleted last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct UndeleteRepository {
@@ -200,6 +219,7 @@ pub struct UndeleteRepository {
 
 /// Asks for the first 10,000 repositories in the trash.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ListDeletedRepositories {
@@ -209,6 +229,7 @@ pub struct ListDeletedRepositories {
 
 /// A repository in the trash.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DeletedRepository {
     /// The name that it had.

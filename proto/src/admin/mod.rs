@@ -11,9 +11,14 @@ mod events;
 mod garbage_collection;
 pub mod keeping;
 pub mod load;
+pub mod namespaces;
+#[cfg(test)]
+mod openapi;
+pub mod operations;
 mod problems;
 mod proxy;
 pub mod replication;
+pub mod repositories;
 pub mod running;
 mod status;
 mod upgrade;

@@ -3,6 +3,7 @@ use serde::{Deserialize, Serialize};
 
 /// A problem of a node or of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Problem {
     /// Feature that reports it, like `store` or `replication`.
@@ -27,6 +28,7 @@ impl Problem {
 
 /// Urgency of a problem. The most urgent one sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 #[non_exhaustive]
 pub enum Severity {
@@ -49,6 +51,7 @@ impl Severity {
 
 /// The background workers of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Workers {
     /// Sorted by name. Each replication rule and webhook endpoint has its own worker.
@@ -57,6 +60,7 @@ pub struct Workers {
 
 /// Results of a background worker since the start of its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Worker {
     /// Name in logs and metrics.

@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// The state of the pull-through cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct CacheStatus {
     /// The registries whose images are cached.
     pub upstreams: Vec<UpstreamStatus>,
@@ -15,6 +16,7 @@ pub struct CacheStatus {
 
 /// The state of an upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct UpstreamStatus {
     /// Its name, like `docker.io`.
     pub name: String,
@@ -34,6 +36,7 @@ pub struct UpstreamStatus {
 
 /// Response to `PurgeProxy`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Purged {
     /// Number of removed repositories.
     pub repositories: u64,

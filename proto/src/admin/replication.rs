@@ -5,11 +5,13 @@ use serde::{Deserialize, Serialize};
 
 /// Asks for the state of all rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct GetReplication {}
 
 /// Gives an order to a rule. The answer has the rules that it has reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 pub struct SteerReplication {
     /// Name of the rule; `None` for all.
@@ -20,6 +22,7 @@ pub struct SteerReplication {
 
 /// An order to a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Order {
     /// Copy nothing.
@@ -37,6 +40,7 @@ pub enum Order {
 
 /// The rules, by name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Replication {
     /// The rules.
     pub rules: Vec<Rule>,
@@ -44,6 +48,7 @@ pub struct Replication {
 
 /// State of a rule.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Rule {
     /// Its name.
     pub name: String,
@@ -75,6 +80,7 @@ pub struct Rule {
 
 /// A tag, a manifest or a repository that is not as at the source.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Item {
     /// Its name in this registry.
     pub name: String,

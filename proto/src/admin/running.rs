@@ -18,6 +18,7 @@ pub fn is_source_name(name: &str) -> bool {
 
 /// Body of `POST /api/v1/running/{source}`. It replaces the last report of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct Report {
@@ -30,6 +31,7 @@ pub struct Report {
 
 /// Answer to a [`Report`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Accepted {
     /// Number of references to content of this registry.
@@ -48,12 +50,14 @@ pub struct Accepted {
 
 /// Asks for the sources of reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ListSources {}
 
 /// Removes a source with its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ForgetSource {
@@ -63,6 +67,7 @@ pub struct ForgetSource {
 
 /// A cluster or host that reports its images.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Source {
     /// Its name.

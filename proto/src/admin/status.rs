@@ -3,6 +3,7 @@ use serde::{Deserialize, Serialize};
 
 /// State of a node and its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Status {
     /// ID with which the node votes; never reused. `None` if the node has none yet.
     pub node_id: Option<u64>,
@@ -62,6 +63,7 @@ pub struct Status {
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Member {
     /// Node ID.
     pub id: u64,
@@ -113,6 +115,7 @@ pub struct Member {
 
 /// Members of the cluster after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Seats {
     /// Node IDs of the voters.
     pub voters: Vec<u64>,
@@ -126,6 +129,7 @@ pub struct Seats {
 
 /// Hash of the state. It is equal on all nodes that have applied the same entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StateHash {
     /// Index of the last applied entry.
     pub index: u64,

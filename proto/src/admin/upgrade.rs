@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Feature level of the cluster, and the newer ones that its members support.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Upgrade {
     /// Feature level that the cluster uses. After an upgrade, the new one.
     pub level: u32,

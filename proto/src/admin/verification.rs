@@ -2,6 +2,7 @@ use serde::{Deserialize, Serialize};
 
 /// Starts a verification: checks the metadata for consistency, and compares it with the store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct Verify {
     /// Also read all blobs and compare them with their digests.
@@ -12,6 +13,7 @@ pub struct Verify {
 
 /// The progress or result of a verification.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Verification {
     /// Unique ID of this run.
     #[serde(default)]
@@ -56,6 +58,7 @@ impl Verification {
 
 /// Response to an undelete request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Undeleted {
     /// Number of tags that point to the restored manifest again.
     pub tags: u64,

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 /// Everything that keeps a digest or an object of the store. The lists have a maximum length; `more` is true if one is
 /// incomplete.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Why {
     /// Requested digest or key.
     pub asked: String,
@@ -27,6 +28,7 @@ pub struct Why {
 
 /// A stored blob, which several repositories can share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct StoredBlob {
     /// Size in bytes.
     pub size: u64,
@@ -40,6 +42,7 @@ pub struct StoredBlob {
 
 /// Objects of a deleted or replaced blob. They will be deleted from the store; a new push of the digest creates new ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Condemned {
     /// Total size in bytes.
     pub bytes: u64,
@@ -53,6 +56,7 @@ pub struct Condemned {
 
 /// A repository that contains the digest, or did until recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Holder {
     /// Name of the repository.
     pub repository: String,
@@ -71,6 +75,7 @@ pub struct Holder {
 
 /// A link of a repository to a blob.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Link {
     /// Number of manifests that reference the blob.
     pub references: u64,
@@ -83,6 +88,7 @@ pub struct Link {
 
 /// A manifest, and everything that holds it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct ManifestHolders {
     /// Media type.
     pub media_type: String,
@@ -127,6 +133,7 @@ pub struct ManifestHolders {
 
 /// A tag that points to a manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct TagHolder {
     /// Name of the tag.
     pub tag: String,
@@ -139,6 +146,7 @@ pub struct TagHolder {
 
 /// State of a deleted manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Trash {
     /// Time for which it can be undeleted, in milliseconds; 0: only while garbage collection is not on.
     pub left_ms: u64,
@@ -153,6 +161,7 @@ pub struct Trash {
 
 /// An object of the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Object {
     /// `unknown`, `upload` (of an open session), `blob`, `condemned`, `garbage`, `deleting`, or `recorded` if the queues are too
     /// long to find the exact state.
@@ -171,6 +180,7 @@ pub struct Object {
 /// Deleted manifests and tags of a repository that can be undeleted. The lists have a maximum length; `more` is true if one is
 /// incomplete.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Deleted {
     /// Deleted manifests.
     pub manifests: Vec<DeletedManifest>,
@@ -182,6 +192,7 @@ pub struct Deleted {
 
 /// A deleted manifest.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DeletedManifest {
     /// Digest of the manifest.
     pub digest: String,
@@ -192,6 +203,7 @@ pub struct DeletedManifest {
 
 /// A deleted tag.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct DeletedTag {
     /// Name of the tag.
     pub tag: String,

@@ -2,7 +2,7 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
-    REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -206,4 +206,9 @@ changes! {
     RecordScan(TRUST_LEVEL, Awaited, AnyNode) => Done;
     RecordReport(REPORTS_LEVEL, Awaited, AnyNode) => Done;
     NoteBlock(REPORTS_LEVEL, Later, AnyNode) => Done;
+
+    SetNamespace(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
+    SetWebhook(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
+    NoteDeliveries(NAMESPACES_LEVEL, Later, AnyNode) => Done;
+    SetDescription(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
 }

@@ -76,7 +76,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      that `flotillactl account block` shuts out; logins follow the OpenID provider; the robots of a team have its namespace and \
      its rights; each CI job has a limit on logins; a scan keeps all its findings, and counts for copies of the image; \
      trust rules can name digests, keyless signers and unsupported systems; the policy can have rates; the search for a digest \
-     uses an index",
+     uses an index; the policy can name admins, auditors and the owners of namespaces, who have documents and webhooks of their \
+     own; repositories have descriptions, and their pulls are counted",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -126,6 +127,20 @@ pub const REMOVAL_LEVEL: u32 = 5;
 
 /// Feature level from which accounts have ids, robots have teams, and the logins of each workload are limited.
 pub const ACCOUNTS_LEVEL: u32 = 5;
+/// Feature level from which namespaces have documents, webhooks and an activity, and repositories descriptions and counts of pulls.
+pub const NAMESPACES_LEVEL: u32 = 5;
+/// Maximum number of namespaces with a document.
+pub const DOCUMENTS_MAX: u64 = 5_000;
+/// Maximum number of webhooks of one namespace.
+pub const WEBHOOKS_MAX: usize = 10;
+/// Maximum number of webhooks of all namespaces.
+pub const ALL_WEBHOOKS_MAX: u64 = 5_000;
+/// Number of deliveries that a webhook remembers.
+pub const DELIVERIES_MAX: usize = 10;
+/// Number of events that the activity of a namespace keeps.
+pub const ACTIVITY_MAX: u64 = 2_000;
+/// Share of a quota in percent from which its owners are warned.
+pub const QUOTA_WARNING_PERCENT: u64 = 90;
 
 /// Time for which a new manifest is listed as an arrival for scanners, in milliseconds of replicated time.
 pub const ARRIVAL_MS: u64 = 10 * 60 * 1_000;
@@ -136,6 +151,8 @@ pub const OLD_TREE: &str = "docker/registry/v2/";
 /// Maximum number of earlier targets in the history of a tag.
 pub const HISTORY_MAX: usize = 10;
 
+/// Time for which retention can be undone if the policy has no `undo`, in milliseconds.
+pub const UNDO_MS: u64 = 7 * 24 * HOUR_MS;
 /// Maximum number of robots.
 pub const ROBOTS_MAX: u64 = 10_000;
 

@@ -1,17 +1,31 @@
 //! Secrets in messages. Their fields have the option `debug_redact` in `metadata.proto`. They are not printed, and archives in the
 //! blob store do not contain them.
 
-use crate::wire::metadata::{Acme, AcmeCertificate, AcmeOrder, AddTokenKey, RefreshToken, SetRefreshToken, TokenKey};
+use crate::wire::metadata::{
+    Acme, AcmeCertificate, AcmeOrder, AddTokenKey, RefreshToken, SetRefreshToken, TokenKey, WebhookTarget,
+};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use std::fmt;
 
 /// Messages that are stored and contain secrets. Each has a path of field numbers for every secret. The test `generated` compares
 /// this list with `metadata.proto`.
 pub const SECRETS: &[(&str, &[&[u32]])] = &[
-    ("Batch", &[&[1, 3, 51, 2], &[1, 3, 53, 2, 3], &[1, 3, 53, 2, 4, 2], &[1, 3, 53, 2, 5, 2], &[1, 3, 113, 3]]),
+    (
+        "Batch",
+        &[
+            &[1, 3, 51, 2],
+            &[1, 3, 53, 2, 3],
+            &[1, 3, 53, 2, 4, 2],
+            &[1, 3, 53, 2, 5, 2],
+            &[1, 3, 113, 3],
+            &[1, 3, 118, 4, 3],
+            &[1, 3, 118, 4, 4],
+        ],
+    ),
     ("RefreshToken", &[&[1]]),
     ("TokenKey", &[&[1]]),
     ("AcmeRecord", &[&[2, 3], &[2, 4, 2], &[2, 5, 2]]),
+    ("Webhook", &[&[1, 3], &[1, 4]]),
 ];
 
 /// Overwrites the secrets of an encoded message with zeros. All other bytes stay the same. Returns false if the message is damaged.
@@ -81,6 +95,12 @@ impl fmt::Debug for SetRefreshToken {
 impl fmt::Debug for RefreshToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("RefreshToken").field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for WebhookTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WebhookTarget").field("origin", &self.origin).finish_non_exhaustive()
     }
 }
 

@@ -12,6 +12,7 @@ pub const LINK_BYTES_MAX: usize = 512;
 
 /// A [`Report`] with optional details. The JSON of a `Report` is valid for it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct DetailedReport {
@@ -31,6 +32,7 @@ impl From<Report> for DetailedReport {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct DetailedFinding {
     #[serde(flatten)]
@@ -47,12 +49,14 @@ impl From<Finding> for DetailedFinding {
 
 /// The operating system of an image. Its name is empty if the scanner has found none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct System {
     pub name: String,
     pub coverage: Coverage,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Coverage {
     #[default]
@@ -100,6 +104,7 @@ impl fmt::Display for System {
 
 /// The findings of one image that pass a filter.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FindingList {
     pub repository: String,
     pub digest: String,

@@ -108,6 +108,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             manifest: Some(wire::PutManifest { repository: name(), digest: digest(5), ..wire::PutManifest::default() }),
         }),
         Command::UseManifests(wire::UseManifests {
+            pulls: Vec::new(),
             manifests: vec![wire::LinkId { repository_id: id(2), digest: digest(5) }],
         }),
         Command::EvictManifests(wire::EvictManifests { until_mono: 86_400_000, limit: 1_000 }),
@@ -187,6 +188,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             delete: true,
         }),
         Command::RemoveTags(wire::RemoveTags {
+            document_version: 0,
             policy_version: 3,
             repository: name(),
             tags: vec![wire::DueTag { name: "v1".to_owned(), order: 4, pulled_mono: 5 }],
@@ -219,7 +221,12 @@ fn commands() -> Vec<(&'static str, Command)> {
             digest: bytes(2, 33),
             reason: "malware".to_owned(),
         }),
-        Command::RemoveImages(wire::RemoveImages { policy_version: 3, repository: name(), digests: vec![digest(4)] }),
+        Command::RemoveImages(wire::RemoveImages {
+            document_version: 0,
+            policy_version: 3,
+            repository: name(),
+            digests: vec![digest(4)],
+        }),
         Command::TrashRepository(wire::TrashRepository {
             repository: name(),
             guard: Some(wire::Guard { build_caches: vec![digest(4)], ..Default::default() }),
@@ -232,6 +239,29 @@ fn commands() -> Vec<(&'static str, Command)> {
             silence_ms: 4,
             added: vec![wire::RunningImage { repository: name(), reference: "v2".to_owned() }],
             removed: vec![wire::RunningImage { repository: name(), reference: "v1".to_owned() }],
+        }),
+        Command::SetNamespace(wire::SetNamespace {
+            name: "pay".to_owned(),
+            document: Some(wire::Policy { version: 2, ..Default::default() }),
+            policy_version: 3,
+            summary: "added bob".to_owned(),
+        }),
+        Command::SetWebhook(wire::SetWebhook {
+            namespace: "pay".to_owned(),
+            name: "chat".to_owned(),
+            expected_id: id(1),
+            target: webhook().target,
+        }),
+        Command::NoteDeliveries(wire::NoteDeliveries {
+            namespace: "pay".to_owned(),
+            name: "chat".to_owned(),
+            id: id(1),
+            cursor: 4,
+            deliveries: webhook().deliveries,
+        }),
+        Command::SetDescription(wire::SetDescription {
+            repository: name(),
+            description: Some(wire::Description { version: 1, text: "# App".to_owned() }),
         }),
     ];
     let named = |command: Command| {
@@ -297,6 +327,10 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::RemoveTags(_) => "remove_tags",
             Command::UndoRun(_) => "undo_run",
             Command::Adopt(_) => "adopt",
+            Command::SetNamespace(_) => "set_namespace",
+            Command::SetWebhook(_) => "set_webhook",
+            Command::NoteDeliveries(_) => "note_deliveries",
+            Command::SetDescription(_) => "set_description",
             Command::SteerAdoption(_) => "steer_adoption",
             Command::HearScanner(_) => "hear_scanner",
             Command::RecordScan(_) => "record_scan",

@@ -312,3 +312,25 @@ fn records_of_accounts_and_teams_keep_their_bytes() {
     let secret = Some(wire::RobotSecret { receiver, ..Default::default() });
     check_record("robot_of_team", wire::Robot { team, secret, ..robot() });
 }
+
+#[test]
+fn records_of_namespaces_keep_their_bytes() {
+    let namespaces = wire::Namespaces { revision: 1, documents: 2, retention_rules: 3, webhooks: 4, events: 5 };
+    check_record("cluster_with_namespaces", wire::Cluster { namespaces: Some(namespaces), ..Default::default() });
+    check_record(
+        "namespace",
+        wire::Namespace { version: 1, revision: 2, applied_mono: 3, guarded_version: 1, retention_rules: 4, run: 5 },
+    );
+    let owners = wire::OwnerLimits { public: true, exceptions: true, webhooks: vec!["chat.test".to_owned()] };
+    check_record(
+        "policy_with_owners",
+        wire::Policy {
+            admins: vec!["ldap:ann".to_owned()],
+            auditors: vec!["ldap:bob".to_owned()],
+            owners: Some(owners),
+            ..Default::default()
+        },
+    );
+    check_record("webhook", webhook());
+    check_record("description", wire::Description { version: 1, text: "# App".to_owned() });
+}

@@ -307,3 +307,17 @@ pub fn ended() -> wire::Ended {
 pub fn block() -> Option<wire::AccountBlock> {
     Some(wire::AccountBlock { at_wall: 1, reason: "left".to_owned() })
 }
+
+pub fn webhook() -> wire::Webhook {
+    let target = wire::WebhookTarget {
+        id: id(2),
+        origin: "https://chat.test".to_owned(),
+        url: "https://chat.test/a".into(),
+        authorization: "Bearer b".into(),
+        chat: true,
+        added_by: "ann".to_owned(),
+        events: vec!["push".to_owned()],
+    };
+    let delivery = wire::Delivery { at_wall: 5, event: "push".to_owned(), accepted: true, result: "200".to_owned() };
+    wire::Webhook { target: Some(target), cursor: 4, deliveries: vec![delivery] }
+}

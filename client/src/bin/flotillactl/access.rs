@@ -11,6 +11,7 @@ use flotilla_client::text;
 use flotilla_proto::admin::access::{CheckAccess, Password, TestAccess, Trial, Verdict};
 use flotilla_proto::{
     admin::accounts::{AccessEntry, AccessList, ListAccess},
+    admin::namespaces::of_document,
     browse::with_display_name,
 };
 use std::{
@@ -38,7 +39,7 @@ pub(crate) enum Access {
         /// Name of the repository
         repository: String,
         /// The right
-        #[arg(value_parser = ["pull", "push", "delete", "manage", "scan", "report"])]
+        #[arg(value_parser = ["pull", "push", "delete", "manage", "own", "scan", "report"])]
         action: String,
         /// A group that its source gives it; can be repeated
         #[arg(long = "group", value_name = "GROUP")]
@@ -97,8 +98,10 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
 
 fn list_access(list: &AccessList) -> anyhow::Result<()> {
     let row = |entry: &AccessEntry| {
-        let rule =
-            entry.number.map_or_else(|| format!("its own list: {}", entry.rule), |number| format!("rule {number}"));
+        let rule = entry.number.map_or_else(
+            || format!("its own list: {}", entry.rule),
+            |number| format!("rule {number}{}", of_document(entry.namespace.as_deref())),
+        );
         let group = entry.group.as_ref().map(|group| format!(", through @{group}")).unwrap_or_default();
         [with_display_name(&entry.who, entry.display_name.as_deref()), entry.rights.join(","), rule + &group]
     };
@@ -108,15 +111,18 @@ fn list_access(list: &AccessList) -> anyhow::Result<()> {
         0 => {}
         more => output::line(&format!("and {more} more"))?,
     }
-    let rules: BTreeMap<usize, &String> =
-        list.entries.iter().filter_map(|entry| Some((entry.number?, &entry.rule))).collect();
-    for (number, rule) in rules {
-        output::line(&format!("rule {number}: {rule}"))?;
+    let rules: BTreeMap<_, &String> = list
+        .entries
+        .iter()
+        .filter_map(|entry| Some(((entry.namespace.as_deref(), entry.number?), &entry.rule)))
+        .collect();
+    for ((namespace, number), rule) in rules {
+        output::line(&format!("rule {number}{}: {rule}", of_document(namespace)))?;
     }
     output::lines("note: ", &list.notes)
 }
 
-fn read_password() -> anyhow::Result<Password> {
+pub(crate) fn read_password() -> anyhow::Result<Password> {
     let mut line = Vec::new();
     io::stdin().lock().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
     let password = text::decode(&line).lines().next().unwrap_or_default().to_owned();
@@ -140,12 +146,15 @@ fn list_steps(Trial { user, groups, steps }: &Trial) -> anyhow::Result<()> {
 }
 
 fn describe(verdict: &Verdict, what: &str) -> anyhow::Result<()> {
-    let Verdict { allowed, user, version, number, rule, group, groups, notes } = verdict;
+    let Verdict { allowed, user, version, number, namespace, rule, group, groups, notes } = verdict;
     let rules =
         if *version == 0 { "the node's configuration".to_owned() } else { format!("version {version} of the policy") };
     output::line(&if *allowed { format!("yes: {user} may {what}") } else { format!("no: {user} may not {what}") })?;
     output::line(&match (rule, number) {
         (Some(rule), _) if !allowed => format!("the caller cannot log in; otherwise this would apply: {rule}"),
+        (Some(rule), Some(number)) if namespace.is_some() => {
+            format!("by rule {number}{}: {rule}", of_document(namespace.as_deref()))
+        }
         (Some(rule), Some(number)) => format!("by rule {number} of {rules}: {rule}"),
         (Some(entry), None) => format!("by its own list: {entry}"),
         (None, _) if user.starts_with("robot:") => "its list does not have this, or its team does not".to_owned(),

@@ -1,10 +1,14 @@
 //! The node to ask: that of the flags, else that of the variables, else one that runs on this machine.
 
-use crate::output::{self, Usage};
+use crate::{
+    endpoint::{self, Endpoint},
+    output::{self, Usage},
+};
 use anyhow::{Context, bail};
 use clap::Args;
 use flotilla_client::{
     admin::{self, SOCKET},
+    registry::Credentials,
     text,
 };
 use serde::Serialize;
@@ -24,13 +28,19 @@ const DEV_LOCK: &str = "dev.lock";
 /// Largest number of its nodes.
 const DEV_NODES_MAX: usize = 7;
 const WHAT_TO_PASS: &str = "pass the data directory of a node with --data DIR (or FLOTILLA_DATA), or its cluster port with \
-                            --address HOST:PORT --ca FILE --cert FILE --key FILE";
+                            --address HOST:PORT --ca FILE --cert FILE --key FILE, or its public port with --registry URL";
 
 // Address of the node, and format of the output. The variables are not read by clap: a flag must win over the variable of a
 // flag that it conflicts with.
 #[derive(Args)]
 #[command(next_display_order = 100)]
 pub(crate) struct Node {
+    /// Public port of the registry, with the login of `flotillactl login` or `docker login` [env: FLOTILLA_REGISTRY]
+    #[arg(id = "public_port", long = "registry", global = true, value_name = "URL")]
+    registry: Option<String>,
+    /// Set if the public port is used.
+    #[arg(skip)]
+    api: Option<admin::Api>,
     /// Data directory of the node (cluster.datadir) or of `flotilla dev` [env: FLOTILLA_DATA]
     #[arg(long, global = true, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -55,7 +65,54 @@ pub(crate) struct Node {
 }
 
 impl Node {
+    fn has_node_flag(&self) -> bool {
+        self.data.is_some() || self.socket.is_some() || self.address.is_some()
+    }
+
+    /// True if a flag or a variable names a socket or a cluster port.
+    pub(crate) fn is_chosen(&self) -> bool {
+        self.has_node_flag()
+            || ["FLOTILLA_DATA", "FLOTILLA_SOCKET", "FLOTILLA_ADDRESS"].into_iter().any(|name| variable(name).is_some())
+    }
+
+    /// The public port that the flag or its variable names.
+    pub(crate) fn registry(&self) -> anyhow::Result<Option<Endpoint>> {
+        let url = match (&self.registry, variable("FLOTILLA_REGISTRY")) {
+            (Some(_), _) if self.has_node_flag() => {
+                bail!(Usage("use only one of --registry, --data, --socket and --address".to_owned()))
+            }
+            (Some(url), _) => url.clone(),
+            (None, Some(_)) if self.has_node_flag() => return Ok(None),
+            (None, Some(_)) if self.is_chosen() => {
+                bail!(Usage("FLOTILLA_REGISTRY and the variable for a node are both set: choose by a flag".to_owned()))
+            }
+            (None, Some(url)) => url.to_string_lossy().into_owned(),
+            (None, None) => return Ok(None),
+        };
+        endpoint::registry(&url).map(Some)
+    }
+
+    /// Sends all requests to a public port. The password in the variables goes only to the one of [`Node::registry`].
+    pub(crate) async fn use_api(&mut self, endpoint: &Endpoint) -> anyhow::Result<()> {
+        let [username, password] = ["FLOTILLA_USERNAME", "FLOTILLA_PASSWORD"]
+            .map(|name| env::var(name).ok().filter(|value| !value.is_empty()));
+        let credentials = match (username, password) {
+            (Some(username), Some(password)) if self.registry()?.is_some() => {
+                Credentials::Password { username, password }
+            }
+            (Some(_), None) | (None, Some(_)) => {
+                bail!(Usage("set both FLOTILLA_USERNAME and FLOTILLA_PASSWORD, or neither".to_owned()))
+            }
+            _ => Credentials::stored_for(&endpoint.host).await.context("cannot read the stored logins")?,
+        };
+        self.api = Some(admin::Api::new(endpoint.logged_in(&credentials).await?));
+        Ok(())
+    }
+
     pub(crate) fn open(&self) -> anyhow::Result<admin::Node> {
+        if let Some(api) = &self.api {
+            return Ok(admin::Node::Api(api.clone()));
+        }
         let flags = (self.data.clone(), self.socket.clone(), self.address.clone().map(PathBuf::from));
         let (chosen, names) = match flags {
             (None, None, None) => (
@@ -209,6 +266,9 @@ pub(crate) fn explain(error: &admin::Error) -> Option<String> {
                 "no response from the cluster port {address} ({cause}): check the address and the certificates. It is the port \
                  of cluster.advertise, not the one for docker, and the node needs cluster.tls"
             ))
+        }
+        admin::Error::Refused { status: 401, .. } => {
+            Some(format!("{error}; to log in, run `flotillactl login REGISTRY` or `docker login`"))
         }
         admin::Error::Refused { status: 503, .. } => Some(format!("{error}; `flotillactl status` shows problems")),
         _ => None,

@@ -1,8 +1,9 @@
-//! Registries as `copy`, `export`, `import`, `scan` and `running report` reach them: over their public port, with
+//! Registries as their clients reach them: over their public port, with
 //! docker's logins and certificates.
 
 use crate::output::Usage;
 use anyhow::Context as _;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_client::{
     Error, Registry,
     http::Settings,
@@ -24,6 +25,8 @@ pub(crate) struct Endpoint {
     pub(crate) host: String,
     /// Set if `http://` or `https://` was written.
     scheme: Option<String>,
+    /// `http.prefix` of the registry, without a slash at its end.
+    prefix: String,
 }
 
 /// Splits off the registry.
@@ -40,7 +43,13 @@ pub(crate) fn split(text: &str) -> anyhow::Result<(Endpoint, &str)> {
     if !(host.contains(['.', ':']) || host == "localhost") || host.parse::<http::uri::Authority>().is_err() {
         return Err(Usage(format!("{text} names no registry: write it like registry.example.com/team/app:v1")).into());
     }
-    Ok((Endpoint { host: host.to_ascii_lowercase(), scheme }, path))
+    Ok((Endpoint { host: host.to_ascii_lowercase(), scheme, prefix: String::new() }, path))
+}
+
+/// Reads the address of a registry, which can have a path.
+pub(crate) fn registry(text: &str) -> anyhow::Result<Endpoint> {
+    let (endpoint, path) = split(text)?;
+    Ok(Endpoint { prefix: format!("/{path}").trim_end_matches('/').to_owned(), ..endpoint })
 }
 
 /// Reads the name of an image.
@@ -58,6 +67,13 @@ impl Endpoint {
         Ok(Remote::new(self.connect(credentials).await?.0, self.address()))
     }
 
+    /// Connects, and sends a password with each request.
+    pub(crate) async fn logged_in(&self, credentials: &Credentials) -> anyhow::Result<Registry> {
+        let (registry, _) = self.connect(Credentials::Anonymous).await?;
+        let Credentials::Password { username, password } = credentials else { return Ok(registry) };
+        Ok(registry.authorized(&format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))))?)
+    }
+
     fn address(&self) -> &str {
         if self.host == HUB { "registry-1.docker.io" } else { &self.host }
     }
@@ -66,8 +82,9 @@ impl Endpoint {
     pub(crate) async fn connect(&self, credentials: Credentials) -> anyhow::Result<(Registry, bool)> {
         let host = self.address();
         let settings = settings(&self.host)?;
-        let client =
-            |scheme: &str| Registry::with(&format!("{scheme}://{host}"), credentials.clone(), settings.clone());
+        let client = |scheme: &str| {
+            Registry::with(&format!("{scheme}://{host}{}", self.prefix), credentials.clone(), settings.clone())
+        };
         let registry = client(self.scheme.as_deref().unwrap_or("https"))?;
         let bare = host.rsplit_once(':').map_or(host, |(bare, _)| bare).trim_matches(['[', ']']);
         let is_local = bare == "localhost" || bare.parse().is_ok_and(|address: IpAddr| address.is_loopback());

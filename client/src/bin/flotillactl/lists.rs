@@ -21,6 +21,9 @@ const PLATFORMS_MAX: usize = 3;
 pub(crate) enum Sort {
     Name,
     Pushed,
+    Version,
+    Size,
+    Pulled,
 }
 
 /// List the tags of a repository, with their digests, sizes and signatures
@@ -34,7 +37,7 @@ pub(crate) struct Tags {
     repository: RepositoryName,
     /// Only tags that contain this text
     text: Option<String>,
-    /// Order of the tags: the last push first, or by name
+    /// Order of the tags; times and sizes descend. With more than 10,000, the last three are by name
     #[arg(long, default_value = "pushed")]
     order: Sort,
     /// Also list the tags of cosign (sha256-….sig), which are otherwise shown at their images
@@ -89,7 +92,13 @@ pub(crate) async fn repositories(node: &Node, text: Option<String>, order: Sort)
 }
 
 fn wanted(text: Option<String>, sort: Sort) -> Wanted {
-    let order = if let Sort::Name = sort { Order::Name } else { Order::Pushed };
+    let order = match sort {
+        Sort::Name => Order::Name,
+        Sort::Pushed => Order::Pushed,
+        Sort::Version => Order::Version,
+        Sort::Size => Order::Size,
+        Sort::Pulled => Order::Pulled,
+    };
     Wanted { text: text.unwrap_or_default(), order, cursor: String::new() }
 }
 

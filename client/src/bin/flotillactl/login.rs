@@ -1,12 +1,48 @@
-//! The command `login`.
+//! The commands `login` and `logout`.
 
 use crate::{
     Node,
-    output::{self, Table, count},
+    access::read_password,
+    endpoint,
+    output::{self, Table, Usage, count},
 };
-use clap::Subcommand;
-use flotilla_proto::admin::access::{self, EndLogins, ListLogins, LoginKind, Logins};
+use anyhow::{Context as _, ensure};
+use clap::{Args, Subcommand};
+use flotilla_client::{admin, registry::Credentials};
+use flotilla_proto::admin::access::{self, EndLogins, GetCaller, ListLogins, LoginKind, Logins};
 use flotilla_proto::browse::with_display_name;
+use http::Method;
+use std::io::{self, IsTerminal as _, Write as _};
+
+/// Log in to a registry, or show and end the logins of people and CI jobs
+///
+/// The login is stored where docker keeps its own, so both programs use it. With OpenID Connect, get the password from Logins on
+/// the web page.
+#[derive(Args)]
+#[command(
+    arg_required_else_help = true,
+    after_help = "flotillactl login registry.example.com\nflotillactl login -u ci --password-stdin registry.example.com"
+)]
+pub(crate) struct Arguments {
+    #[command(subcommand)]
+    pub(crate) command: Option<Login>,
+    /// Its host or URL
+    registry: Option<String>,
+    /// Your name; without it, the terminal asks
+    #[arg(long, short)]
+    username: Option<String>,
+    /// Read the password from standard input
+    #[arg(long, requires = "username")]
+    password_stdin: bool,
+}
+
+/// Remove the stored login for a registry from this machine
+#[derive(Args)]
+#[command(after_help = "flotillactl logout registry.example.com")]
+pub(crate) struct Logout {
+    /// Its host or URL
+    registry: String,
+}
 
 #[derive(Subcommand)]
 pub(crate) enum Login {
@@ -27,7 +63,8 @@ pub(crate) enum Login {
     },
 }
 
-pub(crate) async fn run(node: &Node, command: Login) -> anyhow::Result<()> {
+pub(crate) async fn run(node: &Node, arguments: Arguments) -> anyhow::Result<()> {
+    let Some(command) = arguments.command else { return log_in(node, arguments).await };
     match command {
         Login::List { text } => {
             node.show(&node.open()?.ask(ListLogins { text: text.unwrap_or_default() }).await?, list)
@@ -36,6 +73,49 @@ pub(crate) async fn run(node: &Node, command: Login) -> anyhow::Result<()> {
             output::line(&format!("ended {}", count(ended.count, "login")))
         }),
     }
+}
+
+async fn log_in(node: &Node, Arguments { registry, username, password_stdin, .. }: Arguments) -> anyhow::Result<()> {
+    let endpoint = match registry {
+        Some(registry) => endpoint::registry(&registry)?,
+        None => node.registry()?.ok_or_else(|| Usage("name the registry, like registry.example.com".to_owned()))?,
+    };
+    ensure!(
+        password_stdin || io::stdin().is_terminal(),
+        Usage("without a terminal, give --username and --password-stdin".to_owned())
+    );
+    let username = username.map_or_else(ask_for_name, Ok)?;
+    let password = if password_stdin { read_password()?.0 } else { rpassword::prompt_password("Password: ")? };
+
+    let typed = Credentials::Password { username: username.clone(), password };
+    let registry = endpoint.logged_in(&typed).await?;
+    let user =
+        admin::Node::Api(admin::Api::new(registry.clone())).ask(GetCaller {}).await.map_err(|error| match error {
+            admin::Error::Refused { status: 401, text } => anyhow::anyhow!(text),
+            error => error.into(),
+        })?;
+    // The password of a directory is not stored: the registry gives a login for it.
+    let answer = registry.raw(Method::GET, "/auth/token?offline_token=true", &[], ()).await?;
+    ensure!(answer.status.is_success() || answer.status == 404, "the registry gives no login now ({})", answer.status);
+    let answer: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let kept = answer["refresh_token"]
+        .as_str()
+        .map_or(typed, |login| Credentials::Password { username, password: login.to_owned() });
+    let place = kept.store_for(&endpoint.host).await.context("cannot store the login")?;
+    node.show(&serde_json::json!({ "user": user }), |_| {
+        output::line(&format!("logged in as {user}; the login is in {place}"))
+    })
+}
+
+fn ask_for_name() -> io::Result<String> {
+    write!(io::stderr(), "User: ")?;
+    Ok(io::stdin().lines().next().transpose()?.unwrap_or_default().trim().to_owned())
+}
+
+pub(crate) async fn log_out(Logout { registry }: Logout) -> anyhow::Result<()> {
+    let host = endpoint::registry(&registry)?.host;
+    let place = Credentials::Anonymous.store_for(&host).await.context("cannot remove the login")?;
+    output::line(&format!("{place} has no login for {host} any more"))
 }
 
 pub(crate) fn table(logins: &[access::Login]) -> anyhow::Result<()> {

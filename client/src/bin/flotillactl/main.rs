@@ -1,4 +1,4 @@
-//! `flotillactl`, the command line tool for operators.
+//! `flotillactl`, the command line tool for operators and developers.
 //!
 //! Each group of commands has a file with its arguments, examples and output. A command gets the [`Node`] that `connection` has
 //! found, asks it, and prints the answer with [`Node::show`]. `manual` writes `docs/flotillactl.md` from the arguments.
@@ -23,6 +23,7 @@ mod login;
 #[cfg(test)]
 mod manual;
 mod named_host;
+mod namespace;
 mod node;
 mod output;
 mod pki;
@@ -37,23 +38,25 @@ mod running;
 mod scan;
 mod status;
 mod store;
+mod tag;
 mod top;
 mod trivy;
 mod trust;
 mod usage;
 mod verify;
+mod webhook;
 mod why;
 mod workers;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use connection::Node;
 use flotilla_client::{flags, manners};
-use std::process::ExitCode;
+use std::{env, ffi::OsString, process::ExitCode};
 
 /// Manages Flotilla clusters and their images
 ///
 /// It talks to one node, which answers for the whole cluster. Without flags or variables, that is the node on this machine, or a
-/// running `flotilla dev`.
+/// running `flotilla dev`. With --registry, or a host in the name of an image, it uses the public port with your login.
 #[derive(Parser)]
 #[command(name = "flotillactl", arg_required_else_help = true)]
 #[command(after_help = "flotillactl status\n\
@@ -86,6 +89,7 @@ enum Command {
     Undelete(images::Undelete),
     History(history::History),
     Rollback(history::Rollback),
+    Tag(tag::Arguments),
     Usage(usage::Arguments),
     /// Show and undo what retention has removed
     #[command(subcommand)]
@@ -103,6 +107,12 @@ enum Command {
     /// Show and change who may do what, and what is kept
     #[command(subcommand)]
     Policy(policy::Policy),
+    /// Show and change the members and rules of a team's namespace
+    #[command(subcommand, alias = "namespaces")]
+    Namespace(namespace::Namespace),
+    /// Manage the webhooks of a namespace
+    #[command(subcommand, alias = "webhooks")]
+    Webhook(webhook::Webhook),
     /// Show why an image is blocked, and which images have a finding
     #[command(subcommand)]
     Trust(trust::Trust),
@@ -116,9 +126,9 @@ enum Command {
     /// Show and block the accounts of people, and release their names
     #[command(subcommand, alias = "accounts")]
     Account(account::Account),
-    /// Show and end the logins of people and CI jobs
-    #[command(subcommand, alias = "logins")]
-    Login(login::Login),
+    #[command(alias = "logins")]
+    Login(login::Arguments),
+    Logout(login::Logout),
     CredentialProvider(kubelet::Arguments),
     /// Manage garbage collection
     #[command(subcommand)]
@@ -160,13 +170,25 @@ async fn run() -> anyhow::Result<ExitCode> {
         flags::version("", git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = ""));
     let program = Arguments::command().version(version);
     let matches = manners::parse(program.clone());
-    let Arguments { command, node } = Arguments::from_arg_matches(&matches)?;
-    let node = &node;
-    if let Err(error) = named_host::check(node, &program, &matches).await {
-        // For `access`, 1 would mean that the caller lacks the right.
-        let code = if matches!(command, Command::Access(_)) { access::UNDECIDED } else { 1 };
-        return Ok(output::failed(&error, code.into()));
+    let Arguments { mut command, mut node } = Arguments::from_arg_matches(&matches)?;
+    // A stored login that cannot be read must not prevent a new one.
+    let logs_in = matches!(&command, Command::Login(login::Arguments { command: None, .. }) | Command::Logout(_));
+    match if logs_in { Ok(None) } else { named_host::connect(&mut node, &program, &matches).await } {
+        Ok(None) => {}
+        Ok(Some(host)) => {
+            let without_host = |word: OsString| {
+                word.to_str().and_then(|word| word.strip_prefix(&host)).map(OsString::from).unwrap_or(word)
+            };
+            command =
+                Arguments::from_arg_matches(&flags::try_parse(program, env::args_os().map(without_host))?)?.command;
+        }
+        Err(error) => {
+            // For `access`, 1 would mean that the caller lacks the right.
+            let code = if matches!(command, Command::Access(_)) { access::UNDECIDED } else { 1 };
+            return Ok(output::failed(&error, code.into()));
+        }
     }
+    let node = &node;
     match command {
         Command::Status(command) => return status::run(node, command).await,
         Command::Top(command) => top::run(node, command).await?,
@@ -189,6 +211,10 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Import(command) => return copy::import(node, command).await,
         Command::Replication(command) => return replication::run(node, command).await,
         Command::Policy(command) => return policy::run(node, command).await,
+        Command::Namespace(command) => return namespace::run(node, command).await,
+        Command::Webhook(command) => return webhook::run(node, command).await,
+        Command::Tag(command) => tag::run(node, command).await?,
+        Command::Logout(command) => login::log_out(command).await?,
         Command::Trust(command) => return trust::run(node, command).await,
         Command::Scan(command) => return scan::run(node, command).await,
         Command::Access(command) => return Ok(access::run(node, command).await),

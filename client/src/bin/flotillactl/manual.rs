@@ -15,15 +15,16 @@ fn manual() -> String {
 
 fn section(group: &str, command: &Command) -> String {
     let name = format!("{group}{}", command.get_name());
-    if command.has_subcommands() {
-        return command.get_subcommands().map(|member| section(&format!("{name} "), member)).collect();
+    let members: String = command.get_subcommands().map(|member| section(&format!("{name} "), member)).collect();
+    if command.is_subcommand_required_set() {
+        return members;
     }
     let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
     let (summary, rest) = about.split_once("\n\n").unwrap_or((&about, ""));
     let examples = manners::examples(command).join("\n");
     let text = format!("\n### {name}\n\n{}\n\n```sh\n{examples}\n```\n", format!("{summary}. {rest}").trim_end());
     match command.get_arguments().next() {
-        Some(_) => format!("{text}\n{}", table(command.get_arguments())),
+        Some(_) => format!("{text}\n{}{members}", table(command.get_arguments())),
         None => text,
     }
 }

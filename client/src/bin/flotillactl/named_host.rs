@@ -1,4 +1,5 @@
-//! Refuses a command whose names begin with the `host:port/` of another registry. The commands themselves drop the host.
+//! Names that begin with a host. If no node is chosen, the command goes to the public port of that host. Otherwise it is refused
+//! unless the host is the chosen registry. The commands themselves drop a host with a port.
 
 use crate::{Node, endpoint};
 use anyhow::{Context as _, bail};
@@ -19,31 +20,80 @@ use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 use tokio::time::timeout;
 
 /// The commands that send names of images or repositories to the node.
-const COMMANDS: [&str; 11] =
-    ["access", "delete", "history", "inspect", "repository", "rollback", "tags", "trash", "trust", "undelete", "why"];
+const COMMANDS: [&str; 12] = [
+    "access",
+    "delete",
+    "history",
+    "inspect",
+    "repository",
+    "rollback",
+    "tag",
+    "tags",
+    "trash",
+    "trust",
+    "undelete",
+    "why",
+];
 /// Their arguments that may look like such a name, but are none.
-const OTHER_ARGUMENTS: [&str; 4] = ["finding", "groups", "text", "user"];
+const OTHER_ARGUMENTS: [&str; 5] = ["file", "finding", "groups", "text", "user"];
 /// Longest wait for the answer of a host.
 const PROBE_LIMIT: Duration = Duration::from_secs(5);
 
-/// Fails unless each host in the arguments is the cluster of `node`.
-pub(crate) async fn check(node: &Node, program: &Command, matches: &ArgMatches) -> anyhow::Result<()> {
-    if matches.subcommand_name().is_some_and(|name| COMMANDS.contains(&name)) {
-        for host in hosts(program, matches) {
-            check_host(&node.open()?, host).await?;
+/// Chooses the registry for a command. Returns the start of names that the command would not drop: a host without a port.
+pub(crate) async fn connect(
+    node: &mut Node,
+    program: &Command,
+    matches: &ArgMatches,
+) -> anyhow::Result<Option<String>> {
+    let takes_names = matches.subcommand_name().is_some_and(|name| COMMANDS.contains(&name));
+    let names = if takes_names { names(program, matches) } else { Vec::new() };
+    let hosts: BTreeSet<&str> = names.iter().copied().filter_map(ImageName::host).collect();
+    let registry = match node.registry()? {
+        Some(registry) => registry,
+        None if names.is_empty() => return Ok(None),
+        None if node.is_chosen() => {
+            for host in hosts {
+                check_host(&node.open()?, host).await?;
+            }
+            return Ok(None);
         }
+        None => {
+            // Beside a node, `docker.io/library/nginx` is one of its repositories.
+            if let Ok(local) = node.open()
+                && are_all_own(&local, &hosts).await
+            {
+                return Ok(None);
+            }
+            let named = names.iter().find(|name| name.contains('/') && ImageName::host(name) == hosts.first().copied());
+            let Some(Ok((registry, _))) = named.map(|name| endpoint::split(name)) else { return Ok(None) };
+            registry
+        }
+    };
+    let without_default_port = |host: &str| host.strip_suffix(":443").unwrap_or(host).to_ascii_lowercase();
+    if let Some(other) = hosts.iter().find(|host| without_default_port(host) != without_default_port(&registry.host)) {
+        bail!("{other} is not {}; nothing was done. `flotillactl copy` works between registries", registry.host);
     }
-    Ok(())
+    node.use_api(&registry).await?;
+    Ok((takes_names && !registry.host.contains(':')).then(|| format!("{}/", registry.host)))
 }
 
-/// The hosts in the arguments of the innermost command.
-fn hosts<'a>(command: &Command, matches: &'a ArgMatches) -> BTreeSet<&'a str> {
+async fn are_all_own(node: &admin::Node, hosts: &BTreeSet<&str>) -> bool {
+    for host in hosts {
+        if check_host(node, host).await.is_err() {
+            return false;
+        }
+    }
+    true
+}
+
+/// The arguments of the innermost command that can be names.
+fn names<'a>(command: &Command, matches: &'a ArgMatches) -> Vec<&'a str> {
     if let Some((name, matches)) = matches.subcommand() {
-        return command.find_subcommand(name).map(|command| hosts(command, matches)).unwrap_or_default();
+        return command.find_subcommand(name).map(|command| names(command, matches)).unwrap_or_default();
     }
     let ids = command.get_arguments().map(|argument| argument.get_id().as_str());
     let names = ids.filter(|id| !OTHER_ARGUMENTS.contains(id)).filter_map(|id| matches.get_raw(id)).flatten();
-    names.filter_map(|name| ImageName::host(name.to_str()?)).collect()
+    names.filter_map(|name| name.to_str()).collect()
 }
 
 async fn check_host(node: &admin::Node, host: &str) -> anyhow::Result<()> {
@@ -66,7 +116,7 @@ async fn check_host(node: &admin::Node, host: &str) -> anyhow::Result<()> {
     };
     bail!(
         "{host} {finding}; nothing was done. flotillactl is connected to the node {}: for its cluster, write the name without \
-         {host}/; for another cluster, pass --data or --address",
+         {host}/; for another cluster, pass --registry, --data or --address",
         status.name
     )
 }
@@ -126,7 +176,8 @@ mod tests {
             ("inspect ghcr.io/app:5000", vec![]),
         ] {
             let matches = program.clone().get_matches_from(["flotillactl"].into_iter().chain(line.split(' ')));
-            assert_eq!(Vec::from_iter(hosts(&program, &matches)), expected, "{line}");
+            let hosts = names(&program, &matches).into_iter().filter_map(ImageName::host);
+            assert_eq!(Vec::from_iter(hosts), expected, "{line}");
         }
     }
 

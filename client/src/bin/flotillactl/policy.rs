@@ -9,6 +9,7 @@ use clap::Subcommand;
 use flotilla_client::text;
 use flotilla_proto::admin::access::{ApplyPolicy, GetPolicy, Mistake, POLICY_BYTES_MAX, Plan, PlanPolicy};
 use flotilla_proto::admin::keeping::{Removal, Removals};
+use flotilla_proto::admin::namespaces::of_document;
 use flotilla_proto::trust::Blocks;
 use std::{
     io::{self, Write as _},
@@ -59,7 +60,12 @@ pub(crate) async fn run(node: &Node, command: Policy) -> anyhow::Result<ExitCode
         let applied = asked.ask(ApplyPolicy { text, replaces: plan.version, removes }).await?;
         plan = Plan { blocks: plan.blocks, warnings: plan.warnings, ..applied };
     }
-    node.show(&plan, |plan| describe(plan, applies))?;
+    conclude(node, &plan, &file, applies, "the rules of the configuration")
+}
+
+/// Prints a plan and its mistakes. `first` is what the first version replaces.
+pub(crate) fn conclude(node: &Node, plan: &Plan, file: &Path, applies: bool, first: &str) -> anyhow::Result<ExitCode> {
+    node.show(plan, |plan| describe(plan, applies, first))?;
     if plan.mistakes.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
@@ -80,7 +86,7 @@ pub(crate) async fn run(node: &Node, command: Policy) -> anyhow::Result<ExitCode
     Ok(ExitCode::FAILURE)
 }
 
-fn read(file: &Path) -> anyhow::Result<String> {
+pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
     let path = if file == "-" { Path::new("/dev/stdin") } else { file };
     text::read(path, POLICY_BYTES_MAX as u64).with_context(|| format!("cannot read {}", file.display()))
 }
@@ -88,6 +94,7 @@ fn read(file: &Path) -> anyhow::Result<String> {
 fn describe(
     Plan { version, is_new, changes, warnings, mistakes, removals, blocks }: &Plan,
     applies: bool,
+    first: &str,
 ) -> anyhow::Result<()> {
     output::lines("", changes)?;
     if let Some(removals) = removals {
@@ -104,9 +111,7 @@ fn describe(
     match (is_new, applies) {
         _ if !mistakes.is_empty() => Ok(()),
         (false, _) => output::line(&format!("no changes: version {version} stays in force")),
-        (true, false) if *version == 0 => {
-            output::line(&format!("{changes}; this would replace the rules of the configuration"))
-        }
+        (true, false) if *version == 0 => output::line(&format!("{changes}; this would replace {first}")),
         (true, false) => output::line(&format!("{changes}; this would replace version {version}")),
         (true, true) => output::line(&format!("{changes}; version {version} is in force")),
     }
@@ -114,7 +119,7 @@ fn describe(
 
 /// Prints a list of the plan, of which there are `all` items.
 fn list_removals(verb: &str, listed: &[Removal], all: u64) -> anyhow::Result<()> {
-    for Removal { repository, tag, digest, rule, pulled, at, kept } in listed {
+    for Removal { repository, tag, digest, rule, namespace, pulled, at, kept } in listed {
         let image = match tag.is_empty() {
             true => format!("{repository}@{}  untagged", output::short(digest)),
             false => format!("{repository}:{tag}  {}", output::short(digest)),
@@ -122,7 +127,8 @@ fn list_removals(verb: &str, listed: &[Removal], all: u64) -> anyhow::Result<()>
         let at = at.map(|at| format!(", in {}", output::left(at.0))).unwrap_or_default();
         let pulled = pulled.map(|at| format!(", last pulled {}", output::ago(at.0))).unwrap_or_default();
         let kept = kept.as_ref().map(|reason| format!("; {reason}")).unwrap_or_default();
-        output::line(&format!("{verb} {image}  by retention rule {rule}{at}{pulled}{kept}"))?;
+        let document = of_document(namespace.as_deref());
+        output::line(&format!("{verb} {image}  by retention rule {rule}{document}{at}{pulled}{kept}"))?;
     }
     match all.saturating_sub(listed.len() as u64) {
         0 => Ok(()),
@@ -160,7 +166,7 @@ fn describe_removals(removals: &Removals, applies: bool, is_new: bool) -> anyhow
             } else {
                 "needs a confirmation"
             };
-            output::line(&format!("that {risk}: apply it with --remove {}", removals.now()))
+            output::line(&format!("that {risk}: apply it with --remove {}", removals.number.unwrap_or(removals.now())))
         }
         Some(number) => output::line(&format!(
             "to confirm what goes later, apply it with --remove {number}; otherwise gc.breaker counts it"

@@ -4,6 +4,7 @@ use crate::{
     Node,
     lists::{self, Sort},
     output::{self, Table, count, size},
+    policy,
 };
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
@@ -11,12 +12,14 @@ use flotilla_client::admin;
 use flotilla_proto::{
     admin::ask::{DeleteRepository, GetStatus, ListImages},
     admin::keeping::{DeletedRepository, ListDeletedRepositories, PurgeRepository, UndeleteRepository},
+    admin::repositories::{GetDescription, SetDescription},
     browse,
     metadata::REMOVAL_LEVEL,
     oci::{ImageName, RepositoryName},
 };
 use serde_json::json;
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
+use std::path::PathBuf;
 
 /// Longest answer to a question in bytes.
 const ANSWER_MAX: u64 = 1_024;
@@ -31,7 +34,7 @@ pub(crate) enum Repository {
     List {
         /// Only names that contain this text
         text: Option<String>,
-        /// Order of the repositories: by name, or the last push first
+        /// Order of the repositories; times and sizes descend. With more than 10,000, the last three are by name
         #[arg(long, default_value = "name")]
         order: Sort,
     },
@@ -54,6 +57,16 @@ pub(crate) enum Repository {
         /// Delete it for good; if no repository has the name, remove it from the trash
         #[arg(long)]
         purge: bool,
+    },
+    /// Print the description of a repository, or replace it
+    #[command(
+        after_help = "flotillactl repository describe team/app\nflotillactl repository describe team/app README.md"
+    )]
+    Describe {
+        /// Name of the repository
+        name: String,
+        /// The new description as Markdown; `-` for standard input
+        file: Option<PathBuf>,
     },
     /// List the deleted repositories that can be restored
     #[command(after_help = "flotillactl repository trash")]
@@ -92,6 +105,22 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
             })
         }
         Repository::Delete { name: text, yes, purge, .. } => delete(node, name(&text)?.to_string(), yes, purge).await,
+        Repository::Describe { name: text, file } => {
+            let asked = node.open()?;
+            let repository = name(&text)?.to_string();
+            let present = asked.ask(GetDescription { repository: repository.clone() }).await?;
+            let Some(file) = file else { return node.show(&present, |present| output::page(&present.text)) };
+            asked
+                .ask(SetDescription {
+                    repository: repository.clone(),
+                    text: policy::read(&file)?,
+                    replaces: present.version,
+                })
+                .await?;
+            node.show(&json!({ "described": repository }), |_| {
+                output::line(&format!("{repository} has the new description"))
+            })
+        }
         Repository::Trash => {
             node.show(&node.open()?.ask(ListDeletedRepositories::default()).await?, |all| list_trash(all))
         }
@@ -107,7 +136,8 @@ pub(crate) async fn run(node: &Node, command: Repository) -> anyhow::Result<()> 
 }
 
 async fn has_trash(node: &admin::Node) -> Result<bool, admin::Error> {
-    Ok(node.ask(GetStatus::default()).await?.feature_level >= REMOVAL_LEVEL)
+    // The public port deletes no repository of a user without a trash.
+    Ok(matches!(node, admin::Node::Api(_)) || node.ask(GetStatus::default()).await?.feature_level >= REMOVAL_LEVEL)
 }
 
 async fn content(node: &admin::Node, name: &str) -> Result<browse::Repository, admin::Error> {

@@ -34,8 +34,9 @@ pub(crate) async fn run(node: &Node, command: Retention) -> anyhow::Result<ExitC
         if *untagged > 0 {
             line(&format!("restored {}; their time begins anew", count(*untagged, "untagged image")))?;
         }
-        let warning = "the rules of this run are still in force, and remove further tags: correct the policy, or run \
-                       `flotillactl gc pause`, and then look at `flotillactl retention status`";
+        let warning = "the rules of this run are still in force, and remove further tags: correct the policy or the \
+                       document of the namespace, or as an operator run `flotillactl gc pause`, and then look at \
+                       `flotillactl retention status`";
         if *goes_on { line(warning) } else { Ok(()) }
     })?;
     if undone.left == 0 {
@@ -65,7 +66,7 @@ fn status(keeping::Retention { rules, waits, runs }: &keeping::Retention) -> any
         [
             run.run.to_string(),
             ago(run.began.0),
-            run.version.to_string(),
+            run.namespace.as_ref().map_or_else(|| run.version.to_string(), |name| format!("{}+{name}", run.version)),
             run.tags.to_string(),
             run.images.to_string(),
             undo,

@@ -17,7 +17,7 @@ pub(crate) enum Robot {
     Create {
         /// Its name: lower-case letters, digits, `-`, `_` and `.`
         name: String,
-        /// A pattern of repositories with some of pull, push, delete, scan and report; can be repeated
+        /// A pattern of repositories with some of pull, push, delete, own, scan and report; can be repeated
         #[arg(long, required = true, value_name = "PATTERN:RIGHTS")]
         allow: Vec<String>,
         /// Time after which its secret expires, or `never`; by default 90d, or less if the policy limits it

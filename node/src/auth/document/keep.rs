@@ -3,7 +3,7 @@
 use super::{Reader, Template, is_pattern, list};
 use crate::config;
 use flotilla_proto::oci::{RepositoryName, Tag};
-use flotilla_proto::{time, wire::metadata as wire};
+use flotilla_proto::{metadata::UNDO_MS, time, wire::metadata as wire};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -12,8 +12,7 @@ const SET_KEYS: [&str; 3] = ["repositories", "tags", "except"];
 /// Maximum number of items in each list.
 const ITEMS_MAX: usize = 1_000;
 const DAY_MS: u64 = 24 * 3_600_000;
-/// `undo` of a document that has rules of retention, but not this key.
-const UNDO_MS: u64 = 7 * DAY_MS;
+
 const UNDO_MAX_MS: u64 = 365 * DAY_MS;
 const IMMUTABLE: &str = "write `- {repositories: [\"**\"], tags: [\"v*\"]}`";
 const RETENTION: &str = "write `- {repositories: [\"**\"], tags: [\"pr-*\"], last: 10, pushed: 14d, pulled: 30d}`";

@@ -235,7 +235,7 @@ impl Reader {
     }
 
     /// Position of the value of `key` among `words`, if the key is there.
-    fn choice(&mut self, place: &str, rule: &Value, key: &str, words: &[&str]) -> Option<usize> {
+    pub(super) fn choice(&mut self, place: &str, rule: &Value, key: &str, words: &[&str]) -> Option<usize> {
         let value = rule.get(key)?;
         let word = value.as_str().map_or_else(|| value.to_string(), str::to_ascii_lowercase);
         let position = words.iter().position(|known| *known == word);

@@ -96,7 +96,7 @@ impl Robots {
             allow: allowed.iter().map(ToString::to_string).collect(),
             life_ms: self.choose_life(life.as_deref(), life_ms(LIFE)?)?,
             created_wall: clock::wall_ms(),
-            created_by: receiver.name.clone(),
+            created_by: if manager.user.is_some() { receiver.name.clone() } else { String::new() },
             team,
             ..wire::Robot::default()
         };
@@ -154,7 +154,7 @@ impl Robots {
     pub async fn delete(&self, manager: &Manager, name: &str) -> Result<(), Error> {
         let seen = Seen::read(&self.records.view().await?, manager)?;
         let name = seen.resolve(name)?;
-        self.set(&name, seen.0[&name].secret.clone(), None).await
+        self.set(&name, seen.0[&name].secret.clone(), None, &manager.receiver().name).await
     }
 
     /// The longest life that the policy allows for a new secret.
@@ -198,6 +198,7 @@ impl Robots {
         receiver: wire::Receiver,
     ) -> Result<Credentials, Error> {
         let mono = view.mono()?;
+        let by = receiver.name.clone();
         let receiver = view.has_accounts()?.then_some(receiver);
         drop(view);
         let secret = format!("{SECRET_PREFIX}{}", hex::encode(rand::random::<[u8; 32]>()));
@@ -207,19 +208,21 @@ impl Robots {
             until_mono,
             receiver,
         });
-        self.set(name, before, Some(record.clone())).await?;
+        self.set(name, before, Some(record.clone()), &by).await?;
         Ok(Credentials { robot: describe(name, shows_namespace, record, mono), secret })
     }
 
-    /// Replaces or deletes a robot whose present secret is `before`.
+    /// Replaces or deletes a robot whose present secret is `before`. `by` is the user, or empty for an operator.
     pub(in crate::auth) async fn set(
         &self,
         name: &str,
         before: Option<wire::RobotSecret>,
         robot: Option<wire::Robot>,
+        by: &str,
     ) -> Result<(), Error> {
         let change = wire::SetRobot { name: name.to_owned(), expected: before.unwrap_or_default().hash, robot };
-        match self.records.change(change).await? {
+        let kind = if by.is_empty() { wire::ActorKind::Operator } else { wire::ActorKind::User };
+        match self.records.change_by(Some(wire::Actor { kind: kind.into(), name: by.to_owned() }), change).await? {
             0 => Err(Error::Conflict(format!("somebody else has just changed the robot {name}: try again"))),
             _ => Ok(()),
         }

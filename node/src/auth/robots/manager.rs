@@ -19,8 +19,9 @@ const USERS_MAX: usize = 100;
 
 /// A permission to see and change robots.
 pub struct Manager {
-    /// `None` for an operator.
+    /// `None` for an operator or an admin.
     pub(super) user: Option<User>,
+    admin: Option<Caller>,
 }
 
 pub(super) struct User {
@@ -49,6 +50,16 @@ fn lacking(right: Right, entry: &Allowed) -> Error {
     Error::Beyond(format!("you lack the right `{}` for {}, so you cannot give {entry}", right.as_str(), entry.pattern))
 }
 
+/// With the secret of such a robot, an owner who has left the team could make themselves a member again.
+fn refuse_ownership(allowed: &[Allowed]) -> Result<(), Error> {
+    if allowed.iter().any(|entry| entry.rights.contains(&Right::Own)) {
+        return Err(Error::Beyond(
+            "only an operator or an admin gets the secret of a robot with the right `own`".to_owned(),
+        ));
+    }
+    Ok(())
+}
+
 /// The name with which all repositories of a pattern begin; it may be empty.
 fn stem(pattern: &str) -> &str {
     pattern.split('*').next().unwrap_or_default().trim_end_matches(['/', '-', '_', '.'])
@@ -57,14 +68,19 @@ fn stem(pattern: &str) -> &str {
 impl Manager {
     /// Only for the requests of operators, who may do everything.
     pub(crate) fn of_operator() -> Self {
-        Self { user: None }
+        Self { user: None, admin: None }
+    }
+
+    /// The same for an admin, who counts as the receiver of new secrets.
+    pub(crate) fn of_admin(caller: Caller) -> Self {
+        Self { user: None, admin: Some(caller) }
     }
 
     /// The caller's permission; `None` if it manages no repository.
     pub fn of(policy: &Policy, caller: &Caller) -> Option<Self> {
         let user =
             || User { policy: policy.clone(), caller: caller.clone(), managed: policy.patterns(caller, Right::Manage) };
-        policy.manages(caller).then(|| Self { user: Some(user()) })
+        policy.manages(caller).then(|| Self { user: Some(user()), admin: None })
     }
 
     /// Patterns of the repositories that a user manages.
@@ -74,7 +90,8 @@ impl Manager {
 
     /// The manager as the receiver of a new secret.
     pub(super) fn receiver(&self) -> wire::Receiver {
-        let caller = self.user.as_ref().map(|user| &user.caller);
+        let admin = self.admin.as_ref().filter(|admin| matches!(admin, Caller::User(_) | Caller::Person(_)));
+        let caller = self.user.as_ref().map(|user| &user.caller).or(admin);
         let name = caller.and_then(Caller::name).unwrap_or_default().to_owned();
         let account_key = if let Some(Caller::Person(person)) = caller { person.key.clone() } else { name.clone() };
         wire::Receiver { name, account_key, at_wall: clock::wall_ms() }
@@ -108,6 +125,7 @@ impl User {
 
     /// For a robot without a team: fails unless the user manages and has all that its secret gives.
     pub(super) fn may_give(&self, allowed: &[Allowed]) -> Result<(), Error> {
+        refuse_ownership(allowed)?;
         let unmanaged = allowed.iter().find(|entry| !self.manages(&entry.pattern)).map(|entry| (Right::Manage, entry));
         let missing = unmanaged.or_else(|| first_missing(self.policy.rules(), self.caller.identity(), allowed));
         missing.map_or(Ok(()), |(right, entry)| Err(lacking(right, entry)))
@@ -115,6 +133,7 @@ impl User {
 
     /// The team for a robot with this list, which must not be empty.
     pub(super) fn team_for(&self, allowed: &[Allowed]) -> Result<wire::Team, Error> {
+        refuse_ownership(allowed)?;
         let mut team = wire::Team::default();
         let (mut pulls, others): (Vec<_>, Vec<_>) = allowed.iter().partition(|entry| entry.rights == [Right::Pull]);
         for entry in others {
@@ -164,7 +183,8 @@ impl User {
     ) -> bool {
         let rules = self.policy.rules();
         if has(rules, Identity::of_team(team), right, pattern) {
-            return true;
+            // The team may have it through a colleague.
+            return has(rules, self.caller.identity(), right, pattern);
         }
         let given = rules
             .given(self.caller.identity(), right)
@@ -178,7 +198,9 @@ impl User {
             team.groups.push(group.to_owned());
         } else {
             let name = self.caller.name().unwrap_or_default();
-            let colleagues = rules.users_of(reason.number).filter(|other| *other != name);
+            // An owner can put anybody into a rule, and must not get their rights elsewhere by that.
+            let colleagues = reason.namespace.is_none().then(|| rules.users_of(reason.number));
+            let colleagues = colleagues.into_iter().flatten().filter(|other| *other != name);
             team.users = [name].into_iter().chain(colleagues).take(USERS_MAX).map(str::to_owned).collect();
         }
         true
@@ -192,7 +214,14 @@ impl User {
             team.users.is_empty() && team.groups.iter().all(|group| rules.groups(identity).any(|own| own == group));
         let still_manages =
             team.repositories.iter().all(|pattern| has(rules, Identity::of_team(team), Right::Manage, pattern));
-        if still_manages && (is_member || first_missing(rules, identity, allowed).is_none()) {
+        // No colleagues stand for a user whom a document names, so such a robot passes to whoever has its newest secret.
+        let reasons = rules.given(Identity::of_team(team), Right::Manage);
+        let is_of_member = reasons.iter().any(|(own, reason)| {
+            reason.namespace.is_some()
+                && reason.group.is_none()
+                && team.repositories.iter().any(|pattern| covers(own, pattern))
+        });
+        if still_manages && !is_of_member && (is_member || first_missing(rules, identity, allowed).is_none()) {
             Ok(team.clone())
         } else {
             self.team_for(allowed)

@@ -122,7 +122,7 @@ impl Steward<'_> {
                 secret.until_mono = Some(0);
             }
             if robot != before {
-                self.robots.set(&name, before.secret, Some(robot)).await?;
+                self.robots.set(&name, before.secret, Some(robot), "").await?;
             }
         }
         Ok(())

@@ -28,7 +28,7 @@ impl Steward<'_> {
     pub async fn check(&self, asked: CheckAccess, repository: &RepositoryName) -> Result<Verdict, Error> {
         let right = Right::named(&asked.action);
         let right = right.ok_or_else(|| {
-            Error::Invalid("the action must be pull, push, delete, manage, scan or report".to_owned())
+            Error::Invalid("the action must be pull, push, delete, manage, own, scan or report".to_owned())
         })?;
         let (caller, note) = self.caller(asked).await?;
         let policy: Policy = self.access.policy();
@@ -41,6 +41,7 @@ impl Steward<'_> {
             user: caller.name().unwrap_or(ANONYMOUS).to_owned(),
             version: policy.version(),
             number: reason.as_ref().map(|reason| reason.number + 1),
+            namespace: reason.as_ref().and_then(|reason| reason.namespace).map(str::to_owned),
             rule: entry.map(ToString::to_string).or_else(|| Some(document::line(reason.as_ref()?.rule))),
             group: reason.and_then(|reason| reason.group).map(str::to_owned),
             groups: policy.rules().groups(caller.team().unwrap_or_else(|| caller.identity())).cloned().collect(),

@@ -30,10 +30,17 @@ impl Steward<'_> {
         let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
         let ignored =
             document.keep.ignore_pulls.iter().chain(exempt).chain(document.rates.iter().flat_map(|rate| &rate.users));
-        let users = document.rules.iter().flat_map(|rule| &rule.users).chain(ignored);
+        let users = document
+            .rules
+            .iter()
+            .flat_map(|rule| &rule.users)
+            .chain(ignored)
+            .chain(&document.admins)
+            .chain(&document.auditors);
         let names: BTreeSet<&String> = users.chain(document.groups.iter().flat_map(|group| &group.members)).collect();
         let mut warnings = Vec::from_iter(
-            document.rules.is_empty().then(|| "without rules, only the robots of operators have access".to_owned()),
+            (document.rules.is_empty() && document.namespace.is_none())
+                .then(|| "without rules, only the robots of operators have access".to_owned()),
         );
         if self.access.has_external_tokens() {
             warnings.push("the policy does not apply to the tokens of auth.token".to_owned());
@@ -47,6 +54,8 @@ impl Steward<'_> {
                 short.map(|ms| format!("retention rule {number} has only {}: `m` means minutes", duration(ms))),
             );
         }
+        let policy = document.namespace.as_ref().map(|_| self.records.metadata.view()?.policy()).transpose()?.flatten();
+        let groups = policy.as_ref().map_or(&document.groups, |policy| &policy.groups);
         let mut people = Vec::new();
         for name in names.into_iter().filter(|name| !name.starts_with('$')) {
             let group = name.strip_prefix('@');
@@ -61,7 +70,7 @@ impl Steward<'_> {
                 .then(|| "names from the directory are in lower case, and are not whole DNs".to_owned()),
                 (Some(source), _) => (!source.contains('{') && !self.has_source(source))
                     .then(|| format!("`auth` of this node has no source named {source}")),
-                (None, Some(_)) => (!document.groups.iter().any(|group| template.bind(&group.name).is_some()))
+                (None, Some(_)) => (!groups.iter().any(|group| template.bind(&group.name).is_some()))
                     .then(|| format!("`groups` has no such group{}", self.prefix_advice())),
                 (None, None) if template.as_literal().is_none() || self.access.is_in_file(name).await => None,
                 (None, None) if self.is_robot(name) => Some(format!("the robot is called `{}{name}`", robots::PREFIX)),
@@ -130,8 +139,13 @@ impl Steward<'_> {
         next: wire::Policy,
     ) -> Result<Vec<String>, Error> {
         let find = move |view: &View| {
-            let before = Rules::of_policy(in_force);
-            let after = Rules::of_policy(next);
+            let mut before = Rules::of_policy(in_force);
+            let mut after = Rules::of_policy(next);
+            for (name, _) in view.namespaces()? {
+                let document = view.document(&name)?;
+                before.add_document(name.clone(), before.prepare(document.clone()));
+                after.add_document(name, after.prepare(document));
+            }
             let mono = view.mono()?;
             let mut losses = Vec::new();
             let mut excesses = Vec::new();
@@ -170,7 +184,7 @@ fn names_in_use(view: &View) -> Result<BTreeSet<String>, metadata::Error> {
 }
 
 /// The warning about a team's robot for which the rules become stricter.
-fn loss(before: &Rules, after: &Rules, name: &str, robot: &wire::Robot) -> Option<String> {
+pub(super) fn loss(before: &Rules, after: &Rules, name: &str, robot: &wire::Robot) -> Option<String> {
     let team = Identity::of_team(robot.team.as_ref()?);
     let is_lost = |right: Right, pattern: &str| {
         let kept = after.given(team, right);

@@ -19,7 +19,8 @@ use flotilla_proto::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-const RIGHTS: [Right; 6] = [Right::Pull, Right::Push, Right::Delete, Right::Manage, Right::Scan, Right::Report];
+const RIGHTS: [Right; 7] =
+    [Right::Pull, Right::Push, Right::Delete, Right::Manage, Right::Own, Right::Scan, Right::Report];
 
 /// Collects the entries for one repository.
 struct Search {
@@ -56,6 +57,7 @@ fn entry(who: &str, reason: &Reason<'_>) -> AccessEntry {
     who.clone_into(&mut entry.who);
     entry.rights.clone_from(&reason.rule.rights);
     entry.number = Some(reason.number + 1);
+    entry.namespace = reason.namespace.map(str::to_owned);
     entry.rule = document::line(reason.rule);
     entry.group = reason.group.map(str::to_owned);
     entry
@@ -77,16 +79,17 @@ impl Search {
         let reasons = [Right::Pull, Right::Report]
             .into_iter()
             .flat_map(|right| self.policy.rules().reasons(identity, right, self.repository.as_str()));
-        let by_rule: BTreeMap<usize, Reason<'_>> = reasons.map(|reason| (reason.number, reason)).collect();
+        let by_rule: BTreeMap<_, Reason<'_>> =
+            reasons.map(|reason| ((reason.namespace, reason.number), reason)).collect();
         by_rule.values().map(|reason| entry(who, reason)).collect()
     }
 
     /// Adds the users of rules that are no single names, and the groups within groups.
     fn add_groups(&mut self) {
         let policy = self.policy.clone();
-        for (number, rule) in policy.rules().written().enumerate() {
-            let reason = Reason { number, rule, group: None };
-            self.add(subjects(rule, self.repository.as_str()).iter().map(|who| entry(who, &reason)));
+        let repository = self.repository.clone();
+        for reason in policy.rules().written_for(repository.as_str()) {
+            self.add(subjects(reason.rule, self.repository.as_str()).iter().map(|who| entry(who, &reason)));
         }
         for group in BTreeSet::from_iter(policy.rules().inner_groups()) {
             let entries = self
@@ -131,7 +134,13 @@ impl Search {
         mut names: BTreeSet<String>,
         has_people: impl Fn(&str) -> bool,
     ) -> Result<(), metadata::Error> {
-        names.extend(self.policy.rules().named_users().filter(|name| source_of(name).is_some()).map(str::to_owned));
+        names.extend(
+            self.policy
+                .rules()
+                .named_users(self.repository.as_str())
+                .filter(|name| source_of(name).is_some())
+                .map(str::to_owned),
+        );
         view.each_account(|account| {
             if source_of(account.name()).is_some_and(&has_people) && account.record.standing() != Standing::Released {
                 names.insert(account.name().to_owned());

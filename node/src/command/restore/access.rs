@@ -75,5 +75,19 @@ pub(super) fn describe(config: &Config, view: &View) -> anyhow::Result<String> {
             "These robots work with the secrets that they had then; delete or rotate again what you revoked since:"
         }
     };
-    Ok(format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots)))
+    let mut text = format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots));
+    let documents = view.namespaces()?.into_iter().map(|(name, record)| format!("{name}  version {}", record.version));
+    let webhooks = view.webhooks(None)?.into_iter().map(|(namespace, name, _)| format!("{namespace}  {name}"));
+    for (advice, items) in [
+        (
+            "These namespaces have the members and the public repositories of that moment; tell their owners:",
+            Vec::from_iter(documents),
+        ),
+        ("These webhooks have lost their URLs; their owners must add them again:", Vec::from_iter(webhooks)),
+    ] {
+        if !items.is_empty() {
+            text += &format!("{advice}\n{}", lines("  ", &items));
+        }
+    }
+    Ok(text)
 }

@@ -80,6 +80,8 @@ pub enum Right {
     Scan,
     /// Report the images that run. Only the cluster's policy and robots have it.
     Report,
+    /// Change the document and the webhooks of a namespace. It includes `push`, `delete` and `manage`.
+    Own,
 }
 
 impl Right {
@@ -88,7 +90,10 @@ impl Right {
 
     /// The right with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().chain([Self::Manage, Self::Scan, Self::Report]).find(|right| right.as_str() == name)
+        Self::ALL
+            .into_iter()
+            .chain([Self::Manage, Self::Scan, Self::Report, Self::Own])
+            .find(|right| right.as_str() == name)
     }
 
     /// Its name in tokens and configuration files.
@@ -100,6 +105,7 @@ impl Right {
             Self::Manage => "manage",
             Self::Scan => "scan",
             Self::Report => "report",
+            Self::Own => "own",
         }
     }
 }

@@ -54,8 +54,8 @@ impl Site {
 
     async fn plan(&self, keys: &str) -> Plan {
         let (cluster, text) = (&self.stage.cluster, format!("{OPEN}\n{keys}"));
-        let plan = cluster.access.steward().unwrap().plan(&text).await.unwrap();
-        Desk::new(cluster.registries[0].clone()).with_trust(plan, &text).await.unwrap()
+        let (plan, record) = cluster.access.steward().unwrap().plan_with_record(&text).await.unwrap();
+        Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap()
     }
 
     async fn push(&self, name: &str, tag: &str) -> Digest {

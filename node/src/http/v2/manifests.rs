@@ -147,6 +147,12 @@ fn note_pull(
 ) {
     if is_use(request, grant) {
         request.front.registry().note_pull(grant, manifest.digest);
+        // A client reads an index only to find its platform.
+        let is_index =
+            manifest.media_type.ends_with(".index.v1+json") || manifest.media_type.ends_with(".list.v2+json");
+        if request.head.method == http::Method::GET && response.status() == StatusCode::OK && !is_index {
+            request.front.registry().count_pull(grant);
+        }
     }
     if response.status() == StatusCode::OK {
         let Manifest { digest, media_type, size } = manifest;

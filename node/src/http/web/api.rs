@@ -3,6 +3,7 @@
 use super::{
     Call,
     call::json,
+    operations,
     target::{Read, RobotAction, Target},
 };
 use crate::auth::{Caller, Resource, people::Freshness};
@@ -25,8 +26,9 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         return Ok(json(&*OPENAPI));
     }
     let target = Target::of_api(path)?;
-    let gives_secret =
-        call.head.method == Method::POST && matches!(target, Target::Robots(RobotAction::All | RobotAction::Rotate));
+    let gives_secret = call.head.method == Method::POST
+        && matches!(target, Target::Robots(RobotAction::All | RobotAction::Rotate))
+        || matches!(target, Target::Operation(operation) if operations::gives_secret(operation));
     let freshness = if gives_secret { Freshness::Now } else { Freshness::Recent };
     let caller = call.front.caller_as_of(call.head, call.who, freshness).await;
     let error = match async { run(call, &caller.clone()?, &target).await }.await {
@@ -34,11 +36,16 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
         Err(error) => error,
     };
     call.audit_denial(&error, target.repository(), None).await;
-    // No token would help with robots, logins, scans or reports.
+    // No token would help with operations, robots, logins, scans or reports.
     if !error::is_about_caller(&error)
         || matches!(
             target,
-            Target::Robots(_) | Target::Logins | Target::EndLogin | Target::Scan(_) | Target::Running(_)
+            Target::Robots(_)
+                | Target::Logins
+                | Target::EndLogin
+                | Target::Scan(_)
+                | Target::Running(_)
+                | Target::Operation(_)
         )
     {
         return Err(error);
@@ -51,7 +58,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
 async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Response<Body>, Error> {
     call.front.enter(call.head, caller, target.repository()).await?;
     match target {
-        Target::Stored(..) => Err(PathError::NotFound.into()),
+        Target::Stored(..) | Target::Work(_) => Err(PathError::NotFound.into()),
         Target::Read(_) | Target::Logins if !is_read(&call.head.method) => Err(Error::Method { allow: "GET, HEAD" }),
         Target::Read(read) => {
             // The state of the cluster matters most when it has no leader. Strangers are refused without a wait.
@@ -66,17 +73,28 @@ async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Respon
         Target::Robots(RobotAction::All) if call.head.method != Method::POST => {
             Err(Error::Method { allow: "GET, HEAD, POST" })
         }
-        Target::Change(..) | Target::Robots(_) | Target::EndLogin | Target::Scan(_) | Target::Running(_)
+        Target::Change(..)
+        | Target::Robots(_)
+        | Target::EndLogin
+        | Target::Scan(_)
+        | Target::Running(_)
+        | Target::Operation(_)
             if call.head.method != Method::POST =>
         {
             Err(Error::Method { allow: "POST" })
         }
         // Browsers remember passwords, and some registries need none.
-        Target::Change(..) | Target::Robots(_) | Target::EndLogin | Target::Scan(_) | Target::Running(_)
+        Target::Change(..)
+        | Target::Robots(_)
+        | Target::EndLogin
+        | Target::Scan(_)
+        | Target::Running(_)
+        | Target::Operation(_)
             if call.is_from_our_page() == Some(false) =>
         {
             Err(Error::ForeignPage)
         }
+        Target::Operation(operation) => call.operation_as_json(caller, *operation).await,
         Target::Robots(action) => call.robots_as_json(caller, *action).await,
         Target::Scan(None) => call.due_scan(caller).await,
         Target::Scan(Some((name, digest))) => call.record_scan(caller, name, *digest).await,

@@ -5,7 +5,7 @@ use super::{
     target::{Change, Form, Read},
 };
 use crate::{
-    auth::{Caller, Delete, Grant, Kind},
+    auth::{Caller, Delete, Grant, Kind, Role},
     config::address,
     http::{
         Front, Origin,
@@ -259,6 +259,7 @@ impl<'a> Call<'a> {
         let policy = self.front.access().policy();
         let is_allowed = matches!(caller, Caller::User(_) | Caller::Person(_)) || policy.listing(caller).is_some();
         policy.is_open()
+            || policy.role(caller) != Role::User
             || is_allowed && self.web.observers.iter().any(|observer| Some(observer.as_str()) == caller.name())
     }
 
@@ -280,7 +281,7 @@ impl<'a> Call<'a> {
         self.body_within(BODY_LIMIT).await
     }
 
-    async fn body_within(&self, (bytes_max, too_large): (usize, &'static str)) -> Result<Bytes, Error> {
+    pub(super) async fn body_within(&self, (bytes_max, too_large): (usize, &'static str)) -> Result<Bytes, Error> {
         self.body.collect(bytes_max).await.map_err(|error| match error {
             CollectError::TooLarge => Error::Parameter(too_large),
             CollectError::Incomplete(_) => Error::Parameter("the body ended early"),
@@ -335,11 +336,11 @@ impl<'a> Call<'a> {
 }
 
 fn selection(query: Query<'_>, is_page: bool) -> Result<Selection, Error> {
-    let order = match query.get("order").as_deref() {
-        None | Some("pushed") => Order::Pushed,
-        Some("name") => Order::Name,
-        Some(_) => return Err(Error::Parameter("`order` must be `pushed` or `name`")),
-    };
+    let named = |name: String| Order::ALL.iter().copied().find(|order| order.as_str() == name);
+    let order = query
+        .get("order")
+        .map_or(Some(Order::Pushed), named)
+        .ok_or(Error::Parameter("`order` must be `pushed`, `name`, `version`, `size` or `pulled`"))?;
     let cursor = hex::decode(query.get("cursor").unwrap_or_default());
     let cursor = cursor.map_err(|_| Error::Parameter("`cursor` must be the value `next` of the page before"))?;
     let limit = query.get("n").map_or(Ok(ITEMS_MAX), |n| n.parse()).map_err(|_| Error::PageSize)?.clamp(1, ITEMS_MAX);

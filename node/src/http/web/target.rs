@@ -1,6 +1,7 @@
 //! Paths of the web page and of its API.
 
 use crate::http::v2::endpoint::PathError;
+use flotilla_proto::admin::{ask::Ask, operations::Operation};
 use flotilla_proto::oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName};
 use flotilla_proto::trust::TEXT_BYTES_MAX;
 use percent_encoding::percent_decode_str;
@@ -19,6 +20,48 @@ pub(super) enum Target {
     Scan(Option<(RepositoryName, Digest)>),
     /// The report of the source with this name. Only the API has this.
     Running(String),
+    /// Only the API has this.
+    Operation(Operation),
+    /// A page that consists of operations.
+    Work(Work),
+}
+
+pub(super) enum Work {
+    Namespaces,
+    /// With the name of the tab.
+    Namespace(String, String),
+    /// The description of a repository.
+    About(RepositoryName),
+    DeleteRepository(RepositoryName),
+    UndeleteRepository(RepositoryName),
+    Tag(RepositoryName),
+    Rollback(RepositoryName),
+    Chart(RepositoryName, Digest),
+}
+
+impl Work {
+    /// Reads the path after `/ui/-/`.
+    fn of(path: &str) -> Result<Option<Self>, PathError> {
+        let (kind, rest) = path.split_once('/').unwrap_or((path, ""));
+        Ok(Some(match kind {
+            "namespaces" if rest.is_empty() => Self::Namespaces,
+            "namespaces" => {
+                let (name, tab) = rest.split_once('/').unwrap_or((rest, ""));
+                Self::Namespace(name.parse::<RepositoryName>()?.to_string(), tab.to_owned())
+            }
+            "about" => Self::About(rest.parse()?),
+            "delete-repository" => Self::DeleteRepository(rest.parse()?),
+            "undelete-repository" => Self::UndeleteRepository(rest.parse()?),
+            "tag" => Self::Tag(rest.parse()?),
+            "rollback" => Self::Rollback(rest.parse()?),
+            "chart" => {
+                let rest = percent_decode_str(rest).decode_utf8_lossy();
+                let (name, digest) = rest.split_once('@').ok_or(PathError::NotFound)?;
+                Self::Chart(name.parse()?, digest.parse()?)
+            }
+            _ => return Ok(None),
+        }))
+    }
 }
 
 /// Subject of a request about robots.
@@ -73,7 +116,7 @@ impl Target {
             }
         }
         if let Some(path) = path.strip_prefix("-/") {
-            return Self::of_api(path);
+            return Work::of(path)?.map_or_else(|| Self::of_api(path), |work| Ok(Self::Work(work)));
         }
         let path = percent_decode_str(path).decode_utf8_lossy();
         Ok(Self::Read(match &*path {
@@ -101,6 +144,10 @@ impl Target {
                 return Ok(Self::Scan(Some((name.parse()?, digest.parse()?))));
             }
             "running" => return Ok(Self::Running(rest.into_owned())),
+            "operations" => {
+                let found = Ask::OPERATIONS.iter().find(|operation| operation.is_public() && operation.name == rest);
+                return found.copied().map(Self::Operation).ok_or(PathError::NotFound);
+            }
             "tags" => Read::Tags(rest.parse()?),
             "untagged" => Read::Untagged(rest.parse()?),
             "deleted" => Read::Deleted(rest.parse()?),
@@ -123,12 +170,16 @@ impl Target {
             Self::Read(Read::Repositories(_) | Read::Digest(_) | Read::Affected(_) | Read::Cluster)
             | Self::Scan(None)
             | Self::Running(_)
+            | Self::Operation(_)
+            | Self::Work(Work::Namespaces | Work::Namespace(..))
             | Self::Robots(_)
             | Self::Logins
             | Self::EndLogin => None,
             Self::Read(Read::Tags(name) | Read::Untagged(name) | Read::Deleted(name))
             | Self::Read(Read::Image(name, _) | Read::Report(name, _) | Read::Deletion(name))
             | Self::Stored(_, name, _)
+            | Self::Work(Work::About(name) | Work::DeleteRepository(name) | Work::UndeleteRepository(name))
+            | Self::Work(Work::Tag(name) | Work::Rollback(name) | Work::Chart(name, _))
             | Self::Scan(Some((name, _)))
             | Self::Change(_, name) => Some(name),
         }

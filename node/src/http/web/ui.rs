@@ -3,12 +3,13 @@
 use super::{
     Call, Immutable,
     call::{Failure, html, searched},
+    operations::{self, Page},
     see_other,
     sign_in::{self, CALLBACK, SIGN_IN, SIGN_OUT},
-    target::{Change, Read, Target},
+    target::{Change, Read, Target, Work},
 };
 use crate::{
-    auth::{Caller, NotVerified},
+    auth::{Caller, NotVerified, Push, Right, Role},
     http::{
         body::Body,
         error::{self, Error},
@@ -19,7 +20,7 @@ use crate::{
     registry,
     web::{Frame, assets, forms, logins, robots},
 };
-use flotilla_proto::oci::RepositoryName;
+use flotilla_proto::{admin::namespaces::namespace_of, oci::RepositoryName};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     let here = match call.head.uri.query() {
         _ if matches!(target, Ok(Target::Robots(_))) => robots::PATH.to_owned(),
         _ if matches!(target, Ok(Target::Logins | Target::EndLogin)) => logins::PATH.to_owned(),
+        _ if is_post && matches!(target, Ok(Target::Work(Work::Namespace(..)))) => path.to_owned(),
         _ if is_post => repository.as_ref().map(ToString::to_string).unwrap_or_default(),
         Some(query) => format!("{path}?{query}"),
         None => path.to_owned(),
@@ -78,6 +80,9 @@ impl Visit<'_> {
         let call = self.call;
         let fields = match self.is_post {
             true if call.is_from_our_page() != Some(true) => return Err(Error::ForeignPage),
+            true if matches!(target, Ok(Target::Work(_))) => {
+                String::from_utf8_lossy(&call.body_within(operations::LIMIT).await?).replace('+', "%20")
+            }
             true => String::from_utf8_lossy(&call.body().await?).replace('+', "%20"),
             false => call.head.uri.query().unwrap_or_default().replace('+', "%20"),
         };
@@ -101,12 +106,26 @@ impl Visit<'_> {
             return Ok(call.sign_out(&mut self.frame, reader).await);
         }
         self.frame.observes = call.observes(&caller);
-        self.frame.manages = call.front.access().policy().manages(&caller);
+        let policy = call.front.access().policy();
+        let has_role = policy.role(&caller) != Role::User;
+        self.frame.manages = policy.manages(&caller);
+        self.frame.has_namespaces = has_role || policy.scope_of(&caller, Right::Own).is_some();
         let target = target?;
+        let path = if let Target::Read(Read::Repositories(folder)) = &target {
+            Some(folder.as_str())
+        } else {
+            target.repository().map(RepositoryName::as_str)
+        };
+        self.frame.settings_of = path
+            .and_then(namespace_of)
+            .filter(|name| has_role || self.frame.has_namespaces && policy.owns(&caller, name))
+            .map(str::to_owned);
         call.front.enter(call.head, &caller, target.repository()).await?;
         self.frame.stale = if let Target::Read(Read::Cluster) = target { fresh.unwrap_or_default() } else { fresh? };
         if let Some(name) = target.repository() {
             self.check_deletes(&caller, name);
+            let is_writable = |grant| call.front.registry().check_write(&grant).is_ok();
+            self.frame.pushes = call.grant::<Push>(&caller, name).is_ok_and(is_writable) && self.frame.stale.is_none();
         }
         match target {
             Target::Read(read) => {
@@ -119,7 +138,8 @@ impl Visit<'_> {
             Target::Robots(action) => {
                 call.robots_as_page(&caller, action, self.is_post.then_some(form), &self.frame).await
             }
-            Target::Scan(_) | Target::Running(_) => Err(PathError::NotFound.into()),
+            Target::Work(work) => Box::pin(self.work(&caller, work, form)).await,
+            Target::Scan(_) | Target::Running(_) | Target::Operation(_) => Err(PathError::NotFound.into()),
             Target::Logins if self.is_post => {
                 call.new_login_as_page(&caller, form.get("for").is_some_and(|purpose| purpose == "api"), &self.frame)
                     .await
@@ -130,6 +150,20 @@ impl Visit<'_> {
             Target::Logins | Target::EndLogin => call.logins_as_page(&caller, &self.frame).await,
             Target::Change(change, name) if self.is_post => self.change(&caller, change, &name, form).await,
             Target::Change(_, name) => Ok(see_other(&self.frame.path(name.as_str()))),
+        }
+    }
+
+    async fn work(&self, caller: &Caller, work: Work, form: Query<'_>) -> Result<Response<Body>, Error> {
+        let page = Page { call: self.call, caller, frame: &self.frame, form, is_post: self.is_post };
+        match work {
+            Work::Namespaces => page.namespaces().await,
+            Work::Namespace(name, tab) => page.namespace(&name, &tab).await,
+            Work::About(name) => page.about(&name).await,
+            Work::DeleteRepository(name) => page.delete_repository(name.as_str()).await,
+            Work::UndeleteRepository(name) => page.undelete_repository(name.as_str()).await,
+            Work::Tag(name) => page.tag(name.as_str()).await,
+            Work::Rollback(name) => page.rollback(name.as_str()).await,
+            Work::Chart(name, digest) => page.chart(name.as_str(), digest).await,
         }
     }
 

@@ -36,7 +36,7 @@ impl View {
         Ok(cluster.feature_level >= WEB_LEVEL && cluster.unindexed.is_empty())
     }
 
-    /// At most `limit` repositories after a cursor that begin with `start` and are `wanted`.
+    /// At most `limit` repositories after a cursor that begin with `start` and are `wanted`. An order without an index is by name.
     pub fn list_repositories(
         &self,
         order: Order,
@@ -46,7 +46,9 @@ impl View {
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Listed>, Error> {
         match order {
-            Order::Name => self.list(&key(Table::Repository, &[start.as_bytes()]), (1, 0), after, limit, wanted),
+            Order::Name | Order::Version | Order::Size | Order::Pulled => {
+                self.list(&key(Table::Repository, &[start.as_bytes()]), (1, 0), after, limit, wanted)
+            }
             Order::Pushed => self.list(&key(Table::RepositoryPushed, &[]), (1, 8), after, limit, &|name| {
                 name.starts_with(start) && wanted(name)
             }),
@@ -62,7 +64,7 @@ impl View {
         limit: usize,
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Listed>, Error> {
-        let (table, time) = if order == Order::Name { (Table::Tag, 0) } else { (Table::TagPushed, 8) };
+        let (table, time) = if order == Order::Pushed { (Table::TagPushed, 8) } else { (Table::Tag, 0) };
         let prefix = key(table, &[&repository.0]);
         self.list(&prefix, (prefix.len(), time), after, limit, wanted)
     }

@@ -47,6 +47,10 @@ impl View {
         all.map(|(entry, value)| Ok((number(&entry)?, decode(&entry, value)?))).collect()
     }
 
+    pub(crate) fn run(&self, number: u64) -> Result<Option<wire::Run>, Error> {
+        Ok(get(self.tables(), &key(Table::Run, &[&number.to_be_bytes()]))?)
+    }
+
     /// Replicated time at which the first tag of a run leaves the trash; `None` if none is there.
     pub fn run_kept_until(&self, run: u64) -> Result<Option<u64>, Error> {
         let first = scan(self.tables(), Table::RunTag, &[&run.to_be_bytes()], 1)?.pop();

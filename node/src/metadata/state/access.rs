@@ -9,7 +9,8 @@ use super::tables::{TablesError, TablesMut};
 use crate::metadata::{Command, Outcome};
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{ACCESS_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
+    admin::namespaces::namespace_of,
+    metadata::{ACCESS_LEVEL, NAMESPACES_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
     wire::metadata as wire,
 };
 
@@ -29,6 +30,10 @@ pub(crate) fn keep_closed(
 /// Copies what apply needs of a policy into the record of the cluster.
 fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
     cluster.access.get_or_insert_default().policy_version = policy.version;
+    let has_owners = policy.rules.iter().flat_map(|rule| &rule.rights).any(|right| right == "own");
+    if has_owners && cluster.feature_level >= NAMESPACES_LEVEL {
+        cluster.namespaces.get_or_insert_default();
+    }
     let (Some(keeping), keep) = (&mut cluster.keeping, policy.keep.as_ref()) else { return };
     let has_limits = keep.is_some_and(|keep| !keep.immutable.is_empty() || !keep.quotas.is_empty());
     keeping.guarded_version = if has_limits { policy.version } else { 0 };
@@ -76,6 +81,11 @@ impl Machine<'_> {
         for entry in command.robot.iter().flat_map(secret_keys) {
             self.tables.put(&entry, command.name.as_bytes())?;
         }
+        let verb = match (&command.robot, &before) {
+            (None, _) => "deleted",
+            (Some(_), None) => "created",
+            (Some(_), Some(_)) => "changed the secret of",
+        };
         match (&command.robot, before) {
             (None, None) => return done(0),
             (None, Some(_)) => self.delete(&record)?,
@@ -86,6 +96,9 @@ impl Machine<'_> {
         }
         self.cluster.access =
             Some(wire::Access { robots: others + u64::from(command.robot.is_some()), ..self.access() });
+        if let Some(namespace) = namespace_of(&command.name) {
+            self.note_settings(namespace, format!("{verb} the robot {}", command.name))?;
+        }
         done(1)
     }
 

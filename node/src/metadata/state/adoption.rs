@@ -119,12 +119,12 @@ impl Machine<'_> {
             _ => return Ok(false),
         };
         let Some((gone, repository)) = gone.zip(self.repository(&item.repository)?) else { return Ok(false) };
-        Ok(!self.holds(&repository, &[]).sources_of(&gone)?.is_empty())
+        Ok(!self.holds(&repository).sources_of(&gone)?.is_empty())
     }
 
     fn adopt_item(&mut self, item: &wire::AdoptItem) -> Applied {
         let Some(change) = item.change.as_ref().filter(|_| is_name(&item.repository)) else { return Ok(UNSUPPORTED) };
-        if self.is_outdated(item.guard.as_ref()) {
+        if self.is_outdated(item.guard.as_ref(), &item.repository)? {
             return Ok(OUTDATED);
         }
         let (record, before) = (key(Table::Adopted, &[item.link.as_bytes()]), self.repository(&item.repository)?);

@@ -123,7 +123,7 @@ impl Machine<'_> {
     }
 
     fn run(&mut self, command: &Command) -> Applied {
-        if self.has_outdated_guard(command) {
+        if self.has_outdated_guard(command)? {
             return Ok(super::guards::OUTDATED);
         }
         match command {
@@ -146,7 +146,7 @@ impl Machine<'_> {
             Command::MarkSuspect(command) => self.set_suspect(&command.digest, &command.segment_list, true),
             Command::ClearSuspect(command) => self.set_suspect(&command.digest, &command.segment_list, false),
             Command::SetChecksums(command) => self.set_checksums(command),
-            Command::PutManifest(command) => self.put_manifest(command),
+            Command::PutManifest(command) => self.put_manifest_watching_quotas(command),
             Command::DeleteManifest(command) => self.delete_manifest(command),
             Command::DeleteTag(command) => self.delete_tag(command),
             Command::TouchManifest(command) => self.touch_manifest(command),
@@ -197,6 +197,10 @@ impl Machine<'_> {
             Command::RecordScan(command) => self.record_scan(command),
             Command::RecordReport(command) => self.record_report(command),
             Command::NoteBlock(command) => self.note_block(command),
+            Command::SetNamespace(command) => self.set_namespace(command),
+            Command::SetWebhook(command) => self.set_webhook(command),
+            Command::NoteDeliveries(command) => self.note_deliveries(command),
+            Command::SetDescription(command) => self.set_description(command),
         }
     }
 

@@ -47,9 +47,10 @@ impl Machine<'_> {
     }
 
     pub(super) fn use_manifests(&mut self, command: &wire::UseManifests) -> Applied {
-        if command.manifests.len() > WORK_MAX {
+        if command.manifests.len() > WORK_MAX || command.pulls.len() > WORK_MAX {
             return Ok(UNSUPPORTED);
         }
+        self.count_pulls(&command.pulls)?;
         let mut count = 0;
         for wire::LinkId { repository_id, digest } in &command.manifests {
             let has_pulls = self.cluster.keeping.is_some();
@@ -90,7 +91,7 @@ impl Machine<'_> {
         let record = key(Table::Manifest, &[id, digest]);
         let mut manifest = self.manifest(id, digest)?.ok_or_else(|| damaged("queued manifest", &record))?;
         let mut repository = self.repository_by_id(id)?;
-        if !self.holds(&repository, &[]).sources(digest, &manifest, None)?.is_empty() {
+        if !self.holds(&repository).sources(digest, &manifest, None)?.is_empty() {
             self.queue_used(id, digest, &mut manifest)?;
             self.put(&record, &manifest)?;
             return Ok(1 + manifest.children.len());

@@ -33,6 +33,12 @@ pub(super) struct Cause {
 }
 
 impl Cause {
+    pub(super) fn next_id(&mut self) -> Bytes {
+        let id = self.id;
+        self.id = id.wrapping_add(1);
+        Bytes::copy_from_slice(&id.to_be_bytes())
+    }
+
     pub(super) fn of(operation: &wire::Operation, command: &Command, cluster: &wire::Cluster) -> Self {
         let of = |kind: ActorKind| {
             let actor = wire::Actor { kind: kind.into(), name: String::new() };
@@ -75,17 +81,21 @@ impl Machine<'_> {
         let is_about_trust = matches!(kind, EventKind::NewFinding | EventKind::BlockImage);
         let by_cache = who == ActorKind::Cache || (repository.cached && !by_client && !is_about_trust);
         // There was an event for the deletion of the whole repository.
-        if !has_events(&self.cluster) || by_cache || who == ActorKind::Adoption || repository.draining {
+        if by_cache || who == ActorKind::Adoption || repository.draining {
+            return Ok(());
+        }
+        self.note_content(kind, repository, &event)?;
+        if !has_events(&self.cluster) {
             return Ok(());
         }
         let event = wire::Event {
-            id: Bytes::copy_from_slice(&self.cause.id.to_be_bytes()),
+            id: self.cause.next_id(),
             kind: kind.into(),
             repository: repository.name.clone(),
             request: self.cause.request.clone(),
             ..event
         };
-        self.cause.id = self.cause.id.wrapping_add(1);
+
         store(self.tables, &mut self.cluster, event)?;
         let events = self.cluster.events.unwrap_or_default();
         if events.bytes > events.settings.unwrap_or_default().bytes_max {

@@ -1,5 +1,5 @@
 //! Immutable tags and quotas. The proposer looks up what the policy allows, and writes that into the command as its guard. Apply
-//! decides with it, and refuses a guard that was made for another version of the policy.
+//! decides with it, and refuses a guard that was made for another version of the policy, or of the namespace's document.
 
 use super::apply::Machine;
 use super::replaced::is_set_aside;
@@ -22,22 +22,23 @@ pub(super) fn protect(guard: Option<&wire::Guard>, tag: &[u8]) -> Option<Outcome
 }
 
 impl Machine<'_> {
-    pub(super) fn has_outdated_guard(&self, command: &Command) -> bool {
-        let (Command::PutManifest(wire::PutManifest { guard, .. })
-        | Command::DeleteManifest(wire::DeleteManifest { guard, .. })
-        | Command::UndeleteManifest(wire::UndeleteManifest { guard, .. })
-        | Command::DeleteTag(wire::DeleteTag { guard, .. })
-        | Command::TrashRepository(wire::TrashRepository { guard, .. })
-        | Command::DeleteRepository(wire::DeleteRepository { guard, .. })) = command
+    pub(super) fn has_outdated_guard(&self, command: &Command) -> Result<bool, TablesError> {
+        let (Command::PutManifest(wire::PutManifest { guard, repository, .. })
+        | Command::DeleteManifest(wire::DeleteManifest { guard, repository, .. })
+        | Command::UndeleteManifest(wire::UndeleteManifest { guard, repository, .. })
+        | Command::DeleteTag(wire::DeleteTag { guard, repository, .. })
+        | Command::TrashRepository(wire::TrashRepository { guard, repository, .. })
+        | Command::DeleteRepository(wire::DeleteRepository { guard, repository, .. })) = command
         else {
-            return false;
+            return Ok(false);
         };
-        self.is_outdated(guard.as_ref())
+        self.is_outdated(guard.as_ref(), repository)
     }
 
-    pub(super) fn is_outdated(&self, guard: Option<&wire::Guard>) -> bool {
+    pub(super) fn is_outdated(&self, guard: Option<&wire::Guard>, repository: &str) -> Result<bool, TablesError> {
         let needed = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.guarded_version);
-        guard.map_or(0, |guard| guard.version) != needed
+        let versions = guard.map_or((0, 0), |guard| (guard.version, guard.document_version));
+        Ok(versions != (needed, self.namespace_of(repository)?.guarded_version))
     }
 
     /// The refusal, if the guard does not allow this push.

@@ -29,12 +29,19 @@ impl Machine<'_> {
 
     /// The record of a tag that returns from the trash. It keeps its push time, so it pushes no newer one out. It is spared, because
     /// retention might remove it again at once.
-    pub(super) fn returned_tag(&mut self, repository: &mut wire::Repository, trashed: &wire::TrashedTag) -> wire::Tag {
+    pub(super) fn returned_tag(
+        &mut self,
+        repository: &mut wire::Repository,
+        trashed: &wire::TrashedTag,
+    ) -> Result<wire::Tag, TablesError> {
         let tag = self.new_tag(repository, trashed.digest.clone(), trashed.version.saturating_add(1));
-        match trashed.former.clone().filter(|_| trashed.run > 0 || self.has_removal_level()) {
-            Some(former) => wire::Tag { version: tag.version, spared_version: self.policy_version(), ..former },
+        let spared_document = self.namespace_of(&repository.name)?.version;
+        Ok(match trashed.former.clone().filter(|_| trashed.run > 0 || self.has_removal_level()) {
+            Some(former) => {
+                wire::Tag { version: tag.version, spared_version: self.policy_version(), spared_document, ..former }
+            }
             None => tag,
-        }
+        })
     }
 
     /// Gives a tag that was just set the time of its home site. It cannot be in the future, or before the cluster's own time began.

@@ -157,6 +157,16 @@ pub(crate) enum Table {
     ReportTerms = 0xc6,
     /// repository, digest → nothing: images whose block was announced by an event
     Blocked = 0xc7,
+    /// name → `Namespace`
+    Namespace = 0xd0,
+    /// name of a namespace → `Policy`
+    Document = 0xd1,
+    /// name of a namespace, 0, inverted number → `Event`
+    Activity = 0xd2,
+    /// name of a namespace, 0, name → `Webhook`
+    Webhook = 0xd3,
+    /// repository → `Description`
+    Description = 0xd4,
 }
 
 /// Key with the given fields.

@@ -9,6 +9,7 @@
 mod access;
 pub(crate) mod accounts;
 mod acme;
+pub(crate) mod activity;
 mod adoption;
 mod apply;
 mod audit;
@@ -29,6 +30,7 @@ mod logins;
 mod manifests;
 mod memory;
 mod mutant;
+pub(crate) mod namespaces;
 mod objects;
 pub(crate) mod pushes;
 pub(crate) mod records;

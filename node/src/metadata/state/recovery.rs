@@ -45,7 +45,8 @@ pub(crate) fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire:
     let gc = cluster.gc.get_or_insert_default();
     gc.set_mode(wire::GcMode::Paused);
     let policy: Option<wire::Policy> = get(&*tables, &key(Table::Policy, &[]))?;
-    let has_retention = policy.and_then(|policy| policy.keep).is_some_and(|keep| !keep.retention.is_empty());
+    let has_retention = policy.and_then(|policy| policy.keep).is_some_and(|keep| !keep.retention.is_empty())
+        || cluster.namespaces.is_some_and(|all| all.retention_rules > 0);
     let plan = if has_retention { " and, with `flotillactl policy plan`, what retention will remove" } else { "" };
     gc.reason = format!("recovered: check the images{plan}, then run `flotillactl gc resume`");
     gc.breaker = false;

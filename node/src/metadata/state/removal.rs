@@ -9,7 +9,8 @@ use super::keys::{Table, key};
 use super::tables::TablesError;
 use super::usage::is_counted;
 use bytes::Bytes;
-use flotilla_proto::{metadata::REMOVAL_LEVEL, wire::metadata as wire};
+use flotilla_proto::{admin::namespaces::namespace_of, metadata::REMOVAL_LEVEL, wire::metadata as wire};
+use std::borrow::Cow;
 use wire::EventKind;
 
 /// Terms of the removal that is being applied.
@@ -21,6 +22,13 @@ pub(super) struct Removal {
     pub(super) until_mono: u64,
     /// True if the breaker does not count its blobs.
     pub(super) is_admitted: bool,
+}
+
+/// Rules of retention, and the time from which they are in force.
+#[derive(Clone, Default)]
+pub(super) struct Retention {
+    pub(super) rules: Vec<wire::RetentionRule>,
+    applied_mono: u64,
 }
 
 impl Machine<'_> {
@@ -47,15 +55,36 @@ impl Machine<'_> {
         if self.has_removal_level() { self.removing(self.usual_terms(), steps) } else { steps(self) }
     }
 
-    /// The rules of retention that are in force.
-    pub(super) fn retention_rules(&self) -> Result<Vec<wire::RetentionRule>, TablesError> {
+    /// The rules of retention in the policy.
+    pub(super) fn retention_rules(&self) -> Result<Retention, TablesError> {
         let policy: Option<wire::Policy> = self.get(&key(Table::Policy, &[]))?;
-        Ok(policy.and_then(|policy| policy.keep).unwrap_or_default().retention)
+        let applied_mono = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.applied_mono);
+        Ok(Retention { rules: policy.and_then(|policy| policy.keep).unwrap_or_default().retention, applied_mono })
     }
 
-    pub(super) fn holds<'a>(&'a self, repository: &'a wire::Repository, rules: &[wire::RetentionRule]) -> Holds<'a> {
-        let applied_mono = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.applied_mono);
-        Holds::new(&*self.tables, &self.cluster, &repository.id, &repository.name).under(rules, applied_mono)
+    /// Adds the rules of a repository's namespace to those of the policy.
+    pub(super) fn retention_for<'a>(
+        &self,
+        policy: &'a Retention,
+        repository: &str,
+    ) -> Result<Cow<'a, Retention>, TablesError> {
+        let record = self.namespace_of(repository)?;
+        let Some(name) = namespace_of(repository).filter(|_| record.version > 0) else {
+            return Ok(Cow::Borrowed(policy));
+        };
+        let document: Option<wire::Policy> = self.get(&key(Table::Document, &[name.as_bytes()]))?;
+        let own = document.and_then(|document| document.keep).unwrap_or_default().retention;
+        let rules = policy.rules.iter().cloned().chain(own).collect();
+        Ok(Cow::Owned(Retention { rules, applied_mono: policy.applied_mono.max(record.applied_mono) }))
+    }
+
+    /// The answers that depend on no rule.
+    pub(super) fn holds<'a>(&'a self, repository: &'a wire::Repository) -> Holds<'a> {
+        Holds::new(&*self.tables, &self.cluster, &repository.id, &repository.name)
+    }
+
+    pub(super) fn holds_under<'a>(&'a self, repository: &'a wire::Repository, retention: &Retention) -> Holds<'a> {
+        self.holds(repository).under(&retention.rules, retention.applied_mono)
     }
 
     /// Moves a manifest that no index lists to the trash, with its signatures. `tags` have just gone there with it.

@@ -1,6 +1,7 @@
 //! Repositories, created by the first push or mount. A deleted repository loses its name immediately. Its record stays under
 //! its id until its content is removed (drained).
 
+use super::access::done;
 use super::apply::{Applied, Machine};
 use super::keys::{Table, key};
 use super::mutant::Mutant;
@@ -69,6 +70,31 @@ impl Machine<'_> {
         Ok(repository)
     }
 
+    pub(super) fn set_description(&mut self, command: &wire::SetDescription) -> Applied {
+        let Some(repository) = self.repository(&command.repository)? else { return done(0) };
+        let record = key(Table::Description, &[&repository.id]);
+        let next = self.get::<wire::Description>(&record)?.unwrap_or_default().version + 1;
+        let Some(description) = command.description.as_ref().filter(|description| description.version == next) else {
+            return done(0);
+        };
+        self.put(&record, description)?;
+        self.note_about(
+            wire::EventKind::ChangeSettings,
+            &repository.name,
+            format!("changed the description of {}", repository.name),
+        )?;
+        done(1)
+    }
+
+    pub(super) fn count_pulls(&mut self, counts: &[wire::PullCount]) -> Result<(), TablesError> {
+        for wire::PullCount { repository, count } in counts {
+            let Some(mut repository) = self.repository(repository)? else { continue };
+            repository.pulls = repository.pulls.saturating_add(*count);
+            self.put_repository(&repository)?;
+        }
+        Ok(())
+    }
+
     pub(super) fn delete_repository(&mut self, command: &wire::DeleteRepository) -> Applied {
         let Some(mut repository) = self.repository(&command.repository)? else {
             return self.purge_trashed(&command.repository);
@@ -116,7 +142,13 @@ impl Machine<'_> {
         self.drain_trash(&repository.id, &mut budget)?;
         match budget.spent() && !self.broken(Mutant::DrainOnce) {
             true => self.put_repository(&repository)?,
-            false => self.delete(&record)?,
+            false => {
+                self.delete(&record)?;
+                let description = key(Table::Description, &[&repository.id]);
+                if self.tables.get(&description)?.is_some() {
+                    self.delete(&description)?;
+                }
+            }
         }
         Ok(Outcome::Done(wire::Done { count: (limit - budget.0) as u64 }))
     }

@@ -4,13 +4,14 @@ use super::apply::{Applied, Machine, UNSUPPORTED, is_digest};
 use super::cached::is_cached;
 use super::keys::{Table, after, key, prefix_end};
 use super::records::{damaged, decode, get, scan};
-use super::removal::Removal;
+use super::removal::{Removal, Retention};
 use super::tables::{Tables, TablesError};
 use super::trash::GoesWith;
 use crate::metadata::Outcome;
 use bytes::Bytes;
-use flotilla_proto::metadata::{HOUR_MS, WORK_MAX};
+use flotilla_proto::metadata::{HOUR_MS, UNDO_MS, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{admin::namespaces::namespace_of, pattern::matches};
 use wire::manifest::Waits;
 
 /// Number of tags, blob references and children after which a command takes no further tag.
@@ -19,6 +20,11 @@ const ITEMS_MAX: usize = 2_000;
 const PAUSE_MS: u64 = 5 * 60_000;
 /// Maximum number of old runs that a new one removes.
 const PRUNED_RUNS: usize = 10;
+/// The run of a namespace goes on for a day, because there can be thousands of namespaces.
+const NAMESPACE_RUN_MS: u64 = 24 * HOUR_MS;
+
+/// The versions of the policy, and of the document of a repository's namespace.
+type Versions = (u64, u64);
 
 /// Key of a deleted tag or digest in the index of its run. No tag begins like a stored digest.
 pub(crate) fn run_entry(run: u64, until_mono: u64, repository: &[u8], item: &[u8]) -> Vec<u8> {
@@ -44,11 +50,12 @@ impl Machine<'_> {
     }
 
     pub(super) fn remove_due_tags(&mut self, command: &wire::RemoveTags) -> Applied {
-        let rules = if self.has_removal_level() { self.retention_rules()? } else { Vec::new() };
-        self.continue_run(command.policy_version, &command.repository, &command.tags, |this, repository, run, due| {
-            let Some((tag, manifest)) = this.still_due(repository, due)? else { return Ok(None) };
-            if this.has_removal_level()
-                && this.holds(repository, &[]).of(&tag.digest, &manifest, Some(&due.name))?.is_some()
+        let policy = if self.has_removal_level() { self.retention_rules()? } else { Retention::default() };
+        let rules = self.retention_for(&policy, &command.repository)?;
+        let versions = (command.policy_version, command.document_version);
+        self.continue_run(&policy, versions, &command.repository, &command.tags, |this, repository, run, due| {
+            let Some((tag, manifest)) = this.still_due(repository, due, versions)? else { return Ok(None) };
+            if this.has_removal_level() && this.holds(repository).of(&tag.digest, &manifest, Some(&due.name))?.is_some()
             {
                 return Ok(None);
             }
@@ -60,16 +67,18 @@ impl Machine<'_> {
     }
 
     pub(super) fn remove_due_images(&mut self, command: &wire::RemoveImages) -> Applied {
-        let rules = self.retention_rules()?;
+        let policy = self.retention_rules()?;
+        let rules = self.retention_for(&policy, &command.repository)?;
         self.continue_run(
-            command.policy_version,
+            &policy,
+            (command.policy_version, command.document_version),
             &command.repository,
             &command.digests,
             |this, repository, run, digest| {
                 let id = repository.id.clone();
                 let is_untagged = |manifest: &wire::Manifest| matches!(manifest.waits, Some(Waits::UntaggedMono(_)));
                 let Some(manifest) = this.manifest(&id, digest)?.filter(is_untagged) else { return Ok(None) };
-                let hold = this.holds(repository, &rules).of(digest, &manifest, None)?;
+                let hold = this.holds_under(repository, &rules).of(digest, &manifest, None)?;
                 if hold.is_some_and(|hold| hold.until() > this.cluster.mono)
                     || this.has_holder(&id, digest, &manifest)?
                 {
@@ -88,27 +97,43 @@ impl Machine<'_> {
     /// Calls `remove` for the first items, each as a removal of the current run. It returns the [`weight`] of what it has removed.
     fn continue_run<T>(
         &mut self,
-        policy_version: u64,
-        repository: &str,
+        policy: &Retention,
+        versions: Versions,
+        name: &str,
         due: &[T],
         remove: impl Fn(&mut Self, &mut wire::Repository, &mut wire::Run, &T) -> Result<Option<usize>, TablesError>,
     ) -> Applied {
         let Some(keeping) = self.cluster.keeping.clone().filter(|_| due.len() <= WORK_MAX) else {
             return Ok(UNSUPPORTED);
         };
-        let Some(mut repository) = self.repository(repository)?.filter(|_| policy_version == self.policy_version())
+        let mut namespace = self.namespace_of(name)?;
+        let Some(mut repository) =
+            self.repository(name)?.filter(|_| versions == (self.policy_version(), namespace.version))
         else {
             return Ok(Outcome::Done(wire::Done { count: 0 }));
         };
-        let (number, mut run) = self.current_run(keeping.runs)?;
+        let owner = namespace_of(name).filter(|_| namespace.retention_rules > 0);
+        let policy_run = if keeping.policy_run > 0 { keeping.policy_run } else { keeping.runs };
+        let (number, mut run) = match owner {
+            Some(owner) => self.current_run(namespace.run, owner, namespace.version)?,
+            None => self.current_run(policy_run, "", 0)?,
+        };
+        // The rules of a document are only stored with their confirmation.
+        let mut patterns = policy.rules.iter().flat_map(|rule| &rule.set).flat_map(|set| &set.repositories);
+        let is_by_document = owner.is_some() && !patterns.any(|pattern| matches(pattern, name));
+        let mut until_mono = self.usual_terms().until_mono;
+        if owner.is_some() && keeping.undo_ms == 0 {
+            until_mono = until_mono.max(self.cluster.mono.saturating_add(UNDO_MS));
+        }
+
         let mut count = 0;
         let mut items = 0;
         for due in due {
             if items >= ITEMS_MAX || !self.collects() {
                 break;
             }
-            let is_admitted = count < keeping.admitted || keeping.confirmed;
-            let terms = Removal { run: number, is_admitted, ..self.usual_terms() };
+            let is_admitted = count < keeping.admitted || keeping.confirmed || is_by_document;
+            let terms = Removal { run: number, is_admitted, until_mono };
             if let Some(weight) = self.removing(terms, |this| remove(this, &mut repository, &mut run, due))? {
                 count += 1;
                 items += weight;
@@ -118,8 +143,20 @@ impl Machine<'_> {
             self.prune_runs(if number > keeping.runs { PRUNED_RUNS } else { 0 })?;
             self.put(&key(Table::Run, &[&number.to_be_bytes()]), &wire::Run { last_mono: self.cluster.mono, ..run })?;
             let keeping = self.cluster.keeping.get_or_insert_default();
-            keeping.runs = number;
-            keeping.admitted = keeping.admitted.saturating_sub(count);
+            keeping.runs = keeping.runs.max(number);
+            keeping.admitted = keeping.admitted.saturating_sub(if is_by_document { 0 } else { count });
+            if let Some(owner) = owner {
+                keeping.policy_run = policy_run;
+                namespace.run = number;
+                self.put(&key(Table::Namespace, &[owner.as_bytes()]), &namespace)?;
+            } else if keeping.policy_run > 0 {
+                keeping.policy_run = number;
+            }
+            self.note_about(
+                wire::EventKind::ApplyRetention,
+                name,
+                format!("removed {count} of the tags and images of {name} in run {number}"),
+            )?;
         }
         Ok(Outcome::Done(wire::Done { count }))
     }
@@ -138,13 +175,14 @@ impl Machine<'_> {
         &self,
         repository: &wire::Repository,
         due: &wire::DueTag,
+        versions: Versions,
     ) -> Result<Option<(wire::Tag, wire::Manifest)>, TablesError> {
         let id = &repository.id;
-        let is_same = |tag: &wire::Tag| tag.order == due.order && tag.spared_version != self.policy_version();
+        let is_same = |tag: &wire::Tag| tag.order == due.order && (tag.spared_version, tag.spared_document) != versions;
         let Some(tag) = self.tag(id, &due.name)?.filter(is_same) else { return Ok(None) };
         let Some(manifest) = self.manifest(id, &tag.digest)?.filter(|it| !is_cached(it)) else { return Ok(None) };
         let pulled = if self.has_removal_level() {
-            self.holds(repository, &[]).last_pull(&manifest)?
+            self.holds(repository).last_pull(&manifest)?
         } else {
             last_pull(&*self.tables, id, &manifest)?
         };
@@ -152,16 +190,27 @@ impl Machine<'_> {
         Ok(is_unused.then_some((tag, manifest)))
     }
 
-    /// The run that goes on, or else the next one, with its number.
-    fn current_run(&self, newest: u64) -> Result<(u64, wire::Run), TablesError> {
-        let (policy_version, began_mono, began_wall) = (self.policy_version(), self.cluster.mono, self.cluster.wall);
-        let goes_on = |run: &wire::Run| {
-            let end = run.began_mono.saturating_add(HOUR_MS).max(run.last_mono.saturating_add(PAUSE_MS));
-            run.policy_version == policy_version && !run.undone && began_mono < end
+    /// The run `last` if it goes on, or else the next one, with its number. `namespace` is empty for a run of the policy.
+    fn current_run(&self, last: u64, namespace: &str, document_version: u64) -> Result<(u64, wire::Run), TablesError> {
+        let next = wire::Run {
+            policy_version: self.policy_version(),
+            namespace: namespace.to_owned(),
+            document_version,
+            began_wall: self.cluster.wall,
+            began_mono: self.cluster.mono,
+            ..wire::Run::default()
         };
-        Ok(match self.get(&key(Table::Run, &[&newest.to_be_bytes()]))?.filter(goes_on) {
-            Some(run) => (newest, run),
-            None => (newest + 1, wire::Run { policy_version, began_wall, began_mono, ..wire::Run::default() }),
+        let length = if namespace.is_empty() { HOUR_MS } else { NAMESPACE_RUN_MS };
+        let goes_on = |run: &wire::Run| {
+            let end = run.began_mono.saturating_add(length).max(run.last_mono.saturating_add(PAUSE_MS));
+            let has_same_rules = run.policy_version == next.policy_version
+                && run.namespace == namespace
+                && run.document_version == document_version;
+            has_same_rules && !run.undone && next.began_mono < end
+        };
+        Ok(match self.get(&key(Table::Run, &[&last.to_be_bytes()]))?.filter(goes_on) {
+            Some(run) => (last, run),
+            None => (self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.runs) + 1, next),
         })
     }
 
@@ -181,13 +230,13 @@ impl Machine<'_> {
         &mut self,
         repository: &mut wire::Repository,
         digest: &Bytes,
-        rules: &[wire::RetentionRule],
+        rules: &Retention,
     ) -> Result<bool, TablesError> {
         let id = repository.id.clone();
         let manifest = self.manifest(&id, digest)?.ok_or_else(|| damaged("manifest of a tag", digest))?;
         let is_needed = manifest.needed_mono > self.cluster.mono || manifest.held_mono > self.lease_end();
         let is_used =
-            manifest.tags == 0 && self.holds(repository, rules).used_until(&manifest)? > Some(self.cluster.mono);
+            manifest.tags == 0 && self.holds_under(repository, rules).used_until(&manifest)? > Some(self.cluster.mono);
         if manifest.tags > 0 || is_needed || is_used || self.has_holder(&id, digest, &manifest)? {
             self.lose(&id, digest)?;
             if manifest.tags == 0 && self.has_removal_level() {

@@ -9,6 +9,7 @@ use super::keys::{Table, key, split_queued};
 use super::mutant::Mutant;
 use super::records::{damaged, scan};
 use super::removal::Removal;
+use super::removal::Retention;
 use super::tables::TablesError;
 use crate::metadata::Outcome;
 use bytes::Bytes;
@@ -38,7 +39,7 @@ enum Walk {
 struct Sweep {
     /// True if it removes untagged manifests regardless of the configuration.
     asked: bool,
-    rules: Vec<wire::RetentionRule>,
+    rules: Retention,
     steps: usize,
     items: usize,
 }
@@ -234,7 +235,7 @@ impl Machine<'_> {
                 .max(manifest.held_mono));
         }
         sweep.steps = sweep.steps.saturating_sub(manifest.children.len());
-        let holds = self.holds(home, &sweep.rules);
+        let holds = self.holds_under(home, &*self.retention_for(&sweep.rules, &home.name)?);
         // Retention removes those of its rules, and a repository in the trash must return whole.
         let is_left_to_others = holds.untagged_rule().is_some() || home.trashed.is_some();
         if is_left_to_others && matches!(manifest.waits, Some(Waits::UntaggedMono(_))) {

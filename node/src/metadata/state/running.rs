@@ -79,7 +79,7 @@ impl Machine<'_> {
         };
         let manifests =
             Vec::from_iter(digest.map(|digest| wire::LinkId { repository_id: repository.id.clone(), digest }));
-        self.use_manifests(&wire::UseManifests { manifests })?;
+        self.use_manifests(&wire::UseManifests { manifests, pulls: Vec::new() })?;
         self.wake_retention(&mut repository);
         self.put_repository(&repository)
     }

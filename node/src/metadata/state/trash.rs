@@ -173,7 +173,7 @@ impl Machine<'_> {
         trashed: &wire::TrashedTag,
         manifest: &mut wire::Manifest,
     ) -> Result<(), TablesError> {
-        let tag = self.returned_tag(repository, trashed);
+        let tag = self.returned_tag(repository, trashed)?;
         self.put_tag(&repository.id, name, None, &tag)?;
         self.mark(&key(Table::TagOf, &[&repository.id, &trashed.digest, name]))?;
         repository.tags += 1;

@@ -28,7 +28,7 @@ impl Browser {
         let name = grant.repository().clone();
         let registry = self.registry.clone();
         self.read(move |view| {
-            let rules = registry.rules(view)?;
+            let rules = registry.rules(view, name.as_str())?;
             let id = repository(view, &name)?.id;
             let mut selected: BTreeMap<Digest, BTreeSet<String>> = BTreeMap::new();
             for reference in &references {

@@ -29,7 +29,7 @@ impl Browser {
         let registry = self.registry.clone();
         let read = self.read(move |view| {
             let (mut image, config) = describe(view, &name, &reference, platform, everything.is_some())?;
-            let rules = registry.rules(view)?;
+            let rules = registry.rules(view, name.as_str())?;
             match &reference {
                 Reference::Tag(tag) => describe_tag(view, &rules, (&name, tag), &mut image)?,
                 Reference::Digest(digest) => {

@@ -14,7 +14,7 @@ use flotilla_proto::browse::{
 };
 use flotilla_proto::oci::{Digest, RepositoryName};
 use futures_util::future::try_join_all;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, hash_map::Entry};
 
 /// Number of manifests among which one page looks for untagged ones.
 const EXAMINED_MAX: usize = 5_000;
@@ -33,10 +33,28 @@ impl Browser {
         let registry = self.registry.clone();
         self.read(move |view| {
             let (names, order) = (Names { view, scope: &scope }, selection.order(view)?);
-            let list = if order == Order::Name { Names::by_name } else { Names::by_time };
-            let page = selection.page(&|name| 2 * name, &|after, limit| {
-                Ok(list(&names, &folder, after, limit, &|name| selection.matches(name))?.into())
-            })?;
+            let wanted = |name: &str| selection.matches(name);
+            let bytes = |name: usize| 2 * name;
+            let number = |name: &str| match name.parse() {
+                Ok(name) if order == Order::Size => Ok(repository(view, &name)?.bytes),
+                _ => Ok(view.usage(name)?.pulled_wall),
+            };
+            let (page, order) = match selection.sorted_page(
+                order,
+                &bytes,
+                |limit| names.by_name(&folder, &[], limit, &wanted),
+                number,
+            )? {
+                Some(page) => (page, order),
+                None => {
+                    let list = if order == Order::Pushed { Names::by_time } else { Names::by_name };
+                    (
+                        selection
+                            .page(&bytes, &|after, limit| Ok(list(&names, &folder, after, limit, &wanted)?.into()))?,
+                        indexed(order),
+                    )
+                }
+            };
             let mut repositories = Vec::new();
             for name in page.names.iter().flat_map(|name| name.parse()) {
                 repositories.push(describe(view, &name, repository(view, &name)?)?);
@@ -49,7 +67,7 @@ impl Browser {
             if let Some(path) = folder.strip_suffix('/').filter(|_| scope.contains_all(&folder))
                 && view.has_usage()?
             {
-                let (usage, quota) = (view.usage(path)?, registry.rules(view)?.quotas().get(path).copied());
+                let (usage, quota) = (view.usage(path)?, registry.rules(view, &folder)?.quotas().get(path).copied());
                 // The namespace also has the repository with its own name.
                 namespace =
                     (usage.own_bytes == 0 || scope.contains(path)).then_some(Namespace { used: usage.bytes, quota });
@@ -73,8 +91,24 @@ impl Browser {
             let wanted = |tag: &str| {
                 (selection.matches(tag) || by_digest.contains(tag)) && !(folds && belongs_to_image(view, id, tag))
             };
+            let bytes = |tag: usize| name_bytes + 6 * tag;
+            let first = |limit| Ok(view.list_tags(Order::Name, id, &[], limit, &wanted)?);
+            let mut known = HashMap::new();
+            let number = |tag: &str| {
+                let digest = view.tag_record(id, tag)?.unwrap_or_default().digest;
+                Ok(match known.entry(Digest::from_bytes(&digest)) {
+                    Entry::Occupied(entry) => *entry.get(),
+                    Entry::Vacant(entry) => {
+                        let number = entry.key().map_or(Ok(0), |digest| size_or_pull(view, id, digest, order))?;
+                        *entry.insert(number)
+                    }
+                })
+            };
+            if let Some(page) = selection.sorted_page(order, &bytes, first, number)? {
+                return Ok((page, order));
+            }
             let list = |after: &[u8], limit| Ok(view.list_tags(order, id, after, limit, &wanted)?.into());
-            Ok((selection.page(&|tag| name_bytes + 6 * tag, &list)?, order))
+            Ok((selection.page(&bytes, &list)?, indexed(order)))
         })
         .await
     }
@@ -146,6 +180,21 @@ impl Browser {
     }
 }
 
+/// The order in which the state lists names if `wanted` is asked for.
+fn indexed(wanted: Order) -> Order {
+    if wanted == Order::Pushed { wanted } else { Order::Name }
+}
+
+/// The number by which an image is sorted, as its row shows it.
+fn size_or_pull(view: &View, id: RepositoryId, digest: Digest, order: Order) -> Result<u64, Error> {
+    if order == Order::Pulled {
+        return Ok(view.manifest(id, &digest)?.map_or(0, |record| record.pulled_wall));
+    }
+    let mut manifests = Manifests::new(view, id);
+    let top = manifests.read(Some(digest))?.unwrap_or_default();
+    Ok(manifests.first(top.platforms())?.map_or_else(|| top.size(), |(_, platform)| platform.size()))
+}
+
 fn describe(view: &View, name: &RepositoryName, found: Repository) -> Result<browse::Repository, Error> {
     let usage = view.usage(name.as_str())?;
     let (used, pulled) = (view.has_usage()?.then_some(usage.own_bytes), last_pull(usage.pulled_wall));
@@ -158,6 +207,7 @@ fn describe(view: &View, name: &RepositoryName, found: Repository) -> Result<bro
         created,
         pushed,
         pulled,
+        pulls: view.pull_count(name.as_str())?,
     })
 }
 

@@ -1,6 +1,6 @@
 //! The wanted part of a list, and its place in the whole.
 
-use super::Error;
+use super::{Error, sorted::MARKS};
 use crate::metadata::{View, query::Listed};
 use flotilla_proto::browse::{Order, Place};
 
@@ -54,8 +54,9 @@ impl Selection {
     pub(super) fn order(&self, view: &View) -> Result<Order, Error> {
         Ok(match self.cursor.first() {
             Some(0xff) => Order::Pushed,
-            None if view.has_push_order()? => self.order,
-            Some(_) | None => Order::Name,
+            Some(first) => MARKS.iter().find(|(_, mark)| mark == first).map_or(Order::Name, |(order, _)| *order),
+            None if self.order != Order::Pushed || view.has_push_order()? => self.order,
+            None => Order::Name,
         })
     }
 

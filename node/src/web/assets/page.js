@@ -52,7 +52,7 @@ addEventListener('change', ({ target }) => {
 });
 
 addEventListener('keydown', event => {
-  if (event.key === '/' && !event.target.matches('[type=search], [type=text], [type=password]')) {
+  if (event.key === '/' && !event.target.matches('[type=search], [type=text], [type=password], [type=date], textarea')) {
     event.preventDefault();
     document.querySelector('.find input').focus();
   }

@@ -7,13 +7,14 @@ mod world;
 
 use super::*;
 use crate::metadata::{Command, Outcome};
+use std::sync::Arc;
 use world::*;
 
 /// Checks that the answer about each single tag is the one that a run gets from all tags.
 fn compare_single_fates(world: &World) {
     let view = world.registry.metadata().view().unwrap();
-    let rules = world.registry.rules(&view).unwrap();
     for name in view.repositories(None, 100).unwrap() {
+        let rules = world.registry.rules(&view, name.as_str()).unwrap();
         let place = (name.as_str(), &view.repository(&name).unwrap().unwrap());
         for fate in rules.fates(&view, place, &|_| true).unwrap() {
             assert_eq!(
@@ -139,10 +140,15 @@ async fn a_command_spares_what_has_changed_since_it_was_made() {
     world.apply(policy).await;
     let (view, name) = (world.view(), "app".parse().unwrap());
     let repository = view.repository(&name).unwrap().unwrap();
-    let fates = world.registry.rules(&view).unwrap().fates(&view, ("app", &repository), &|_| true).unwrap();
+    let fates = world.registry.rules(&view, "app").unwrap().fates(&view, ("app", &repository), &|_| true).unwrap();
     let tags: Vec<_> = fates.into_iter().map(|fate| fate.tag).collect();
     let remove = |policy_version| {
-        Command::RemoveTags(wire::RemoveTags { policy_version, repository: "app".into(), tags: tags.clone() })
+        Command::RemoveTags(wire::RemoveTags {
+            policy_version,
+            document_version: 0,
+            repository: "app".into(),
+            tags: tags.clone(),
+        })
     };
     world.push("app", 1, &[], &["pushed"]);
     world.pull("app", 2).await;

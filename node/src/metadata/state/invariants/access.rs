@@ -26,6 +26,7 @@ impl Check<'_> {
         self.expect(noted == found, || format!("the cluster has noted {noted:?}, but its records are {found:?}"));
         self.accounts(&cluster)?;
         self.robot_secrets()?;
+        self.namespaces(&cluster)?;
         for (entry, _) in scan(self.tables, Table::WorkloadLogin, &[], usize::MAX)? {
             let record = entry.splitn(2, |byte| *byte == 0).nth(1).unwrap_or_default();
             let login: Option<wire::Login> = get(self.tables, record)?;
@@ -60,6 +61,24 @@ impl Check<'_> {
             }
         }
         self.expect(names == cluster.access.unwrap_or_default().names, || "a bound name has no account".to_owned());
+        Ok(())
+    }
+
+    fn namespaces(&mut self, cluster: &wire::Cluster) -> Checked {
+        let noted = cluster.namespaces.unwrap_or_default();
+        let mut found = wire::Namespaces {
+            documents: count(self.tables, Table::Document, &[])?,
+            webhooks: count(self.tables, Table::Webhook, &[])?,
+            retention_rules: 0,
+            ..noted
+        };
+        for (entry, value) in scan(self.tables, Table::Namespace, &[], usize::MAX)? {
+            let record: wire::Namespace = decode(&entry, value)?;
+            let document: wire::Policy = get(self.tables, &key(Table::Document, &[&entry[1..]]))?.unwrap_or_default();
+            self.expect(record.version == document.version, || "a namespace lacks its document".to_owned());
+            found.retention_rules += document.keep.unwrap_or_default().retention.len() as u64;
+        }
+        self.expect(noted == found, || format!("the cluster has noted {noted:?}, but its records are {found:?}"));
         Ok(())
     }
 

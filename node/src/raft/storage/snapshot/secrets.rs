@@ -5,8 +5,12 @@ use flotilla_proto::metadata::secret::erase_secrets;
 use std::io;
 
 /// Tables whose records contain secrets, and the messages in them (`flotilla_proto::metadata::secret::SECRETS`).
-const SECRET: &[(Table, &str)] =
-    &[(Table::RefreshToken, "RefreshToken"), (Table::TokenKey, "TokenKey"), (Table::Acme, "AcmeRecord")];
+const SECRET: &[(Table, &str)] = &[
+    (Table::RefreshToken, "RefreshToken"),
+    (Table::TokenKey, "TokenKey"),
+    (Table::Acme, "AcmeRecord"),
+    (Table::Webhook, "Webhook"),
+];
 
 /// The value to archive, with its checksum, if the record contains secrets. They are overwritten with zeros.
 pub(super) fn erase(key: &[u8], record: &[u8]) -> io::Result<Option<Vec<u8>>> {

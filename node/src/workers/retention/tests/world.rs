@@ -158,7 +158,7 @@ impl World {
             tags: tags.iter().map(|tag| tag.as_ref().to_owned()).collect(),
             new_repository_id: self.id(),
             guard: Some(wire::Guard {
-                version: self.registry.rules(&self.view()).unwrap().guarded_version(),
+                version: self.registry.rules(&self.view(), "").unwrap().guarded_version(),
                 free: tags.iter().map(|tag| tag.as_ref().to_owned()).collect(),
                 ..Default::default()
             }),

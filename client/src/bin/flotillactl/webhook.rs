@@ -1,0 +1,109 @@
+//! The command `webhook`.
+
+use crate::{Node, output, policy};
+use clap::Subcommand;
+use flotilla_proto::admin::{
+    access::Password,
+    namespaces::{self, AddWebhook, DeleteWebhook, Delivery, EVENTS, ListWebhooks, TestWebhook},
+};
+use serde_json::json;
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+#[derive(Subcommand)]
+pub(crate) enum Webhook {
+    /// List the webhooks of a namespace, with their last deliveries
+    #[command(alias = "ls", after_help = "flotillactl webhook list pay")]
+    List {
+        /// Name of the namespace
+        namespace: String,
+    },
+    /// Add a webhook to a host that the policy allows
+    #[command(
+        after_help = "flotillactl webhook add pay deploy https://ci.example.com/hook --event push\nflotillactl webhook add pay team-chat - --chat"
+    )]
+    Add {
+        /// Name of the namespace
+        namespace: String,
+        /// Name of the webhook
+        name: String,
+        /// URL of the receiver; `-` reads it from standard input
+        url: String,
+        /// Send chat messages in place of events
+        #[arg(long)]
+        chat: bool,
+        /// Send only these events; can be repeated
+        #[arg(long = "event", value_name = "EVENT", value_delimiter = ',', value_parser = EVENTS)]
+        events: Vec<String>,
+        /// File with the value of the header Authorization
+        #[arg(long, value_name = "FILE")]
+        authorization_file: Option<PathBuf>,
+    },
+    /// Send a test message
+    ///
+    /// Exits with 1 if the receiver does not accept it.
+    #[command(after_help = "flotillactl webhook test pay deploy")]
+    Test {
+        /// Name of the namespace
+        namespace: String,
+        /// Name of the webhook
+        name: String,
+    },
+    /// Delete a webhook
+    #[command(alias = "rm", after_help = "flotillactl webhook delete pay deploy")]
+    Delete {
+        /// Name of the namespace
+        namespace: String,
+        /// Name of the webhook
+        name: String,
+    },
+}
+
+pub(crate) async fn run(node: &Node, command: Webhook) -> anyhow::Result<ExitCode> {
+    let asked = node.open()?;
+    match command {
+        Webhook::List { namespace } => {
+            node.show(&asked.ask(ListWebhooks { namespace }).await?, |all| match all.is_empty() {
+                true => output::line("there are no webhooks"),
+                false => all.iter().try_for_each(describe),
+            })?
+        }
+        Webhook::Add { namespace, name, url, chat, events, authorization_file } => {
+            let url = Password(if url == "-" { policy::read(Path::new("-"))? } else { url });
+            let authorization = authorization_file.as_deref().map(policy::read).transpose()?.map(Password);
+            asked.ask(AddWebhook { namespace, name: name.clone(), url, authorization, chat, events }).await?;
+            node.show(&json!({ "added": name }), |_| output::line(&format!("the webhook {name} is added")))?;
+        }
+        Webhook::Test { namespace, name } => {
+            let delivery = asked.ask(TestWebhook { namespace, name }).await?;
+            node.show(&delivery, |delivery| output::line(&outcome(delivery)))?;
+            return Ok(if delivery.accepted { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+        }
+        Webhook::Delete { namespace, name } => {
+            asked.ask(DeleteWebhook { namespace, name: name.clone() }).await?;
+            node.show(&json!({ "deleted": name }), |_| output::line(&format!("the webhook {name} is deleted")))?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn outcome(delivery: &Delivery) -> String {
+    format!("{}: {}", if delivery.accepted { "delivered" } else { "failed" }, delivery.result)
+}
+
+fn describe(webhook: &namespaces::Webhook) -> anyhow::Result<()> {
+    let events = if webhook.events.is_empty() { "all events".to_owned() } else { webhook.events.join(", ") };
+    output::line(&format!(
+        "{}  {}  {events}{}  added by {}",
+        webhook.name,
+        webhook.origin,
+        if webhook.chat { ", as chat messages" } else { "" },
+        webhook.added_by
+    ))?;
+    output::lines("  it sends nothing, because ", webhook.problem.as_slice())?;
+    webhook.deliveries.iter().try_for_each(|delivery| {
+        output::line(&format!("  {}  {}  {}", output::ago(delivery.at.0), delivery.event, outcome(delivery)))
+    })
+}

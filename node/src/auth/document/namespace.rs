@@ -1,0 +1,105 @@
+//! The document of a namespace: some keys of the policy, with patterns that stay within the namespace.
+
+use super::{ANYONE, Document, FILE, Reader, Right, gives, keep, policy_keys, trust};
+use flotilla_proto::{admin::namespaces::DOCUMENT_BYTES_MAX, pattern::matches};
+use serde_json::json;
+
+const KEYS: &[&str] =
+    &["version", "rules", "immutable", "retention", "quotas", "roots", "keys", "trust", "exceptions", "blocked"];
+
+impl Document {
+    /// The rules of a policy about tags, bytes and trust that can apply in a namespace, without the patterns for others.
+    pub(in crate::auth) fn facts_about(mut self, namespace: &str) -> Vec<String> {
+        let narrow = |patterns: &mut Vec<String>| {
+            patterns.retain(|pattern| {
+                let first = pattern.split('/').next().unwrap_or_default();
+                match first.split_once("**") {
+                    Some((start, _)) => matches(&format!("{start}*"), namespace),
+                    None => pattern.contains('/') && matches(first, namespace),
+                }
+            });
+            !patterns.is_empty()
+        };
+        self.keep.immutable.retain_mut(|set| narrow(&mut set.repositories));
+        self.keep.retention.retain_mut(|rule| rule.set.as_mut().is_some_and(|set| narrow(&mut set.repositories)));
+        self.keep.quotas.retain(|quota| quota.namespace.split('/').next() == Some(namespace));
+        self.keep.ignore_pulls.clear();
+        self.trust.rules.retain_mut(|rule| narrow(&mut rule.repositories));
+        self.trust.exceptions.retain_mut(|exception| narrow(&mut exception.repositories));
+        self.trust.keys.clear();
+        self.trust.roots.clear();
+        self.trust.blocked.clear();
+        keep::facts(&self.keep).chain(trust::facts(&self.trust)).collect()
+    }
+}
+
+impl Reader {
+    pub(super) fn namespace(&mut self, name: &str, text: &str) -> Document {
+        let too_large = |reader: &mut Self| {
+            reader.note(FILE, "it is larger than 64 KiB", "use groups, and patterns with `*`");
+            Document::default()
+        };
+        if text.len() > DOCUMENT_BYTES_MAX {
+            return too_large(self);
+        }
+        let Some(mut value) = self.yaml(text) else { return Document::default() };
+        // A file that was cut off must not remove all members.
+        let Some(fields) = value.as_object_mut().filter(|fields| fields.keys().any(|key| key != "version")) else {
+            self.note(FILE, "it has no settings", "to remove all, write `rules: []`");
+            return Document::default();
+        };
+        for key in policy_keys().into_iter().filter(|key| !KEYS.contains(key) && fields.remove(*key).is_some()) {
+            self.note(FILE, format!("only the policy can have `{key}`"), "remove it, or ask an operator");
+        }
+        self.known_keys(FILE, fields, KEYS);
+        fields.retain(|key, _| KEYS.contains(&key.as_str()));
+        fields.entry("rules").or_insert(json!([]));
+
+        let mut document = Document { namespace: Some(name.to_owned()), ..self.sections(&value) };
+        document.keep.undo_ms = 0;
+        if document.write().len() > DOCUMENT_BYTES_MAX {
+            return too_large(self);
+        }
+        self.confine(name, &document);
+        document
+    }
+
+    /// Notes all that would reach beyond the namespace.
+    fn confine(&mut self, name: &str, Document { rules, keep, trust, .. }: &Document) {
+        let folder = format!("{name}/");
+        let lists: [(&str, Vec<&Vec<String>>); 5] = [
+            ("rule", rules.iter().map(|rule| &rule.repositories).collect()),
+            ("immutable rule", keep.immutable.iter().map(|set| &set.repositories).collect()),
+            ("retention rule", keep.retention.iter().flat_map(|rule| &rule.set).map(|set| &set.repositories).collect()),
+            ("trust rule", trust.rules.iter().map(|rule| &rule.repositories).collect()),
+            ("exception", trust.exceptions.iter().map(|exception| &exception.repositories).collect()),
+        ];
+        for (noun, items) in lists {
+            for (number, patterns) in (1..).zip(items) {
+                for pattern in patterns.iter().filter(|pattern| !pattern.starts_with(&folder)) {
+                    self.note(
+                        &format!("{noun} {number}"),
+                        format!("`{pattern}` is not within the namespace"),
+                        format!("begin it with `{folder}`; `{folder}**` means all its repositories"),
+                    );
+                }
+            }
+        }
+        for quota in keep.quotas.iter().filter(|quota| quota.namespace.split('/').next() != Some(name)) {
+            self.note(
+                "quotas",
+                format!("`{}` is not within the namespace", quota.namespace),
+                format!("write `{name}`, or a path below it"),
+            );
+        }
+        for (number, rule) in (1..).zip(rules) {
+            let place = &format!("rule {number}");
+            if gives(rule, Right::Scan) || gives(rule, Right::Report) {
+                self.note(place, "only the policy can give `scan` and `report`", "ask an operator");
+            }
+            if rule.users.iter().any(|user| user == ANYONE) && rule.rights != [Right::Pull.as_str()] {
+                self.note(place, "anonymous clients can only get `pull`", "give `$all` a rule of its own");
+            }
+        }
+    }
+}

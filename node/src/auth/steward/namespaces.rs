@@ -1,0 +1,218 @@
+//! Reads, plans and applies the document of a namespace.
+
+use super::{Steward, WARNINGS_MAX, compare, warnings::loss};
+use crate::auth::{
+    confirmation::{retention, weigh},
+    document::Document,
+    records::Error,
+    rules::{ANYONE, Rules},
+};
+use crate::{
+    clock,
+    config::whole_yaml,
+    keeping,
+    metadata::{self, View},
+};
+use flotilla_proto::admin::access::{Mistake, Plan};
+use flotilla_proto::admin::namespaces::{ApplyNamespace, Settings, namespace_of};
+use flotilla_proto::metadata::{DOCUMENTS_MAX, NAMESPACES_LEVEL};
+use flotilla_proto::{browse::Time, wire::metadata as wire};
+
+/// Longest description of a change in the activity, in bytes.
+const SUMMARY_BYTES_MAX: usize = 1_000;
+
+/// A plan, and what it was made from.
+pub(crate) struct Planned {
+    pub(crate) plan: Plan,
+    /// The next version; `None` if there are mistakes.
+    pub(crate) record: Option<wire::Policy>,
+    policy_version: u64,
+}
+
+impl Steward<'_> {
+    pub(crate) async fn namespace(&self, name: &str) -> Result<Settings, Error> {
+        let view = self.records.view().await?;
+        let stored = view.document(name)?;
+        let policy = view.policy()?.unwrap_or_default();
+        let owners = policy.owners.clone().unwrap_or_default();
+        let document = Document {
+            version: Some(stored.version),
+            namespace: Some(name.to_owned()),
+            ..Document::of_record(stored.clone())
+        };
+        let written = document.write();
+
+        let mut settings = Settings::default();
+        name.clone_into(&mut settings.namespace);
+        settings.version = stored.version;
+        settings.applied = (stored.version > 0).then_some(Time(stored.applied_wall));
+        settings.document = whole_yaml(&written).map_err(|(problem, _)| metadata::Error::Unexpected(problem))?;
+        settings.text = if stored.version > 0 { stored.text } else { written };
+        settings.limits.public = owners.public;
+        settings.limits.exceptions = owners.exceptions;
+        settings.limits.webhooks = owners.webhooks;
+        settings.used = view.usage(name)?.bytes;
+        let quotas = policy.keep.iter().flat_map(|keep| &keep.quotas).chain(&document.keep.quotas);
+        settings.quota = quotas.filter(|quota| quota.namespace == name).map(|quota| quota.bytes).min();
+        settings.policy = Document::of_record(policy).facts_about(name);
+        Ok(settings)
+    }
+
+    pub(crate) async fn plan_namespace(&self, name: &str, text: &str) -> Result<Planned, Error> {
+        let view = self.records.view().await?;
+        self.records.ensure_level(NAMESPACES_LEVEL)?;
+        let policy = view
+            .policy()?
+            .ok_or_else(|| Error::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))?;
+        let in_force = view.document(name)?;
+        if in_force.version == 0 && view.cluster()?.namespaces.is_some_and(|all| all.documents >= DOCUMENTS_MAX) {
+            return Err(Error::Conflict(format!("{DOCUMENTS_MAX} namespaces have a document already")));
+        }
+        drop(view);
+
+        let policy_version = policy.version;
+        let refuse = |plan| Ok(Planned { plan: Plan { is_new: false, ..plan }, record: None, policy_version });
+        let document = match Document::read_for(Some(name), text) {
+            Ok(document) => document,
+            Err(mistakes) => return refuse(Plan { version: in_force.version, mistakes, ..Plan::default() }),
+        };
+        let warnings = self.warnings(&document).await?;
+        let (mut plan, mut record) = compare(&in_force, document, text);
+        plan.warnings = warnings;
+        check_limits(&policy, &in_force, &record, &mut plan);
+        if !plan.mistakes.is_empty() {
+            return refuse(plan);
+        }
+
+        record.retention_version =
+            if retention(&record) == retention(&in_force) { in_force.retention_version } else { record.version };
+        let name = name.to_owned();
+        let finish = move |view: &View| {
+            forecast(view, &name, &in_force, &record, &mut plan)?;
+            plan.warnings.extend(robot_losses(view, &name, &policy, [in_force, record.clone()])?);
+            plan.warnings.truncate(WARNINGS_MAX);
+            Ok(Planned { plan, record: Some(record), policy_version })
+        };
+        Ok(self.records.scan(finish).await?)
+    }
+
+    pub(crate) async fn apply_namespace(
+        &self,
+        asked: ApplyNamespace,
+        actor: Option<wire::Actor>,
+    ) -> Result<Plan, Error> {
+        let ApplyNamespace { namespace: name, text, replaces, removes } = asked;
+        let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text).await?;
+        let late = || {
+            Error::Conflict(format!(
+                "somebody else has changed the settings of {name} meanwhile: look at them, and try again"
+            ))
+        };
+        if plan.version != replaces {
+            return Err(late());
+        }
+        if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
+            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
+        }
+        let Some(record) = record.filter(|_| plan.is_new) else { return Ok(plan) };
+        if let Some(removals) =
+            plan.removals.as_ref().filter(|removals| removals.needs_number && removals.number != removes)
+        {
+            return Err(Error::Conflict(format!(
+                "retention would remove {} now and {} later, which needs a confirmation: preview it again, or run `flotillactl namespace plan` and add its `--remove`",
+                removals.now(),
+                removals.later
+            )));
+        }
+
+        let mut summary = [format!("applied version {}", record.version)]
+            .into_iter()
+            .chain(plan.changes.clone())
+            .collect::<Vec<_>>()
+            .join("\n");
+        if summary.len() > SUMMARY_BYTES_MAX {
+            summary.replace_range(summary.floor_char_boundary(SUMMARY_BYTES_MAX).., "…");
+        }
+        let document = Some(wire::Policy { applied_wall: clock::wall_ms(), ..record });
+        match self
+            .records
+            .change_by(actor, wire::SetNamespace { name: name.clone(), document, policy_version, summary })
+            .await?
+        {
+            0 => Err(late()),
+            _ => Ok(Plan { version: replaces + 1, ..plan }),
+        }
+    }
+}
+
+/// Compares a document with `owners`. A rule from before an operator has forbidden it does not hold up other changes.
+fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Policy, plan: &mut Plan) {
+    let limits = policy.owners.clone().unwrap_or_default();
+    let problem = "the policy does not let owners make repositories public";
+    for (number, rule) in
+        (1..).zip(&next.rules).filter(|(_, rule)| !limits.public && rule.users.iter().any(|user| user == ANYONE))
+    {
+        if in_force.rules.contains(rule) {
+            plan.warnings.push(format!("`$all` in rule {number} has no effect: {problem}"));
+        } else {
+            plan.mistakes.push(Mistake {
+                place: format!("rule {number}"),
+                problem: problem.to_owned(),
+                fix: "use `$authenticated`, or ask an operator for `owners.public`".to_owned(),
+            });
+        }
+    }
+    for (number, exception) in (1..).zip(next.trust.iter().flat_map(|trust| &trust.exceptions)) {
+        if !limits.exceptions || !exception.digest.is_empty() {
+            plan.warnings.push(format!(
+                "exception {number} applies only to the trust rules of this document, not to those of the policy; only exceptions for a finding can, with `owners.exceptions`"
+            ));
+        }
+    }
+}
+
+/// Adds what retention removes under the next document. Other changes need no confirmation.
+fn forecast(
+    view: &View,
+    name: &str,
+    in_force: &wire::Policy,
+    next: &wire::Policy,
+    plan: &mut Plan,
+) -> Result<(), metadata::Error> {
+    let record = wire::Namespace { applied_mono: view.mono()?, ..Default::default() };
+    let (removals, warnings) = keeping::Latest::default().of(view)?.with(name, record, next.clone()).forecast(view)?;
+    let immutable = |document: &wire::Policy| document.keep.clone().unwrap_or_default().immutable;
+    let protected = immutable(next);
+    let may_remove_more =
+        retention(next) != retention(in_force) || immutable(in_force).iter().any(|set| !protected.contains(set));
+    plan.removals = removals.map(|removals| {
+        let mut removals = weigh(
+            removals,
+            &wire::Policy { version: next.version, retention_version: next.version, ..Default::default() },
+        );
+        removals.number.take_if(|_| !may_remove_more);
+        removals.needs_number = removals.number.is_some();
+        removals
+    });
+    plan.warnings.extend(warnings);
+    Ok(())
+}
+
+/// Warnings about the robots of the namespace that lose rights between two documents.
+fn robot_losses(
+    view: &View,
+    name: &str,
+    policy: &wire::Policy,
+    documents: [wire::Policy; 2],
+) -> Result<Vec<String>, metadata::Error> {
+    let [before, after] = documents.map(|document| {
+        let mut rules = Rules::of_policy(policy.clone());
+        rules.add_document(name.to_owned(), rules.prepare(document));
+        rules
+    });
+    let robots = view.robots()?.into_iter().filter(|(robot, _)| namespace_of(robot) == Some(name));
+    let losses = robots.filter_map(|(name, robot)| loss(&before, &after, &name, &robot));
+    Ok(losses
+        .map(|loss| format!("{loss}; to keep it working, a maintainer who stays must rotate its secret"))
+        .collect())
+}

@@ -1,0 +1,187 @@
+//! Sends the events of all namespaces from the leader. Each webhook has its own task and its own pauses, so a receiver that is
+//! slow or away holds up only its own events. A new leader continues at the stored cursor, and may repeat some.
+
+use super::{
+    request::{has_lost_secrets, send},
+    words,
+};
+use crate::{
+    clock,
+    metadata::{self, MetadataStore},
+    workers::{Report, Worker},
+};
+use async_trait::async_trait;
+use bytes::Bytes;
+use flotilla_client::{
+    http::{Client, Settings},
+    words::count,
+};
+use flotilla_proto::{
+    metadata::{ACTIVITY_MAX, DELIVERIES_MAX, HOUR_MS},
+    wire::metadata as wire,
+};
+use futures_util::FutureExt as _;
+use std::{collections::HashMap, sync::Arc, time::Duration};
+use tokio::{
+    task::{JoinSet, spawn_blocking},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+
+/// Maximum number of webhooks that send at once. Those whose last attempt has failed get half of the places.
+const SENDING_MAX: usize = 512;
+/// Number of events that one task reads.
+const PAGE: u64 = 100;
+/// First pause after a failure, and the longest. It doubles in between.
+const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// An event that is older than this is not sent any more.
+const AGE_MAX_MS: u64 = 24 * HOUR_MS;
+
+pub(crate) struct Dispatcher {
+    metadata: Arc<dyn MetadataStore>,
+    client: Client,
+    /// Each returns the id of its webhook, and true if nothing has failed.
+    tasks: JoinSet<(Bytes, bool)>,
+    /// The webhooks that have events to send, by their ids.
+    busy: HashMap<Bytes, Attempts>,
+    /// `Namespaces.events` when all webhooks were read last.
+    seen: Option<u64>,
+}
+
+#[derive(Clone, Copy)]
+struct Attempts {
+    /// `None` while its task runs.
+    next: Option<Instant>,
+    /// Zero unless the last one has failed.
+    pause: Duration,
+}
+
+/// A webhook that has events to send.
+struct Job {
+    namespace: String,
+    name: String,
+    target: wire::WebhookTarget,
+    cursor: u64,
+}
+
+impl Dispatcher {
+    pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
+
+    pub(crate) fn new(metadata: Arc<dyn MetadataStore>) -> anyhow::Result<Self> {
+        Ok(Self {
+            metadata,
+            client: Client::new(Settings::default())?,
+            tasks: JoinSet::new(),
+            busy: HashMap::new(),
+            seen: None,
+        })
+    }
+
+    fn collect_results(&mut self) -> anyhow::Result<()> {
+        while let Some(ended) = self.tasks.try_join_next() {
+            let (id, is_well) = ended.inspect_err(|_| self.busy.clear())?;
+            if let Some(attempts) = self.busy.get_mut(&id) {
+                attempts.pause = if is_well { Duration::ZERO } else { (attempts.pause * 2).clamp(PAUSE, PAUSE_MAX) };
+                attempts.next = Some(Instant::now() + attempts.pause);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Worker for Dispatcher {
+    const NAME: &'static str = "namespace_webhooks";
+
+    async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
+        self.collect_results()?;
+        let view = self.metadata.view()?;
+        let totals = view.cluster()?.namespaces.unwrap_or_default();
+        let now = Instant::now();
+        let is_due = |attempts: &Attempts| attempts.next.is_some_and(|next| next <= now);
+        if totals.webhooks == 0 || self.seen == Some(totals.events) && !self.busy.values().any(is_due) {
+            return Ok(Report::default());
+        }
+
+        let mut jobs = spawn_blocking(move || jobs(&view)).await??;
+        self.seen = Some(totals.events);
+        let before = std::mem::take(&mut self.busy);
+        let attempts_of = |job: &Job| {
+            before.get(&job.target.id).copied().unwrap_or(Attempts { next: Some(now), pause: Duration::ZERO })
+        };
+        jobs.sort_by_key(|job| attempts_of(job).next);
+        self.busy.extend(
+            before.iter().filter(|(_, attempts)| attempts.next.is_none()).map(|(id, attempts)| (id.clone(), *attempts)),
+        );
+        let mut report = Report::default();
+        for job in jobs {
+            let id = job.target.id.clone();
+            let attempts = self.busy.entry(id.clone()).or_insert(attempts_of(&job));
+            let places = if attempts.pause.is_zero() { SENDING_MAX } else { SENDING_MAX / 2 };
+            if is_due(attempts) && self.tasks.len() < places {
+                attempts.next = None;
+                self.tasks.spawn(
+                    job.run(self.metadata.clone(), self.client.clone()).map(|is_well| (id, is_well.unwrap_or(false))),
+                );
+                report.done += 1;
+            }
+        }
+        Ok(report)
+    }
+}
+
+fn jobs(view: &metadata::View) -> Result<Vec<Job>, metadata::Error> {
+    let mut jobs = Vec::new();
+    for (namespace, name, wire::Webhook { target, cursor, .. }) in view.webhooks(None)? {
+        if let Some(target) = target.filter(|target| !has_lost_secrets(target))
+            && cursor < view.last_activity(&namespace)?
+        {
+            jobs.push(Job { namespace, name, target, cursor });
+        }
+    }
+    Ok(jobs)
+}
+
+impl Job {
+    /// Sends the next events in their order, and records that. Returns false if one must be sent again.
+    async fn run(self, metadata: Arc<dyn MetadataStore>, client: Client) -> Result<bool, metadata::Error> {
+        let Self { namespace, name, target, cursor: before } = self;
+        let view = metadata.view()?;
+        let mut cursor = before.max(view.last_activity(&namespace)?.saturating_sub(ACTIVITY_MAX));
+        let mut events = view.activity(&namespace, cursor + PAGE, PAGE as usize)?;
+        events.retain(|(number, _)| *number > cursor);
+        let mono = view.mono()?;
+        drop(view);
+
+        let mut lost = cursor - before;
+        let mut deliveries = Vec::new();
+        let mut is_well = true;
+        while deliveries.len() < DELIVERIES_MAX
+            && let Some((number, event)) = events.pop()
+        {
+            let is_wanted = target.events.is_empty() || target.events.iter().any(|class| class == words::class(&event));
+            if is_wanted && event.at_mono + AGE_MAX_MS < mono {
+                lost += 1;
+            } else if is_wanted {
+                let sent = send(&client, metadata.view()?, &namespace, &target, &event).await?;
+                deliveries.push(sent.record);
+                is_well = sent.is_final;
+                if !is_well {
+                    break;
+                }
+            }
+            cursor = number;
+        }
+        if lost > 0 {
+            deliveries.push(wire::Delivery {
+                at_wall: clock::wall_ms(),
+                event: count(lost, "event"),
+                accepted: false,
+                result: "dropped, because the receiver was away for too long".to_owned(),
+            });
+        }
+        metadata.change(wire::NoteDeliveries { namespace, name, id: target.id, cursor, deliveries }).await?;
+        Ok(is_well)
+    }
+}

@@ -1,0 +1,125 @@
+//! The pages of a namespace. A form changes one item of its document, which is then planned and applied like a file.
+
+use super::operations::Page;
+use crate::{
+    auth::{self, Role},
+    http::{body::Body, error::Error, v2::endpoint::PathError},
+    web::namespace::{self as pages, Content, Form, Tab},
+};
+use flotilla_proto::admin::access::{ListRobots, Mistake, Password};
+use flotilla_proto::admin::keeping::{GetRetention, ListDeletedRepositories, UndoRun};
+use flotilla_proto::admin::namespaces::{
+    AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks, PlanNamespace,
+    TestWebhook, namespace_of,
+};
+use http::Response;
+
+impl Page<'_> {
+    pub(super) async fn namespaces(&self) -> Result<Response<Body>, Error> {
+        let names = self.ask(ListNamespaces {}).await?;
+        self.show(None, move |frame, _| pages::list(frame, &names)).await
+    }
+
+    pub(super) async fn namespace(&self, name: &str, tab: &str) -> Result<Response<Body>, Error> {
+        let tab = Tab::named(tab).ok_or(PathError::NotFound)?;
+        let form = if self.is_post { Form::read(|field| self.field(field)) } else { Form::default() };
+        let mut error = None;
+        if self.is_post {
+            match self.change(name, tab, &form).await {
+                Ok(preview) => return Ok(preview.unwrap_or_else(|| self.go_to(&tab.path(name)))),
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+        let settings = self.ask(GetNamespace { namespace: name.to_owned() }).await?;
+        let content = self.content(name, tab).await?;
+        let policy = self.call.front.access().policy();
+        let edits = policy.role(self.caller) == Role::Admin || policy.owns(self.caller, name);
+        self.show(error, move |frame, failure| {
+            pages::Page { frame, settings: &settings, tab, form: &form, edits }.write(&content, failure)
+        })
+        .await
+    }
+
+    /// What a tab shows beside the document.
+    async fn content(&self, name: &str, tab: Tab) -> Result<Content, Error> {
+        let namespace = name.to_owned();
+        Ok(match tab {
+            Tab::Members | Tab::Visibility | Tab::Immutable | Tab::Trust => Content::Nothing,
+            Tab::Robots => {
+                let mut robots = self.ask(ListRobots {}).await?.robots;
+                robots.retain(|robot| robot.allow.iter().any(|entry| namespace_of(entry) == Some(name)));
+                Content::Robots(robots)
+            }
+            Tab::Retention => {
+                let mut retention = self.ask(GetRetention {}).await?;
+                retention.runs.retain(|run| run.namespace.as_deref() == Some(name));
+                let mut deleted = self.ask(ListDeletedRepositories::default()).await?;
+                deleted.retain(|repository| namespace_of(&repository.name) == Some(name));
+                Content::Removed(retention, deleted)
+            }
+            Tab::Webhooks => Content::Webhooks(self.ask(ListWebhooks { namespace }).await?),
+            Tab::Activity => {
+                Content::Activity(self.ask(GetActivity { namespace, cursor: self.number("cursor").ok() }).await?)
+            }
+        })
+    }
+
+    /// Makes the change that a form asks for, or returns a preview of it.
+    async fn change(&self, namespace: &str, tab: Tab, form: &Form) -> Result<Option<Response<Body>>, Error> {
+        let namespace = namespace.to_owned();
+        let name = self.field("name");
+        match form.get("action") {
+            "add-webhook" => {
+                let request = AddWebhook {
+                    namespace,
+                    name,
+                    url: Password(self.field("url")),
+                    authorization: Some(Password(self.field("authorization"))),
+                    chat: self.field("format") == "chat",
+                    events: self.form.all("event").collect(),
+                };
+                if request.events.is_empty() {
+                    return Err(Error::Parameter("select at least one event"));
+                }
+                self.ask(request).await?;
+            }
+            "delete-webhook" => self.ask(DeleteWebhook { namespace, name }).await?,
+            "test-webhook" => _ = self.ask(TestWebhook { namespace, name }).await?,
+            "undo" => _ = self.ask(UndoRun { run: self.number("run")? }).await?,
+            _ => return self.edit(namespace, tab, form).await,
+        }
+        Ok(None)
+    }
+
+    async fn edit(&self, namespace: String, tab: Tab, form: &Form) -> Result<Option<Response<Body>>, Error> {
+        let settings = self.ask(GetNamespace { namespace: namespace.clone() }).await?;
+        let replaces = self.number("version")?;
+        let late = || {
+            auth::Error::Conflict(
+                "somebody else has changed these settings meanwhile; look at them, and send the form again".to_owned(),
+            )
+        };
+        if settings.version != replaces {
+            return Err(late().into());
+        }
+        let text = form.apply(&namespace, settings.document).map_err(Error::Parameter)?.to_string();
+        if self.form.get("confirmed").is_none() {
+            let mut plan = self.ask(PlanNamespace { namespace: namespace.clone(), text: text.clone() }).await?;
+            if plan.version != replaces {
+                return Err(late().into());
+            }
+            if let Some(Mistake { problem, fix, .. }) = plan.mistakes.first() {
+                return Err(auth::Error::Invalid(format!("{problem}; {fix}")).into());
+            }
+            if form.needs_preview(&mut plan) {
+                let form = form.clone();
+                return self
+                    .show(None, move |frame, _| pages::preview(frame, &tab.path(&namespace), &form, &plan))
+                    .await
+                    .map(Some);
+            }
+        }
+        self.ask(ApplyNamespace { namespace, text, replaces, removes: self.number("removes").ok() }).await?;
+        Ok(None)
+    }
+}

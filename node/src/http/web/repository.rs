@@ -1,0 +1,115 @@
+//! Daily work on the page: descriptions, new tags, rollbacks, charts, and deleting a repository.
+
+use super::operations::Page;
+use crate::{
+    http::{body::Body, error::Error},
+    web::repository as pages,
+};
+use flotilla_proto::admin::ask::{DeleteRepository, ListImages};
+use flotilla_proto::admin::keeping::{ListDeletedRepositories, Rollback, UndeleteRepository};
+use flotilla_proto::admin::repositories::{GetChart, GetDescription, SetDescription, TagImage};
+use flotilla_proto::{
+    browse::Repository,
+    oci::{Digest, RepositoryName},
+};
+use http::Response;
+
+impl Page<'_> {
+    async fn repository(&self, name: &str) -> Result<Repository, Error> {
+        Ok(self.ask(ListImages { repository: name.to_owned(), ..ListImages::default() }).await?.repository)
+    }
+
+    pub(super) async fn about(&self, name: &RepositoryName) -> Result<Response<Body>, Error> {
+        let typed = self.is_post.then(|| self.form.get("text").unwrap_or_default().replace("\r\n", "\n"));
+        let mut error = None;
+        if let Some(text) = typed.clone() {
+            match self
+                .ask(SetDescription { repository: name.to_string(), text, replaces: self.number("version")? })
+                .await
+            {
+                Ok(()) => return Ok(self.go_to(&format!("-/about/{name}"))),
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+        let repository = self.repository(name.as_str()).await?;
+        let description = self.ask(GetDescription { repository: name.to_string() }).await?;
+        self.show(error, move |frame, failure| {
+            pages::about(frame, &repository, &description, typed.as_deref(), failure)
+        })
+        .await
+    }
+
+    pub(super) async fn delete_repository(&self, name: &str) -> Result<Response<Body>, Error> {
+        let mut error = self.is_post.then_some(Error::Parameter("that is not the name of this repository"));
+        if self.is_post && self.field("name") == name {
+            match self.ask(DeleteRepository { name: name.to_owned() }).await {
+                Ok(()) => return Ok(self.go_to(&format!("-/undelete-repository/{name}"))),
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+        let repository = self.repository(name).await?;
+        let runs = self.call.front.registry().metadata().view()?.has_running(name)?;
+        self.show(error, move |frame, failure| pages::deletion(frame, &repository, runs, failure)).await
+    }
+
+    pub(super) async fn undelete_repository(&self, name: &str) -> Result<Response<Body>, Error> {
+        if self.is_post {
+            let mut request = UndeleteRepository::default();
+            name.clone_into(&mut request.name);
+            self.ask(request).await?;
+            return Ok(self.go_to(name));
+        }
+        let mut request = ListDeletedRepositories::default();
+        request.name = Some(name.to_owned());
+        let Some(deleted) = self.ask(request).await?.into_iter().next() else { return Ok(self.go_to(name)) };
+        self.show(None, move |frame, _| pages::deleted(frame, &deleted)).await
+    }
+
+    pub(super) async fn tag(&self, name: &str) -> Result<Response<Body>, Error> {
+        let typed = pages::NewTag {
+            source: name.to_owned(),
+            digest: self.field("digest").parse()?,
+            repository: if self.is_post { self.field("repository") } else { name.to_owned() },
+            tag: self.field("tag"),
+        };
+        let mut error = None;
+        if self.is_post {
+            let to = format!("{}:{}", typed.repository, typed.tag);
+            let request = TagImage {
+                from: format!("{name}@{}", typed.digest),
+                to: to.clone(),
+                replace: self.form.get("replace").is_some(),
+            };
+            // An image may begin with a host, which would be ignored.
+            error = match typed.repository.parse::<RepositoryName>() {
+                Ok(_) => self.ask(request).await.err(),
+                Err(_) => Some(Error::Parameter("write the repository without a host, like prod/api")),
+            };
+            if error.is_none() {
+                return Ok(self.go_to(&to));
+            }
+        }
+        self.show(error, move |frame, failure| pages::tag(frame, &typed, failure)).await
+    }
+
+    pub(super) async fn rollback(&self, name: &str) -> Result<Response<Body>, Error> {
+        let [from, to] = ["from", "to"].map(|field| self.field(field).parse::<Digest>());
+        let request = Rollback {
+            repository: name.to_owned(),
+            tag: self.field("tag"),
+            from: from?.to_string(),
+            to: to?.to_string(),
+        };
+        if !self.is_post {
+            return self.show(None, move |frame, _| pages::rollback(frame, &request)).await;
+        }
+        self.ask(request.clone()).await?;
+        Ok(self.go_to(&format!("{name}:{}", request.tag)))
+    }
+
+    pub(super) async fn chart(&self, name: &str, digest: Digest) -> Result<Response<Body>, Error> {
+        let chart = self.ask(GetChart { image: format!("{name}@{digest}") }).await?;
+        let name = name.to_owned();
+        self.show(None, move |frame, _| pages::chart(frame, &name, &digest.to_string(), &chart)).await
+    }
+}

@@ -1,0 +1,112 @@
+//! Documents and webhooks of namespaces. Proposers decide their content; apply keeps two of them from overwriting each other.
+
+use super::access::done;
+use super::activity;
+use super::apply::{Applied, Machine, UNSUPPORTED};
+use super::keys::{Table, key};
+use super::records::{get, scan};
+use super::repositories::is_name;
+use super::tables::{Tables, TablesError};
+use flotilla_proto::admin::namespaces::namespace_of;
+use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, DELIVERIES_MAX, DOCUMENTS_MAX, WEBHOOKS_MAX};
+use flotilla_proto::wire::metadata as wire;
+
+pub(crate) fn webhook_key(namespace: &str, name: &str) -> Vec<u8> {
+    key(Table::Webhook, &[namespace.as_bytes(), &[0], name.as_bytes()])
+}
+
+/// The record of a repository's namespace. Its version is 0 if there is no document.
+pub(crate) fn record_for(
+    tables: &dyn Tables,
+    cluster: &wire::Cluster,
+    repository: &str,
+) -> Result<wire::Namespace, TablesError> {
+    let Some(name) = namespace_of(repository).filter(|_| cluster.namespaces.is_some()) else {
+        return Ok(wire::Namespace::default());
+    };
+    Ok(get(tables, &key(Table::Namespace, &[name.as_bytes()]))?.unwrap_or_default())
+}
+
+impl Machine<'_> {
+    pub(super) fn namespace_of(&self, repository: &str) -> Result<wire::Namespace, TablesError> {
+        record_for(&*self.tables, &self.cluster, repository)
+    }
+
+    pub(super) fn set_namespace(&mut self, command: &wire::SetNamespace) -> Applied {
+        let Some(document) = command.document.as_ref().filter(|_| is_name(&command.name)) else {
+            return Ok(UNSUPPORTED);
+        };
+        let record = key(Table::Namespace, &[command.name.as_bytes()]);
+        let before: wire::Namespace = self.get(&record)?.unwrap_or_default();
+        let mut totals = self.cluster.namespaces.unwrap_or_default();
+        totals.documents += u64::from(before.version == 0);
+        if document.version != before.version + 1
+            || command.policy_version != self.policy_version()
+            || totals.documents > DOCUMENTS_MAX
+        {
+            return done(0);
+        }
+
+        let keep = document.keep.as_ref();
+        let has_limits = keep.is_some_and(|keep| !keep.immutable.is_empty() || !keep.quotas.is_empty());
+        let retention_rules = keep.map_or(0, |keep| keep.retention.len() as u64);
+        totals.revision += 1;
+        totals.retention_rules = totals.retention_rules.saturating_sub(before.retention_rules) + retention_rules;
+        self.cluster.namespaces = Some(totals);
+        let namespace = wire::Namespace {
+            version: document.version,
+            revision: totals.revision,
+            applied_mono: self.cluster.mono,
+            guarded_version: if has_limits { document.version } else { 0 },
+            retention_rules,
+            run: before.run,
+        };
+        self.put(&record, &namespace)?;
+        self.put(&key(Table::Document, &[command.name.as_bytes()]), document)?;
+        self.note_settings(&command.name, command.summary.clone())?;
+        done(1)
+    }
+
+    pub(super) fn set_webhook(&mut self, command: &wire::SetWebhook) -> Applied {
+        let wire::SetWebhook { namespace, name, expected_id, target } = command;
+        if !is_name(namespace) || !is_name(name) {
+            return Ok(UNSUPPORTED);
+        }
+        let record = webhook_key(namespace, name);
+        let before = self.get::<wire::Webhook>(&record)?.and_then(|webhook| webhook.target);
+        let mut totals = self.cluster.namespaces.unwrap_or_default();
+        let own = scan(&*self.tables, Table::Webhook, &[namespace.as_bytes(), &[0]], WEBHOOKS_MAX)?.len();
+        let is_possible = match &before {
+            Some(before) => before.id == expected_id,
+            None => {
+                expected_id.is_empty() && target.is_some() && own < WEBHOOKS_MAX && totals.webhooks < ALL_WEBHOOKS_MAX
+            }
+        };
+        if !is_possible {
+            return done(0);
+        }
+
+        totals.webhooks = totals.webhooks.saturating_sub(u64::from(before.is_some())) + u64::from(target.is_some());
+        self.cluster.namespaces = Some(totals);
+        if let Some(target) = target {
+            self.note_settings(namespace, format!("added the webhook {name} to {}", target.origin))?;
+            let cursor = activity::last_number(&*self.tables, namespace)?;
+            self.put(&record, &wire::Webhook { target: Some(target.clone()), cursor, deliveries: Vec::new() })?;
+        } else {
+            self.note_settings(namespace, format!("deleted the webhook {name}"))?;
+            self.delete(&record)?;
+        }
+        done(1)
+    }
+
+    pub(super) fn note_deliveries(&mut self, command: &wire::NoteDeliveries) -> Applied {
+        let record = webhook_key(&command.namespace, &command.name);
+        let is_same = |webhook: &wire::Webhook| webhook.target.as_ref().is_some_and(|target| target.id == command.id);
+        let Some(mut webhook) = self.get(&record)?.filter(is_same) else { return done(0) };
+        webhook.cursor = webhook.cursor.max(command.cursor);
+        webhook.deliveries =
+            command.deliveries.iter().rev().cloned().chain(webhook.deliveries).take(DELIVERIES_MAX).collect();
+        self.put(&record, &webhook)?;
+        done(1)
+    }
+}

@@ -1,0 +1,171 @@
+//! Requests about a namespace: its document, its activity and its webhooks.
+
+use super::{Desk, Operators, access::refused, names::repository_name};
+use crate::{
+    auth::{Right, Scope},
+    events::namespace as webhooks,
+    metadata::{View, query::Order},
+};
+use anyhow::{Context as _, Result, ensure};
+use flotilla_proto::admin::namespaces::{
+    Activity, AddWebhook, ApplyNamespace, DeleteWebhook, Delivery, Entry, GetActivity, PlanNamespace, TestWebhook,
+    Webhook, namespace_of,
+};
+use flotilla_proto::admin::{Refused, access::Plan};
+use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, NAMESPACES_LEVEL, WEBHOOKS_MAX};
+use flotilla_proto::{browse::Time, oci::Tag, wire::metadata as wire};
+use std::collections::BTreeSet;
+
+/// Maximum number of namespaces in an answer.
+const LISTED_MAX: usize = 10_000;
+/// Number of events in a page.
+const PAGE: usize = 100;
+
+pub(super) fn checked(namespace: &str) -> Result<&str> {
+    ensure!(
+        !namespace.contains('/') && repository_name(namespace).is_ok(),
+        Refused(format!("{namespace:?} is no namespace: write the part of a repository's name before its first slash"))
+    );
+    Ok(namespace)
+}
+
+impl Operators {
+    pub(super) async fn plan_namespace(&self, desk: &Desk, asked: PlanNamespace) -> Result<Plan> {
+        let name = checked(&asked.namespace)?;
+        let planned = self.steward()?.plan_namespace(name, &asked.text).await.map_err(refused)?;
+        desk.with_trust(planned.plan, Some(name), planned.record).await
+    }
+
+    pub(super) async fn apply_namespace(&self, desk: &Desk, asked: ApplyNamespace) -> Result<Plan> {
+        checked(&asked.namespace)?;
+        self.steward()?.apply_namespace(asked, desk.actor()).await.map_err(refused)
+    }
+}
+
+impl Desk {
+    /// The state with every acknowledged change, if the cluster can store the settings of teams.
+    pub(super) async fn view_with_namespaces(&self) -> Result<View> {
+        let view = self.view().await?;
+        ensure!(
+            view.cluster()?.feature_level >= NAMESPACES_LEVEL,
+            Refused(
+                "the cluster cannot do this yet: upgrade all nodes, then run flotillactl cluster upgrade".to_owned()
+            )
+        );
+        Ok(view)
+    }
+
+    pub(super) async fn namespaces(&self) -> Result<Vec<String>> {
+        let scope = match self.user() {
+            Some(user) => user.policy.scope_of(&user.caller, Right::Own),
+            None => Some(self.listing()?.scope()),
+        };
+        let Some(scope) = scope else { return Ok(Vec::new()) };
+        let view = self.view().await?;
+        tokio::task::spawn_blocking(move || namespaces_in(&view, &scope)).await.context("the query failed")?
+    }
+
+    pub(super) async fn activity(&self, GetActivity { namespace, cursor }: GetActivity) -> Result<Activity> {
+        let view = self.view().await?;
+        let events = view.activity(checked(&namespace)?, cursor.unwrap_or(u64::MAX), PAGE + 1)?;
+        let mut activity = Activity::default();
+        activity.next = events.get(PAGE).map(|(number, _)| *number);
+        for (_, event) in events.iter().take(PAGE) {
+            let mut entry = Entry::default();
+            entry.at = Time(event.at_wall);
+            entry.by = webhooks::author(&view, event);
+            webhooks::class(event).clone_into(&mut entry.event);
+            entry.text = webhooks::sentence(event);
+            activity.entries.push(entry);
+        }
+        Ok(activity)
+    }
+
+    pub(super) async fn webhooks(&self, namespace: &str) -> Result<Vec<Webhook>> {
+        let view = self.view().await?;
+        let hosts = webhooks::allowed_hosts(&view)?;
+        let describe = |(_, name, record): (String, String, wire::Webhook)| {
+            let target = record.target.unwrap_or_default();
+            let mut webhook = Webhook::default();
+            webhook.problem = webhooks::usable_url(&target, &hosts).err();
+            webhook.name = name;
+            webhook.origin = target.origin;
+            webhook.added_by = target.added_by;
+            webhook.chat = target.chat;
+            webhook.events = target.events;
+            webhook.deliveries = record.deliveries.into_iter().map(delivery).collect();
+            webhook
+        };
+        Ok(view.webhooks(Some(checked(namespace)?))?.into_iter().map(describe).collect())
+    }
+
+    pub(super) async fn add_webhook(&self, asked: AddWebhook) -> Result<()> {
+        ensure!(
+            asked.name.parse::<Tag>().is_ok(),
+            Refused("the name of a webhook has up to 128 letters, digits and `._-`, like team-chat".to_owned())
+        );
+        let view = self.view_with_namespaces().await?;
+        let target = Some(webhooks::target(&asked, self.who(), &webhooks::allowed_hosts(&view)?).map_err(Refused)?);
+        let AddWebhook { namespace, name, .. } = asked;
+        let present = view.webhook(checked(&namespace)?, &name)?.and_then(|webhook| webhook.target);
+        drop(view);
+        let expected_id = present.filter(webhooks::has_lost_secrets).unwrap_or_default().id;
+        let command = wire::SetWebhook { namespace: namespace.clone(), name: name.clone(), expected_id, target };
+        if self.change(command).await?.count > 0 {
+            return Ok(());
+        }
+        Err(Refused(match self.registry().metadata().view()?.webhook(&namespace, &name)? {
+            Some(_) => format!("there is a webhook {name} already: delete it first, or choose another name"),
+            None => format!("a namespace has at most {WEBHOOKS_MAX} webhooks, and the registry {ALL_WEBHOOKS_MAX}"),
+        })
+        .into())
+    }
+
+    pub(super) async fn delete_webhook(&self, DeleteWebhook { namespace, name }: DeleteWebhook) -> Result<()> {
+        let expected_id = target_of(&self.view().await?, &namespace, &name)?.id;
+        let done = self.change(wire::SetWebhook { namespace, name, expected_id, target: None }).await?;
+        ensure!(done.count > 0, Refused("somebody else has just changed this webhook".to_owned()));
+        Ok(())
+    }
+
+    pub(super) async fn test_webhook(&self, TestWebhook { namespace, name }: TestWebhook) -> Result<Delivery> {
+        let target = target_of(&self.view().await?, &namespace, &name)?;
+        let sent = webhooks::send_test(self.registry().metadata().as_ref(), &namespace, &target, self.actor()).await?;
+        self.change(wire::NoteDeliveries { namespace, name, id: target.id, cursor: 0, deliveries: vec![sent.clone()] })
+            .await?;
+        Ok(delivery(sent))
+    }
+}
+
+fn target_of(view: &View, namespace: &str, name: &str) -> Result<wire::WebhookTarget> {
+    let target = view.webhook(checked(namespace)?, name)?.and_then(|webhook| webhook.target);
+    Ok(target.ok_or_else(|| Refused(format!("{namespace} has no such webhook")))?)
+}
+
+fn delivery(stored: wire::Delivery) -> Delivery {
+    let mut delivery = Delivery::default();
+    delivery.at = Time(stored.at_wall);
+    delivery.event = stored.event;
+    delivery.accepted = stored.accepted;
+    delivery.result = stored.result;
+    delivery
+}
+
+/// The namespaces that a scope names, and those within it that have a repository or a document.
+fn namespaces_in(view: &View, scope: &Scope) -> Result<Vec<String>> {
+    let named = scope.patterns().filter_map(namespace_of).filter(|name| !name.contains('*')).map(str::to_owned);
+    let mut names: BTreeSet<String> = named.chain(view.namespaces()?.into_iter().map(|(name, _)| name)).collect();
+    let is_owned = |name: &str| scope.contains_all(&format!("{name}/"));
+    names.retain(|name| is_owned(name));
+    for start in scope.starts("") {
+        let mut after = Vec::new();
+        while names.len() < LISTED_MAX
+            && let Some(next) = view.list_repositories(Order::Name, start, &after, 1, &|name| name.contains('/'))?.pop()
+        {
+            let name = namespace_of(&next.name).unwrap_or_default();
+            after = [name.as_bytes(), b"/\xff"].concat();
+            names.extend(is_owned(name).then(|| name.to_owned()));
+        }
+    }
+    Ok(names.into_iter().collect())
+}

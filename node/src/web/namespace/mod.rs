@@ -1,0 +1,144 @@
+//! The pages of a namespace. `sections` describes the forms for the lists of its document, and `form` turns what was typed into
+//! the next document. `records` shows all that is not in the document.
+
+mod form;
+mod records;
+mod sections;
+
+pub(crate) use form::{Form, preview};
+
+use super::{
+    Frame,
+    frame::{alert, quota_warning, tab},
+    words::{ago, size},
+};
+use flotilla_proto::admin::{
+    access::Robot,
+    keeping::{DeletedRepository, Retention},
+    namespaces::{Activity, Settings, Webhook},
+};
+use maud::{Markup, html};
+
+/// Path of the list, after `/ui/`.
+pub(super) const PATH: &str = "-/namespaces";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tab {
+    Members,
+    Visibility,
+    Robots,
+    Retention,
+    Immutable,
+    Trust,
+    Webhooks,
+    Activity,
+}
+
+/// Each tab with the end of its path, and its title.
+const TABS: [(Tab, &str, &str); 8] = [
+    (Tab::Members, "members", "Members"),
+    (Tab::Visibility, "visibility", "Public or private"),
+    (Tab::Robots, "robots", "Robots"),
+    (Tab::Retention, "retention", "Retention"),
+    (Tab::Immutable, "immutable", "Immutable tags"),
+    (Tab::Trust, "trust", "Trust"),
+    (Tab::Webhooks, "webhooks", "Webhooks"),
+    (Tab::Activity, "activity", "Activity"),
+];
+
+impl Tab {
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        TABS.into_iter().find(|(_, path, _)| name.is_empty() || *path == name).map(|(tab, ..)| tab)
+    }
+
+    pub(crate) fn path(self, namespace: &str) -> String {
+        format!("{PATH}/{namespace}/{}", TABS[self as usize].1)
+    }
+}
+
+/// What a tab shows beside the document.
+pub(crate) enum Content {
+    Nothing,
+    Robots(Vec<Robot>),
+    Removed(Retention, Vec<DeletedRepository>),
+    Webhooks(Vec<Webhook>),
+    Activity(Activity),
+}
+
+/// One tab of a namespace.
+pub(crate) struct Page<'a> {
+    pub(crate) frame: &'a Frame,
+    pub(crate) settings: &'a Settings,
+    pub(crate) tab: Tab,
+    /// The form that could not be applied.
+    pub(crate) form: &'a Form,
+    /// False for a reader who can change nothing.
+    pub(crate) edits: bool,
+}
+
+/// The namespaces whose settings the reader may see.
+pub(crate) fn list(frame: &Frame, names: &[String]) -> Markup {
+    let content = html! {
+        div.head { div { h1 { "Namespaces" } p.facts { "Members, rules and webhooks of your teams." } } }
+        ul.card.plain {
+            @for name in names { li { a href=(frame.path(&Tab::Members.path(name))) { (name) } } }
+            @if names.is_empty() { li { "You own no namespace that has a repository." } }
+        }
+    };
+    frame.page("Namespaces", &content)
+}
+
+impl Page<'_> {
+    pub(crate) fn write(&self, content: &Content, failure: Option<&str>) -> Markup {
+        let Self { frame, settings, .. } = self;
+        let name = &settings.namespace;
+        let title = format!("Settings of {name}");
+        let has_forms = self.edits && sections::ALL.iter().any(|section| section.tab == self.tab);
+        let content = html! {
+            div.head {
+                div {
+                    h1 { (title) }
+                    p.facts {
+                        "Images use " b { (size(settings.used)) }
+                        @if let Some(quota) = settings.quota { " of a quota of " b { (size(quota)) } }
+                        @if let Some(applied) = settings.applied { " · version " (settings.version) ", changed " (ago(applied)) }
+                    }
+                }
+                a.btn href=(frame.path(&format!("{name}/"))) { "Its repositories" }
+            }
+            nav.tabs aria-label="Settings" { @for (one, _, text) in TABS { (tab(text, &frame.path(&one.path(name)), one == self.tab)) } }
+            (alert(failure))
+            (quota_warning(settings.used, settings.quota))
+            @if has_forms && settings.text.lines().any(|line| line.trim_start().starts_with('#') || line.contains(" # ")) {
+                p.note.warn { "These settings come from a file with comments. A change on this page drops the comments." }
+            }
+            div.stack {
+                @for section in sections::ALL.iter().filter(|section| section.tab == self.tab) { (self.section(section)) }
+                @match content {
+                    Content::Nothing => {}
+                    Content::Robots(robots) => (self.robots(robots)),
+                    Content::Removed(retention, deleted) => (self.removed(retention, deleted)),
+                    Content::Webhooks(webhooks) => (self.webhooks(webhooks)),
+                    Content::Activity(activity) => (self.activity(activity)),
+                }
+            }
+        };
+        frame.page(&title, &content)
+    }
+
+    fn path(&self) -> String {
+        self.frame.path(&self.tab.path(&self.settings.namespace))
+    }
+
+    /// A form that is only a button. `about` names its row for screen readers.
+    fn button(&self, text: &str, about: &str, fields: &[(&str, &str)]) -> Markup {
+        html! {
+            @if self.edits {
+                form method="post" action=(self.path()) {
+                    @for (name, value) in fields { input type="hidden" name=(name) value=(value); }
+                    button.btn aria-label={ (text) ": " (about) } { (text) }
+                }
+            }
+        }
+    }
+}

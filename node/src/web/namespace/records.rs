@@ -1,0 +1,131 @@
+//! The parts of a namespace's pages that are not in its document: robots, removals, webhooks and the activity.
+
+use super::Page;
+use crate::web::{
+    robots,
+    words::{ago, count, until},
+};
+use flotilla_client::text::visible;
+use flotilla_proto::admin::{
+    access::{CreateRobot, Robot},
+    keeping::{DeletedRepository, Retention},
+    namespaces::{Activity, EVENTS, Webhook},
+};
+use maud::{Markup, html};
+
+impl Page<'_> {
+    pub(super) fn robots(&self, all: &[Robot]) -> Markup {
+        let pattern = format!("{}/**", self.settings.namespace);
+        let typed = CreateRobot { allow: vec![format!("{pattern}:pull,push")], ..CreateRobot::default() };
+        html! {
+            div.two[self.frame.manages] {
+                ul.card.plain {
+                    @for robot in all { (robots::row(self.frame, robot)) }
+                    @if all.is_empty() { li { "This namespace has no robot yet." } }
+                }
+                @if self.frame.manages { (robots::creation(self.frame, &[pattern], &typed)) }
+            }
+        }
+    }
+
+    pub(super) fn removed(&self, retention: &Retention, deleted: &[DeletedRepository]) -> Markup {
+        html! {
+            @if retention.waits.is_some() { p.note.warn { "Retention removes nothing at the moment. An operator can tell why." } }
+            section.card { h2 { "Removed" } ul.plain {
+                @for run in retention.runs.iter().rev() { li {
+                    @let number = run.run.to_string();
+                    div {
+                        b { "Run " (number) } ": " (count(run.tags, "tag")) " and " (count(run.images, "image"))
+                        small {
+                            "began " (ago(run.began))
+                            @if run.undone { "; undone" } @else if let Some(end) = run.until { "; in the trash for " (until(end)) }
+                        }
+                    }
+                    @if run.until.is_some() { (self.button("Undo", &number, &[("action", "undo"), ("run", &number)])) }
+                } }
+                @for repository in deleted { li { div {
+                    "Repository " a href=(self.frame.path(&format!("-/undelete-repository/{}", repository.name))) { (repository.name) }
+                    small { "deleted " (ago(repository.deleted)) "; in the trash for " (until(repository.until)) }
+                } } }
+                @if retention.runs.is_empty() && deleted.is_empty() { li.soft { "Nothing so far." } }
+            } }
+        }
+    }
+
+    pub(super) fn webhooks(&self, all: &[Webhook]) -> Markup {
+        let hosts = &self.settings.limits.webhooks;
+        html! {
+            div.two {
+                div.stack {
+                    @for webhook in all { (self.webhook(webhook)) }
+                    @if all.is_empty() { p.card.text { "This namespace has no webhook yet." } }
+                }
+                @if hosts.is_empty() {
+                    p.card.text { "The policy allows no hosts for webhooks. An operator can add some to owners.webhooks." }
+                } @else if self.edits {
+                    form.card id="webhook" method="post" action=(self.path()) {
+                        h2 { "New webhook" }
+                        div.text {
+                            input type="hidden" name="action" value="add-webhook";
+                            label { "Name" input type="text" name="name" value=(self.form.get("name")) spellcheck="false" required; }
+                            label {
+                                "URL"
+                                input type="text" name="url" autocomplete="off" spellcheck="false" required;
+                                small { "It is not shown again. Allowed hosts: " (hosts.join(", ")) }
+                            }
+                            label { "Header Authorization" input type="password" name="authorization" autocomplete="new-password"; small { "Optional." } }
+                            label { "Format" select name="format" { option value="events" { "Events as JSON" } option value="chat" { "Chat message" } } }
+                            fieldset.links {
+                                legend { "Events" }
+                                @for event in EVENTS { label { input type="checkbox" name="event" value=(event) checked; " " (event) } }
+                            }
+                            button.btn.main { "Add" }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn webhook(&self, webhook: &Webhook) -> Markup {
+        let name = &webhook.name;
+        html! {
+            section.card { h2 { (name) } ul.plain {
+                li {
+                    div {
+                        (webhook.origin) ", added by " (visible(&webhook.added_by))
+                        small {
+                            @if webhook.chat { "Chat messages: " } @else { "Events: " }
+                            @if webhook.events.is_empty() { "all" } @else { (webhook.events.join(", ")) }
+                        }
+                    }
+                    (self.button("Test", name, &[("action", "test-webhook"), ("name", name)]))
+                    (self.button("Delete", name, &[("action", "delete-webhook"), ("name", name)]))
+                }
+                @if let Some(problem) = &webhook.problem { li.bad { "It sends nothing, because " (problem) "." } }
+                @for delivery in &webhook.deliveries { li {
+                    div { (visible(&delivery.event)) small { (ago(delivery.at)) ": " (delivery.result) } }
+                    @if delivery.accepted { span.tag.good { "delivered" } } @else { span.tag.bad { "failed" } }
+                } }
+                @if webhook.deliveries.is_empty() { li.soft { "No deliveries so far." } }
+            } }
+        }
+    }
+
+    pub(super) fn activity(&self, activity: &Activity) -> Markup {
+        html! {
+            ul.card.plain {
+                @for entry in &activity.entries { li {
+                    @let mut lines = entry.text.lines().map(visible);
+                    div {
+                        b { (visible(&entry.by)) } " " (lines.next().unwrap_or_default())
+                        @for line in lines { small { code { (line) } } }
+                    }
+                    span.soft { (ago(entry.at)) }
+                } }
+                @if activity.entries.is_empty() { li { "Nothing has happened here yet." } }
+            }
+            @if let Some(next) = activity.next { div.buttons { a.btn rel="next" href={ (self.path()) "?cursor=" (next) } { "Older" } } }
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! The lists of a document, each with the form that adds to it. The names of the fields are the keys of the document.
+
+use super::{Page, Tab};
+use maud::{Markup, html};
+use serde_json::Value;
+
+/// Each role with its rights.
+pub(super) const ROLES: [(&str, &[&str]); 4] = [
+    ("reader", &["pull"]),
+    ("developer", &["pull", "push"]),
+    ("maintainer", &["pull", "push", "delete", "manage"]),
+    ("owner", &["own"]),
+];
+
+pub(super) struct Section {
+    pub(super) tab: Tab,
+    /// Name of its form.
+    pub(super) id: &'static str,
+    /// Key in the document.
+    pub(super) key: &'static str,
+    title: &'static str,
+    /// The sentence below the list.
+    note: &'static str,
+    form_title: &'static str,
+    pub(super) fields: &'static [Field],
+}
+
+pub(super) struct Field {
+    pub(super) name: &'static str,
+    label: &'static str,
+    pub(super) kind: Kind,
+    hint: &'static str,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Kind {
+    /// Patterns within the namespace.
+    Repositories,
+    /// Words, with spaces or commas between them.
+    List,
+    /// One name, which may have spaces.
+    Name,
+    Text,
+    Lines,
+    Number,
+    Date,
+    /// Values with their labels.
+    Choice(&'static [(&'static str, &'static str)]),
+}
+
+const fn field(name: &'static str, label: &'static str, kind: Kind, hint: &'static str) -> Field {
+    Field { name, label, kind, hint }
+}
+
+const REPOSITORIES: Field =
+    field("repositories", "Repositories", Kind::Repositories, "Names or patterns. ** means all.");
+const TAGS: Field = field("tags", "Tags", Kind::List, "Like pr-* or v*, or * for all.");
+const EXCEPT: Field = field("except", "Except these tags", Kind::List, "");
+
+pub(super) const ALL: &[Section] = &[
+    Section {
+        tab: Tab::Members,
+        id: "member",
+        key: "rules",
+        title: "Members",
+        note: "The policy of the registry can give rights to further users.",
+        form_title: "Add a member, or change a role",
+        fields: &[
+            field("users", "User or group", Kind::Name, "Like bob, ldap:bob or @ldap:team."),
+            field(
+                "rights",
+                "Role",
+                Kind::Choice(&[
+                    ("reader", "Reader: pull"),
+                    ("developer", "Developer: also push"),
+                    ("maintainer", "Maintainer: also delete, robots"),
+                    ("owner", "Owner: also these settings"),
+                ]),
+                "",
+            ),
+            REPOSITORIES,
+        ],
+    },
+    Section {
+        tab: Tab::Visibility,
+        id: "public",
+        key: "rules",
+        title: "Open for pulls",
+        note: "All others are private, unless the policy of the registry opens them.",
+        form_title: "Open repositories",
+        fields: &[
+            REPOSITORIES,
+            field(
+                "users",
+                "Who may pull",
+                Kind::Choice(&[
+                    ("$authenticated", "Everybody who has logged in"),
+                    ("$all", "Everybody, without a login"),
+                ]),
+                "",
+            ),
+        ],
+    },
+    Section {
+        tab: Tab::Retention,
+        id: "retention",
+        key: "retention",
+        title: "Retention rules",
+        note: "A tag that a rule names is removed when no rule keeps it. Immutable tags and running images stay.",
+        form_title: "New rule",
+        fields: &[
+            REPOSITORIES,
+            TAGS,
+            EXCEPT,
+            field("last", "Keep the newest", Kind::Number, "A number of tags."),
+            field("pushed", "Keep if pushed within", Kind::Text, "Like 14d or 12h."),
+            field("pulled", "Keep if pulled within", Kind::Text, ""),
+            field("untagged", "Remove untagged images after", Kind::Text, ""),
+        ],
+    },
+    Section {
+        tab: Tab::Immutable,
+        id: "immutable",
+        key: "immutable",
+        title: "Immutable tags",
+        note: "Nobody can move or delete these tags.",
+        form_title: "New rule",
+        fields: &[REPOSITORIES, TAGS, EXCEPT],
+    },
+    Section {
+        tab: Tab::Trust,
+        id: "trust",
+        key: "trust",
+        title: "Trust rules",
+        note: "An image can be pulled if it passes all rules.",
+        form_title: "New rule",
+        fields: &[
+            REPOSITORIES,
+            field(
+                "severity",
+                "Findings that count",
+                Kind::Choice(&[
+                    ("critical", "Critical"),
+                    ("high", "High or worse"),
+                    ("medium", "Medium or worse"),
+                    ("", "None"),
+                ]),
+                "",
+            ),
+            field("fixable", "Only with a fix", Kind::Choice(&[("", "No"), ("true", "Yes")]), ""),
+            field("unscanned", "Images without a scan", Kind::Choice(&[("", "Fail"), ("allow", "Pass")]), ""),
+            field("signedby", "Signed by", Kind::List, "Names of keys below."),
+            field("exempt", "Exempt", Kind::List, "Name the account that signs, like robot:team/ci."),
+            field("mode", "If an image fails", Kind::Choice(&[("", "Block the pull"), ("warn", "Only warn")]), ""),
+        ],
+    },
+    Section {
+        tab: Tab::Trust,
+        id: "exception",
+        key: "exceptions",
+        title: "Exceptions",
+        note: "A finding with an exception does not count until that ends.",
+        form_title: "New exception",
+        fields: &[
+            REPOSITORIES,
+            field("finding", "Finding", Kind::Text, "Like CVE-2024-3094."),
+            field("until", "Until", Kind::Date, ""),
+            field("reason", "Reason", Kind::Text, ""),
+        ],
+    },
+    Section {
+        tab: Tab::Trust,
+        id: "key",
+        key: "keys",
+        title: "Keys",
+        note: "The rules of this namespace can ask for signatures by these keys.",
+        form_title: "New key",
+        fields: &[
+            field("name", "Name", Kind::Text, ""),
+            field("pem", "Public key", Kind::Lines, "The content of cosign.pub."),
+        ],
+    },
+];
+
+/// A value, or the items of a list.
+fn words(value: &Value) -> String {
+    match value {
+        Value::Array(items) => items.iter().map(words).collect::<Vec<_>>().join(", "),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+impl Section {
+    /// Its items in a document, each after its position or its name.
+    fn items<'a>(&self, document: &'a Value) -> Vec<(String, &'a Value)> {
+        let is_open =
+            |rule: &Value| rule["users"].as_array().into_iter().flatten().any(|user| words(user).starts_with('$'));
+        let belongs = |item: &Value| self.key != "rules" || is_open(item) == (self.tab == Tab::Visibility);
+        match &document[self.key] {
+            Value::Object(items) => items.iter().map(|(name, item)| (name.clone(), item)).collect(),
+            Value::Array(items) => items
+                .iter()
+                .enumerate()
+                .filter(|(_, item)| belongs(item))
+                .map(|(at, item)| (at.to_string(), item))
+                .collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    /// The fields of an item with their labels, in the order of the form. A file can have further ones.
+    fn facts<'a>(&self, item: &'a Value) -> Vec<(&'a str, String)> {
+        let mut fields: Vec<_> = item.as_object().into_iter().flatten().collect();
+        fields.retain(|(name, value)| self.tab != Tab::Visibility || *name != "rights" || words(value) != "pull");
+        fields.sort_by_key(|(name, _)| self.fields.iter().position(|field| field.name == *name).unwrap_or(usize::MAX));
+        let fact = |(name, value): (&'a String, &Value)| {
+            let text = words(value);
+            let Some(field) = self.fields.iter().find(|field| field.name == name) else { return (name.as_str(), text) };
+            let known = match field.kind {
+                _ if name == "rights" => {
+                    // Each right includes `pull`.
+                    let further = text.trim_start_matches("pull, ");
+                    ROLES
+                        .iter()
+                        .find(|(_, rights)| rights.join(", ").trim_start_matches("pull, ") == further)
+                        .map(|(role, _)| role)
+                }
+                Kind::Choice(choices) => choices.iter().find(|(value, _)| *value == text).map(|(_, label)| label),
+                _ => None,
+            };
+            (field.label, known.map_or(text, |label| (*label).to_owned()))
+        };
+        fields.into_iter().map(fact).collect()
+    }
+}
+
+impl Page<'_> {
+    pub(super) fn section(&self, section: &Section) -> Markup {
+        let items = section.items(&self.settings.document);
+        let version = &self.settings.version.to_string();
+        let of_policy = self.settings.policy.iter().filter_map(|line| line.strip_prefix(section.key));
+        let limits = &self.settings.limits;
+        html! {
+            div.two[self.edits] {
+                section.card { h2 { (section.title) } ul.plain {
+                    @for (position, item) in &items { li {
+                        @let mut facts = section.facts(item).into_iter();
+                        @let title = if section.key == "keys" { position.clone() } else { facts.next().unwrap_or_default().1 };
+                        div { b { (title) } @for (label, text) in facts { small { (label) ": " (text) } } }
+                        (self.button("Remove", &title, &[("action", section.id), ("remove", position), ("version", version)]))
+                    } }
+                    @if items.is_empty() { li { "This namespace has none of its own." } }
+                    @for line in of_policy { li { div { code { (line) } small { "From the policy of the registry" } } } }
+                    li.soft { span {
+                        (section.note)
+                        @if section.tab == Tab::Visibility && !limits.public { " The policy does not let owners allow pulls without a login." }
+                        @if section.key == "exceptions" && !limits.exceptions { " It has no effect on the rules of the policy." }
+                    } }
+                } }
+                @if self.edits {
+                    form.card id=(section.id) method="post" action=(self.path()) {
+                        h2 { (section.form_title) }
+                        div.text {
+                            input type="hidden" name="action" value=(section.id);
+                            input type="hidden" name="version" value=(version);
+                            @for field in section.fields { (self.field(section, field)) }
+                            button.btn.main { @if section.tab == Tab::Members { "Save" } @else { "Preview" } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    fn field(&self, section: &Section, Field { name, label, kind, hint }: &Field) -> Markup {
+        let typed = if self.form.get("action") == section.id { self.form.get(name) } else { "" };
+        // Nobody should open all repositories by accident.
+        let has_default = *kind == Kind::Repositories && typed.is_empty() && section.tab != Tab::Visibility;
+        let value = if has_default { format!("{}/**", self.settings.namespace) } else { typed.to_owned() };
+        html! {
+            label {
+                (label)
+                @match kind {
+                    Kind::Choice(choices) => select name=(name) {
+                        @for (choice, text) in *choices {
+                            @let is_selected = self.form.get("action") == section.id && *choice == value;
+                            option value=(choice) selected[is_selected] disabled[*choice == "$all" && !self.settings.limits.public] { (text) }
+                        }
+                    },
+                    Kind::Lines => textarea name=(name) rows="4" spellcheck="false" required { (value) },
+                    Kind::Date => { input type="date" name=(name) value=(value) required; }
+                    _ => {
+                        input type="text" name=(name) value=(value) autocapitalize="none" spellcheck="false"
+                            required[matches!(kind, Kind::Repositories | Kind::Name)];
+                    }
+                }
+                @if !hint.is_empty() { small { (hint) } }
+            }
+        }
+    }
+}

@@ -1,0 +1,4396 @@
+# Generated from proto/src/admin/ask.rs. Nodes serve it as a part of openapi.yaml.
+components:
+  schemas:
+    OpAccessEntry:
+      description: The rights that one rule gives to one caller or group.
+      properties:
+        display_name:
+          description: The name that the provider shows.
+          type:
+          - string
+          - 'null'
+        group:
+          description: Group through which the rule applies.
+          type:
+          - string
+          - 'null'
+        namespace:
+          description: The namespace whose document has the rule; `None` for the policy.
+          type:
+          - string
+          - 'null'
+        number:
+          description: Number of the rule, from 1. `None` if the list of a robot alone gives the rights.
+          format: uint
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        rights:
+          description: The rights.
+          items:
+            type: string
+          type: array
+        rule:
+          description: The rule, or the entry in the list of the robot.
+          type: string
+        who:
+          description: A caller, `@group`, `$authenticated` or `$all`.
+          type: string
+      required:
+      - who
+      - rights
+      - rule
+      type: object
+    OpAccessList:
+      description: Everybody who can reach a repository.
+      properties:
+        count:
+          description: Number of all entries.
+          format: uint64
+          minimum: 0
+          type: integer
+        entries:
+          description: 'At most [`LISTED_MAX`] entries: first the groups, then the robots, then the users.'
+          items:
+            $ref: '#/components/schemas/OpAccessEntry'
+          type: array
+        notes:
+          description: Limits of the list.
+          items:
+            type: string
+          type: array
+        version:
+          description: Version of the policy; 0 for the rules of the node's configuration.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - version
+      - entries
+      - count
+      - notes
+      type: object
+    OpAccount:
+      description: The account of a person.
+      properties:
+        blocked:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Start of its block.
+        confirmed:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Last time at which its source has accepted it.
+        display_name:
+          description: The name that the provider shows.
+          type:
+          - string
+          - 'null'
+        former_names:
+          description: Earlier names that are still bound to it.
+          items:
+            type: string
+          type: array
+        id:
+          description: Its id at the directory or the provider, if that is known.
+          type:
+          - string
+          - 'null'
+        name:
+          description: Its name in rules and logs.
+          type: string
+        reason:
+          description: Reason for a state other than `active`.
+          type:
+          - string
+          - 'null'
+        state:
+          description: '`active`, `blocked`, `refused`, `unconfirmed` or `released`.'
+          type: string
+      required:
+      - name
+      - former_names
+      - state
+      type: object
+    OpAccounts:
+      description: Accounts, by name.
+      properties:
+        accounts:
+          description: At most [`LISTED_MAX`] of them.
+          items:
+            $ref: '#/components/schemas/OpAccount'
+          type: array
+        count:
+          description: Number of all.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - accounts
+      - count
+      type: object
+    OpActivity:
+      description: Who did what in a namespace.
+      properties:
+        entries:
+          description: The newest first.
+          items:
+            $ref: '#/components/schemas/OpEntry'
+          type: array
+        next:
+          description: Cursor of the next page, if there is one.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      required:
+      - entries
+      type: object
+    OpActor:
+      description: Person or component that made a change.
+      properties:
+        kind:
+          description: |-
+            `user`, `anonymous`, `operator`, `collection` (garbage collection), `cache` (the pull-through cache), `retention`,
+            `adoption` (from registry:2) or `unknown`.
+          type: string
+        name:
+          description: Name of the user, or credentials of the operator.
+          type: string
+      required:
+      - kind
+      type: object
+    OpAdmission:
+      description: The answer to a pull by a caller who is not exempt. The greatest value of all platforms counts.
+      enum:
+      - served
+      - warned
+      - unknown
+      - blocked
+      type: string
+    OpAffected:
+      description: Images with a finding.
+      properties:
+        images:
+          items:
+            $ref: '#/components/schemas/OpCase'
+          type: array
+        next:
+          type:
+          - string
+          - 'null'
+        uncertain:
+          format: uint64
+          minimum: 0
+          type: integer
+        unscanned:
+          default: 0
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - images
+      - uncertain
+      type: object
+    OpAttached:
+      properties:
+        artifact_type:
+          type: string
+        digest:
+          type: string
+        kind:
+          type: string
+        sbom:
+          type:
+          - string
+          - 'null'
+      required:
+      - kind
+      - artifact_type
+      - digest
+      type: object
+    OpAuditMark:
+      description: Last line of an audit log that the cluster knows.
+      properties:
+        hash:
+          description: SHA-256 of the line, hexadecimal.
+          type: string
+        log:
+          description: ID of the log.
+          type: string
+        node:
+          description: Name of the node that writes the log.
+          type: string
+        number:
+          description: Number of the line.
+          format: uint64
+          minimum: 0
+          type: integer
+        time:
+          description: Time of the mark in UTC.
+          type: string
+      required:
+      - log
+      - number
+      - hash
+      - node
+      - time
+      type: object
+    OpBlocks:
+      description: Images that a new policy would block, and the present one does not.
+      properties:
+        count:
+          description: Their number.
+          format: uint64
+          minimum: 0
+          type: integer
+        is_complete:
+          description: False if the time was too short for all images.
+          type: boolean
+        listed:
+          description: Some of them, each with its reason.
+          items:
+            type: string
+          type: array
+      required:
+      - count
+      - listed
+      - is_complete
+      type: object
+    OpCacheStatus:
+      description: The state of the pull-through cache.
+      properties:
+        hits:
+          description: Number of requests that the cache of this node answered since its start.
+          format: uint64
+          minimum: 0
+          type: integer
+        misses:
+          description: Number of requests since then for content that was not in the cache.
+          format: uint64
+          minimum: 0
+          type: integer
+        size:
+          description: Maximum size of all cached images in bytes; `None` if there is no limit.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        upstreams:
+          description: The registries whose images are cached.
+          items:
+            $ref: '#/components/schemas/OpUpstreamStatus'
+          type: array
+      required:
+      - upstreams
+      - hits
+      - misses
+      type: object
+    OpCase:
+      properties:
+        finding:
+          $ref: '#/components/schemas/OpFinding'
+        image:
+          $ref: '#/components/schemas/OpNamed'
+        index:
+          anyOf:
+          - $ref: '#/components/schemas/OpNamed'
+          - type: 'null'
+        repository:
+          type: string
+        state:
+          anyOf:
+          - $ref: '#/components/schemas/OpImageState'
+          - type: 'null'
+      required:
+      - repository
+      - image
+      - finding
+      type: object
+    OpChange:
+      description: Who made a change, and when.
+      properties:
+        by:
+          $ref: '#/components/schemas/OpActor'
+          description: Person or component; `unknown` if events were off.
+        time:
+          description: Time in UTC.
+          type: string
+      required:
+      - by
+      - time
+      type: object
+    OpChart:
+      description: Files of a chart. Each is cut after 256 KiB.
+      properties:
+        is_cut:
+          description: True if a file was cut.
+          type: boolean
+        readme:
+          description: '`README.md`'
+          type:
+          - string
+          - 'null'
+        values:
+          description: '`values.yaml`'
+          type:
+          - string
+          - 'null'
+      required:
+      - is_cut
+      type: object
+    OpCondemned:
+      description: Objects of a deleted or replaced blob. They will be deleted from the store; a new push of the digest creates new ones.
+      properties:
+        age_ms:
+          description: Time since the objects were condemned, in milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+        bytes:
+          description: Total size in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        left_ms:
+          description: Time until the objects can be deleted, in milliseconds; 0 means now.
+          format: uint64
+          minimum: 0
+          type: integer
+        objects:
+          description: Keys of the objects whose deletion has not begun.
+          items:
+            type: string
+          type: array
+      required:
+      - bytes
+      - age_ms
+      - left_ms
+      - objects
+      type: object
+    OpConfig:
+      properties:
+        command:
+          items:
+            type: string
+          type: array
+        directory:
+          type: string
+        environment:
+          items:
+            type: string
+          type: array
+        labels:
+          additionalProperties:
+            type: string
+          type: object
+        ports:
+          items:
+            type: string
+          type: array
+        user:
+          type: string
+      required:
+      - command
+      - user
+      - directory
+      - ports
+      - environment
+      - labels
+      type: object
+    OpContent:
+      properties:
+        artifact_type:
+          type: string
+        config:
+          anyOf:
+          - $ref: '#/components/schemas/OpConfig'
+          - type: 'null'
+        config_digest:
+          type:
+          - string
+          - 'null'
+        digest:
+          type: string
+        kind:
+          type: string
+        layer_count:
+          format: uint
+          minimum: 0
+          type: integer
+        layers:
+          items:
+            $ref: '#/components/schemas/OpLayer'
+          type: array
+        size:
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - digest
+      - kind
+      - artifact_type
+      - size
+      - layers
+      - layer_count
+      type: object
+    OpCounts:
+      properties:
+        critical:
+          format: uint64
+          minimum: 0
+          type: integer
+        high:
+          format: uint64
+          minimum: 0
+          type: integer
+        low:
+          format: uint64
+          minimum: 0
+          type: integer
+        medium:
+          format: uint64
+          minimum: 0
+          type: integer
+        unknown:
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - critical
+      - high
+      - medium
+      - low
+      - unknown
+      type: object
+    OpCoverage:
+      enum:
+      - covered
+      - endoflife
+      - uncovered
+      type: string
+    OpCredentials:
+      description: A robot with its new secret, which is never shown again.
+      properties:
+        allow:
+          description: Its rights.
+          items:
+            type: string
+          type: array
+        created:
+          $ref: '#/components/schemas/OpTime'
+          description: Time of its creation.
+        created_by:
+          description: User who created it; `None` for an operator.
+          type:
+          - string
+          - 'null'
+        expired:
+          description: True if its secret has expired.
+          type: boolean
+        expires:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: End of its secret; `None` if that has no end.
+        former_expires:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: End of its former secret, while that works.
+        last_used:
+          description: Day of its last use in UTC, like `2026-12-27`.
+          type:
+          - string
+          - 'null'
+        name:
+          description: The name to log in with, and to rotate or delete it by. It has the namespace only if the caller sees another robot of this name.
+          type: string
+        namespace:
+          description: The namespace of a team's robot.
+          type:
+          - string
+          - 'null'
+        received_by:
+          description: User who has received its secret; `None` for an operator, or if that was not recorded.
+          type:
+          - string
+          - 'null'
+        secret:
+          description: Its password.
+          type: string
+        team:
+          description: The groups and users whose rights limit those of a team's robot.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+      required:
+      - name
+      - allow
+      - created
+      - expired
+      - secret
+      type: object
+    OpDeleted:
+      description: |-
+        Deleted manifests and tags of a repository that can be undeleted. The lists have a maximum length; `more` is true if one is
+        incomplete.
+      properties:
+        manifests:
+          description: Deleted manifests.
+          items:
+            $ref: '#/components/schemas/OpDeletedManifest'
+          type: array
+        more:
+          description: True if a list is incomplete.
+          type: boolean
+        tags:
+          description: Tags that were deleted without their manifest.
+          items:
+            $ref: '#/components/schemas/OpDeletedTag'
+          type: array
+      required:
+      - manifests
+      - tags
+      - more
+      type: object
+    OpDeletedManifest:
+      description: A deleted manifest.
+      properties:
+        at_wall:
+          default: 0
+          description: Time of the deletion in Unix milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+        deletion:
+          $ref: '#/components/schemas/OpChange'
+          description: Its deletion.
+        digest:
+          description: Digest of the manifest.
+          type: string
+        left_ms:
+          description: 'Time for which it can be undeleted, in milliseconds; 0: only while garbage collection is not on.'
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Tags that are restored with it.
+          items:
+            type: string
+          type: array
+      required:
+      - digest
+      - left_ms
+      - deletion
+      - tags
+      type: object
+    OpDeletedRepository:
+      description: A repository in the trash.
+      properties:
+        deleted:
+          $ref: '#/components/schemas/OpTime'
+          description: Time of its deletion.
+        name:
+          description: The name that it had.
+          type: string
+        runs:
+          description: Some of the sources that report images of this name.
+          items:
+            type: string
+          type: array
+        size:
+          description: Size of its blobs and manifests in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Number of its tags.
+          format: uint64
+          minimum: 0
+          type: integer
+        until:
+          $ref: '#/components/schemas/OpTime'
+          description: Time at which it leaves the trash, if garbage collection is on.
+      required:
+      - name
+      - tags
+      - size
+      - deleted
+      - until
+      - runs
+      type: object
+    OpDeletedTag:
+      description: A deleted tag.
+      properties:
+        at_wall:
+          default: 0
+          description: Time of the deletion in Unix milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+        deletion:
+          $ref: '#/components/schemas/OpChange'
+          description: Its deletion.
+        digest:
+          description: Digest of its manifest.
+          type: string
+        left_ms:
+          description: 'Time for which it can be undeleted, in milliseconds; 0: only while garbage collection is not on.'
+          format: uint64
+          minimum: 0
+          type: integer
+        tag:
+          description: Name of the tag.
+          type: string
+      required:
+      - tag
+      - digest
+      - left_ms
+      - deletion
+      type: object
+    OpDelivery:
+      description: An attempt to send an event.
+      properties:
+        accepted:
+          description: True if the receiver has accepted it.
+          type: boolean
+        at:
+          $ref: '#/components/schemas/OpTime'
+          description: Its time.
+        event:
+          description: The event, in words.
+          type: string
+        result:
+          description: The status of the response, or the cause of the failure.
+          type: string
+      required:
+      - at
+      - event
+      - accepted
+      - result
+      type: object
+    OpDescription:
+      description: The description of a repository.
+      properties:
+        text:
+          description: Markdown.
+          type: string
+        version:
+          description: Number of its changes.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - version
+      - text
+      type: object
+    OpDetails:
+      description: An account with its credentials.
+      properties:
+        blocked:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Start of its block.
+        confirmed:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Last time at which its source has accepted it.
+        display_name:
+          description: The name that the provider shows.
+          type:
+          - string
+          - 'null'
+        former_names:
+          description: Earlier names that are still bound to it.
+          items:
+            type: string
+          type: array
+        groups:
+          description: Its groups, including those of the policy.
+          items:
+            type: string
+          type: array
+        id:
+          description: Its id at the directory or the provider, if that is known.
+          type:
+          - string
+          - 'null'
+        logins:
+          description: Its logins. Those of users of the password file are not recorded.
+          items:
+            $ref: '#/components/schemas/OpLogin'
+          type: array
+        name:
+          description: Its name in rules and logs.
+          type: string
+        notes:
+          description: Limits of what the cluster knows about it.
+          items:
+            type: string
+          type: array
+        reason:
+          description: Reason for a state other than `active`.
+          type:
+          - string
+          - 'null'
+        secrets:
+          description: The robot secrets that the person has received, and that the cluster still has a record of.
+          items:
+            $ref: '#/components/schemas/OpReceivedSecret'
+          type: array
+        state:
+          description: '`active`, `blocked`, `refused`, `unconfirmed` or `released`.'
+          type: string
+      required:
+      - name
+      - former_names
+      - state
+      - groups
+      - logins
+      - secrets
+      - notes
+      type: object
+    OpEntry:
+      description: An event of a namespace.
+      properties:
+        at:
+          $ref: '#/components/schemas/OpTime'
+          description: Its time.
+        by:
+          description: The user or component that caused it.
+          type: string
+        event:
+          description: Its kind, as for webhooks.
+          type: string
+        text:
+          description: What happened, in words.
+          type: string
+      required:
+      - at
+      - by
+      - event
+      - text
+      type: object
+    OpEvent:
+      description: A change of the registry's content. Fields that do not apply are absent.
+      properties:
+        agent:
+          description: Start of the header `User-Agent`.
+          type: string
+        by:
+          $ref: '#/components/schemas/OpActor'
+          description: Person or component that made the change.
+        cursor:
+          description: Cursor after this event.
+          format: uint64
+          minimum: 0
+          type: integer
+        detail:
+          description: The new findings, or the reason for a block.
+          type: string
+        digest:
+          description: Digest of the manifest or blob.
+          type: string
+        event:
+          description: '`push`, `mount`, `untag`, `delete`, `undelete`, `recover`, `finding` or `blocked`.'
+          type: string
+        from:
+          description: Address of the client.
+          type: string
+        id:
+          description: ID, the same as in webhooks.
+          type: string
+        media_type:
+          description: Media type of the manifest.
+          type: string
+        method:
+          description: HTTP method of the request.
+          type: string
+        node:
+          description: ID of the node that handled the request.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        object:
+          description: '`manifest`, `tag`, `blob`, `repository` or `cluster`.'
+          type: string
+        repository:
+          description: Name of the repository.
+          type: string
+        request:
+          description: ID of the request, as in the logs.
+          type: string
+        size:
+          description: Size of the manifest or blob in bytes; absent for deletions.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        source:
+          description: Repository from which the blob was mounted.
+          type: string
+        tag:
+          description: Tag that was set, deleted or restored.
+          type: string
+        time:
+          description: Time in UTC.
+          type: string
+      required:
+      - cursor
+      - time
+      - event
+      - object
+      - id
+      - by
+      type: object
+    OpEvents:
+      description: Stored events after a cursor, oldest first.
+      properties:
+        cursor:
+          description: Cursor for the next request. Events of other repositories may be between the last event and this one.
+          format: uint64
+          minimum: 0
+          type: integer
+        events:
+          description: The events.
+          items:
+            $ref: '#/components/schemas/OpEvent'
+          type: array
+        gap:
+          anyOf:
+          - $ref: '#/components/schemas/OpGap'
+          - type: 'null'
+          description: Set if events after the cursor were deleted before the reader got them.
+        more:
+          description: True if there are more events now.
+          type: boolean
+      required:
+      - events
+      - cursor
+      - more
+      type: object
+    OpFinding:
+      properties:
+        fixed:
+          type:
+          - string
+          - 'null'
+        id:
+          type: string
+        installed:
+          type: string
+        package:
+          type: string
+        seen:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+        severity:
+          $ref: '#/components/schemas/OpSeverity'
+      required:
+      - id
+      - package
+      - installed
+      - severity
+      type: object
+    OpFolder:
+      properties:
+        more:
+          type: boolean
+        name:
+          type: string
+        repositories:
+          format: uint
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - repositories
+      - more
+      type: object
+    OpFormer:
+      properties:
+        digest:
+          type: string
+        exists:
+          type: boolean
+        set:
+          $ref: '#/components/schemas/OpStamp'
+      required:
+      - digest
+      - set
+      - exists
+      type: object
+    OpGap:
+      description: Events that are deleted, because they were too old or needed too much space.
+      properties:
+        cursor:
+          description: Cursor of the last one. The next event is the oldest that can be read.
+          format: uint64
+          minimum: 0
+          type: integer
+        events:
+          description: Number of these events.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - cursor
+      - events
+      type: object
+    OpHolder:
+      description: A repository that contains the digest, or did until recently.
+      properties:
+        deleted:
+          description: True if the repository is deleted, and its content is being removed.
+          type: boolean
+        link:
+          anyOf:
+          - $ref: '#/components/schemas/OpLink'
+          - type: 'null'
+          description: Link to the digest as a blob.
+        manifest:
+          anyOf:
+          - $ref: '#/components/schemas/OpManifestHolders'
+          - type: 'null'
+          description: Manifest with the digest.
+        repository:
+          description: Name of the repository.
+          type: string
+        trash:
+          anyOf:
+          - $ref: '#/components/schemas/OpTrash'
+          - type: 'null'
+          description: Deleted manifest with the digest, which can be undeleted.
+      required:
+      - repository
+      - deleted
+      type: object
+    OpImage:
+      properties:
+        annotations:
+          additionalProperties:
+            type: string
+          type: object
+        attached:
+          items:
+            $ref: '#/components/schemas/OpAttached'
+          type: array
+        content:
+          anyOf:
+          - $ref: '#/components/schemas/OpContent'
+          - type: 'null'
+        digest:
+          type: string
+        history:
+          default: []
+          items:
+            $ref: '#/components/schemas/OpFormer'
+          type: array
+        indexes:
+          items:
+            $ref: '#/components/schemas/OpNamed'
+          type: array
+        kept:
+          anyOf:
+          - $ref: '#/components/schemas/OpKept'
+          - type: 'null'
+        media_type:
+          type: string
+        platforms:
+          items:
+            $ref: '#/components/schemas/OpPlatform'
+          type: array
+        pulled:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+        pushed:
+          $ref: '#/components/schemas/OpStamp'
+        repository:
+          type: string
+        runs:
+          default: []
+          items:
+            type: string
+          type: array
+        state:
+          anyOf:
+          - $ref: '#/components/schemas/OpImageState'
+          - type: 'null'
+        subject:
+          anyOf:
+          - $ref: '#/components/schemas/OpNamed'
+          - type: 'null'
+        tag:
+          type:
+          - string
+          - 'null'
+        tag_count:
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          items:
+            type: string
+          type: array
+        trust:
+          anyOf:
+          - $ref: '#/components/schemas/OpTrust'
+          - type: 'null'
+      required:
+      - repository
+      - digest
+      - media_type
+      - pushed
+      - platforms
+      - annotations
+      - attached
+      - tags
+      - tag_count
+      - indexes
+      type: object
+    OpImageState:
+      properties:
+        findings:
+          anyOf:
+          - $ref: '#/components/schemas/OpCounts'
+          - type: 'null'
+        immutable:
+          type: boolean
+        pull:
+          $ref: '#/components/schemas/OpAdmission'
+        reason:
+          type:
+          - string
+          - 'null'
+        runs:
+          items:
+            type: string
+          type: array
+        scan:
+          anyOf:
+          - $ref: '#/components/schemas/OpScanState'
+          - type: 'null'
+        signed_by:
+          items:
+            type: string
+          type: array
+      required:
+      - pull
+      - signed_by
+      - immutable
+      - runs
+      type: object
+    OpImages:
+      properties:
+        images:
+          items:
+            $ref: '#/components/schemas/OpSummary'
+          type: array
+        next:
+          type:
+          - string
+          - 'null'
+        order:
+          $ref: '#/components/schemas/OpOrder'
+        repository:
+          $ref: '#/components/schemas/OpRepository'
+      required:
+      - repository
+      - images
+      - order
+      type: object
+    OpItem:
+      description: A tag, a manifest or a repository that is not as at the source.
+      properties:
+        name:
+          description: Its name in this registry.
+          type: string
+        reason:
+          description: The reason.
+          type: string
+        state:
+          description: '`failing`, `held` or `reported`.'
+          type: string
+      required:
+      - name
+      - state
+      - reason
+      type: object
+    OpKept:
+      properties:
+        immutable:
+          type: boolean
+        reason:
+          type: string
+        until:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+      required:
+      - immutable
+      - reason
+      type: object
+    OpLayer:
+      properties:
+        description:
+          type: string
+        digest:
+          type: string
+        other_repositories:
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        size:
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - digest
+      - size
+      - description
+      type: object
+    OpLink:
+      description: A link of a repository to a blob.
+      properties:
+        lease_ms:
+          description: Remaining lease of an unreferenced link, in milliseconds; 0 if it can be collected.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        manifests:
+          description: Digests of these manifests; the list can be incomplete.
+          items:
+            type: string
+          type: array
+        references:
+          description: Number of manifests that reference the blob.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - references
+      - manifests
+      type: object
+    OpLogin:
+      description: A login of a workload, or of a user of LDAP or OpenID Connect.
+      properties:
+        began:
+          $ref: '#/components/schemas/OpTime'
+          description: Its start.
+        display_name:
+          description: The name that the OpenID provider shows.
+          type:
+          - string
+          - 'null'
+        expires:
+          $ref: '#/components/schemas/OpTime'
+          description: Its end.
+        groups:
+          description: Groups that the identity token gave to a workload. Empty for a person, whose groups [`TestAccess`] shows.
+          items:
+            type: string
+          type: array
+        id:
+          description: Its id, as in the audit log.
+          type: string
+        kind:
+          $ref: '#/components/schemas/OpLoginKind'
+          default: workload
+          description: Its purpose.
+        refused:
+          description: Reason why it does not work now.
+          type:
+          - string
+          - 'null'
+        user:
+          description: Name of the caller.
+          type: string
+      required:
+      - id
+      - user
+      - groups
+      - began
+      - expires
+      type: object
+    OpLoginKind:
+      description: Purpose of a login.
+      oneOf:
+      - const: workload
+        description: For the clients of a job or a pod.
+        type: string
+      - const: client
+        description: For the clients of a person.
+        type: string
+      - const: page
+        description: For a person on the web page.
+        type: string
+    OpLogins:
+      description: Logins, the newest first.
+      properties:
+        count:
+          description: Number of all.
+          format: uint64
+          minimum: 0
+          type: integer
+        logins:
+          description: At most 10,000 of them.
+          items:
+            $ref: '#/components/schemas/OpLogin'
+          type: array
+      required:
+      - logins
+      - count
+      type: object
+    OpManifestHolders:
+      description: A manifest, and everything that holds it.
+      properties:
+        held_ms:
+          description: Time for which garbage collection keeps it for a rollback or an undo, in milliseconds.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        kept:
+          description: Without a tag, what keeps it from retention and garbage collection.
+          type:
+          - string
+          - 'null'
+        media_type:
+          description: Media type.
+          type: string
+        parents:
+          description: Indexes that list it.
+          items:
+            type: string
+          type: array
+        pulled_ms:
+          description: Time since the last recorded pull, in milliseconds.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        pushed:
+          $ref: '#/components/schemas/OpChange'
+          description: First push.
+        referrers:
+          description: Digests of its referrers. They do not hold this manifest.
+          items:
+            type: string
+          type: array
+        review_ms:
+          description: 'Set if the manifest lost an index or subject that held it: time until it is checked for deletion, in milliseconds.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        runs:
+          description: Some of the sources that report it as running.
+          items:
+            type: string
+          type: array
+        subject:
+          description: Digest of its subject.
+          type:
+          - string
+          - 'null'
+        subject_there:
+          description: True if the subject exists. It holds this manifest if it is held itself.
+          type: boolean
+        tags:
+          description: Tags that point to it.
+          items:
+            $ref: '#/components/schemas/OpTagHolder'
+          type: array
+        untagged_left_ms:
+          description: Time until an untagged manifest is checked for deletion, in milliseconds; `None` if it is kept.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        untagged_ms:
+          description: Time for which it has had no tag, in milliseconds; `None` if it has tags or is held otherwise.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        unused_ms:
+          description: 'Set if the manifest is cached from an upstream: time since it was last pulled, in milliseconds.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      required:
+      - media_type
+      - pushed
+      - tags
+      - parents
+      - subject_there
+      - referrers
+      type: object
+    OpMistake:
+      description: A mistake in a document.
+      properties:
+        fix:
+          description: Suggestion to fix it.
+          type: string
+        place:
+          description: Its place, like `rule 2`.
+          type: string
+        problem:
+          description: Description of the problem.
+          type: string
+      required:
+      - place
+      - problem
+      - fix
+      type: object
+    OpNamed:
+      properties:
+        digest:
+          type: string
+        tag:
+          type:
+          - string
+          - 'null'
+      required:
+      - digest
+      type: object
+    OpNamespace:
+      properties:
+        quota:
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        used:
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - used
+      type: object
+    OpObject:
+      description: An object of the store.
+      properties:
+        age_ms:
+          description: Time since the object entered this state, in milliseconds, if it is recorded.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        left_ms:
+          description: Time until the next step is due, in milliseconds; 0 means now.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        list:
+          description: ID of the segment list, the same as that of the session that wrote it.
+          type:
+          - string
+          - 'null'
+        state:
+          description: |-
+            `unknown`, `upload` (of an open session), `blob`, `condemned`, `garbage`, `deleting`, or `recorded` if the queues are too
+            long to find the exact state.
+          type: string
+      required:
+      - state
+      type: object
+    OpOrder:
+      description: Order of a list.
+      oneOf:
+      - const: pushed
+        description: By the last push, newest first.
+        type: string
+      - const: name
+        description: By name, in byte order.
+        type: string
+      - const: version
+        description: 'By name, with numbers by their value: `1.2.0` before `1.10.0`.'
+        type: string
+      - const: size
+        description: By size, largest first.
+        type: string
+      - const: pulled
+        description: By the last pull, newest first.
+        type: string
+    OpOrder2:
+      description: An order to a rule.
+      oneOf:
+      - const: pause
+        description: Copy nothing.
+        type: string
+      - const: resume
+        description: End a pause.
+        type: string
+      - additionalProperties: false
+        description: Compare now, and try again what has failed.
+        properties:
+          run:
+            properties:
+              delete:
+                description: Carry out the deletions that are stopped.
+                type: boolean
+              overwrite:
+                description: Replace the tags that are held.
+                type: boolean
+            required:
+            - overwrite
+            - delete
+            type: object
+        required:
+        - run
+        type: object
+    OpOutcome:
+      enum:
+      - passes
+      - warns
+      - blocks
+      type: string
+    OpOwnerLimits:
+      description: The key `owners` of the policy.
+      properties:
+        exceptions:
+          description: True if their exceptions for findings also apply to the trust rules of the policy.
+          type: boolean
+        public:
+          description: True if owners may allow anonymous pulls.
+          type: boolean
+        webhooks:
+          description: The hosts that their webhooks may reach.
+          items:
+            type: string
+          type: array
+      required:
+      - public
+      - exceptions
+      - webhooks
+      type: object
+    OpPassword:
+      description: A password, which is never printed.
+      type: string
+    OpPlan:
+      description: Effect of a document.
+      properties:
+        blocks:
+          anyOf:
+          - $ref: '#/components/schemas/OpBlocks'
+          - type: 'null'
+          description: Images that its rules of trust block anew; `None` if these rules do not change.
+        changes:
+          description: Rules and members of groups that come (`+ …`) and go (`- …`).
+          items:
+            type: string
+          type: array
+        is_new:
+          description: True if the document would become a new version; in the answer to [`ApplyPolicy`], if it did.
+          type: boolean
+        mistakes:
+          description: Reasons why it cannot be applied.
+          items:
+            $ref: '#/components/schemas/OpMistake'
+          type: array
+        removals:
+          anyOf:
+          - $ref: '#/components/schemas/OpRemovals'
+          - type: 'null'
+          description: Tags that its rules of retention remove; `None` if it has no such rules.
+        version:
+          description: The version in force.
+          format: uint64
+          minimum: 0
+          type: integer
+        warnings:
+          description: Parts that are valid, but probably not meant.
+          items:
+            type: string
+          type: array
+      required:
+      - version
+      - is_new
+      - changes
+      - warnings
+      - mistakes
+      type: object
+    OpPlatform:
+      properties:
+        digest:
+          type: string
+        name:
+          type: string
+        state:
+          anyOf:
+          - $ref: '#/components/schemas/OpImageState'
+          - type: 'null'
+      required:
+      - name
+      - digest
+      type: object
+    OpPolicy:
+      description: The policy in force.
+      properties:
+        applied:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time of the last change.
+        text:
+          description: The document.
+          type: string
+        version:
+          description: Number of changes so far. At 0, the text has the rules of the node's configuration.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - version
+      - text
+      type: object
+    OpPurged:
+      description: Response to `PurgeProxy`.
+      properties:
+        bytes:
+          description: Their size in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        repositories:
+          description: Number of removed repositories.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - repositories
+      - bytes
+      type: object
+    OpReceivedSecret:
+      description: A secret of a robot that a person has received.
+      properties:
+        allow:
+          description: Its rights.
+          items:
+            type: string
+          type: array
+        expired:
+          description: True if it no longer works.
+          type: boolean
+        expires:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Its end; `None` if it has none, or has ended.
+        is_former:
+          description: True if the robot has a newer secret.
+          type: boolean
+        received:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time at which the person got it; `None` if only the robot's creator was recorded.
+        robot:
+          description: Full name of the robot.
+          type: string
+      required:
+      - robot
+      - allow
+      - is_former
+      - expired
+      type: object
+    OpRemoval:
+      description: A tag or an untagged image that goes.
+      properties:
+        at:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time at which it goes, if that is later and known.
+        digest:
+          description: Digest of its image.
+          type: string
+        kept:
+          description: The reason why it stays, whatever the rule says.
+          type:
+          - string
+          - 'null'
+        namespace:
+          description: The namespace whose document has the rule; `None` for the policy.
+          type:
+          - string
+          - 'null'
+        pulled:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Last recorded pull.
+        repository:
+          description: Name of its repository.
+          type: string
+        rule:
+          description: Number of the rule of retention that names it, from 1. Of several, the one that has kept it longest.
+          format: uint
+          minimum: 0
+          type: integer
+        tag:
+          description: Its name; empty for an untagged image.
+          type: string
+      required:
+      - repository
+      - tag
+      - digest
+      - rule
+      type: object
+    OpRemovals:
+      description: Effect of rules of retention on the present content.
+      properties:
+        all_tags:
+          default: 0
+          description: Number of all tags, without those of cached repositories.
+          format: uint64
+          minimum: 0
+          type: integer
+        bytes:
+          default: 0
+          description: Bytes by which the usage falls, without those of signatures.
+          format: uint64
+          minimum: 0
+          type: integer
+        emptied:
+          default: []
+          description: The first 1,000 repositories that lose their last tag now.
+          items:
+            type: string
+          type: array
+        emptied_later:
+          default: []
+          description: The same for later.
+          items:
+            type: string
+          type: array
+        later:
+          default: 0
+          description: Number of tags and untagged images that go later, unless they are pushed or pulled.
+          format: uint64
+          minimum: 0
+          type: integer
+        listed:
+          default: []
+          description: The first 20,000 tags that go now.
+          items:
+            $ref: '#/components/schemas/OpRemoval'
+          type: array
+        listed_later:
+          default: []
+          description: The first 1,000 that go later.
+          items:
+            $ref: '#/components/schemas/OpRemoval'
+          type: array
+        listed_running:
+          default: []
+          description: The first 1,000 that stay only while they run.
+          items:
+            $ref: '#/components/schemas/OpRemoval'
+          type: array
+        listed_untagged:
+          default: []
+          description: The first 20,000 of them.
+          items:
+            $ref: '#/components/schemas/OpRemoval'
+          type: array
+        needs_number:
+          default: false
+          description: True if the document is only applied with `number`.
+          type: boolean
+        number:
+          default: null
+          description: The number that confirms the rules, if they need that. The breaker does not count the removals of confirmed rules.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        recently_pulled:
+          default: 0
+          description: Number of the tags and images that go now, although they were pulled within two days.
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          default: 0
+          description: Number of tags that go now.
+          format: uint64
+          minimum: 0
+          type: integer
+        untagged:
+          default: 0
+          description: Number of untagged images that go now.
+          format: uint64
+          minimum: 0
+          type: integer
+      type: object
+    OpReplication:
+      description: The rules, by name.
+      properties:
+        rules:
+          description: The rules.
+          items:
+            $ref: '#/components/schemas/OpRule'
+          type: array
+      required:
+      - rules
+      type: object
+    OpRepositories:
+      properties:
+        folders:
+          items:
+            $ref: '#/components/schemas/OpFolder'
+          type: array
+        more_folders:
+          type: boolean
+        namespace:
+          anyOf:
+          - $ref: '#/components/schemas/OpNamespace'
+          - type: 'null'
+        next:
+          type:
+          - string
+          - 'null'
+        order:
+          $ref: '#/components/schemas/OpOrder'
+        repositories:
+          items:
+            $ref: '#/components/schemas/OpRepository'
+          type: array
+        totals:
+          anyOf:
+          - $ref: '#/components/schemas/OpTotals'
+          - type: 'null'
+      required:
+      - folders
+      - more_folders
+      - repositories
+      - order
+      type: object
+    OpRepository:
+      properties:
+        created:
+          $ref: '#/components/schemas/OpTime'
+        name:
+          type: string
+        pulled:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+        pulls:
+          default: 0
+          format: uint64
+          minimum: 0
+          type: integer
+        pushed:
+          $ref: '#/components/schemas/OpStamp'
+        size:
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          format: uint64
+          minimum: 0
+          type: integer
+        used:
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+      required:
+      - name
+      - tags
+      - size
+      - created
+      - pushed
+      type: object
+    OpRetention:
+      description: State of retention.
+      properties:
+        rules:
+          description: Number of rules.
+          format: uint
+          minimum: 0
+          type: integer
+        runs:
+          description: The recent runs, oldest first.
+          items:
+            $ref: '#/components/schemas/OpRun'
+          type: array
+        waits:
+          description: Reason why it removes nothing now.
+          type:
+          - string
+          - 'null'
+      required:
+      - rules
+      - runs
+      type: object
+    OpRobot:
+      description: An account for a machine.
+      properties:
+        allow:
+          description: Its rights.
+          items:
+            type: string
+          type: array
+        created:
+          $ref: '#/components/schemas/OpTime'
+          description: Time of its creation.
+        created_by:
+          description: User who created it; `None` for an operator.
+          type:
+          - string
+          - 'null'
+        expired:
+          description: True if its secret has expired.
+          type: boolean
+        expires:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: End of its secret; `None` if that has no end.
+        former_expires:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: End of its former secret, while that works.
+        last_used:
+          description: Day of its last use in UTC, like `2026-12-27`.
+          type:
+          - string
+          - 'null'
+        name:
+          description: The name to log in with, and to rotate or delete it by. It has the namespace only if the caller sees another robot of this name.
+          type: string
+        namespace:
+          description: The namespace of a team's robot.
+          type:
+          - string
+          - 'null'
+        received_by:
+          description: User who has received its secret; `None` for an operator, or if that was not recorded.
+          type:
+          - string
+          - 'null'
+        team:
+          description: The groups and users whose rights limit those of a team's robot.
+          items:
+            type: string
+          type:
+          - array
+          - 'null'
+      required:
+      - name
+      - allow
+      - created
+      - expired
+      type: object
+    OpRobots:
+      description: Robots, by name.
+      properties:
+        robots:
+          description: The robots.
+          items:
+            $ref: '#/components/schemas/OpRobot'
+          type: array
+      required:
+      - robots
+      type: object
+    OpRule:
+      description: State of a rule.
+      properties:
+        compared:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Start of the last comparison.
+        direction:
+          description: '`to` or `from`.'
+          type: string
+        failing:
+          description: Number of those whose last attempt has failed.
+          format: uint64
+          minimum: 0
+          type: integer
+        held:
+          description: Number of tags that it does not replace without an operator.
+          format: uint64
+          minimum: 0
+          type: integer
+        items:
+          description: Some of the items that fail, are held, or are reported.
+          items:
+            $ref: '#/components/schemas/OpItem'
+          type: array
+        name:
+          description: Its name.
+          type: string
+        oldest:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time since which the oldest item waits.
+        paused:
+          description: True if an operator has paused it.
+          type: boolean
+        problem:
+          description: The most important problem and its remedy.
+          type:
+          - string
+          - 'null'
+        reported:
+          description: Number of differences that stay, like tags that only the target has.
+          format: uint64
+          minimum: 0
+          type: integer
+        stopped_deletes:
+          description: Number of deletions that it does not carry out without an operator.
+          format: uint64
+          minimum: 0
+          type: integer
+        url:
+          description: The other registry.
+          type: string
+        waiting:
+          description: Number of changes, tags and repositories that it still has to look at. It includes the next three.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - direction
+      - url
+      - paused
+      - waiting
+      - failing
+      - held
+      - stopped_deletes
+      - reported
+      - items
+      type: object
+    OpRuling:
+      properties:
+        namespace:
+          description: The namespace whose document has the rule; `None` for the policy.
+          type:
+          - string
+          - 'null'
+        outcome:
+          $ref: '#/components/schemas/OpOutcome'
+        reason:
+          type: string
+        rule:
+          format: uint
+          minimum: 0
+          type: integer
+      required:
+      - rule
+      - outcome
+      - reason
+      type: object
+    OpRun:
+      description: Removals that are undone together.
+      properties:
+        began:
+          $ref: '#/components/schemas/OpTime'
+          description: Time of its first removal.
+        images:
+          description: Number of images that went with them, and of untagged ones.
+          format: uint64
+          minimum: 0
+          type: integer
+        namespace:
+          description: The namespace whose document it has followed, too.
+          type:
+          - string
+          - 'null'
+        run:
+          description: Its number.
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Number of removed tags.
+          format: uint64
+          minimum: 0
+          type: integer
+        undone:
+          description: True if an operator has undone it.
+          type: boolean
+        until:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time at which the first of its tags that are in the trash now leaves it; `None` if none is there.
+        version:
+          description: Version of the policy whose rules it followed.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - run
+      - version
+      - began
+      - tags
+      - images
+      - undone
+      type: object
+    OpScan:
+      properties:
+        at:
+          $ref: '#/components/schemas/OpTime'
+        counts:
+          $ref: '#/components/schemas/OpCounts'
+        database:
+          $ref: '#/components/schemas/OpTime'
+        findings:
+          items:
+            $ref: '#/components/schemas/OpFinding'
+          type: array
+        system:
+          anyOf:
+          - $ref: '#/components/schemas/OpSystem'
+          - type: 'null'
+        unlisted:
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - at
+      - database
+      - counts
+      - findings
+      - unlisted
+      type: object
+    OpScanState:
+      description: The greatest value of all platforms counts.
+      enum:
+      - scanned
+      - endoflife
+      - uncovered
+      - missing
+      - failed
+      type: string
+    OpSettings:
+      description: The settings of a namespace.
+      properties:
+        applied:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time of the last one.
+        document:
+          description: The same as JSON.
+        limits:
+          $ref: '#/components/schemas/OpOwnerLimits'
+          description: What the policy allows to owners.
+        namespace:
+          description: Name of the namespace.
+          type: string
+        policy:
+          description: The rules of the policy about tags, bytes and trust that can apply here, one line each.
+          items:
+            type: string
+          type: array
+        quota:
+          description: Limit of that size.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        text:
+          description: The document as YAML.
+          type: string
+        used:
+          description: Size of its images in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        version:
+          description: Number of changes of its document.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - namespace
+      - version
+      - text
+      - document
+      - policy
+      - limits
+      - used
+      type: object
+    OpSeverity:
+      enum:
+      - unknown
+      - low
+      - medium
+      - high
+      - critical
+      type: string
+    OpSource:
+      description: A cluster or host that reports its images.
+      properties:
+        by:
+          description: The account that sends its reports.
+          type: string
+        heard:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Time of the last recorded report.
+        name:
+          description: Its name.
+          type: string
+        references:
+          description: Number of tags and digests in its report.
+          format: uint64
+          minimum: 0
+          type: integer
+        silent:
+          description: True if its next report is overdue.
+          type: boolean
+      required:
+      - name
+      - by
+      - references
+      - silent
+      type: object
+    OpStamp:
+      properties:
+        at:
+          $ref: '#/components/schemas/OpTime'
+        by:
+          type:
+          - string
+          - 'null'
+        display_name:
+          description: The name that the OpenID provider shows for the account that is called `by` now.
+          type:
+          - string
+          - 'null'
+      required:
+      - at
+      type: object
+    OpStep:
+      description: One step of a [`Trial`].
+      properties:
+        detail:
+          description: Its result, or the reason of its failure.
+          type: string
+        ok:
+          description: True if it has succeeded.
+          type: boolean
+        source:
+          description: The section of the configuration, or the URL of a server.
+          type: string
+        step:
+          description: The action, like `connect`.
+          type: string
+      required:
+      - source
+      - step
+      - ok
+      - detail
+      type: object
+    OpStoredBlob:
+      description: A stored blob, which several repositories can share.
+      properties:
+        links:
+          description: Number of repositories that share the blob.
+          format: uint64
+          minimum: 0
+          type: integer
+        objects:
+          description: Keys of its objects.
+          items:
+            type: string
+          type: array
+        size:
+          description: Size in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        suspect:
+          description: True if its objects are missing or damaged. The blob then counts as absent until it is pushed again.
+          type: boolean
+      required:
+      - size
+      - suspect
+      - links
+      - objects
+      type: object
+    OpSummary:
+      properties:
+        attached:
+          items:
+            type: string
+          type: array
+        digest:
+          type: string
+        findings:
+          anyOf:
+          - $ref: '#/components/schemas/OpCounts'
+          - type: 'null'
+        kind:
+          type: string
+        platforms:
+          items:
+            type: string
+          type: array
+        pulled:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+        pushed:
+          $ref: '#/components/schemas/OpStamp'
+        same_as:
+          type:
+          - string
+          - 'null'
+        size:
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        state:
+          anyOf:
+          - $ref: '#/components/schemas/OpImageState'
+          - type: 'null'
+        tag:
+          type:
+          - string
+          - 'null'
+      required:
+      - digest
+      - kind
+      - platforms
+      - attached
+      - pushed
+      type: object
+    OpSystem:
+      description: The operating system of an image. Its name is empty if the scanner has found none.
+      properties:
+        coverage:
+          $ref: '#/components/schemas/OpCoverage'
+        name:
+          type: string
+      required:
+      - name
+      - coverage
+      type: object
+    OpTagHolder:
+      description: A tag that points to a manifest.
+      properties:
+        kept:
+          description: The rule of the policy that names the tag, and how long it stays.
+          type:
+          - string
+          - 'null'
+        set:
+          $ref: '#/components/schemas/OpChange'
+          description: Last change of the tag.
+        tag:
+          description: Name of the tag.
+          type: string
+      required:
+      - tag
+      - set
+      type: object
+    OpTime:
+      format: date-time
+      type: string
+    OpTotals:
+      properties:
+        repositories:
+          format: uint64
+          minimum: 0
+          type: integer
+        size:
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - repositories
+      - size
+      type: object
+    OpTrash:
+      description: State of a deleted manifest.
+      properties:
+        at_wall:
+          default: 0
+          description: Time of the deletion in Unix milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+        deletion:
+          $ref: '#/components/schemas/OpChange'
+          description: Its deletion.
+        left_ms:
+          description: 'Time for which it can be undeleted, in milliseconds; 0: only while garbage collection is not on.'
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Tags that are restored with it.
+          items:
+            type: string
+          type: array
+      required:
+      - left_ms
+      - deletion
+      - tags
+      type: object
+    OpTrial:
+      description: Answer to [`TestAccess`].
+      properties:
+        groups:
+          description: Their groups, including those of the policy.
+          items:
+            type: string
+          type: array
+        steps:
+          description: All steps, source by source.
+          items:
+            $ref: '#/components/schemas/OpStep'
+          type: array
+        user:
+          description: The user as rules name them; `None` if no source accepts them.
+          type:
+          - string
+          - 'null'
+      required:
+      - groups
+      - steps
+      type: object
+    OpTrust:
+      description: The verdicts of all rules about an image, and its last scan.
+      properties:
+        failure:
+          type:
+          - string
+          - 'null'
+        rules:
+          items:
+            $ref: '#/components/schemas/OpRuling'
+          type: array
+        scan:
+          anyOf:
+          - $ref: '#/components/schemas/OpScan'
+          - type: 'null'
+      required:
+      - rules
+      type: object
+    OpUndeleted:
+      description: Response to an undelete request.
+      properties:
+        tags:
+          description: Number of tags that point to the restored manifest again.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - tags
+      type: object
+    OpUndone:
+      description: Answer to [`UndoRun`].
+      properties:
+        goes_on:
+          description: True if the rules of the run are still at work.
+          type: boolean
+        left:
+          description: 'Number of the others: they exist again, their image or repository was deleted, or they have left the trash.'
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Number of tags that this and earlier requests have restored.
+          format: uint64
+          minimum: 0
+          type: integer
+        untagged:
+          default: 0
+          description: The same for untagged images.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - tags
+      - left
+      - goes_on
+      type: object
+    OpUpstreamStatus:
+      description: The state of an upstream.
+      properties:
+        bytes:
+          description: Their size in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        name:
+          description: Its name, like `docker.io`.
+          type: string
+        paused_ms:
+          description: 'Set while no node sends requests, because the upstream has refused one: time until the next attempt in milliseconds.'
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        problem:
+          description: Error of a request that this node has just sent; `None` if the upstream responds.
+          type:
+          - string
+          - 'null'
+        remaining:
+          description: Number of requests that it still permits, if it has said so.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        repositories:
+          description: Number of its repositories in the cache.
+          format: uint64
+          minimum: 0
+          type: integer
+        url:
+          description: Its URL.
+          type: string
+      required:
+      - name
+      - url
+      - repositories
+      - bytes
+      type: object
+    OpUsage:
+      description: Answer to [`GetUsage`].
+      properties:
+        counting:
+          description: True while the images from before an upgrade are being counted.
+          type: boolean
+        more:
+          description: True if there are more than 10,000 parts.
+          type: boolean
+        parts:
+          description: The namespaces directly below it, and all below it that have a quota.
+          items:
+            $ref: '#/components/schemas/OpUsed'
+          type: array
+        total:
+          $ref: '#/components/schemas/OpUsed'
+          description: The namespace.
+      required:
+      - total
+      - parts
+      - more
+      - counting
+      type: object
+    OpUsed:
+      description: Usage of a path and of all below it.
+      properties:
+        bytes:
+          description: Size of the blobs that images reference. A blob counts once in each repository.
+          format: uint64
+          minimum: 0
+          type: integer
+        path:
+          description: The path.
+          type: string
+        pulled:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Last recorded pull.
+        pushed:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: Last push.
+        quota:
+          description: Limit of `bytes`.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        repositories:
+          description: Number of repositories.
+          format: uint64
+          minimum: 0
+          type: integer
+        tags:
+          description: Number of tags.
+          format: uint64
+          minimum: 0
+          type: integer
+        untagged_bytes:
+          default: 0
+          description: The part of `bytes` that only untagged images need.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - path
+      - bytes
+      - repositories
+      - tags
+      type: object
+    OpVerdict:
+      description: Answer to [`CheckAccess`].
+      properties:
+        allowed:
+          description: True if the caller has the right.
+          type: boolean
+        group:
+          description: Group through which the rule applies.
+          type:
+          - string
+          - 'null'
+        groups:
+          description: All groups of the caller.
+          items:
+            type: string
+          type: array
+        namespace:
+          description: The namespace whose document has the rule; `None` for the policy.
+          type:
+          - string
+          - 'null'
+        notes:
+          description: Reasons why a request may be decided differently.
+          items:
+            type: string
+          type: array
+        number:
+          description: Number of the first rule that gives the right, from 1. `None` also if the list of a robot gives it.
+          format: uint
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        rule:
+          description: That rule, or the entry in the list of the robot.
+          type:
+          - string
+          - 'null'
+        user:
+          description: The caller, as logs name it.
+          type: string
+        version:
+          description: Version of the policy; 0 for the rules of the node's configuration.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - allowed
+      - user
+      - version
+      - groups
+      - notes
+      type: object
+    OpWanted:
+      additionalProperties: false
+      description: The wanted page of a list. It has at most 100 items.
+      properties:
+        cursor:
+          default: ''
+          description: The value `next` of the page before; empty for the first page.
+          type: string
+        order:
+          $ref: '#/components/schemas/OpOrder'
+          default: pushed
+          description: Order of the list.
+        text:
+          default: ''
+          description: Only names that contain this text.
+          type: string
+      type: object
+    OpWebhook:
+      description: A webhook of a namespace.
+      properties:
+        added_by:
+          description: The user who has added it.
+          type: string
+        chat:
+          description: True if it sends chat messages.
+          type: boolean
+        deliveries:
+          description: Its last attempts, the newest first.
+          items:
+            $ref: '#/components/schemas/OpDelivery'
+          type: array
+        events:
+          description: The events that it gets; empty for all.
+          items:
+            type: string
+          type: array
+        name:
+          description: Name of the webhook.
+          type: string
+        origin:
+          description: Scheme, host and port of its receiver.
+          type: string
+        problem:
+          description: The reason why it cannot send.
+          type:
+          - string
+          - 'null'
+      required:
+      - name
+      - origin
+      - added_by
+      - chat
+      - events
+      - deliveries
+      type: object
+    OpWhy:
+      description: |-
+        Everything that keeps a digest or an object of the store. The lists have a maximum length; `more` is true if one is
+        incomplete.
+      properties:
+        asked:
+          description: Requested digest or key.
+          type: string
+        blob:
+          anyOf:
+          - $ref: '#/components/schemas/OpStoredBlob'
+          - type: 'null'
+          description: The blob with this digest, if it exists.
+        condemned:
+          description: Objects of deleted or replaced blobs with this digest.
+          items:
+            $ref: '#/components/schemas/OpCondemned'
+          type: array
+        more:
+          description: True if a list is incomplete.
+          type: boolean
+        object:
+          anyOf:
+          - $ref: '#/components/schemas/OpObject'
+          - type: 'null'
+          description: State of the object, if a key was requested.
+        paused:
+          default: false
+          description: True if garbage collection is not on. Then nothing that clients were able to read is deleted.
+          type: boolean
+        places:
+          description: Repositories that contain the digest, or did until recently.
+          items:
+            $ref: '#/components/schemas/OpHolder'
+          type: array
+      required:
+      - asked
+      - places
+      - more
+      type: object
+paths:
+  /operations/AcceptTag:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opAcceptTag
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                image:
+                  description: Like `docker.io/library/alpine:3`.
+                  type: string
+              required:
+              - image
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: string
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Moves a cached tag to its present image at the upstream, without waiting for `proxy.minage`. The answer is the digest.
+  /operations/AddWebhook:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opAddWebhook
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                authorization:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpPassword'
+                  - type: 'null'
+                  description: Value of the header `Authorization`. It is never shown.
+                chat:
+                  default: false
+                  description: Send chat messages in place of events.
+                  type: boolean
+                events:
+                  default: []
+                  description: Some of `push`, `delete`, `finding`, `blocked`, `quota`, `retention` and `settings`; empty for all.
+                  items:
+                    type: string
+                  type: array
+                name:
+                  description: Name of the webhook.
+                  type: string
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+                url:
+                  $ref: '#/components/schemas/OpPassword'
+                  description: Address of the receiver. Only its host is ever shown.
+              required:
+              - namespace
+              - name
+              - url
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Adds a webhook, or replaces one that has lost its URL in a restore.
+  /operations/ApplyNamespace:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opApplyNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+                removes:
+                  description: '`removals.number` of the plan, if it has one.'
+                  format: uint64
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+                replaces:
+                  description: The version that it replaces. If another one is in force, nothing changes.
+                  format: uint64
+                  minimum: 0
+                  type: integer
+                text:
+                  description: The document as YAML or JSON.
+                  type: string
+              required:
+              - namespace
+              - text
+              - replaces
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Replaces the document of a namespace.
+  /operations/ApplyPolicy:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opApplyPolicy
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                removes:
+                  description: Number of tags that it removes, as the plan has said. Needed if that is more than a tenth of all tags.
+                  format: uint64
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+                replaces:
+                  description: The version that it replaces. If another one is in force, nothing changes.
+                  format: uint64
+                  minimum: 0
+                  type: integer
+                text:
+                  description: The document.
+                  type: string
+              required:
+              - text
+              - replaces
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Makes a document the policy.
+  /operations/BlockAccount:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opBlockAccount
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                account:
+                  default: ''
+                  description: Its name or its id.
+                  type: string
+                ends_secrets:
+                  default: false
+                  description: Also end the robot secrets that the person has received.
+                  type: boolean
+                force:
+                  default: false
+                  description: Also block a name that neither the cluster nor a source knows.
+                  type: boolean
+                reason:
+                  default: ''
+                  description: A note for other operators.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDetails'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Blocks an account, and ends its logins.
+  /operations/CheckAccess:
+    post:
+      description: Needs the right `own` for `repository`.
+      operationId: opCheckAccess
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                action:
+                  description: '`pull`, `push`, `delete`, `manage`, `own`, `scan` or `report`.'
+                  type: string
+                groups:
+                  default: []
+                  description: Groups that its source gives it.
+                  items:
+                    type: string
+                  type: array
+                repository:
+                  description: Name of the repository.
+                  type: string
+                user:
+                  description: Name of a user, `robot:NAME`, `SOURCE:NAME` for a caller from a source, or `$anonymous`.
+                  type: string
+              required:
+              - user
+              - repository
+              - action
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpVerdict'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks if a caller has a right.
+  /operations/CreateRobot:
+    post:
+      description: Needs the right `manage`, and a password in place of a stored login.
+      operationId: opCreateRobot
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                allow:
+                  description: Its rights, like `pay/**:pull,push`.
+                  items:
+                    type: string
+                  type: array
+                life:
+                  description: Life of its secret, like `30d`, or `never`; [`LIFE`] by default.
+                  type:
+                  - string
+                  - 'null'
+                name:
+                  description: Its name.
+                  type: string
+              required:
+              - name
+              - allow
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpCredentials'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Creates a robot.
+  /operations/DeleteImage:
+    post:
+      description: Needs the right `delete` for `repository`.
+      operationId: opDeleteImage
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                reference:
+                  description: A tag, or the digest of a manifest.
+                  type: string
+                repository:
+                  description: Name of the repository.
+                  type: string
+              required:
+              - repository
+              - reference
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Deletes a tag, or a manifest with its tags.
+  /operations/DeleteRepository:
+    post:
+      description: Needs the right `delete` for `name`.
+      operationId: opDeleteRepository
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Name of the repository.
+                  type: string
+              required:
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Moves a repository with all its content to the trash. A cached one, and any below feature level 5, is deleted for good.
+  /operations/DeleteRobot:
+    post:
+      description: Needs the right `manage`, and a password in place of a stored login.
+      operationId: opDeleteRobot
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Its name.
+                  type: string
+              required:
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Deletes a robot.
+  /operations/DeleteWebhook:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opDeleteWebhook
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Name of the webhook.
+                  type: string
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Deletes a webhook.
+  /operations/EndLogins:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opEndLogins
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                which:
+                  description: The id of a login, or the name of a caller for all of its logins.
+                  type: string
+              required:
+              - which
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpLogins'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Ends logins.
+  /operations/Explain:
+    post:
+      description: Needs a login, and the right `pull` for `repository` or `what`.
+      operationId: opExplain
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                repository:
+                  description: Only search this repository.
+                  type:
+                  - string
+                  - 'null'
+                what:
+                  description: A digest or its beginning, an image like `team/app:v1`, or a key of the store.
+                  type: string
+              required:
+              - what
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpWhy'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for everything that keeps a manifest, a blob or an object of the store.
+  /operations/FindAffected:
+    post:
+      description: Needs access to a repository.
+      operationId: opFindAffected
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                cursor:
+                  default: ''
+                  description: '`next` of the page before; empty for the first.'
+                  type: string
+                finding:
+                  description: Like `CVE-2024-3094`.
+                  type: string
+              required:
+              - finding
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpAffected'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for a page of the images that have a finding.
+  /operations/ForgetSource:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opForgetSource
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Its name.
+                  type: string
+              required:
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Removes a source with its report.
+  /operations/GetActivity:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opGetActivity
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                cursor:
+                  description: '`next` of the page before.'
+                  format: uint64
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpActivity'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for 100 events of a namespace.
+  /operations/GetAuditMarks:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetAuditMarks
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpAuditMark'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the last known line of each audit log.
+  /operations/GetCaller:
+    post:
+      description: Needs a login.
+      operationId: opGetCaller
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: string
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the name under which rules know the caller.
+  /operations/GetChart:
+    post:
+      description: Needs the right `pull` for `image`.
+      operationId: opGetChart
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                image:
+                  description: The chart, like `charts/api:1.2.0`.
+                  type: string
+              required:
+              - image
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpChart'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the README and the default values of a Helm chart.
+  /operations/GetDescription:
+    post:
+      description: Needs the right `pull` for `repository`.
+      operationId: opGetDescription
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                repository:
+                  description: Name of the repository.
+                  type: string
+              required:
+              - repository
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDescription'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the description of a repository.
+  /operations/GetEvents:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetEvents
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                repository:
+                  description: Pattern of repository names, like `team/**`; `None` for all.
+                  type:
+                  - string
+                  - 'null'
+                since:
+                  description: |-
+                    Cursor of the last event that the reader has, a time in UTC like `2026-01-31T08:00`, or an age like `1h`. `None`: the
+                    oldest stored event is the first.
+                  type:
+                  - string
+                  - 'null'
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpEvents'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for stored events, at most 1,000 at a time.
+  /operations/GetNamespace:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opGetNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpSettings'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the document of a namespace, and for what the policy says about it.
+  /operations/GetPolicy:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetPolicy
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPolicy'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the policy.
+  /operations/GetProxy:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetProxy
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpCacheStatus'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the state of the pull-through cache.
+  /operations/GetReplication:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetReplication
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpReplication'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the state of all rules.
+  /operations/GetRetention:
+    post:
+      description: Needs a login, and access to a repository.
+      operationId: opGetRetention
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpRetention'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the state of retention.
+  /operations/GetTrash:
+    post:
+      description: Needs a login, and the right `pull` for `repository`.
+      operationId: opGetTrash
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                repository:
+                  description: Name of the repository.
+                  type: string
+              required:
+              - repository
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDeleted'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the deleted manifests and tags of a repository that can be restored.
+  /operations/GetUsage:
+    post:
+      description: Needs the right `pull` for all repositories in `path`.
+      operationId: opGetUsage
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                path:
+                  default: ''
+                  description: The namespace; empty for the whole registry.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpUsage'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the usage of a namespace and of its parts.
+  /operations/Inspect:
+    post:
+      description: Needs the right `pull` for `image`.
+      operationId: opInspect
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                image:
+                  description: The image, like `team/app:v1` ([`ImageName`](crate::oci::ImageName)).
+                  type: string
+                platform:
+                  description: Digest of the manifest of an index to describe; `None` for its first platform.
+                  type:
+                  - string
+                  - 'null'
+              required:
+              - image
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpImage'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the description of an image.
+  /operations/ListAccess:
+    post:
+      description: Needs the right `own` for `repository`.
+      operationId: opListAccess
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                repository:
+                  default: ''
+                  description: Name of the repository. It need not exist.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpAccessList'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for everybody who can reach a repository.
+  /operations/ListAccounts:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opListAccounts
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                text:
+                  default: ''
+                  description: Only those whose name or display name contains this text, in any letter case.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpAccounts'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for accounts.
+  /operations/ListDeletedRepositories:
+    post:
+      description: Needs a login, and access to a repository.
+      operationId: opListDeletedRepositories
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Only those of this name, the last one first.
+                  type:
+                  - string
+                  - 'null'
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpDeletedRepository'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the first 10,000 repositories in the trash.
+  /operations/ListImages:
+    post:
+      description: Needs the right `pull` for `repository`.
+      operationId: opListImages
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                page:
+                  $ref: '#/components/schemas/OpWanted'
+                  default:
+                    cursor: ''
+                    order: pushed
+                    text: ''
+                  description: The page.
+                repository:
+                  default: ''
+                  description: Name of the repository.
+                  type: string
+                signatures:
+                  default: false
+                  description: Also list the tags under which cosign has attached something to an image.
+                  type: boolean
+                untagged:
+                  default: false
+                  description: In place of the tags, list the manifests that have none and belong to no other manifest.
+                  type: boolean
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpImages'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the tags of a repository.
+  /operations/ListLogins:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opListLogins
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                text:
+                  default: ''
+                  description: Only those of callers whose name contains this text.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpLogins'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for logins.
+  /operations/ListNamespaces:
+    post:
+      description: Needs a login, and access to a repository.
+      operationId: opListNamespaces
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  type: string
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the names of the first 10,000 namespaces that the caller owns.
+  /operations/ListRepositories:
+    post:
+      description: Needs access to a repository.
+      operationId: opListRepositories
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                page:
+                  $ref: '#/components/schemas/OpWanted'
+                  default:
+                    cursor: ''
+                    order: pushed
+                    text: ''
+                  description: The page.
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpRepositories'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for repositories.
+  /operations/ListRobots:
+    post:
+      description: Needs the right `manage`, and a password in place of a stored login.
+      operationId: opListRobots
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpRobots'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for all robots.
+  /operations/ListSources:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opListSources
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpSource'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the sources of reports.
+  /operations/ListWebhooks:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opListWebhooks
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpWebhook'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the webhooks of a namespace.
+  /operations/PlanNamespace:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opPlanNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+                text:
+                  description: The document as YAML or JSON.
+                  type: string
+              required:
+              - namespace
+              - text
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks what a document would change in a namespace.
+  /operations/PlanPolicy:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opPlanPolicy
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                text:
+                  description: The document.
+                  type: string
+              required:
+              - text
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks what a document would change.
+  /operations/PurgeProxy:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opPurgeProxy
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Name of an upstream or an image; `None` for all.
+                  type:
+                  - string
+                  - 'null'
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPurged'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Removes images from the pull-through cache.
+  /operations/PurgeRepository:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opPurgeRepository
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Its name.
+                  type: string
+              required:
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Deletes a repository for good. If no repository has the name, it removes those of this name from the trash.
+  /operations/ReleaseName:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opReleaseName
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  default: ''
+                  description: The name, or `SOURCE:*` for the names of all accounts of a source that are not blocked.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                format: uint64
+                minimum: 0
+                type: integer
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Frees a name for another account. The answer is the number of released names.
+  /operations/Rollback:
+    post:
+      description: Needs the right `push` for `repository`.
+      operationId: opRollback
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                from:
+                  description: Digest to which it must still point.
+                  type: string
+                repository:
+                  description: Name of the repository.
+                  type: string
+                tag:
+                  description: The tag.
+                  type: string
+                to:
+                  description: Digest of its new target.
+                  type: string
+              required:
+              - repository
+              - tag
+              - from
+              - to
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Points a tag to an earlier target.
+  /operations/RotateRobot:
+    post:
+      description: Needs the right `manage`, and a password in place of a stored login.
+      operationId: opRotateRobot
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                life:
+                  description: Life of the new secret; by default, that of the present one.
+                  type:
+                  - string
+                  - 'null'
+                name:
+                  description: Its name.
+                  type: string
+                overlap:
+                  description: Time for which the present secret still works; [`OVERLAP`] by default.
+                  type:
+                  - string
+                  - 'null'
+              required:
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpCredentials'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Gives a robot a new secret.
+  /operations/SetDescription:
+    post:
+      description: Needs the right `push` for `repository`.
+      operationId: opSetDescription
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                replaces:
+                  description: The version that it replaces. If there is another one, nothing changes.
+                  format: uint64
+                  minimum: 0
+                  type: integer
+                repository:
+                  description: Name of the repository.
+                  type: string
+                text:
+                  description: Markdown.
+                  type: string
+              required:
+              - repository
+              - text
+              - replaces
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Replaces the description of a repository.
+  /operations/ShowAccount:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opShowAccount
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                account:
+                  default: ''
+                  description: Its name or its id.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDetails'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for an account with its logins and secrets.
+  /operations/SteerReplication:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opSteerReplication
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                order:
+                  $ref: '#/components/schemas/OpOrder2'
+                  description: The order.
+                rule:
+                  description: Name of the rule; `None` for all.
+                  type:
+                  - string
+                  - 'null'
+              required:
+              - order
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpReplication'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Gives an order to a rule. The answer has the rules that it has reached.
+  /operations/TagImage:
+    post:
+      description: Needs the right `pull` for `from`, and the right `push` for `to`.
+      operationId: opTagImage
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                from:
+                  description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
+                  type: string
+                replace:
+                  default: false
+                  description: Move the tag if it points to another image.
+                  type: boolean
+                to:
+                  description: Repository and tag, like `prod/api:v1`.
+                  type: string
+              required:
+              - from
+              - to
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: string
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Gives an image a tag. In another repository, its platforms and signatures go with it. The answer is the digest.
+  /operations/TestAccess:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opTestAccess
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                password:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpPassword'
+                  - type: 'null'
+                  description: A password to verify.
+                user:
+                  description: The name as a user would type it. With `SOURCE:` before it, only that source is tried.
+                  type: string
+              required:
+              - user
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpTrial'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Tries each source of people on one node.
+  /operations/TestWebhook:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opTestWebhook
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: Name of the webhook.
+                  type: string
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDelivery'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Sends a test message to a webhook.
+  /operations/UnblockAccount:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opUnblockAccount
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                account:
+                  default: ''
+                  description: Its name or its id.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpDetails'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Lets a blocked account log in again.
+  /operations/Undelete:
+    post:
+      description: Needs the right `delete` for `repository`.
+      operationId: opUndelete
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                reference:
+                  description: A tag, or the digest of a manifest.
+                  type: string
+                repository:
+                  description: Name of the repository.
+                  type: string
+              required:
+              - repository
+              - reference
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpUndeleted'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Restores a deleted tag with its manifest, or a deleted manifest with its tags.
+  /operations/UndeleteRepository:
+    post:
+      description: Needs the right `delete` for `name`.
+      operationId: opUndeleteRepository
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                name:
+                  description: The name that it had.
+                  type: string
+                new_name:
+                  description: The name that it gets, if that is another one.
+                  type:
+                  - string
+                  - 'null'
+              required:
+              - name
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: 'null'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Restores the repository of a name that was deleted last.
+  /operations/UndoRun:
+    post:
+      description: Needs the right `own` for the namespace of run `run`.
+      operationId: opUndoRun
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                run:
+                  description: Number of the run.
+                  format: uint64
+                  minimum: 0
+                  type: integer
+              required:
+              - run
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpUndone'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Restores what a run has removed.

@@ -1,0 +1,158 @@
+//! Pages of daily work in a repository: its description, a new tag, a rollback, a chart, and its deletion.
+
+use super::words::{count, short, size, until};
+use super::{Frame, frame::alert, lists, markdown};
+use flotilla_client::text::visible;
+use flotilla_proto::admin::keeping::{DeletedRepository, Rollback};
+use flotilla_proto::admin::repositories::{Chart, Description};
+use flotilla_proto::{browse::Repository, oci::Digest};
+use maud::{Markup, html};
+
+/// `typed` is the text that could not be saved.
+pub(crate) fn about(
+    frame: &Frame,
+    repository: &Repository,
+    description: &Description,
+    typed: Option<&str>,
+    failure: Option<&str>,
+) -> Markup {
+    let name = &repository.name;
+    let page = format!("-/about/{name}");
+    let content = html! {
+        @if description.text.trim().is_empty() {
+            p.text.soft { "This repository has no description." }
+        } @else {
+            (markdown::render(&description.text))
+        }
+        @if frame.pushes || typed.is_some() {
+            form.text method="post" action=(frame.path(&page)) {
+                (alert(failure))
+                details open[typed.is_some()] {
+                    summary { "Edit the description" }
+                    input type="hidden" name="version" value=(description.version);
+                    label { "Markdown" textarea name="text" rows="12" { "\n" (typed.unwrap_or(&description.text)) } }
+                    button.btn.main { "Save" }
+                }
+            }
+        }
+        @if frame.deletes || frame.settings_of.is_some() {
+            div.bar.buttons {
+                (frame.settings_button())
+                @if frame.deletes { a.btn href=(frame.path(&format!("-/delete-repository/{name}"))) { "Delete the repository…" } }
+            }
+        }
+    };
+    lists::repository(frame, repository, &page, None, &content)
+}
+
+/// A page that asks before a change.
+fn question(frame: &Frame, title: &str, action: &str, back: &str, fields: &Markup, button: &Markup) -> Markup {
+    let content = html! {
+        form.card.question method="post" action=(frame.path(action)) {
+            h1 { (title) }
+            (fields)
+            div.buttons { a.btn href=(frame.path(back)) { "Back" } (button) }
+        }
+    };
+    frame.page(title, &content)
+}
+
+pub(crate) fn deletion(frame: &Frame, repository: &Repository, runs: bool, failure: Option<&str>) -> Markup {
+    let name = &repository.name;
+    let fields = html! {
+        (alert(failure))
+        @if runs { p.note.bad { "Images of this repository are running. New containers may fail to start." } }
+        p { "It goes to the trash with " (count(repository.tags, "tag")) " and " (size(repository.size)) ". Pulls fail at once." }
+        label { "Type its name to confirm" input type="text" name="name" autocomplete="off" spellcheck="false" required; }
+    };
+    question(
+        frame,
+        &format!("Delete {name}?"),
+        &format!("-/delete-repository/{name}"),
+        name,
+        &fields,
+        &html! { button.btn.danger { "Delete" } },
+    )
+}
+
+pub(crate) fn deleted(frame: &Frame, deleted: &DeletedRepository) -> Markup {
+    let name = &deleted.name;
+    let fields = html! { p { "You can put it back for " (until(deleted.until)) "." } };
+    question(
+        frame,
+        &format!("{name} is deleted"),
+        &format!("-/undelete-repository/{name}"),
+        "",
+        &fields,
+        &html! { button.btn { "Put back" } },
+    )
+}
+
+/// The fields of the form for a new tag.
+pub(crate) struct NewTag {
+    pub(crate) source: String,
+    pub(crate) digest: Digest,
+    pub(crate) repository: String,
+    pub(crate) tag: String,
+}
+
+pub(crate) fn tag(frame: &Frame, NewTag { source, digest, repository, tag }: &NewTag, failure: Option<&str>) -> Markup {
+    let fields = html! {
+        (alert(failure))
+        input type="hidden" name="digest" value=(digest);
+        label {
+            "Repository"
+            input type="text" name="repository" value=(repository) spellcheck="false" required;
+            small { "To promote the image, name another one. Its platforms and signatures go with it." }
+        }
+        label { "Tag" input type="text" name="tag" value=(tag) spellcheck="false" required; }
+        label { input type="checkbox" name="replace"; " Replace the tag if it exists" }
+    };
+    let title = format!("Tag {source}@{}", short(&digest.to_string()));
+    question(
+        frame,
+        &title,
+        &format!("-/tag/{source}"),
+        &format!("{source}@{digest}"),
+        &fields,
+        &html! { button.btn.main { "Set the tag" } },
+    )
+}
+
+pub(crate) fn rollback(frame: &Frame, Rollback { repository, tag, from, to }: &Rollback) -> Markup {
+    let fields = html! {
+        p { "The tag will point to " code { (short(to)) } " in place of " code { (short(from)) } ". Another rollback undoes this." }
+        @for (name, value) in [("tag", tag), ("from", from), ("to", to)] { input type="hidden" name=(name) value=(value); }
+    };
+    let image = format!("{repository}:{tag}");
+    question(
+        frame,
+        &format!("Roll {image} back?"),
+        &format!("-/rollback/{repository}"),
+        &image,
+        &fields,
+        &html! { button.btn.danger { "Roll back" } },
+    )
+}
+
+pub(crate) fn chart(frame: &Frame, repository: &str, digest: &str, chart: &Chart) -> Markup {
+    let content = html! {
+        div.head { div { (frame.crumbs(repository, true)) h1 { "Chart " span.soft { (short(digest)) } } } a.btn href="#values" { "Values" } }
+        @if chart.is_cut { p.note.warn { "A file is too large for this page, and was cut." } }
+        div.stack {
+            section.card {
+                h2 { "README" }
+                @if let Some(text) = &chart.readme { (markdown::render(text)) } @else { p.text.soft { "The chart has none." } }
+            }
+            section.card id="values" {
+                h2 { "Values" }
+                @if let Some(text) = &chart.values {
+                    pre.text { code { @for line in text.lines() { (visible(line)) "\n" } } }
+                } @else {
+                    p.text.soft { "The chart has none." }
+                }
+            }
+        }
+    };
+    frame.page(&format!("Chart {repository}"), &content)
+}

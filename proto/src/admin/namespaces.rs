@@ -1,0 +1,224 @@
+//! Requests and responses about a namespace: its document, its activity and its webhooks.
+
+use super::access::Password;
+use crate::browse::Time;
+use serde::{Deserialize, Serialize};
+
+/// Largest document of a namespace in bytes.
+pub const DOCUMENT_BYTES_MAX: usize = 64 << 10;
+/// The kinds of events to which a webhook can subscribe.
+pub const EVENTS: [&str; 7] = ["push", "delete", "finding", "blocked", "quota", "retention", "settings"];
+
+/// The namespace of a repository: the part of its name before the first slash.
+pub fn namespace_of(repository: &str) -> Option<&str> {
+    repository.split_once('/').map(|(namespace, _)| namespace)
+}
+
+/// The words after the number of a rule that name its document. A rule of the policy has none.
+pub fn of_document(namespace: Option<&str>) -> String {
+    namespace.map(|name| format!(" of the namespace {name}")).unwrap_or_default()
+}
+
+/// Asks for the names of the first 10,000 namespaces that the caller owns.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ListNamespaces {}
+
+/// Asks for the document of a namespace, and for what the policy says about it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GetNamespace {
+    /// Name of the namespace.
+    pub namespace: String,
+}
+
+/// The settings of a namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Settings {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Number of changes of its document.
+    pub version: u64,
+    /// Time of the last one.
+    pub applied: Option<Time>,
+    /// The document as YAML.
+    pub text: String,
+    /// The same as JSON.
+    pub document: serde_json::Value,
+    /// The rules of the policy about tags, bytes and trust that can apply here, one line each.
+    pub policy: Vec<String>,
+    /// What the policy allows to owners.
+    pub limits: OwnerLimits,
+    /// Size of its images in bytes.
+    pub used: u64,
+    /// Limit of that size.
+    pub quota: Option<u64>,
+}
+
+/// The key `owners` of the policy.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct OwnerLimits {
+    /// True if owners may allow anonymous pulls.
+    pub public: bool,
+    /// True if their exceptions for findings also apply to the trust rules of the policy.
+    pub exceptions: bool,
+    /// The hosts that their webhooks may reach.
+    pub webhooks: Vec<String>,
+}
+
+/// Asks what a document would change in a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PlanNamespace {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// The document as YAML or JSON.
+    pub text: String,
+}
+
+/// Replaces the document of a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ApplyNamespace {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// The document as YAML or JSON.
+    pub text: String,
+    /// The version that it replaces. If another one is in force, nothing changes.
+    pub replaces: u64,
+    /// `removals.number` of the plan, if it has one.
+    pub removes: Option<u64>,
+}
+
+/// Asks for 100 events of a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GetActivity {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// `next` of the page before.
+    pub cursor: Option<u64>,
+}
+
+/// Who did what in a namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Activity {
+    /// The newest first.
+    pub entries: Vec<Entry>,
+    /// Cursor of the next page, if there is one.
+    pub next: Option<u64>,
+}
+
+/// An event of a namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Entry {
+    /// Its time.
+    pub at: Time,
+    /// The user or component that caused it.
+    pub by: String,
+    /// Its kind, as for webhooks.
+    pub event: String,
+    /// What happened, in words.
+    pub text: String,
+}
+
+/// Asks for the webhooks of a namespace.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ListWebhooks {
+    /// Name of the namespace.
+    pub namespace: String,
+}
+
+/// Adds a webhook, or replaces one that has lost its URL in a restore.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct AddWebhook {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Name of the webhook.
+    pub name: String,
+    /// Address of the receiver. Only its host is ever shown.
+    pub url: Password,
+    /// Value of the header `Authorization`. It is never shown.
+    pub authorization: Option<Password>,
+    /// Send chat messages in place of events.
+    #[serde(default)]
+    pub chat: bool,
+    /// Some of `push`, `delete`, `finding`, `blocked`, `quota`, `retention` and `settings`; empty for all.
+    #[serde(default)]
+    pub events: Vec<String>,
+}
+
+/// Deletes a webhook.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct DeleteWebhook {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Name of the webhook.
+    pub name: String,
+}
+
+/// Sends a test message to a webhook.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TestWebhook {
+    /// Name of the namespace.
+    pub namespace: String,
+    /// Name of the webhook.
+    pub name: String,
+}
+
+/// A webhook of a namespace.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Webhook {
+    /// Name of the webhook.
+    pub name: String,
+    /// Scheme, host and port of its receiver.
+    pub origin: String,
+    /// The user who has added it.
+    pub added_by: String,
+    /// True if it sends chat messages.
+    pub chat: bool,
+    /// The events that it gets; empty for all.
+    pub events: Vec<String>,
+    /// The reason why it cannot send.
+    pub problem: Option<String>,
+    /// Its last attempts, the newest first.
+    pub deliveries: Vec<Delivery>,
+}
+
+/// An attempt to send an event.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Delivery {
+    /// Its time.
+    pub at: Time,
+    /// The event, in words.
+    pub event: String,
+    /// True if the receiver has accepted it.
+    pub accepted: bool,
+    /// The status of the response, or the cause of the failure.
+    pub result: String,
+}

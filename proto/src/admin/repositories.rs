@@ -1,0 +1,75 @@
+//! Requests and responses of daily work: new tags, descriptions and charts.
+
+use serde::{Deserialize, Serialize};
+
+/// Largest description in bytes.
+pub const DESCRIPTION_BYTES_MAX: usize = 16 << 10;
+
+/// Gives an image a tag. In another repository, its platforms and signatures go with it. The answer is the digest.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct TagImage {
+    /// The image, like `dev/api:v1` or `dev/api@sha256:…`.
+    pub from: String,
+    /// Repository and tag, like `prod/api:v1`.
+    pub to: String,
+    /// Move the tag if it points to another image.
+    #[serde(default)]
+    pub replace: bool,
+}
+
+/// Asks for the description of a repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GetDescription {
+    /// Name of the repository.
+    pub repository: String,
+}
+
+/// The description of a repository.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Description {
+    /// Number of its changes.
+    pub version: u64,
+    /// Markdown.
+    pub text: String,
+}
+
+/// Replaces the description of a repository.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SetDescription {
+    /// Name of the repository.
+    pub repository: String,
+    /// Markdown.
+    pub text: String,
+    /// The version that it replaces. If there is another one, nothing changes.
+    pub replaces: u64,
+}
+
+/// Asks for the README and the default values of a Helm chart.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct GetChart {
+    /// The chart, like `charts/api:1.2.0`.
+    pub image: String,
+}
+
+/// Files of a chart. Each is cut after 256 KiB.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Chart {
+    /// `README.md`
+    pub readme: Option<String>,
+    /// `values.yaml`
+    pub values: Option<String>,
+    /// True if a file was cut.
+    pub is_cut: bool,
+}

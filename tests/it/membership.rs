@@ -76,3 +76,15 @@ async fn a_fourth_node_takes_the_seat_of_a_killed_voter_while_images_are_pushed(
         assert_eq!(check_tag("team/app", &tag, &alive).await.unwrap(), digest);
     }
 }
+
+#[tokio::test]
+async fn a_new_cluster_numbers_its_nodes_by_their_addresses() {
+    let cluster = Cluster::builder()
+        .hosts(["127.0.0.2", "127.0.0.3", "127.0.0.10"].map(str::to_owned).into())
+        .start()
+        .await
+        .unwrap();
+    for (id, node) in (1..).zip(&cluster.nodes) {
+        assert_eq!(node.status().await.unwrap().node_id, id);
+    }
+}

@@ -134,6 +134,8 @@ fn fresh(data: &Path, count: usize) -> anyhow::Result<Vec<Node>> {
             addresses.push(address);
         }
         if addresses.len() == count * 3 {
+            // A new cluster numbers its nodes in the order of their addresses.
+            addresses.sort_unstable();
             let triples = addresses.chunks_exact(3).enumerate();
             return Ok(triples.map(|(i, three)| node(data, i + 1, [three[0], three[1], three[2]])).collect());
         }

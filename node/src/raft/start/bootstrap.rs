@@ -162,7 +162,7 @@ async fn resume(host: &Arc<Host>, promise: Promise) -> Result<(), Error> {
         start_replica(host, &promise.cluster_id, node_id, false).await?
     };
     host.spawn(withdraw(host.clone(), replica.clone(), promise.clone()));
-    let is_first = promise.nodes.keys().next() == Some(&node_id);
+    let is_first = promise.nodes.iter().min_by_key(|(_, info)| info.disk_id).is_some_and(|(id, _)| *id == node_id);
     if is_first && !replica.raft.is_initialized().await.map_err(|fatal| Error::Raft(fatal.to_string()))? {
         gather_promises(host, &promise).await;
         if host.stopping.is_cancelled() {
@@ -288,8 +288,10 @@ async fn restore(host: &Arc<Host>, group: BTreeSet<String>) -> Result<bool, Erro
 /// Proposes a cluster of `disks` and forms it. Returns `false` if this disk has joined or promised to join another cluster in the
 /// meantime.
 async fn begin(host: &Arc<Host>, disks: BTreeMap<DiskId, NodeInfo>) -> Result<bool, Error> {
-    let promise =
-        Promise { cluster_id: uuid::Uuid::new_v4().to_string(), nodes: (1..).zip(disks.into_values()).collect() };
+    // So the host `node2` becomes node 2. By its length, `node10` comes after it.
+    let mut nodes: Vec<_> = disks.into_values().collect();
+    nodes.sort_by_cached_key(|info| (info.address.len(), info.address.clone()));
+    let promise = Promise { cluster_id: uuid::Uuid::new_v4().to_string(), nodes: (1..).zip(nodes).collect() };
     {
         let _turn = host.turn.lock().await;
         let identity = host.identity.get();

@@ -63,6 +63,7 @@ mod receivers;
 mod recovery;
 mod refusals;
 mod releases;
+mod reload;
 mod replay;
 mod rot;
 mod runbooks;

@@ -50,6 +50,17 @@ pub fn manual() -> String {
          | configuration | 4 MiB; 64 levels; 16 MiB with all aliases written out, where each value counts 64 bytes more |\n\
          | `auth.htpasswd.path` | 64 MiB |\n\
          | certificates, keys, `auth.token.jwks`, `proxy.passwordfile` | 4 MiB |\n\n\
+         ## Changes without a restart\n\n\
+         A node reloads the sections `proxy`, `replication`, `notifications` and `events`, and their password files, about 2 s after \
+         you save them. Change the files of all nodes: the leader's count for replication and for events about changes. Running \
+         pulls go on, a running copy begins again, and no queued event is lost. The counters of the cache start at 0.\n\n\
+         | change | effect |\n|---|---|\n\
+         | a mistake, a missing or empty file, or a new key that is unknown or repeated | the earlier settings stay, and `status` has a problem |\n\
+         | another key | waits for the next start; the log names it |\n\
+         | these sections together with `auth`, `access` or `clientcas` | all waits for the next start, so that no new upstream is served by old rules |\n\
+         | `events.size` | existing queues of pulls keep their size until the next start |\n\n\
+         Variables still override the file. In a container, mount the folder of the file: a mount of the file alone misses its \
+         replacement.\n\n\
          ## Data directory\n\n\
          With the section `cluster`, the metadata is stored in `cluster.datadir`. Without it the node runs alone, and stores \
          the metadata in `flotilla` under the storage directory, or in `/var/lib/registry/flotilla` with a bucket.\n",

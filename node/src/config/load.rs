@@ -222,7 +222,7 @@ impl Loader {
                 let variable = self.origins.iter().find(|(origin, ..)| origin == path || is_below(path, origin));
                 let from = variable.map(|(_, name, _)| format!(" (variable {name})")).unwrap_or_default();
                 let nested = if path.ends_with('"') { "; write nested sections, without dots" } else { "" };
-                ignored(&format!("unknown setting{from}{nested}"));
+                ignored(&format!("{}{from}{nested}", Notice::UNKNOWN));
             }
         }
     }

@@ -55,6 +55,9 @@ pub struct Notice {
 }
 
 impl Notice {
+    pub(super) const UNKNOWN: &str = "unknown setting";
+    const REPEATED: &str = "is there more than once: the last value counts";
+
     /// A notice that is no warning.
     pub(super) fn new(key: impl Into<String>, text: impl Into<String>) -> Self {
         Self { key: key.into(), text: text.into(), is_warning: false }
@@ -72,7 +75,12 @@ impl Notice {
 
     /// A key that is there more than once.
     pub(super) fn repeated(key: impl Into<String>) -> Self {
-        Self::new(key, "is there more than once: the last value counts")
+        Self::new(key, Self::REPEATED)
+    }
+
+    /// True for a key that is unknown or repeated.
+    pub(super) fn is_slip(&self) -> bool {
+        self.text.contains(Self::UNKNOWN) || self.text == Self::REPEATED
     }
 }
 

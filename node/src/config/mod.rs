@@ -15,6 +15,7 @@ mod mistake;
 mod network;
 mod overrides;
 mod permissions;
+mod reload;
 mod sections;
 mod shared;
 mod signing;
@@ -31,6 +32,7 @@ pub use kind::size;
 pub use load::{DEFAULT_FILES, Loaded, from_yaml, inspect, inspect_yaml, load, whole_yaml};
 pub use mistake::{Mistake, Mistakes, Notice};
 pub use network::Network;
+pub use reload::{Reloadable, Reloaded};
 pub use sections::{
     access::{Access, AccessRule, Right, Who},
     audit::Audit,

@@ -44,13 +44,24 @@ pub struct Fingerprints {
 }
 
 impl Fingerprints {
+    fn of(keys: BTreeMap<String, u64>) -> Self {
+        Self { all: fingerprint(&keys.clone().into_iter().collect()), keys }
+    }
+
+    /// These fingerprints, with those of `other` for some sections.
+    pub(super) fn with(&self, other: &Self, sections: &[&str]) -> Self {
+        let mut keys = self.keys.clone();
+        keys.extend(other.keys.clone().into_iter().filter(|(key, _)| is_in(sections, key)));
+        Self::of(keys)
+    }
+
     /// True if `key` decides who gets in.
     pub(crate) fn is_authentication(key: &str) -> bool {
         is_in(AUTHENTICATION, key)
     }
 }
 
-fn is_in(sections: &[&str], key: &str) -> bool {
+pub(super) fn is_in(sections: &[&str], key: &str) -> bool {
     sections.iter().any(|section| *section == key || is_below(section, key))
 }
 
@@ -63,7 +74,7 @@ impl Loader {
             let name = path.rsplit('.').next().unwrap_or(path);
             keys.insert(path.to_owned(), fingerprint(&normal(name, masked(path, &self.effective(path)))));
         }
-        Fingerprints { all: fingerprint(&keys.clone().into_iter().collect()), keys }
+        Fingerprints::of(keys)
     }
 }
 

@@ -34,21 +34,19 @@ pub(super) struct Metrics {
 
 impl Metrics {
     /// Registers the counters, which start at 0 for each of `endpoints`.
-    pub(super) fn register<'a>(registry: &mut Registry, endpoints: impl Iterator<Item = &'a str>) -> Self {
-        let all = Self::default();
+    pub(super) fn register<'a>(&self, registry: &mut Registry, endpoints: impl Iterator<Item = &'a str>) {
         let names = registry.sub_registry_with_prefix("registry_notifications");
-        names.register("events", "Events for endpoints, and attempts to send them", all.events.clone());
-        names.register("status", "Responses of endpoints", all.status.clone());
+        names.register("events", "Events for endpoints, and attempts to send them", self.events.clone());
+        names.register("status", "Responses of endpoints", self.status.clone());
         let own = registry.sub_registry_with_prefix("flotilla_events");
-        own.register("dropped", "Events that an endpoint did not get in time", all.dropped.clone());
+        own.register("dropped", "Events that an endpoint did not get in time", self.dropped.clone());
         for name in endpoints {
             for kind in ["Events", "Successes", "Failures", "Errors"] {
-                drop(all.events.get_or_create(&[("type", kind.to_owned()), ("endpoint", name.to_owned())]));
+                drop(self.events.get_or_create(&[("type", kind.to_owned()), ("endpoint", name.to_owned())]));
             }
-            drop(all.status.get_or_create(&[("code", StatusCode::OK.to_string()), ("endpoint", name.to_owned())]));
-            drop(all.dropped.get_or_create(&[("endpoint", name.to_owned())]));
+            drop(self.status.get_or_create(&[("code", StatusCode::OK.to_string()), ("endpoint", name.to_owned())]));
+            drop(self.dropped.get_or_create(&[("endpoint", name.to_owned())]));
         }
-        all
     }
 
     /// Counter of new events for an endpoint.

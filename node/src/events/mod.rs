@@ -21,6 +21,7 @@ pub use envelope::Source;
 pub use pull_line::{Pulled, Requester};
 pub use pulls::Pulls;
 pub use start::open;
+pub(crate) use start::reopen;
 
 use crate::{config::Notifications, metadata::MetadataStore, problems::kinds, workers::Supervisor};
 use anyhow::Context;
@@ -62,6 +63,7 @@ pub struct Webhooks {
     setup: Setup,
     endpoints: Vec<Arc<Endpoint>>,
     pulls: Option<Pulls>,
+    metrics: Metrics,
 }
 
 impl Webhooks {
@@ -73,26 +75,45 @@ impl Webhooks {
         setup: Setup,
         registry: &mut Registry,
     ) -> anyhow::Result<Option<Self>> {
+        Self::reopen(config, directory, size, setup, registry, None)
+    }
+
+    /// Like [`Webhooks::open`]. Takes over the counters and the queues of `earlier`.
+    fn reopen(
+        config: &Notifications,
+        directory: &Path,
+        size: u64,
+        setup: Setup,
+        registry: &mut Registry,
+        earlier: Option<&Self>,
+    ) -> anyhow::Result<Option<Self>> {
         if config.endpoints.is_empty() {
             // There may be queues of earlier endpoints.
-            Pulls::open(directory, size, setup, &[])?;
+            Pulls::open(directory, size, setup, &[], None)?;
             return Ok(None);
         }
         let client = Client::new(Settings::default())?;
-        let metrics = Metrics::register(registry, config.endpoints.iter().map(|endpoint| endpoint.name.as_str()));
+        let metrics = earlier.map(|earlier| earlier.metrics.clone()).unwrap_or_default();
+        metrics.register(registry, config.endpoints.iter().map(|endpoint| endpoint.name.as_str()));
         let endpoints = config.endpoints.iter().map(|endpoint| {
             let opened = Endpoint::new(endpoint.clone(), client.clone(), metrics.clone());
             opened.with_context(|| format!("notifications: endpoint {}", endpoint.name))
         });
         let endpoints: Vec<Arc<Endpoint>> = endpoints.collect::<anyhow::Result<_>>()?;
-        let pulls = Pulls::open(directory, size, setup.clone(), &endpoints)?;
+        let pulls = Pulls::open(
+            directory,
+            size,
+            setup.clone(),
+            &endpoints,
+            earlier.and_then(|earlier| earlier.pulls.as_ref()),
+        )?;
         registry.register_collector(Box::new(Backlog {
             metadata: setup.metadata.clone(),
             leads: setup.leads.clone(),
             endpoints: endpoints.clone(),
             pulls: pulls.clone(),
         }));
-        Ok(Some(Self { setup, endpoints, pulls }))
+        Ok(Some(Self { setup, endpoints, pulls, metrics }))
     }
 
     /// Queues for pulls; `None` if no endpoint wants to know about them.

@@ -45,15 +45,23 @@ impl Pulls {
         size: u64,
         setup: Setup,
         endpoints: &[Arc<Endpoint>],
+        earlier: Option<&Self>,
     ) -> anyhow::Result<Option<Self>> {
         let size = usize::try_from(size).unwrap_or(usize::MAX);
         let mut queues = Vec::new();
         for endpoint in endpoints.iter().filter(|endpoint| endpoint.config.wants("pull", "")) {
             let directory = directory.join(hex::encode(endpoint.config.name.as_bytes()));
-            let lost = endpoint.metrics.dropped(&endpoint.config.name);
-            let appender = spool::Appender::open(&directory, size, lost);
-            let appender = appender.with_context(|| format!("cannot open {}", directory.display()))?;
-            let writer = LogWriter::with_gaps("pulls", appender, |events| format!("{LOST}{events}\n"))?;
+            // A file has only one writer, and running requests still use the earlier queue.
+            let open = earlier.and_then(|earlier| earlier.0.iter().find(|queue| queue.directory == directory));
+            let writer = match open {
+                Some(queue) => queue.writer.clone(),
+                None => {
+                    let lost = endpoint.metrics.dropped(&endpoint.config.name);
+                    let appender = spool::Appender::open(&directory, size, lost);
+                    let appender = appender.with_context(|| format!("cannot open {}", directory.display()))?;
+                    LogWriter::with_gaps("pulls", appender, |events| format!("{LOST}{events}\n"))?
+                }
+            };
             let (endpoint, setup) = (endpoint.clone(), setup.clone());
             queues.push(Arc::new(Queue { endpoint, setup, directory, writer, sending: AtomicU64::new(0) }));
         }

@@ -11,6 +11,16 @@ use std::{fs, sync::Arc};
 
 /// Opens the endpoints, if there are any.
 pub fn open(config: &Config, raft: &Arc<RaftStore>, metrics: &mut MetricsRegistry) -> anyhow::Result<Option<Webhooks>> {
+    reopen(config, raft, metrics, None)
+}
+
+/// Like [`open`], for the successor of `earlier`.
+pub(crate) fn reopen(
+    config: &Config,
+    raft: &Arc<RaftStore>,
+    metrics: &mut MetricsRegistry,
+    earlier: Option<&Webhooks>,
+) -> anyhow::Result<Option<Webhooks>> {
     // In a cluster, the address of a node that was removed is unknown.
     let alone = if config.cluster.is_none() { own_address(config) } else { String::new() };
     let (leader, members) = (raft.clone(), raft.clone());
@@ -21,7 +31,8 @@ pub fn open(config: &Config, raft: &Arc<RaftStore>, metrics: &mut MetricsRegistr
         include_references: config.notifications.include_references,
     };
     let directory = config.data_dir.join("pulls");
-    Webhooks::open(&config.notifications, &directory, config.events.size, setup, metrics).context("notifications")
+    Webhooks::reopen(&config.notifications, &directory, config.events.size, setup, metrics, earlier)
+        .context("notifications")
 }
 
 /// Describes the node with this ID, or this one for 0. `alone` is its address if it has no section `cluster`.

@@ -34,7 +34,7 @@ pub const PEM_BYTES_MAX: u64 = text::FILE_BYTES_MAX;
 pub struct Contents(BTreeMap<PathBuf, io::Result<Vec<u8>>>);
 
 /// Hash to detect changed files without keeping a second copy of the keys in memory.
-type Fingerprint = [u8; 32];
+pub(crate) type Fingerprint = [u8; 32];
 
 impl Contents {
     /// Reads files of at most `limit` bytes each. Blocks.
@@ -61,7 +61,7 @@ impl Contents {
         self.parse(path, |bytes| parse(&text::decode(bytes)))
     }
 
-    fn fingerprint(&self) -> Fingerprint {
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
         let mut hasher = Sha256::new();
         for content in self.0.values() {
             match content {
@@ -93,7 +93,7 @@ impl Refusal {
         Some(format!("a changed file is not in force, its earlier content still is: {reason}"))
     }
 
-    fn set(&self, reason: Option<String>) {
+    pub(crate) fn set(&self, reason: Option<String>) {
         *self.0.lock() = reason;
     }
 }

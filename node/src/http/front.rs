@@ -29,7 +29,14 @@ use tokio::sync::watch;
 
 /// The public HTTP server. Cheap to clone.
 #[derive(Clone)]
-pub struct Front(Arc<Inner>);
+pub struct Front(Arc<Inner>, Remotes);
+
+/// The components that can be replaced while the server runs.
+#[derive(Clone)]
+struct Remotes {
+    proxy: Option<Proxy>,
+    pulls: Option<Pulls>,
+}
 
 /// Components and settings of a [`Front`].
 pub struct Setup {
@@ -104,19 +111,36 @@ impl Front {
 
     /// Like [`Front::new`], for a server that names its cluster to clients that ask.
     pub(crate) fn of_cluster(
-        setup: Setup,
+        mut setup: Setup,
         cluster_id: Option<String>,
         admission: Arc<Admission>,
         operators: Option<Arc<Operators>>,
     ) -> Self {
-        Self(Arc::new(Inner {
-            setup,
-            cluster_id,
-            operators,
-            admission,
-            process: rand::random(),
-            requests: AtomicU64::new(0),
-        }))
+        let remotes = Remotes { proxy: setup.proxy.take(), pulls: setup.pulls.take() };
+        Self(
+            Arc::new(Inner {
+                setup,
+                cluster_id,
+                operators,
+                admission,
+                process: rand::random(),
+                requests: AtomicU64::new(0),
+            }),
+            remotes,
+        )
+    }
+
+    /// The same server with other upstreams and endpoints.
+    pub(crate) fn with_remotes(&self, proxy: Option<Proxy>, pulls: Option<Pulls>) -> Self {
+        Self(self.0.clone(), Remotes { proxy, pulls })
+    }
+
+    pub(super) fn proxy(&self) -> Option<&Proxy> {
+        self.1.proxy.as_ref()
+    }
+
+    pub(super) fn pulls(&self) -> Option<&Pulls> {
+        self.1.pulls.as_ref()
     }
 
     pub(super) fn admission(&self) -> &Arc<Admission> {
@@ -132,7 +156,7 @@ impl Front {
         self.0.cluster_id.as_deref()
     }
 
-    /// All components and settings.
+    /// All components and settings, except for [`Front::proxy`] and [`Front::pulls`].
     pub(super) fn setup(&self) -> &Setup {
         &self.0.setup
     }
@@ -177,7 +201,7 @@ impl Front {
     ) -> Result<Caller, NotVerified> {
         let (access, authorization) = (self.access(), authorization(head));
         let mut caller = access.caller_as_of(authorization, self.client(head), freshness).await;
-        if let (Ok(Caller::Guest(claims)), Some(_)) = (&mut caller, &self.0.setup.proxy) {
+        if let (Ok(Caller::Guest(claims)), Some(_)) = (&mut caller, self.proxy()) {
             self.rename(&mut Arc::make_mut(claims).access);
         }
         match (&caller, authorization) {
@@ -192,7 +216,7 @@ impl Front {
 
     /// Name that the registry and its rules use for a repository. Images of upstreams have several.
     pub(super) fn stored_name(&self, name: RepositoryName) -> RepositoryName {
-        let cached = self.0.setup.proxy.as_ref().and_then(|proxy| proxy.names().canonical(name.as_str()));
+        let cached = self.proxy().and_then(|proxy| proxy.names().canonical(name.as_str()));
         cached.unwrap_or(name)
     }
 

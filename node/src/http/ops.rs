@@ -4,7 +4,7 @@ use super::{body::Body, error::Error, headers, route::single_slashes};
 use crate::{
     health::Health,
     lifecycle::Readiness,
-    telemetry::exposition::{Format, page},
+    telemetry::exposition::{Format, page_of},
 };
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
@@ -24,6 +24,8 @@ pub struct Ops {
     readiness: watch::Receiver<Readiness>,
     health: Health,
     metrics: Arc<Registry>,
+    /// Returns the metrics of the parts that can be replaced.
+    more_metrics: Arc<dyn Fn() -> Vec<Arc<Registry>> + Send + Sync>,
     /// Path of the metrics; `None` if they are not served.
     metrics_path: Option<Arc<str>>,
 }
@@ -36,7 +38,17 @@ impl Ops {
         metrics: Arc<Registry>,
         metrics_path: Option<&str>,
     ) -> Self {
-        Self { readiness, health, metrics, metrics_path: metrics_path.map(|path| plain(path).into()) }
+        Self {
+            readiness,
+            health,
+            metrics,
+            more_metrics: Arc::new(Vec::new),
+            metrics_path: metrics_path.map(|path| plain(path).into()),
+        }
+    }
+
+    pub(crate) fn with_more_metrics(self, more: impl Fn() -> Vec<Arc<Registry>> + Send + Sync + 'static) -> Self {
+        Self { more_metrics: Arc::new(more), ..self }
     }
 
     /// Answers one request.
@@ -62,7 +74,9 @@ impl Ops {
     fn metrics(&self, request: &Request<Incoming>) -> Response<Body> {
         let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
         let format = Format::for_accept(accept);
-        match page(&self.metrics, format) {
+        let more = (self.more_metrics)();
+        let registries: Vec<&Registry> = std::iter::once(&self.metrics).chain(&more).map(Arc::as_ref).collect();
+        match page_of(&registries, format) {
             Ok(page) => {
                 let mut response = full(StatusCode::OK, page.into());
                 let kind = HeaderValue::from_static(format.content_type());

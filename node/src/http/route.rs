@@ -1,6 +1,6 @@
 //! The target of a request.
 
-use super::front::Setup;
+use super::front::Front;
 use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
 use crate::auth::TOKEN_PATH;
@@ -61,16 +61,16 @@ impl Route {
 
 /// Finds the target of a request. If there is none, the path may have a doubled slash or one at the end, because scripts append
 /// paths to a base URL that ends with a slash.
-pub(super) fn route(head: &Parts, setup: &Setup) -> Route {
+pub(super) fn route(head: &Parts, front: &Front) -> Route {
     let path = head.uri.path();
-    let found = resolve(path, head, setup);
+    let found = resolve(path, head, front);
     if !matches!(found, Route::Nothing(_)) {
         return found;
     }
     let single = single_slashes(path);
     let candidates = [single.as_str(), single.trim_end_matches('/')];
-    let right = candidates.into_iter().find(|path| !matches!(resolve(path, head, setup), Route::Nothing(_)));
-    right.map_or(found, |path| Route::Moved(setup.origins.inner(path).unwrap_or(path).to_owned()))
+    let right = candidates.into_iter().find(|path| !matches!(resolve(path, head, front), Route::Nothing(_)));
+    right.map_or(found, |path| Route::Moved(front.setup().origins.inner(path).unwrap_or(path).to_owned()))
 }
 
 /// The path with each sequence of slashes replaced by one.
@@ -86,18 +86,18 @@ pub(super) fn single_slashes(path: &str) -> String {
 
 /// Finds the target of a path. The probes and `/` are also served without the configured prefix, because load balancers look for
 /// them there.
-fn resolve(outer: &str, head: &Parts, setup: &Setup) -> Route {
-    let inner = setup.origins.inner(outer);
-    if let Some(route) = setup.web.as_ref().zip(inner).and_then(|(web, path)| web.route(path)) {
+fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
+    let inner = front.setup().origins.inner(outer);
+    if let Some(route) = front.setup().web.as_ref().zip(inner).and_then(|(web, path)| web.route(path)) {
         return route;
     }
     match inner.unwrap_or(outer) {
         "/" => Route::Root,
         "/livez" => Route::Probe("/livez"),
         "/readyz" => Route::Probe("/readyz"),
-        TOKEN_PATH if inner.is_some() && setup.access.issuer().is_some() => Route::Token,
+        TOKEN_PATH if inner.is_some() && front.access().issuer().is_some() => Route::Token,
         path if inner.is_some() => match Endpoint::parse(path) {
-            Ok(endpoint) => owned(endpoint, head, setup),
+            Ok(endpoint) => owned(endpoint, head, front),
             // For a read, an invalid tag is a manifest that does not exist.
             Err(PathError::Reference(ReferenceError::Tag(_))) if is_read(&head.method) => {
                 Route::Nothing(PathError::NoSuchTag)
@@ -110,11 +110,11 @@ fn resolve(outer: &str, head: &Parts, setup: &Setup) -> Route {
 
 /// Finds the owner of the repository. An image of an upstream has several names; from here on, only the one of its repository is
 /// used.
-fn owned(mut endpoint: Endpoint, head: &Parts, setup: &Setup) -> Route {
-    let Some((proxy, name)) = setup.proxy.as_ref().zip(endpoint.repository_mut()) else {
+fn owned(mut endpoint: Endpoint, head: &Parts, front: &Front) -> Route {
+    let Some((proxy, name)) = front.proxy().zip(endpoint.repository_mut()) else {
         return Route::Endpoint(endpoint, None);
     };
-    let ns = Query::of(&head.uri).get("ns").filter(|ns| !setup.origins.is_host(ns));
+    let ns = Query::of(&head.uri).get("ns").filter(|ns| !front.setup().origins.is_host(ns));
     match proxy.names().find(name, ns.as_deref()) {
         Place::Here => Route::Endpoint(endpoint, None),
         Place::Unknown => {

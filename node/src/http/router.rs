@@ -87,7 +87,7 @@ impl Front {
         head.extensions.insert(RequestId(id.clone()));
         let has_body = !incoming.is_end_stream();
         let body = RequestBody::new(incoming, self.setup().limits.progress);
-        let route = route(&head, self.setup());
+        let route = route(&head, &self);
         let label = route.label();
         let _in_flight = self.setup().metrics.begin(label);
         let flaw = limits::flaw(&head);

@@ -16,6 +16,8 @@ mod open;
 mod ports;
 mod problem;
 mod readiness;
+mod reload;
+mod remotes;
 mod start;
 mod stop;
 #[cfg(test)]
@@ -30,29 +32,26 @@ use crate::{
     backup::{self, Archiver},
     blobstore::BlobStore,
     config::Limits,
-    config::{Config, Gc},
-    events::{self, Pulls, Webhooks, namespace::Dispatcher, settings::EventSettings},
+    config::{Config, Gc, Reloadable},
+    events::{namespace::Dispatcher, settings::EventSettings},
     health::Health,
     http,
     lifecycle::{Lifecycle, Readiness},
-    metadata::MetadataStore,
     operator,
     outage::Outage,
     ownership::{Ownership, establish},
-    proxy::{self, Proxy},
+    proxy::CurrentNames,
     raft::{self, RaftStore, offline::Aside},
     registry::{
         Registry, Settings,
         hot::{self, Hot},
     },
-    replication::{self, Replication},
-    telemetry,
+    replication, telemetry,
     workers::{
         Supervisor,
         audit_marks::{self, AuditMarks},
         blocks::{self, Blocks},
         gc::{self, Share, ShareOf, settings::Delays},
-        pulls::LastPulls,
         retention::Retention,
         settings::{self, Replicated},
         upload_reaper::UploadReaper,
@@ -61,8 +60,9 @@ use crate::{
 use anyhow::Context;
 use futures_util::future::LocalBoxFuture;
 use open::Opened;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::gauge::Gauge;
+use remotes::{Opener, Remotes};
 use sd_notify::NotifyState;
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 use tokio::{
@@ -78,10 +78,19 @@ const REAP_INTERVAL: Duration = Duration::from_secs(5);
 ///
 /// Boxed, so that the node is compiled with this library and not again with each program that awaits it.
 pub fn run(config: Config, lifecycle: Lifecycle) -> LocalBoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(run_node(config, lifecycle))
+    run_with(config, None, lifecycle)
 }
 
-async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
+/// Like [`run`]. The node reloads upstreams, replication rules and endpoints when `file` changes.
+pub fn run_with(
+    config: Config,
+    file: Option<Reloadable>,
+    lifecycle: Lifecycle,
+) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(run_node(config, file, lifecycle))
+}
+
+async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle) -> anyhow::Result<()> {
     let mut metrics = telemetry::metrics::registry();
     let (mut opened, access) = Opened::open(&config, &lifecycle, &mut metrics).await?;
     let aside = Aside::carry_out(&config.data_dir)?;
@@ -111,15 +120,21 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         .driver
         .is_bucket()
         .then(|| Hot::open(config.blob_cache, &config.data_dir, hot_metrics, &lifecycle));
+    let upstreams = Arc::<CurrentNames>::default();
     let registry = Registry::new(
         outage.content(),
         opened.blobs.clone(),
         lifecycle.clone(),
-        Settings { hot: hot.transpose().context("blobcache")?, ..Settings::of(&config, proxy::upstreams(&config)) },
+        Settings { hot: hot.transpose().context("blobcache")?, ..Settings::of(&config, Some(upstreams.clone())) },
     );
-    let proxy = proxy::open(&config, &raft, &registry, &lifecycle, &mut metrics)?;
-    let webhooks = events::open(&config, &raft, &mut metrics)?;
-    let replication = Replication::open(&config, &registry, leads.clone())?;
+    let supervisor = Supervisor::new(lifecycle.clone(), leads, &mut metrics).reporting_to(raft.problems().clone());
+    let opener = Opener {
+        raft: raft.clone(),
+        registry: registry.clone(),
+        lifecycle: lifecycle.clone(),
+        supervisor: supervisor.group(),
+    };
+    let remotes = Arc::new(opener.open(config.clone(), None)?);
     let Limits { memory, spill, requests, .. } = config.limits;
     let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
     raft.serve_load(admission.clone());
@@ -128,7 +143,7 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         admission,
         health: Health::new(&mut metrics),
         http_metrics: http::Metrics::new(&mut metrics),
-        supervisor: Supervisor::new(lifecycle.clone(), leads, &mut metrics).reporting_to(raft.problems().clone()),
+        supervisor,
         access: Arc::new(access.with_state(outage.metadata())),
         blobs: opened.blobs.clone(),
         audit: opened.audit.clone(),
@@ -141,9 +156,10 @@ async fn run_node(config: Config, lifecycle: Lifecycle) -> anyhow::Result<()> {
         outage,
         store_refusal: Arc::default(),
         registry,
-        proxy,
-        webhooks,
-        replication,
+        file,
+        upstreams,
+        opener: Arc::new(opener),
+        remotes: Arc::new(RwLock::new(remotes)),
     };
     let (gc_metrics, backup_metrics) = (gc::Metrics::register(&mut metrics), backup::Metrics::register(&mut metrics));
     metrics.register_collector(Box::new(operator::StateMetrics::new(node.raft.clone())));
@@ -228,6 +244,7 @@ fn share_of(raft: Arc<RaftStore>) -> ShareOf {
 /// State that the start, the readiness checks and the stop of a node share.
 struct Node {
     admission: Arc<Admission>,
+    /// As it was at the start. `remotes` has the sections that are reloaded.
     config: Config,
     lifecycle: Lifecycle,
     readiness: watch::Sender<Readiness>,
@@ -239,9 +256,10 @@ struct Node {
     blobs: Arc<dyn BlobStore>,
     registry: Registry,
     access: Arc<Access>,
-    proxy: Option<Proxy>,
-    webhooks: Option<Webhooks>,
-    replication: Replication,
+    file: Option<Reloadable>,
+    opener: Arc<Opener>,
+    remotes: Arc<RwLock<Arc<Remotes>>>,
+    upstreams: Arc<CurrentNames>,
     health: Health,
     supervisor: Supervisor,
     http_metrics: http::Metrics,
@@ -251,22 +269,18 @@ struct Node {
 
 impl Node {
     fn start_workers(&self, settings_of_gc: Replicated<Delays>, gc_metrics: gc::Metrics) {
-        let metadata: Arc<dyn MetadataStore> = self.raft.clone();
         self.supervisor.run(settings_of_gc, settings::INTERVAL);
         self.supervisor.run(raft::Shrink::new(self.raft.clone()), raft::Shrink::INTERVAL);
-        self.supervisor.run(UploadReaper::new(metadata.clone()), REAP_INTERVAL);
+        self.supervisor.run(UploadReaper::new(self.raft.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
-        let is_wanted = self.config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", ""));
+        let remotes = self.remotes.clone();
+        let is_wanted =
+            move || remotes.read().config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", ""));
         self.supervisor.run(
-            Blocks { registry: self.registry.clone(), cursor: String::new(), is_wanted: Box::new(move || is_wanted) },
+            Blocks { registry: self.registry.clone(), cursor: String::new(), is_wanted: Box::new(is_wanted) },
             blocks::INTERVAL,
         );
-        proxy::run(self.proxy.as_ref(), metadata.clone(), &self.supervisor);
-        if let Some(webhooks) = &self.webhooks {
-            webhooks.run(&self.supervisor);
-        }
-        self.replication.run(&self.supervisor);
         if let Some(marks) = self.audit_marks() {
             self.supervisor.run(marks, audit_marks::INTERVAL);
         }
@@ -286,15 +300,6 @@ impl Node {
                 metrics: gc_metrics,
             },
         );
-    }
-
-    fn last_pulls(&self) -> LastPulls {
-        LastPulls::new(self.registry.clone(), self.config.proxy.as_ref())
-    }
-
-    /// Queues for events about pulls, if an endpoint wants them.
-    fn pulls(&self) -> Option<Pulls> {
-        self.webhooks.as_ref()?.pulls()
     }
 
     /// Worker for the audit log of this node, if there is one.
@@ -354,10 +359,13 @@ impl Node {
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
         self.supervisor.run(Dispatcher::new(self.raft.clone())?, Dispatcher::INTERVAL);
-        self.supervisor.run(settings_of_events, settings::INTERVAL);
+        self.run_remotes(settings_of_events);
         if let Some(archiver) = &running.archiver {
             backup::run(archiver, &mut running.services, &self.supervisor);
         }
-        Ok(self.watch_readiness(true).await)
+        tokio::select! {
+            never = self.watch_readiness(true) => Ok(never),
+            failed = self.keep_reloading(&running.operators) => failed,
+        }
     }
 }

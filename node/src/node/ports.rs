@@ -9,7 +9,7 @@ use crate::{
     http::{self, connection::server},
     lifecycle::Lifecycle,
     operator::{self, Operators},
-    workers::{gc::verify::Verifier, pulls::LastPulls},
+    workers::gc::verify::Verifier,
 };
 use anyhow::Context;
 use flotilla_client::admin::SOCKET;
@@ -39,23 +39,25 @@ impl Node {
         let mut services = JoinSet::new();
         if let Some(ops) = ops {
             let path = self.config.http.metrics_path.as_deref();
-            let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), metrics, path);
+            let remotes = self.remotes.clone();
+            let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), metrics, path)
+                .with_more_metrics(move || remotes.read().metrics());
             let listener = listen::listen(ops)?;
             // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
             let serve = move |request| pages.clone().handle(request);
             services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
         }
         let verifier = Verifier::new(self.outage.content(), self.blobs.clone(), self.lifecycle.clone());
-        let (proxy, audit) = (self.proxy.clone(), self.audit.clone());
         let operators = Operators::new(
             self.reporter(),
             self.ownership.clone(),
             self.access.clone(),
             (operator::Desk::new(self.registry.clone()), verifier),
-            proxy,
-            audit,
+            None,
+            self.audit.clone(),
             self.lifecycle.clone(),
         );
+        self.publish(self.remotes(), &operators);
         operators.set_addresses(self.addresses());
         self.raft.serve_operators(operator::at_port(&operators));
         let at_socket = operators.clone();
@@ -88,7 +90,7 @@ impl Node {
             tls = tls.map(|tls| tls.answering(acme::Challenges(metadata.clone())));
         }
         // Retention must also learn of pulls during an outage.
-        self.supervisor.run(self.last_pulls(), LastPulls::INTERVAL);
+        self.record_pulls();
         self.health.run(checks, &self.lifecycle);
         let web = self.web(&cluster_id);
         self.run_access(cluster_id.clone(), web.logins.as_ref().map(|logins| logins.issuer()));
@@ -102,7 +104,7 @@ impl Node {
         let headers = self.config.http.headers.clone();
         let setup = http::Setup {
             registry: self.registry.clone(),
-            proxy: self.proxy.clone(),
+            proxy: None,
             access: self.access.clone(),
             readiness: self.readiness.subscribe(),
             health: self.health.clone(),
@@ -112,7 +114,7 @@ impl Node {
             headers: headers.clone(),
             limits,
             audit: self.audit.clone(),
-            pulls: self.pulls(),
+            pulls: None,
             web: Some(web),
         };
         let front = http::Front::of_cluster(setup, Some(cluster_id), self.admission.clone(), Some(operators));
@@ -127,7 +129,11 @@ impl Node {
         // Scripts for registry:2 wait for these words.
         info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
         let requests = self.lifecycle.clone();
-        let handle = move |request| front.clone().handle_detached(request, requests.clone());
+        let remotes = self.remotes.clone();
+        let handle = move |request| {
+            let remotes = remotes.read().clone();
+            front.with_remotes(remotes.proxy().cloned(), remotes.pulls()).handle_detached(request, requests.clone())
+        };
         Ok(self.lifecycle.spawn(server::serve_with(public, self.lifecycle.clone(), settings, handle)))
     }
 }

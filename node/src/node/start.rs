@@ -84,7 +84,7 @@ impl Node {
         settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
         self.outage.allow_writes();
         self.adopt().await?;
-        if let Some(proxy) = &self.proxy {
+        if let Some(proxy) = self.remotes().proxy() {
             proxy::check(proxy)?;
         }
         self.try_store().await?;

@@ -67,7 +67,7 @@ impl Node {
     /// Writes the last lines of the access log and the audit log, and the last events about pulls.
     pub(super) async fn close_logs(&self) {
         self.access_log.flush(FLUSH_MAX);
-        if let Some(pulls) = self.pulls() {
+        if let Some(pulls) = self.remotes().pulls() {
             pulls.flush(FLUSH_MAX).await;
         }
         if let Some(audit) = &self.audit {

@@ -62,7 +62,7 @@ impl Operators {
     /// Images of upstreams have several names, and rules see only one.
     fn name_in_rules(&self, repository: &str) -> anyhow::Result<RepositoryName> {
         let name = repository_name(repository)?;
-        Ok(self.proxy.as_ref().and_then(|proxy| proxy.names().canonical(name.as_str())).unwrap_or(name))
+        Ok(self.proxy().ok().and_then(|proxy| proxy.names().canonical(name.as_str())).unwrap_or(name))
     }
 
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.

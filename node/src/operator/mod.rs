@@ -84,6 +84,7 @@ use flotilla_proto::{
     wire::metadata::{Actor, ActorKind},
 };
 use http::StatusCode;
+use parking_lot::RwLock;
 use std::{
     net::IpAddr,
     sync::{Arc, OnceLock},
@@ -145,7 +146,7 @@ pub struct Operators {
     images: images::Catalog,
     images_of_users: images::Catalog,
     verifier: Verifier,
-    proxy: Option<Proxy>,
+    proxy: RwLock<Option<Proxy>>,
     audit: Option<Audit>,
     lifecycle: Lifecycle,
     /// Runtime that answers the requests.
@@ -176,7 +177,7 @@ impl Operators {
             images_of_users: images::Catalog::new(desk.registry().clone()),
             desk,
             verifier,
-            proxy,
+            proxy: RwLock::new(proxy),
             audit,
             lifecycle,
             runtime: Handle::current(),
@@ -384,9 +385,13 @@ impl Operators {
         }
     }
 
-    fn proxy(&self) -> Result<&Proxy, Refused> {
+    pub(crate) fn set_proxy(&self, proxy: Option<Proxy>) {
+        *self.proxy.write() = proxy;
+    }
+
+    fn proxy(&self) -> Result<Proxy, Refused> {
         let absent = || Refused("the configuration of this node has no upstreams: set `proxy.remoteurl`".to_owned());
-        self.proxy.as_ref().ok_or_else(absent)
+        self.proxy.read().clone().ok_or_else(absent)
     }
 }
 

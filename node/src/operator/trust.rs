@@ -66,7 +66,8 @@ impl Desk {
             };
             plan.warnings.push(format!("trust rule {number} {flaw}"));
         }
-        if namespace.is_none() && !next.blocked.is_empty() && self.registry().settings().upstreams.is_some() {
+        let has_upstreams = self.registry().settings().upstreams.as_ref().is_some_and(|names| !names.is_empty());
+        if namespace.is_none() && !next.blocked.is_empty() && has_upstreams {
             plan.warnings.push(format!("`blocked` also applies to cached repositories, {FALLBACK}"));
         }
         let present = self.registry().trust_rules(&view, &folder)?;

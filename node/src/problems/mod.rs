@@ -44,36 +44,51 @@ fn shortened(mut text: String) -> String {
     text
 }
 
+/// Marks entries that are removed together.
+type Group = uuid::Uuid;
+
 type Finder = Arc<dyn Fn() -> Vec<Problem> + Send + Sync>;
 
 /// The problems of a node. Clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Problems {
-    finders: Arc<Mutex<Vec<Finder>>>,
-    workers: Arc<Mutex<Vec<Record>>>,
+    finders: Arc<Mutex<Vec<(Group, Finder)>>>,
+    workers: Arc<Mutex<Vec<(Group, Record)>>>,
+    /// The group to which this clone adds.
+    group: Group,
 }
 
 impl Problems {
+    /// A clone that adds to a new group.
+    pub(crate) fn group(&self) -> Self {
+        Self { group: Group::new_v4(), ..self.clone() }
+    }
+
+    pub(crate) fn remove_group(&self) {
+        self.finders.lock().retain(|(group, _)| *group != self.group);
+        self.workers.lock().retain(|(group, _)| *group != self.group);
+    }
+
     /// Adds a function that returns the texts of the current problems. It is called several times a second, and must not wait.
     pub(crate) fn register<T>(&self, kind: Kind, find: impl Fn() -> T + Send + Sync + 'static)
     where
         T: IntoIterator<Item = String>,
     {
-        self.finders.lock().push(Arc::new(move || kind.each(find()).collect()));
+        self.finders.lock().push((self.group, Arc::new(move || kind.each(find()).collect())));
     }
 
     /// Adds a worker, and returns the record for its results.
     pub(crate) fn add_worker(&self, name: &str) -> Record {
         let record = Record::new(name);
-        self.workers.lock().push(record.clone());
+        self.workers.lock().push((self.group, record.clone()));
         record
     }
 
     /// The current problems: the critical ones first, then in the order of their registration.
     pub(crate) fn list(&self) -> Vec<Problem> {
         let finders = self.finders.lock().clone();
-        let mut problems: Vec<Problem> = finders.iter().flat_map(|find| find()).collect();
-        problems.extend(kinds::WORKERS.each(self.workers.lock().iter().filter_map(Record::problem)));
+        let mut problems: Vec<Problem> = finders.iter().flat_map(|(_, find)| find()).collect();
+        problems.extend(kinds::WORKERS.each(self.workers.lock().iter().filter_map(|(_, record)| record.problem())));
         problems.sort_by_key(|problem| problem.severity);
         problems
     }
@@ -81,7 +96,7 @@ impl Problems {
     /// The results of all workers.
     pub(crate) fn workers(&self) -> Workers {
         let mut all = Workers::default();
-        all.workers.extend(self.workers.lock().iter().map(Record::results));
+        all.workers.extend(self.workers.lock().iter().map(|(_, record)| record.results()));
         all.workers.sort_by(|left, right| left.name.cmp(&right.name));
         all
     }

@@ -30,9 +30,11 @@ pub use eviction::Eviction;
 pub use limits::Limits;
 pub use manifests::Found;
 pub use metrics::{Kind, Metrics};
+pub(crate) use names::CurrentNames;
 pub use names::{Image, Names, Place};
 pub use nodes::Nodes;
 pub use resolved::Tagging;
+pub(crate) use start::prepare;
 pub use start::{check, open, run, upstreams};
 pub use upstream::client_for;
 

@@ -13,6 +13,7 @@ use crate::{
 };
 use flotilla_proto::{metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire};
 use http::uri::Authority;
+use parking_lot::RwLock;
 use std::{net::IpAddr, sync::Arc};
 
 /// Name of Docker Hub. Its official images have the prefix `library/`, which people omit.
@@ -94,6 +95,26 @@ impl Upstreams for Names {
             Place::Upstream(image) => Some(image.repository().clone()),
             Place::Here | Place::Unknown => None,
         }
+    }
+}
+
+/// The names of the section `proxy` that is in force, if there is one.
+#[derive(Debug, Default)]
+pub(crate) struct CurrentNames(RwLock<Option<Names>>);
+
+impl CurrentNames {
+    pub(crate) fn set(&self, config: Option<&config::Proxy>) {
+        *self.0.write() = config.map(Names::new);
+    }
+}
+
+impl Upstreams for CurrentNames {
+    fn cached_as(&self, name: &RepositoryName) -> Option<RepositoryName> {
+        self.0.read().as_ref()?.cached_as(name)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.read().is_none()
     }
 }
 

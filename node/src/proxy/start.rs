@@ -25,6 +25,19 @@ pub fn open(
     lifecycle: &Lifecycle,
     metrics: &mut MetricsRegistry,
 ) -> anyhow::Result<Option<Proxy>> {
+    let proxy = prepare(config, raft, registry, lifecycle, metrics)?;
+    raft.set_transfers(proxy.as_ref().map(Proxy::handler));
+    Ok(proxy)
+}
+
+/// Like [`open`], but the cache does not answer the other nodes yet.
+pub(crate) fn prepare(
+    config: &Config,
+    raft: &Arc<RaftStore>,
+    registry: &Registry,
+    lifecycle: &Lifecycle,
+    metrics: &mut MetricsRegistry,
+) -> anyhow::Result<Option<Proxy>> {
     let Some(section) = config.proxy.clone() else { return Ok(None) };
     let parts = Parts {
         registry: registry.clone(),
@@ -34,9 +47,7 @@ pub fn open(
         folder: config.data_dir.join("spill"),
         metrics: Metrics::register(metrics),
     };
-    let proxy = Proxy::open(section, parts).context("proxy")?;
-    raft.serve_transfers(proxy.handler());
-    Ok(Some(proxy))
+    Proxy::open(section, parts).context("proxy").map(Some)
 }
 
 /// Warns if the configuration gives names of existing repositories to an upstream, or if the cluster cannot store cached images

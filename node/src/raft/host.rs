@@ -29,6 +29,7 @@ use crate::{
 };
 use flotilla_proto::{admin, wire::cluster as wire};
 use futures_util::FutureExt as _;
+use parking_lot::RwLock;
 use std::{
     path::PathBuf,
     sync::{
@@ -79,7 +80,7 @@ pub struct Host {
     /// Section `cluster` of the configuration. `None` for a single node.
     pub cluster: Option<config::Cluster>,
     /// Settings that must be the same on all nodes.
-    pub settings: config::Fingerprints,
+    pub settings: Arc<RwLock<config::Fingerprints>>,
     /// Start of this node.
     pub started: Instant,
     /// Identity of this data directory.
@@ -108,8 +109,8 @@ pub struct Host {
     pub turn: tokio::sync::Mutex<()>,
     /// Handler of operator requests, once it is set.
     pub operators: OnceLock<Answerer>,
-    /// Handler for transfers to other nodes, once it is set.
-    pub transfers: OnceLock<Handler>,
+    /// Handler for transfers to other nodes, while there is one.
+    pub transfers: Slot<Handler>,
     /// Handler for the proofs of other nodes, once it is set.
     pub proofs: OnceLock<ProofFinder>,
     /// Source of this node's load, once it is set.

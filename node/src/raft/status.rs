@@ -154,8 +154,9 @@ pub async fn answer(
 
 /// The settings of this node, for a caller with the fingerprint `theirs`.
 fn settings(host: &Host, theirs: u64) -> wire::Settings {
-    let all = host.settings.keys.iter().map(|(key, value)| wire::Setting { key: key.clone(), fingerprint: *value });
-    let keys = if theirs == host.settings.all { Vec::new() } else { all.collect() };
+    let ours = host.settings.read();
+    let all = ours.keys.iter().map(|(key, value)| wire::Setting { key: key.clone(), fingerprint: *value });
+    let keys = if theirs == ours.all { Vec::new() } else { all.collect() };
     wire::Settings { uptime_ms: millis(host.started.elapsed()), keys }
 }
 

@@ -12,6 +12,11 @@ use std::fmt::Debug;
 pub trait Upstreams: Debug + Send + Sync {
     /// Repository that caches the image `name`; `None` if the name belongs to no upstream.
     fn cached_as(&self, name: &RepositoryName) -> Option<RepositoryName>;
+
+    /// True while there is no upstream.
+    fn is_empty(&self) -> bool {
+        false
+    }
 }
 
 impl Registry {

@@ -35,8 +35,16 @@ impl Format {
 /// # Errors
 /// If a metric cannot be written.
 pub fn page(registry: &Registry, format: Format) -> Result<String, fmt::Error> {
+    page_of(&[registry], format)
+}
+
+/// Like [`page`], for registries that have no name in common.
+pub(crate) fn page_of(registries: &[&Registry], format: Format) -> Result<String, fmt::Error> {
     let mut text = String::with_capacity(32 << 10);
-    text::encode(&mut text, registry)?;
+    for registry in registries {
+        text::encode_registry(&mut text, registry)?;
+    }
+    text::encode_eof(&mut text)?;
     Ok(match format {
         Format::OpenMetrics => text,
         Format::Plain => plain(&text),

@@ -7,6 +7,7 @@ use crate::{
 use futures_util::FutureExt;
 use prometheus_client::registry::Registry;
 use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{Instrument, debug, info_span, warn};
 
 /// Time that a running pass has to end after the soft stop has begun. Then it is dropped, because the blob store may not respond.
@@ -22,12 +23,35 @@ pub struct Supervisor {
     is_leader: Arc<dyn Fn() -> bool + Send + Sync>,
     metrics: Metrics,
     problems: Problems,
+    stop: CancellationToken,
+    tasks: TaskTracker,
 }
 
 impl Supervisor {
     /// `is_leader` returns true while workers of [`Scope::Leader`] should run on this node.
     pub fn new(lifecycle: Lifecycle, is_leader: Arc<dyn Fn() -> bool + Send + Sync>, registry: &mut Registry) -> Self {
-        Self { lifecycle, is_leader, metrics: Metrics::register(registry), problems: Problems::default() }
+        let (stop, tasks) = (lifecycle.draining().child_token(), TaskTracker::new());
+        Self { lifecycle, is_leader, metrics: Metrics::register(registry), problems: Problems::default(), stop, tasks }
+    }
+
+    /// A supervisor for workers that can be ended before the others.
+    pub(crate) fn group(&self) -> Self {
+        Self {
+            lifecycle: self.lifecycle.clone(),
+            is_leader: self.is_leader.clone(),
+            metrics: self.metrics.clone(),
+            problems: self.problems.group(),
+            stop: self.stop.child_token(),
+            tasks: TaskTracker::new(),
+        }
+    }
+
+    /// Ends the workers of this group as a soft stop does, and removes its problems.
+    pub(crate) async fn end(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+        self.problems.remove_group();
     }
 
     /// Records the results of workers in this list.
@@ -42,11 +66,12 @@ impl Supervisor {
 
     /// Runs `worker` every `interval` until the soft stop begins.
     pub fn run<W: Worker>(&self, mut worker: W, interval: Duration) {
-        let (lifecycle, is_leader, metrics) = (self.lifecycle.clone(), self.is_leader.clone(), self.metrics.clone());
-        let stop = lifecycle.draining().clone();
+        let (stop, is_leader, metrics) = (self.stop.clone(), self.is_leader.clone(), self.metrics.clone());
+        let running = self.tasks.token();
         metrics.expect(W::NAME);
         let record = self.problems.add_worker(W::NAME);
         self.lifecycle.spawn(async move {
+            let _running = running;
             let mut wait = jittered(interval);
             while stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_some() {
                 if W::SCOPE == Scope::Leader && !is_leader() {

@@ -179,8 +179,8 @@ async fn garbage_collect(file: Option<&Path>, collect: Collect, quiet: bool) -> 
 }
 
 fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
-    let config::Loaded { config, notices } = match config::load(file, env()) {
-        Ok(loaded) => loaded,
+    let (file, config::Loaded { config, notices }) = match config::inspect(file, env()) {
+        Ok(inspected) => (config::Reloadable::new(&inspected, env()), inspected.loaded),
         Err(mistakes) => return refused(&mistakes),
     };
     // The exporter needs the runtime for its connection.
@@ -207,7 +207,7 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
         }
     }
     info!(target: telemetry::DOORS, "access: {}", config.permissions());
-    let result = runtime.block_on(run(config));
+    let result = runtime.block_on(run(config, file));
     if let Err(error) = &result {
         tracing::error!("the node failed: {}", command::explain(error));
     }
@@ -241,19 +241,19 @@ fn start_again() -> anyhow::Error {
     anyhow::Error::new(error).context("cannot start again: start this node")
 }
 
-async fn run(config: config::Config) -> anyhow::Result<Ended> {
+async fn run(config: config::Config, file: Option<config::Reloadable>) -> anyhow::Result<Ended> {
     let (mut term, mut int) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let mut hup = signal(SignalKind::hangup())?;
     let lifecycle = Lifecycle::new();
     let soft_stop_max = config.http.drain_timeout + HAND_OVER_MAX;
-    let node = node::run(config, lifecycle.clone());
+    let node = node::run_with(config, file, lifecycle.clone());
     tokio::pin!(node);
     loop {
         tokio::select! {
             result = &mut node => return result.map(|()| if lifecycle.restarts() { Ended::Restarts } else { Ended::Stopped }),
             () = either(&mut term, &mut int) => break,
             // Without a handler, the signal would end the process at once.
-            Some(()) = hup.recv() => info!("ignoring SIGHUP: changed users, keys and certificates are reloaded automatically"),
+            Some(()) = hup.recv() => info!("ignoring SIGHUP: changed files are reloaded automatically"),
         }
     }
     info!("stopping: waiting for running requests to end; a second signal ends them at once");

@@ -17,7 +17,7 @@ use serde_json::Value;
 use std::{fmt, time::Duration};
 
 /// Section `notifications`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notifications {
     /// `events.includereferences`
     pub include_references: bool,
@@ -26,7 +26,7 @@ pub struct Notifications {
 }
 
 /// One element of `notifications.endpoints`.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Endpoint {
     /// `name`, or the host of the URL. If an earlier endpoint has it, a suffix is added.
     pub name: String,

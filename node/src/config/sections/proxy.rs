@@ -12,7 +12,7 @@ use serde_json::{Map, Value};
 use std::{fmt, path::PathBuf, time::Duration};
 
 /// Section `proxy`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proxy {
     /// `upstreams`, and the registry at `remoteurl`
     pub upstreams: Vec<Upstream>,
@@ -89,7 +89,7 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     key("proxy.username");
     /// password for `remoteurl`
     key("proxy.password");
-    /// file with this password; it is read when the node starts
+    /// file with this password; reloaded when it changes
     key("proxy.passwordfile");
     /// credential helper of Docker that prints user and password for `remoteurl`, like `docker-credential-ecr-login`
     key("proxy.exec.command");

@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use std::time::Duration;
 
 /// One element of `replication.rules`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicationRule {
     /// The other registry, without a path in its URL. Its `name` is that of the rule.
     pub remote: Upstream,

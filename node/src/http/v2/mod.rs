@@ -122,14 +122,14 @@ impl Context<'_> {
 
     /// Queues an event about a pull, if an endpoint wants it.
     pub(super) fn pulled(&self, content: &Pulled<'_>) {
-        if let Some(pulls) = &self.front.setup().pulls {
+        if let Some(pulls) = self.front.pulls() {
             pulls.add(content, &request_info::parts(self.head, self.caller, self.origin));
         }
     }
 
     /// The requested image, if it belongs to an upstream, and the cache that has it.
     pub(super) fn cached(&self) -> Option<(&Proxy, &Image)> {
-        self.front.setup().proxy.as_ref().zip(self.image)
+        self.front.proxy().zip(self.image)
     }
 
     /// Repositories that the caller may list; `None` if it may not list any.

@@ -62,7 +62,7 @@ pub async fn ask_all(
     let committed = Committed::of(opened).await.ok();
     let request = wire::CompareRequest {
         fingerprint: committed.as_ref().and_then(|ours| ours.fingerprint),
-        settings: opened.settings,
+        settings: opened.settings.read().all,
     };
     let answers =
         join_all(nodes.iter().map(|(id, info)| ask(&opened.me, peers, agreement, (*id, info), request))).await;

@@ -1,5 +1,6 @@
 //! The open log and state of a node.
 
+use crate::config::Fingerprints;
 use crate::raft::{
     error::{Error, is_damage},
     net::peers::LocalNode,
@@ -21,13 +22,13 @@ use flotilla_proto::{
     },
 };
 use openraft::{EntryPayload, RaftLogReader as _, storage::RaftLogStorage as _};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use prost::Message as _;
 use std::{
     collections::BTreeSet,
     io,
     path::{Path, PathBuf},
-    sync::atomic::AtomicBool,
+    sync::{Arc, atomic::AtomicBool},
 };
 
 /// File that exists in the data directory while Raft runs.
@@ -58,8 +59,8 @@ pub struct Opened {
     pub membership: StoredMembership,
     /// Record of the blob store at the start, if the cluster has written its marker.
     pub store: Option<meta::Store>,
-    /// Fingerprint of the settings that must be the same on all nodes.
-    pub settings: u64,
+    /// Fingerprints of the settings that must be the same on all nodes.
+    pub settings: Arc<RwLock<Fingerprints>>,
     /// True once the archive has no objection to this log.
     pub is_checked: AtomicBool,
     /// Result of the checks at the start, so far.
@@ -114,7 +115,7 @@ impl Opened {
                 state,
                 membership,
                 store,
-                settings: 0,
+                settings: Arc::default(),
                 soundness: Mutex::new(Soundness::Unchecked),
                 is_checked,
                 was_running,

@@ -32,7 +32,7 @@ pub(super) async fn start_replica(
         log_seen,
     };
     let (mut opened, machine) = Opened::open(&host.dir, me, &host.options).await?;
-    opened.settings = host.settings.all;
+    opened.settings = host.settings.clone();
     let opened = Arc::new(opened);
     host.opened.store(Some(opened.clone()));
     host.spawn(addresses::seek(host.clone()));

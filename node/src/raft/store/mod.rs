@@ -123,7 +123,7 @@ impl RaftStore {
         let host = Arc::new(Host {
             dir,
             cluster: config.cluster.clone(),
-            settings: config.fingerprints.clone(),
+            settings: Arc::new(config.fingerprints.clone().into()),
             started: Instant::now(),
             identity,
             peers: Arc::new(Peers::new(options.link.clone(), tls.clone(), handle.clone())),

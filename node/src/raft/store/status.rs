@@ -210,10 +210,15 @@ impl RaftStore {
         answers
     }
 
+    /// Tells the other nodes of reloaded settings.
+    pub(crate) fn set_fingerprints(&self, fingerprints: crate::config::Fingerprints) {
+        *self.host.settings.write() = fingerprints;
+    }
+
     /// Fingerprints by key, from the settings in the answer of a member.
     pub(crate) fn fingerprints(&self, settings: &wire::Settings) -> BTreeMap<String, u64> {
         if settings.keys.is_empty() {
-            return self.host.settings.keys.clone();
+            return self.host.settings.read().keys.clone();
         }
         settings.keys.iter().map(|setting| (setting.key.clone(), setting.fingerprint)).collect()
     }

@@ -14,13 +14,17 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::client;
 use hyper_util::rt::TokioIo;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use std::io;
+use std::{io, sync::Arc};
 use tokio::runtime::Handle;
 
 impl RaftStore {
     /// Sets the handler for the requests of other nodes. Until then they are refused.
     pub fn serve_transfers(&self, handler: Handler) {
-        let _first_counts = self.host.transfers.set(handler);
+        self.set_transfers(Some(handler));
+    }
+
+    pub(crate) fn set_transfers(&self, handler: Option<Handler>) {
+        self.host.transfers.store(handler.map(Arc::new));
     }
 
     /// Id of this node, and of the other members that have recently answered and support transfers. `None` before it has an id.

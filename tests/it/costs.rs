@@ -16,7 +16,7 @@ use flotilla_tests::{
     wait_for,
 };
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     process::Command,
     time::{Duration, Instant},
@@ -134,6 +134,30 @@ async fn a_large_policy_does_not_slow_down_pulls() {
     let ratio = cpu_ratio_of(pair, "manifest-tag --user ann --password secret").await;
     let mut results = Results::default();
     results.ratio("CPU of a manifest GET under 1,000 rules and 200 groups", ratio, 1.0);
+    results.check();
+}
+
+#[tokio::test]
+async fn many_documents_do_not_slow_down_pulls() {
+    let with_documents = async |count: usize| {
+        let site = Site::prepare(Cluster::builder().nodes(1), "").start().await;
+        site.name_owners(&[]).await;
+        for namespace in (1..count).map(|n| format!("team-{n}")).chain(["bench".to_owned()]) {
+            let all = format!("{namespace}/**");
+            let document = json!({
+                "rules": [{"repositories": all, "users": "kim", "rights": ["push", "delete"]}],
+                "retention": [{"repositories": all, "tags": "pr-*", "pulled": "14d"}],
+                "trust": [{"repositories": all, "severity": "high", "mode": "warn"}],
+            });
+            let request = json!({"namespace": namespace, "text": document.to_string(), "replaces": 0});
+            site.operate("ann", "ApplyNamespace", request).await.expect(200).unwrap();
+        }
+        site.cluster
+    };
+    let pair = async || [with_documents(1).await, with_documents(1_000).await];
+    let ratio = cpu_ratio_of(pair, "manifest-tag --user kim --password secret").await;
+    let mut results = Results::default();
+    results.ratio("CPU of a manifest GET under 1,000 documents", ratio, 1.0);
     results.check();
 }
 

@@ -2,9 +2,11 @@
 
 mod api;
 mod browser;
+mod daily;
 mod foreign;
 mod hostile;
 mod logins;
+mod namespaces;
 mod search;
 mod signatures;
 

@@ -62,11 +62,16 @@ impl Issuer {
         source
     }
 
-    /// A cluster with the source `ci`.
-    fn cluster(&self) -> Builder {
+    /// The source `ci`.
+    fn source(&self) -> Value {
         let source = json!({"name": "ci", "issuer": GITHUB, "audience": AUDIENCE, "claims": {"repository_owner": "acme"},
             "groups": ["{repository}:{ref}"]});
-        Cluster::builder().sections(&format!("auth: {}\n", json!({"workloads": [self.adopt(source)]})))
+        self.adopt(source)
+    }
+
+    /// A cluster with the source `ci`.
+    fn cluster(&self) -> Builder {
+        Cluster::builder().sections(&format!("auth: {}\n", json!({"workloads": [self.source()]})))
     }
 }
 

@@ -16,6 +16,7 @@ mod image;
 mod incidents;
 mod leaver;
 mod oracle;
+mod owner;
 mod policy;
 mod registry;
 mod rest;
@@ -96,6 +97,7 @@ impl Story {
             verdict: Verdict::default(),
         };
         story.apply_first_policy().await;
+        story.apply_documents().await;
         story.create_reporter().await;
         story.fill_cache().await;
         story.push_guarded_image().await;
@@ -114,6 +116,7 @@ impl Story {
             self.play_for(CALM).await;
             self.suffer(incident).await;
             self.check_guards().await;
+            self.check_documents().await;
             self.check_leaver().await;
             self.check_findings().await;
         }

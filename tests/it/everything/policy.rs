@@ -82,7 +82,7 @@ impl Policy {
             "rules": [
                 {"repositories": ["**"], "users": [DEPLOYER, OBSERVER], "rights": ["pull"]},
                 {"repositories": ["**"], "users": [BUILDER], "rights": ["push", "delete"]},
-                {"repositories": ["**"], "users": [ADMIN], "rights": ["push", "delete", "manage", "scan"]},
+                {"repositories": ["**"], "users": [ADMIN], "rights": ["own", "scan"]},
                 {"repositories": ["prod/**"], "users": ["@prod"], "rights": ["manage"]},
             ],
             "groups": {"prod": [LEAVER]},

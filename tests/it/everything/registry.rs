@@ -26,7 +26,9 @@ pub const ADMIN: &str = "admin";
 pub const OBSERVER: &str = "observer";
 /// Creates the robot of a team, and is then blocked.
 pub const LEAVER: &str = "leaver";
-pub const USERS: [&str; 5] = [BUILDER, DEPLOYER, ADMIN, OBSERVER, LEAVER];
+/// Has rights only by the document of a namespace.
+pub const MEMBER: &str = "member";
+pub const USERS: [&str; 6] = [BUILDER, DEPLOYER, ADMIN, OBSERVER, LEAVER, MEMBER];
 
 impl Site {
     /// Sends a request with credentials like `user:password`. Repeats it only while the node has no leader.

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 
 impl Site {
     /// A field of all items of a list that is read in pages of `n`.
-    async fn all(&self, path: &str, n: usize, (list, field): (&str, &str)) -> Value {
+    pub(super) async fn all(&self, path: &str, n: usize, (list, field): (&str, &str)) -> Value {
         let (mut all, mut cursor) = (Vec::new(), Some(String::new()));
         while let Some(after) = cursor {
             let page = self.api(&format!("{path}&n={n}&cursor={after}")).await;
@@ -68,6 +68,8 @@ async fn lists_and_images_say_what_was_pushed() {
         let path = path[1..].replace("{name}", "payments/api").replace("{image}", "payments/api:latest");
         let path = path.replace("{finding}", "CVE-2099-0001");
         match methods.get("post") {
+            // `access::people::operations` calls each of these.
+            Some(_) if path.starts_with("operations/") => {}
             // `access::people` has the users for whom these succeed.
             post if path.starts_with("logins") => {
                 let method = if post.is_some() { Method::POST } else { Method::GET };

@@ -106,11 +106,27 @@ async fn an_image_is_found_deleted_and_put_back_in_every_way() {
     tour(&browser, &site, &format!("https://registry.test:{port}/registry")).await;
 }
 
-/// With `FLOTILLA_PICTURES`, it also writes a picture of each page to this folder.
+/// The findings of axe on the open page. With `FLOTILLA_PICTURES`, it also writes pictures of the page to this folder.
+async fn flaws_of(browser: &Browser, name: &str) -> Vec<String> {
+    let check = "const sideways = document.documentElement.scrollWidth > document.documentElement.clientWidth;
+        return axe.run({preload: false, resultTypes: ['violations']}).then(result => result.violations
+            .map(rule => `${rule.id}: ${rule.nodes[0].html}`).concat(sideways ? ['scrolls sideways'] : []))";
+    browser.run(&std::fs::read_to_string(tool("axe")).unwrap()).await;
+    let mut flaws = Vec::new();
+    for (width, scheme) in [(390, "dark"), (390, "light"), (1280, "dark"), (1280, "light")] {
+        browser.screen(width, scheme).await;
+        let found = browser.run(check).await;
+        flaws.extend(found.as_array().unwrap().iter().map(|flaw| format!("{name} {width} {scheme}: {flaw}")));
+        if let Ok(folder) = std::env::var("FLOTILLA_PICTURES") {
+            std::fs::write(format!("{folder}/{name}-{width}-{scheme}.png"), browser.picture().await).unwrap();
+        }
+    }
+    flaws
+}
+
 #[tokio::test]
 #[ignore = "needs axe-core, chromium"]
 async fn all_pages_are_accessible_light_and_dark_narrow_and_wide() {
-    let axe = std::fs::read_to_string(tool("axe")).unwrap();
     let browser = Browser::start(Habit::Mouse).await.unwrap();
     let site =
         Site::prepare(Cluster::builder().http_section("  host: https://registry.example.com\n"), "").start().await;
@@ -120,9 +136,6 @@ async fn all_pages_are_accessible_light_and_dark_narrow_and_wide() {
     let raw = format!("-/raw/payments/api@{}", site.api("images/payments/api").await["digest"].as_str().unwrap());
     let (base, mut flaws) = (format!("http://{}", site.cluster.nodes[0].http), Vec::new());
     sign_in(&browser, &base).await;
-    let check = "const sideways = document.documentElement.scrollWidth > document.documentElement.clientWidth;
-        return axe.run({preload: false, resultTypes: ['violations']}).then(result => result.violations
-            .map(rule => `${rule.id}: ${rule.nodes[0].html}`).concat(sideways ? ['scrolls sideways'] : []))";
     for (name, path) in [
         ("repositories", ""),
         ("search", "payments/?q=api"),
@@ -146,22 +159,56 @@ async fn all_pages_are_accessible_light_and_dark_narrow_and_wide() {
             browser.press("button", "Delete").await;
             browser.see("dialog", "These tags go, too: latest").await;
         }
-        browser.run(&axe).await;
-        for (width, scheme) in [(390, "dark"), (390, "light"), (1280, "dark"), (1280, "light")] {
-            browser.screen(width, scheme).await;
-            flaws.extend(
-                browser
-                    .run(check)
-                    .await
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .map(|flaw| format!("{name} {width} {scheme}: {flaw}")),
-            );
-            if let Ok(folder) = std::env::var("FLOTILLA_PICTURES") {
-                std::fs::write(format!("{folder}/{name}-{width}-{scheme}.png"), browser.picture().await).unwrap();
-            }
-        }
+        flaws.extend(flaws_of(&browser, name).await);
     }
+    assert!(flaws.is_empty(), "{flaws:#?}");
+}
+
+#[tokio::test]
+#[ignore = "needs axe-core, chromium"]
+async fn the_pages_of_a_team_are_accessible() {
+    let browser = Browser::start(Habit::Mouse).await.unwrap();
+    let (site, absent) = (Site::of(1).await, format!("http://{}", ports::address()));
+    let base = format!("http://{}", site.cluster.nodes[0].http);
+    sign_in(&browser, &base).await;
+    site.name_owners(&[&absent]).await;
+    site.fill().await;
+    let chart = site.write_markdown().await;
+    site.manifest("payments/old", "v1", json!({"manifests": []})).await;
+    parse(site.operate("bob", "DeleteRepository", json!({"name": "payments/old"})).await);
+    parse(site.operate("bob", "CreateRobot", json!({"name": "ci", "allow": ["payments/**:push"]})).await);
+    let document = json!({
+        "rules": [
+            {"repositories": "payments/**", "users": ["kim", "<img src=x>"], "rights": ["push"]},
+            {"repositories": "payments/chart", "users": "$all", "rights": "pull"},
+        ],
+        "immutable": [{"repositories": "payments/**", "tags": "v*"}],
+        "quotas": [{"namespace": "payments", "bytes": 260_000}],
+        "trust": [{"repositories": "payments/prod", "severity": "high"}],
+    });
+    site.own("ApplyNamespace", json!({"text": document.to_string(), "replaces": 0})).await;
+    site.own("AddWebhook", json!({"name": "team-chat", "url": absent, "chat": true})).await;
+    site.own("TestWebhook", json!({"name": "team-chat"})).await;
+    let digest = digest_of(b"");
+    let tabs = ["members", "visibility", "robots", "immutable", "trust", "webhooks", "activity", "retention"];
+    let pages = [
+        ("namespaces", "-/namespaces".to_owned()),
+        ("chart", chart),
+        ("about", "-/about/payments/api".to_owned()),
+        ("tag", format!("-/tag/payments/api?digest={digest}")),
+        ("rollback", format!("-/rollback/payments/api?tag=latest&from={digest}&to={digest}")),
+        ("delete-repository", "-/delete-repository/payments/api".to_owned()),
+        ("undelete-repository", "-/undelete-repository/payments/old".to_owned()),
+    ];
+    let mut flaws = Vec::new();
+    for (name, path) in pages.into_iter().chain(tabs.map(|tab| (tab, format!("-/namespaces/payments/{tab}")))) {
+        browser.open(&format!("{base}/ui/{path}")).await;
+        flaws.extend(flaws_of(&browser, name).await);
+    }
+    browser.fill("#retention [name=tags]", "2.*").await;
+    browser.fill("#retention [name=last]", &format!("1{ENTER}")).await;
+    browser.see("h1", "Preview").await;
+    flaws.extend(flaws_of(&browser, "preview").await);
+    flaws.extend(browser.console().await);
     assert!(flaws.is_empty(), "{flaws:#?}");
 }

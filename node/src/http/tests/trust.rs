@@ -1,5 +1,6 @@
 //! Scans and the rules of trust, with control over time. `tests/it/trust` has the real Trivy and cosign.
 
+mod documents;
 mod reports;
 mod scanners;
 mod signatures;

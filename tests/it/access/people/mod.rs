@@ -6,8 +6,10 @@ mod clients;
 mod directory;
 mod histories;
 mod offboarding;
+mod operations;
 mod provider;
 mod sign_in;
+mod teams;
 pub mod upgrade;
 
 use super::{

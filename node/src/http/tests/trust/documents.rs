@@ -1,0 +1,180 @@
+//! Random documents of the namespace `prod` change nothing outside of it, and weaken no rule of the policy.
+
+use super::*;
+use flotilla_proto::admin::namespaces::ApplyNamespace;
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use std::collections::{BTreeMap, BTreeSet};
+
+const REPOSITORIES: [&str; 6] = ["prod/a", "prod/b/c", "prod", "prod2/a", "web/a", "web/prod/a"];
+const TAGS: [&str; 4] = ["v1", "pr-1", "pr-2", "main"];
+const INSIDE: [&str; 5] = ["prod/**", "prod/*", "prod/a", "prod/b/**", "prod/**a"];
+const ESCAPES: [&str; 9] =
+    ["**", "prod", "prod**", "prod*/a", "*/a", "web/**", "prod/../web/a", "**/prod/a", "{user}/**"];
+
+struct Writer {
+    random: StdRng,
+    digests: Vec<String>,
+}
+
+impl Writer {
+    fn one<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices.choose(&mut self.random).unwrap().clone()
+    }
+
+    /// Up to two items. A share `wide` of them has a pattern that leaves the namespace.
+    fn list(&mut self, wide: f64, item: impl Fn(&mut Self) -> Value) -> Value {
+        let length = self.random.random_range(0..=2);
+        let mut with_pattern = || {
+            let patterns: &[&str] = if self.random.random_bool(wide) { &ESCAPES } else { &INSIDE };
+            let mut item = item(self);
+            item["repositories"] = self.one(patterns).into();
+            item
+        };
+        (0..length).map(|_| with_pattern()).collect()
+    }
+
+    fn document(&mut self, wide: f64) -> Value {
+        let until = rfc3339(crate::clock::wall_ms() + 30 * 86_400_000)[..10].to_owned();
+        let digest = self.one(&self.digests.clone());
+        let path = if self.random.random_bool(wide) { "web" } else { self.one(&["prod", "prod/a"]) };
+        json!({
+            "rules": self.list(wide, |it| json!({
+                "users": it.one(&["bob", "@ops", "$authenticated", "$all"]), "rights": it.one(&["pull", "pull", "push", "delete", "manage", "own"]),
+            })),
+            "immutable": self.list(wide, |it| json!({"tags": it.one(&["v*", "*1"]), "except": it.one(&["v1", "none"])})),
+            "retention": self.list(wide, |it| {
+                let (key, value) = it.one(&[("last", json!(1)), ("last", json!(3)), ("pushed", json!("1h")), ("pushed", json!("9d"))]);
+                json!({"tags": it.one(&["*", "pr-*"]), "except": it.one(&["pr-1", "none"]), key: value})
+            }),
+            "quotas": [{"namespace": path, "bytes": self.one(&["1MiB", "2MiB", "3MiB"])}],
+            "trust": self.list(wide, |it| json!({
+                "severity": it.one(&["low", "high", "critical"]), "mode": it.one(&["block", "block", "warn"]), "exempt": it.one(&["ann", "bob", "bob"]),
+            })),
+            "exceptions": self.list(wide, |it| {
+                let (key, value) = it.one(&[("finding", "CVE-2099-0001"), ("digest", &digest)]);
+                json!({key: value, "until": until, "reason": "tests"})
+            }),
+            "blocked": [{"digest": self.one(&self.digests.clone()), "reason": "tests"}],
+        })
+    }
+}
+
+/// All that the rules say about a repository.
+#[derive(Debug, Default, PartialEq)]
+struct Effects {
+    rights: BTreeSet<String>,
+    immutable: BTreeSet<&'static str>,
+    blocked: BTreeSet<&'static str>,
+    quotas: BTreeMap<String, u64>,
+    /// The tags that retention names, each with true if it goes.
+    goes: BTreeMap<String, bool>,
+}
+
+impl Site {
+    async fn effects(&self, repository: &str) -> Effects {
+        let (cluster, name) = (&self.stage.cluster, repository.parse().unwrap());
+        let mut effects = Effects::default();
+        let policy = cluster.access.newest_policy();
+        for authorization in [None, Some(basic("bob", "secret"))] {
+            let caller = cluster.access.caller(authorization.as_deref(), None).await.unwrap();
+            let who = caller.name().unwrap_or("anonymous");
+            effects.rights.extend(policy.permitted(&caller, &name).iter().map(|right| format!("{who} {right:?}")));
+            effects.rights.extend(
+                policy.listing(&caller).filter(|all| all.scope().contains(repository)).map(|_| format!("{who} lists")),
+            );
+        }
+        let view = cluster.metadata.view().unwrap();
+        let rules = cluster.registries[0].rules(&view, repository).unwrap();
+        for tag in TAGS {
+            effects.immutable.extend(rules.immutable(repository, tag).map(|_| tag));
+            let answer = self.stage.get(&basic("ann", "secret"), &format!("/v2/{repository}/manifests/{tag}")).await;
+            if answer.status != 200 {
+                blocked(answer);
+                effects.blocked.insert(tag);
+            }
+        }
+        effects.quotas.extend(rules.quotas_of(repository).into_iter().map(|quota| (quota.namespace, quota.bytes)));
+        let fates = rules.fates(&view, (repository, &view.repository(&name).unwrap().unwrap()), &|_| true).unwrap();
+        effects.goes.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.is_due(view.mono().unwrap()))));
+        effects
+    }
+}
+
+#[tokio::test]
+async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
+    let seed = std::env::var("FLOTILLA_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    println!("FLOTILLA_SEED={seed}");
+    let (site, mut writer) = (Site::new("").await, Writer { random: StdRng::seed_from_u64(seed), digests: Vec::new() });
+    for tag in TAGS {
+        // All repositories have the same images.
+        for repository in REPOSITORIES {
+            let digest = site.stage.cluster.push_image(repository, tag, tag.as_bytes()).await.0;
+            writer.digests.push(digest.to_string());
+            if repository.starts_with("prod/") {
+                site.report(repository, digest, json!([finding("CVE-2099-0001", "high", None)])).await;
+            }
+        }
+    }
+    site.pass(48 * HOUR);
+    let steward = site.stage.cluster.access.steward().unwrap();
+    let apply = async |text: String| {
+        let plan = steward.plan_namespace("prod", &text).await.unwrap().plan;
+        let removes = plan.removals.and_then(|removals| removals.number);
+        steward
+            .apply_namespace(
+                ApplyNamespace { namespace: "prod".to_owned(), text, replaces: plan.version, removes },
+                None,
+            )
+            .await
+    };
+    let mut changes = [0; 5];
+    for _ in 0..60 {
+        apply("rules: []".to_owned()).await.unwrap();
+        let mut policy = writer.document(0.3);
+        policy["groups"] = json!({"ops": ["bob"]});
+        policy["rules"].as_array_mut().unwrap().push(json!({"repositories": "**", "users": "ann", "rights": "pull"}));
+        let plan = steward.plan(&policy.to_string()).await.unwrap();
+        if !plan.mistakes.is_empty() {
+            continue;
+        }
+        steward
+            .apply(&policy.to_string(), plan.version, plan.removals.and_then(|removals| removals.number))
+            .await
+            .unwrap();
+        let mut without = Vec::new();
+        for repository in REPOSITORIES {
+            without.push(site.effects(repository).await);
+        }
+        for _ in 0..12 {
+            let document = writer.document(0.05);
+            if apply(document.to_string()).await.is_err() {
+                continue;
+            }
+            for (repository, before) in REPOSITORIES.into_iter().zip(&without) {
+                let after = site.effects(repository).await;
+                let case = format!("{repository}\n{policy}\n{document}\n{before:?}\n{after:?}");
+                assert!(repository.starts_with("prod/") || after == *before, "{case}");
+                assert!(after.rights.is_superset(&before.rights), "{case}");
+                assert!(after.rights.difference(&before.rights).all(|right| right.starts_with("bob")), "{case}");
+                assert!(
+                    after.immutable.is_superset(&before.immutable) && after.blocked.is_superset(&before.blocked),
+                    "{case}"
+                );
+                assert!(before.quotas.iter().all(|(path, bytes)| after.quotas[path] <= *bytes), "{case}");
+                let is_kept = |tag: &str| before.goes.get(tag) == Some(&false) || before.immutable.contains(tag);
+                assert!(!after.goes.iter().any(|(tag, goes)| *goes && is_kept(tag)), "{case}");
+                let differs = [
+                    after.rights != before.rights,
+                    after.immutable != before.immutable,
+                    after.blocked != before.blocked,
+                    after.quotas != before.quotas,
+                    after.goes.iter().any(|(tag, goes)| *goes && !before.goes.contains_key(tag)),
+                ];
+                changes.iter_mut().zip(differs).for_each(|(count, differs)| *count += usize::from(differs));
+            }
+        }
+    }
+    println!("changes of each kind: {changes:?}");
+    assert!(!changes.contains(&0), "the documents had too little effect");
+    site.stage.is_consistent();
+}

@@ -1,0 +1,52 @@
+//! The promise that the document of a namespace stays in force. It tries to loosen the policy, so all other promises test that it
+//! cannot.
+
+use super::{
+    Story,
+    content::Content,
+    policy::{APP, SMALL},
+    registry::{ADMIN, MEMBER},
+    site::PASSWORD,
+};
+use http::Method;
+use serde_json::{Value, json};
+
+/// A repository about which only the document has rules.
+const OWN: &str = "team/own";
+
+impl Story {
+    pub async fn apply_documents(&self) {
+        self.site.push(OWN, Some("stable"), &Content::image(OWN)).await.unwrap();
+        let team = json!({
+            "rules": [{"repositories": [OWN], "users": [MEMBER], "rights": ["pull"]}],
+            "immutable": [{"repositories": [OWN], "tags": ["stable"]}],
+            "retention": [{"repositories": [APP], "tags": ["*"], "pushed": "1s"}],
+            "quotas": [{"namespace": SMALL, "bytes": "1GiB"}],
+        });
+        let prod = json!({"trust": [{"repositories": ["prod/**"], "severity": "critical", "unscanned": "allow", "mode": "warn"}]});
+        for (namespace, document) in [("team", team), ("prod", prod)] {
+            let mut request = json!({"namespace": namespace, "text": document.to_string()});
+            request["removes"] = self.operate_as_owner("PlanNamespace", &request).await["removals"]["number"].clone();
+            request["replaces"] = 0.into();
+            self.operate_as_owner("ApplyNamespace", &request).await;
+        }
+    }
+
+    async fn operate_as_owner(&self, operation: &str, request: &Value) -> Value {
+        let (credentials, path) = (format!("{ADMIN}:{PASSWORD}"), format!("/api/v1/operations/{operation}"));
+        let answer = self.site.send(&credentials, Method::POST, &path, "application/json", &request.to_string()).await;
+        serde_json::from_slice(&answer.expect(200).unwrap().body).unwrap()
+    }
+
+    pub async fn check_documents(&mut self) {
+        let moved = self.site.push(OWN, Some("stable"), &Content::image("another image")).await;
+        self.expect_refusal(moved, "of the namespace team");
+        for (repository, status) in [(OWN, 200), (APP, 401)] {
+            if let Err(error) =
+                self.site.ask(MEMBER, Method::GET, &format!("/v2/{repository}/tags/list")).await.expect(status)
+            {
+                self.violation("a member has other rights than before", error);
+            }
+        }
+    }
+}

@@ -56,15 +56,38 @@ struct Current {
     deleted: HashSet<Digest>,
 }
 
+/// The items that are proposed together.
+#[derive(Default)]
+struct Batch {
+    items: Vec<Item>,
+    /// The links of its manifests, and the number of their references and bytes.
+    links: HashSet<String>,
+    references: usize,
+    bytes: usize,
+}
+
+impl Batch {
+    fn add(&mut self, item: Item) {
+        if let Change::Manifest(found) = &item.change {
+            self.links.insert(item.link.clone());
+            self.references += found.blobs.len() + found.manifest.children.len();
+            self.bytes += found.body.len();
+        }
+        self.items.push(item);
+    }
+
+    fn is_full(&self) -> bool {
+        self.items.len() >= ITEMS_MAX || self.references >= REFERENCES_MAX || self.bytes >= BYTES_MAX
+    }
+}
+
 pub(super) struct Pass<'a> {
     store: &'a dyn BlobStore,
     target: &'a dyn Target,
     report: wire::AdoptionReport,
     findings: Findings,
     current: Current,
-    batch: Vec<Item>,
-    /// Manifests of the batch by their links, and the number of its references and bytes.
-    batched: (HashSet<String>, usize, usize),
+    batch: Batch,
     /// The last link, and those of earlier passes that are missing before it.
     last_link: String,
     gone: Vec<String>,
@@ -75,9 +98,17 @@ pub(super) struct Pass<'a> {
 impl<'a> Pass<'a> {
     /// A pass whose report lists at most `findings_max` findings.
     pub(super) fn new(store: &'a dyn BlobStore, target: &'a dyn Target, findings_max: usize) -> Self {
-        let (report, current, batch, batched, last_link, gone) = Default::default();
-        let findings = Findings::new(findings_max);
-        Self { store, target, report, findings, current, batch, batched, last_link, gone, is_complete: true }
+        Self {
+            store,
+            target,
+            report: wire::AdoptionReport::default(),
+            findings: Findings::new(findings_max),
+            current: Current::default(),
+            batch: Batch::default(),
+            last_link: String::new(),
+            gone: Vec::new(),
+            is_complete: true,
+        }
     }
 
     /// Runs to the end. With `deletes`, links that have vanished since the last pass are deleted in the target.
@@ -93,15 +124,15 @@ impl<'a> Pass<'a> {
                 reported = Instant::now();
             }
         }
-        self.enter("");
+        self.leave();
         self.flush().await?;
         self.notice_gone(None)?;
         self.take_deletes(deletes).await?;
         Ok(self.findings.finish(self.report)?)
     }
 
-    /// Ends the present repository, and begins the one in this folder.
-    fn enter(&mut self, folder: &str) {
+    /// Ends the present repository.
+    fn leave(&mut self) {
         let before = take(&mut self.current);
         self.report.repositories += u64::from(before.has_content);
         if before.name.is_some() && !before.has_manifests {
@@ -116,8 +147,12 @@ impl<'a> Pass<'a> {
         for name in deleted {
             self.findings.add(Kind::ChangedHere, &name, "the manifest was deleted here");
         }
+    }
+
+    /// Begins the repository in this folder.
+    fn enter(&mut self, folder: &str) {
         let name = folder.parse::<RepositoryName>().ok();
-        if name.is_none() && !folder.is_empty() {
+        if name.is_none() {
             self.findings.add(Kind::Left, folder, "its name is not valid for a repository");
         } else if name.as_ref().is_some_and(|name| self.target.is_cached(name)) {
             let problem = "the pull-through cache has this name; if the images are your own, add it to proxy.local";
@@ -137,6 +172,7 @@ impl<'a> Pass<'a> {
         }
         let parsed = layout::parse(link);
         if let Some((folder, _)) = parsed.as_ref().filter(|(folder, _)| *folder != self.current.folder) {
+            self.leave();
             self.enter(folder);
         }
         let entry = parsed.map_or(
@@ -194,7 +230,8 @@ impl<'a> Pass<'a> {
     }
 
     fn count_manifest(&mut self) {
-        (self.report.manifests, self.current.has_content) = (self.report.manifests + 1, true);
+        self.report.manifests += 1;
+        self.current.has_content = true;
     }
 
     /// Reports what is wrong with a manifest, and returns it if it can be adopted.
@@ -264,7 +301,7 @@ impl<'a> Pass<'a> {
     async fn ensure(&mut self, name: &RepositoryName, top: Digest, at_wall: u64) -> Result<bool> {
         let (target, mut wanted) = (self.target, vec![top]);
         let has = |this: &Self, digest: &Digest| {
-            anyhow::Ok(this.batched.0.contains(&layout::revision(name, digest)) || target.has_manifest(name, digest)?)
+            anyhow::Ok(this.batch.links.contains(&layout::revision(name, digest)) || target.has_manifest(name, digest)?)
         };
         for _ in 0..BELOW_MAX {
             let Some(digest) = wanted.pop() else { break };
@@ -283,19 +320,12 @@ impl<'a> Pass<'a> {
     }
 
     async fn add(&mut self, item: Item) -> Result<()> {
-        let (links, references, bytes) = &mut self.batched;
-        if let Change::Manifest(found) = &item.change {
-            links.insert(item.link.clone());
-            (*references, *bytes) =
-                (*references + found.blobs.len() + found.manifest.children.len(), *bytes + found.body.len());
-        }
-        self.batch.push(item);
-        let is_full = self.batch.len() >= ITEMS_MAX || *references >= REFERENCES_MAX || *bytes >= BYTES_MAX;
-        if is_full { self.flush().await } else { Ok(()) }
+        self.batch.add(item);
+        if self.batch.is_full() { self.flush().await } else { Ok(()) }
     }
 
     async fn flush(&mut self) -> Result<()> {
-        let batch = take(&mut self.batch);
+        let batch = take(&mut self.batch).items;
         let mut refusals = if batch.is_empty() { HashMap::new() } else { self.target.take(&batch).await? };
         for (position, item) in batch.iter().enumerate() {
             let refusal = refusals.remove(&position);
@@ -308,7 +338,6 @@ impl<'a> Pass<'a> {
                 (None, Change::Manifest(_) | Change::Tag(..)) => {}
             }
         }
-        self.batched = Default::default();
         Ok(())
     }
 

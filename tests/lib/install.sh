@@ -17,7 +17,7 @@ TRIVY_VERSION=0.70.0
 DEBIAN_PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap docker-registry apache2-utils wrk iproute2
     iptables jq openssl curl procps libfaketime libeatmydata1 python3-minimal python3-venv rsyslog chromium chromium-driver nginx
     fonts-liberation bindfs binutils busybox ca-certificates containernetworking-plugins docker-compose netcat-openbsd
-    pebble prometheus slapd ldap-utils shellcheck g++ e2fsprogs)
+    pebble prometheus slapd ldap-utils shellcheck g++ e2fsprogs zstd)
 command -v npm >/dev/null || DEBIAN_PACKAGES+=(npm)
 
 export FLOTILLA_CACHE=${FLOTILLA_CACHE:-$HOME/.cache/flotilla}

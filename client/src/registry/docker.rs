@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use std::{
     env, fs,
     io::{self, Write as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
@@ -17,11 +18,21 @@ use std::{
 fn files() -> Vec<PathBuf> {
     let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
     let docker = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
-    let podman = variable("XDG_RUNTIME_DIR").map(|folder| folder.join("containers/auth.json"));
-    [variable("REGISTRY_AUTH_FILE"), docker.map(|folder| folder.join("config.json")), podman]
-        .into_iter()
-        .flatten()
-        .collect()
+    let podman = variable("XDG_RUNTIME_DIR").map(|folder| folder.join("containers/auth.json")).or_else(|| {
+        let user = fs::metadata("/proc/self").ok()?.uid();
+        // The folder may belong to root alone.
+        Some(PathBuf::from(format!("/run/containers/{user}/auth.json"))).filter(|file| file.exists())
+    });
+    let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+    [
+        variable("REGISTRY_AUTH_FILE"),
+        docker.map(|folder| folder.join("config.json")),
+        podman,
+        config.map(|folder| folder.join("containers/auth.json")),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
 }
 
 /// The host of a key, which may be a URL.
@@ -34,6 +45,7 @@ fn host_of(key: &str) -> &str {
 
 impl Credentials {
     /// The credentials that `docker login` or `podman login` has stored for `host`, also in a credential helper.
+    /// With a repository after the host, the login for its longest namespace counts.
     ///
     /// # Errors
     /// [`Error::Helper`] if a file or a helper cannot be used.
@@ -46,7 +58,11 @@ impl Credentials {
                 content => content.map_err(|error| unusable(error.into()))?,
             };
             let file: Value = serde_json::from_str(&content).map_err(|_| unusable("the file is not JSON".into()))?;
-            let find = |section: &str| file[section].as_object()?.iter().find(|(key, _)| host_of(key) == host);
+            let find = |section: &str| {
+                let logins = file[section].as_object()?;
+                let mut names = std::iter::successors(Some(host), |name| Some(name.rsplit_once('/')?.0));
+                names.find_map(|name| logins.iter().find(|(key, _)| host_of(key) == name))
+            };
             let (login, own) = (find("auths"), find("credHelpers"));
             // docker leaves an empty entry for each login in its general store.
             let helper = own.or_else(|| Some((login?.0, &file["credsStore"])));

@@ -97,6 +97,8 @@ impl Registry {
             Err(error) if is_unsupported(&error) && error.status() != Some(StatusCode::INTERNAL_SERVER_ERROR) => {
                 Ok(None)
             }
+            // GHCR redirects this request to another host, which firewalls often lack.
+            Err(error) if self.is_unreachable_redirect(&error) => Ok(None),
             pages => Ok(Some(listed(pages?))),
         }
     }

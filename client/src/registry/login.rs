@@ -21,7 +21,15 @@ use http::{
 use parking_lot::{Mutex, MutexGuard};
 use serde::de::Error as _;
 use serde_json::Value;
-use std::{collections::HashMap, fmt, io, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    fmt, io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::time::{Instant, timeout};
 
 /// Longest wait for a token.
@@ -107,6 +115,8 @@ pub(super) struct Login {
     /// Time at which status 403 has last made the helper run.
     rerun: Mutex<Option<Instant>>,
     sessions: Mutex<HashMap<Area, Arc<Session>>>,
+    /// True if the tokens for reads ask for `push`, too.
+    pub(super) expects_pushes: AtomicBool,
 }
 
 impl fmt::Debug for Login {
@@ -126,6 +136,7 @@ impl Login {
             helper: Once::default(),
             rerun: Mutex::default(),
             sessions: Mutex::default(),
+            expects_pushes: AtomicBool::new(false),
         }
     }
 
@@ -206,7 +217,8 @@ impl Login {
             Challenge::Basic => self.password(self.server.as_str(), refused).await,
             Challenge::Bearer(bearer) => {
                 let fetch = || {
-                    let (login, bearer) = (self.clone(), bearer.clone());
+                    let login = self.clone();
+                    let bearer = self.widened(bearer);
                     async move { login.token(&bearer).await }
                 };
                 session.token.get(|token| token.is_good(refused), fetch).await.map(Some)
@@ -218,6 +230,24 @@ impl Login {
             Err(error) if self.is_denial(&error) => Ok(None),
             Err(source) => Err(Error::Login { address: self.server.to_string(), source }),
         }
+    }
+
+    /// The request for a token. One with several scopes is for a mount, whose source needs only `pull`.
+    fn widened(&self, bearer: &Bearer) -> Bearer {
+        let mut bearer = bearer.clone();
+        if let [scope] = bearer.scopes.as_mut_slice()
+            && scope.ends_with(":pull")
+            && self.expects_pushes.load(Ordering::Relaxed)
+        {
+            scope.push_str(",push");
+        }
+        bearer
+    }
+
+    /// Authorization with the password itself; `None` without credentials.
+    pub(super) async fn basic(&self) -> Result<Option<Authorization>, Error> {
+        let found = self.password(self.server.as_str(), None).await;
+        found.map_err(|source| Error::Login { address: self.server.to_string(), source })
     }
 
     /// True if the token server would issue tokens for other repositories.

@@ -42,11 +42,13 @@ use http::{
 use login::{Area, Login};
 use std::sync::{
     Arc,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicUsize, Ordering},
 };
 
 /// Maximum size of response bodies that are read into memory. It is larger than the manifest limit of all registries.
 pub const ANSWER_BYTES_MAX: usize = 32 << 20;
+/// Header by which a Flotilla tells this client that it takes part in the exchange between sites.
+pub const SITE: HeaderName = HeaderName::from_static("flotilla-site");
 /// Maximum number of redirects of a read.
 const REDIRECTS_MAX: usize = 5;
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("flotilla/", env!("CARGO_PKG_VERSION")));
@@ -64,12 +66,17 @@ struct Inner {
     prefix: String,
     next: AtomicUsize,
     access: Access,
+    /// Sent with each request.
+    headers: HeaderMap,
+    is_site: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
 enum Access {
     /// This `Authorization` is sent with each request. Marked as sensitive, so that debug output does not contain it.
     Fixed(HeaderValue),
+    /// No `Authorization` is sent.
+    None,
     /// Challenges are answered.
     Login(Arc<Login>),
 }
@@ -123,31 +130,70 @@ impl Registry {
         let client = Client::guarded(Settings { redirects_max: REDIRECTS_MAX, ..settings }, guard)?;
         let bases: Vec<_> = parsed.into_iter().map(|(scheme, authority, _)| (scheme, authority)).collect();
         let access = Access::Login(Arc::new(Login::new(client.clone(), &bases[0], credentials)));
-        Ok(Self(Arc::new(Inner { client, bases, prefix, next: AtomicUsize::new(0), access })))
+        Ok(Self(Arc::new(Inner {
+            client,
+            bases,
+            prefix,
+            next: AtomicUsize::new(0),
+            access,
+            headers: HeaderMap::new(),
+            is_site: AtomicBool::new(false),
+        })))
     }
 
     /// Returns a client that sends this `Authorization` header with each request, such as `Basic …` or `Bearer …`.
     pub fn authorized(&self, authorization: &str) -> Result<Self, Error> {
         let mut value = HeaderValue::from_str(authorization).map_err(|error| Error::Request(error.into()))?;
         value.set_sensitive(true);
-        Ok(self.using(self.0.client.clone(), Access::Fixed(value)))
+        Ok(Self(Arc::new(Inner { access: Access::Fixed(value), ..self.copy() })))
     }
 
     /// Returns a client that speaks only HTTP/2 to the registry, and to the servers that it redirects to.
     #[must_use]
     pub fn http2(&self) -> Self {
-        self.using(self.0.client.http2(), self.0.access.clone())
+        Self(Arc::new(Inner { client: self.0.client.http2(), ..self.copy() }))
     }
 
-    fn using(&self, client: Client, access: Access) -> Self {
-        let Inner { bases, prefix, .. } = &*self.0;
-        Self(Arc::new(Inner {
-            client,
+    /// Returns a client that adds a header to each request.
+    pub fn with_header(&self, name: HeaderName, value: &str) -> Result<Self, Error> {
+        let mut inner = self.copy();
+        inner.headers.insert(name, HeaderValue::from_str(value).map_err(|error| Error::Request(error.into()))?);
+        Ok(Self(Arc::new(inner)))
+    }
+
+    /// Returns a client that sends the password with each request, if there is one, and asks for no token.
+    pub async fn with_password(&self) -> Result<Self, Error> {
+        let Access::Login(login) = &self.0.access else { return Ok(self.clone()) };
+        let access = login.basic().await?.map_or(Access::None, |basic| Access::Fixed(basic.value));
+        Ok(Self(Arc::new(Inner { access, ..self.copy() })))
+    }
+
+    /// True if an answer has had the header [`SITE`].
+    pub fn is_site(&self) -> bool {
+        self.0.is_site.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn is_unreachable_redirect(&self, error: &Error) -> bool {
+        matches!(error, Error::Connect { address, .. } if self.0.bases.iter().all(|(_, own)| own.as_str() != address))
+    }
+
+    pub(crate) fn expect_pushes(&self) {
+        if let Access::Login(login) = &self.0.access {
+            login.expects_pushes.store(true, Ordering::Relaxed);
+        }
+    }
+
+    fn copy(&self) -> Inner {
+        let Inner { client, bases, prefix, access, headers, .. } = &*self.0;
+        Inner {
+            client: client.clone(),
             bases: bases.clone(),
             prefix: prefix.clone(),
             next: AtomicUsize::new(0),
-            access,
-        }))
+            access: access.clone(),
+            headers: headers.clone(),
+            is_site: AtomicBool::new(false),
+        }
     }
 
     /// Sends any request, and returns the response with any status and an unread body. `path` starts with a slash and is sent
@@ -165,6 +211,7 @@ impl Registry {
         let body = body.into();
         let login = match &self.0.access {
             Access::Fixed(value) => return self.send(&method, path, headers, Some(value), body).await,
+            Access::None => return self.send(&method, path, headers, None, body).await,
             Access::Login(login) => login,
         };
         let area = Area::of(&method, path);
@@ -204,6 +251,9 @@ impl Registry {
         for (name, value) in headers {
             request = request.header(name, *value);
         }
+        for (name, value) in &self.0.headers {
+            request = request.header(name, value);
+        }
         // Without this header, a server may compress, and then no digest matches.
         if headers.iter().all(|(name, _)| name != ACCEPT_ENCODING) {
             request = request.header(ACCEPT_ENCODING, "identity");
@@ -211,7 +261,11 @@ impl Registry {
         if let Some(value) = authorization {
             request = request.header(AUTHORIZATION, value);
         }
-        self.0.client.send(request.body(body).map_err(Error::Request)?).await
+        let reply = self.0.client.send(request.body(body).map_err(Error::Request)?).await?;
+        if reply.headers.contains_key(SITE) {
+            self.0.is_site.store(true, Ordering::Relaxed);
+        }
+        Ok(reply)
     }
 
     /// Like [`Registry::open`], but also reads the body, up to [`ANSWER_BYTES_MAX`] bytes.

@@ -2,15 +2,17 @@
 
 use super::{
     Document, Error, Feed, Head, Layout, Name, Pieces, Source, Tagging, Target,
-    layout::{Content, Entry, INDEX, NAMES, blob_path, blocking},
+    archive::BLOCK,
+    layout::{ATTACHMENT_NAME, Content, Entry, INDEX, NAMES, blob_path, blocking},
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use flotilla_proto::oci::{Digest, Hasher, ManifestKind, Reference, RepositoryName};
+use flotilla_proto::oci::{Digest, Hasher, ManifestKind, Reference, RepositoryName, cosign};
 use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
+    collections::HashMap,
     fs::{self, File, Permissions},
     io,
     ops::Range,
@@ -20,7 +22,6 @@ use std::{
 };
 use tempfile::TempPath;
 
-const BLOCK: u64 = 512;
 /// Media types of the configs of images that can run.
 const CONFIGS: [&str; 2] =
     ["application/vnd.oci.image.config.v1+json", "application/vnd.docker.container.image.v1+json"];
@@ -32,6 +33,8 @@ pub struct Export {
     tar: Option<(TempPath, Mutex<u64>)>,
     /// The registry of the image that is being copied, for the names.
     host: Mutex<Option<String>>,
+    /// The blobs that the other side has, with their repositories there.
+    delivered: HashMap<Digest, Vec<RepositoryName>>,
 }
 
 /// A new file beside `path`.
@@ -63,7 +66,7 @@ impl Export {
         };
         let (file, name) = blocking(path, create).await?;
         let layout = Layout { path: path.to_owned(), tar: Some(Arc::new(file)), content: Mutex::default() };
-        Ok(Self { layout, tar: Some((name, Mutex::new(0))), host: Mutex::default() })
+        Ok(Self { layout, tar: Some((name, Mutex::new(0))), host: Mutex::default(), delivered: HashMap::new() })
     }
 
     /// Begins a folder, or adds to one.
@@ -74,7 +77,21 @@ impl Export {
                 true => Layout::open(path).await?,
                 false => Layout { path: path.to_owned(), tar: None, content: Mutex::new(Content::default()) },
             };
-        Ok(Self { layout, tar: None, host: Mutex::default() })
+        Ok(Self { layout, tar: None, host: Mutex::default(), delivered: HashMap::new() })
+    }
+
+    /// Leaves out these blobs, which the other side has. Its repositories may have a prefix.
+    #[must_use]
+    pub fn without(mut self, blobs: Vec<(RepositoryName, Digest)>) -> Self {
+        for (repository, digest) in blobs {
+            self.delivered.entry(digest).or_default().push(repository);
+        }
+        self
+    }
+
+    fn is_delivered(&self, repository: &RepositoryName, digest: Digest) -> bool {
+        let is_same = |there: &RepositoryName| format!("/{there}").ends_with(&format!("/{repository}"));
+        self.delivered.get(&digest).is_some_and(|repositories| repositories.iter().any(is_same))
     }
 
     /// Sets the registry that the names of the next images have.
@@ -84,9 +101,11 @@ impl Export {
 
     /// Lists an image that was copied, by a tag or by its digest.
     pub fn list(&self, repository: &RepositoryName, reference: Reference, document: &Document) {
+        let is_attachment = matches!(&reference, Reference::Tag(tag) if cosign::subject(tag.as_str()).is_some());
+        let keys: &[&str] = if is_attachment { &[ATTACHMENT_NAME] } else { &NAMES };
         let name = Name { host: self.host.lock().clone(), repository: repository.clone(), reference: Some(reference) };
         let mut descriptor = document.descriptor();
-        descriptor["annotations"] = NAMES.iter().map(|key| (*key, name.to_string())).collect();
+        descriptor["annotations"] = keys.iter().map(|key| (*key, name.to_string())).collect();
         self.layout.content.lock().add(Entry { digest: document.digest, name: Some(name), descriptor }, None);
     }
 
@@ -96,7 +115,7 @@ impl Export {
             self.layout.content.lock().entries.iter().map(|entry| entry.descriptor.clone()).collect();
         let index = json!({"schemaVersion": 2, "mediaType": ManifestKind::OciIndex.as_str(), "manifests": entries});
         let mut files = vec![("oci-layout", json!({"imageLayoutVersion": "1.0.0"})), (INDEX, index)];
-        if self.tar.is_some() {
+        if self.tar.is_some() && self.delivered.is_empty() {
             files.push(("manifest.json", self.for_docker().await?));
         }
         for (name, json) in files {
@@ -128,7 +147,9 @@ impl Export {
                 let is_ours = |child: &&Value| {
                     child["platform"]["os"] == "linux" && child["platform"]["architecture"] == architecture
                 };
-                let Some(child) = children.iter().find(is_ours).or(children.first()).and_then(digest) else { break };
+                let mut present =
+                    children.iter().filter(|child| digest(child).is_some_and(|child| self.is_sound(child)));
+                let Some(child) = present.clone().find(is_ours).or(present.next()).and_then(digest) else { break };
                 json = read(child).await?;
             }
             let layers = json["layers"].as_array().into_iter().flatten();
@@ -224,8 +245,8 @@ impl Export {
 impl Source for Export {
     async fn resolve(&self, repository: &RepositoryName, reference: &Reference) -> Result<Option<Head>, Error> {
         match reference {
-            // An earlier export may have the manifest, but not all of its blobs intact.
-            Reference::Digest(digest) if !self.is_sound(*digest) => Ok(None),
+            // An earlier export may have the manifest, but not all of its blobs intact. Another repository may need other blobs.
+            Reference::Digest(digest) if !self.is_sound(*digest) || !self.delivered.is_empty() => Ok(None),
             Reference::Digest(_) | Reference::Tag(_) => self.layout.resolve(repository, reference).await,
         }
     }
@@ -238,8 +259,11 @@ impl Source for Export {
         self.layout.referrers(repository, subject).await
     }
 
-    /// A damaged file of an earlier export counts as absent.
+    /// A damaged file of an earlier export counts as absent. A delivered blob counts as present, with the size 0.
     async fn size(&self, repository: &RepositoryName, digest: Digest) -> Result<Option<u64>, Error> {
+        if self.is_delivered(repository, digest) {
+            return Ok(Some(0));
+        }
         let size = self.layout.size(repository, digest).await?;
         if let Some(size) = size.filter(|_| !self.is_sound(digest)) {
             let (mut hasher, mut pieces) =

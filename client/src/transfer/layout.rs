@@ -1,7 +1,9 @@
-//! An OCI image layout to read: a folder, or a tar file. A tar file is never unpacked: one pass over its headers notes where the
-//! blobs are.
+//! Images to read from a folder or a tar file: an OCI layout, or one of the other `formats`.
 
-use super::{Document, Error, Head, Name, Pieces, Source};
+use super::{
+    Document, Error, Head, Name, Pieces, Source,
+    archive::{self, Spots, UNPACKED_BYTES_MAX},
+};
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::oci::{Digest, MANIFEST_BYTES_MAX, ManifestKind, Reference, RepositoryName};
@@ -24,9 +26,8 @@ pub(super) const NAMES: [&str; 2] = ["io.containerd.image.name", "org.opencontai
 pub(super) const INDEX: &str = "index.json";
 /// Stands for the repository of images whose name has none.
 const UNNAMED: &str = "flotilla-unnamed";
-const INDEX_BYTES_MAX: u64 = 64 << 20;
-/// Maximum number of blobs in a tar file.
-const BLOBS_MAX: usize = 1_000_000;
+/// Annotation for the name of a tag of cosign. Under one of [`NAMES`], containerd would try to unpack the signature.
+pub(super) const ATTACHMENT_NAME: &str = "dev.flotilla.attachment.name";
 /// Number of bytes that are read at a time.
 const PIECE_BYTES: u64 = 1 << 20;
 
@@ -42,7 +43,11 @@ pub struct Layout {
 #[derive(Default)]
 pub(super) struct Content {
     /// Places of the files in a tar file, by their names. For a folder that is being written, the files known to be intact.
-    pub(super) spots: HashMap<String, Range<u64>>,
+    pub(super) spots: Spots,
+    /// The blobs that are not named after their digests.
+    pub(super) files: HashMap<Digest, String>,
+    /// The manifests that are not stored as blobs.
+    pub(super) manifests: HashMap<Digest, Bytes>,
     /// The entries of `index.json`.
     pub(super) entries: Vec<Entry>,
     /// Number of the entry for a repository and a tag.
@@ -88,23 +93,27 @@ impl Content {
 impl Layout {
     /// Reads the index of a folder or of a tar file.
     pub async fn open(path: &Path) -> Result<Self, Error> {
+        Self::open_within(path, UNPACKED_BYTES_MAX).await
+    }
+
+    /// The same, if a compressed file unpacks to at most this many bytes.
+    pub async fn open_within(path: &Path, unpacked_max: u64) -> Result<Self, Error> {
         let own = path.to_owned();
         let (tar, spots) =
-            blocking(path, move || if own.is_dir() { Ok((None, HashMap::new())) } else { scan(&own) }).await?;
-        let layout = Self { path: path.to_owned(), tar, content: Mutex::new(Content { spots, ..Content::default() }) };
-        let invalid = |problem: &str| Error::Invalid(format!("{} is no OCI layout: {problem}", path.display()));
-        let index = layout.whole(INDEX, INDEX_BYTES_MAX).await?;
-        let index = index.ok_or_else(|| {
-            invalid("it has no index.json. It may be cut off, or from `docker save` before version 25")
-        })?;
-        let index: Value = serde_json::from_slice(&index).map_err(|_| invalid("its index.json is not JSON"))?;
-        for descriptor in index["manifests"].as_array().into_iter().flatten().cloned() {
+            blocking(path, move || (!own.is_dir()).then(|| archive::open(&own, unpacked_max)).transpose())
+                .await?
+                .unzip();
+        let content = Mutex::new(Content { spots: spots.unwrap_or_default(), ..Content::default() });
+        let layout = Self { path: path.to_owned(), tar: tar.map(Arc::new), content };
+        let invalid = |problem: &str| layout.invalid(problem);
+        for descriptor in layout.descriptors().await? {
             let digest = descriptor["digest"].as_str().and_then(|digest| digest.parse().ok());
             let digest: Digest = digest.ok_or_else(|| invalid("an entry of its index.json has no valid digest"))?;
             // A manifest that cannot be read is reported when it is copied.
             let subject =
                 layout.document(digest).await.ok().and_then(|document| Some(document.manifest.subject?.digest));
-            let written = NAMES.iter().find_map(|key| descriptor["annotations"][key].as_str());
+            let written =
+                NAMES.iter().chain([&ATTACHMENT_NAME]).find_map(|key| descriptor["annotations"][key].as_str());
             let name = match written {
                 Some(name) if name.contains(['/', ':', '@']) => Some(name.to_owned()),
                 Some(tag) => Some(format!("{UNNAMED}:{tag}")),
@@ -119,7 +128,7 @@ impl Layout {
             let earlier = name.as_ref().and_then(|name| content.tags.get(&key(name)));
             if earlier.is_some_and(|at| content.entries[*at].digest != digest) {
                 return Err(Error::Invalid(format!(
-                    "{} has several images under the name {}: give each its own name, or list them in one index",
+                    "{} has several images under the name {}, whatever their registries: give each its own name, or list them in one index",
                     path.display(),
                     written.unwrap_or_default()
                 )));
@@ -139,8 +148,31 @@ impl Layout {
         repository.as_str() != UNNAMED
     }
 
+    async fn find_blob(&self, digest: Digest) -> Result<Option<(Arc<File>, Range<u64>)>, Error> {
+        let known = self.content.lock().files.get(&digest).cloned();
+        // The last two are the names in skopeo's `dir:`.
+        let usual = [blob_path(digest), digest.hex().to_string(), format!("{}.manifest.json", digest.hex())];
+        for name in known.into_iter().chain(usual) {
+            if let Some(found) = self.find(&name).await? {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn pieces(&self, file: Arc<File>, spot: Range<u64>) -> Pieces {
+        let path = self.path.clone();
+        let end = spot.end;
+        let pieces = stream::iter(spot.step_by(PIECE_BYTES as usize)).then(move |at| {
+            let file = file.clone();
+            let path = path.clone();
+            async move { blocking(&path, move || read(&file, at..end.min(at + PIECE_BYTES))).await }
+        });
+        pieces.boxed()
+    }
+
     /// The file with this content, and its place there.
-    async fn find(&self, name: &str) -> Result<Option<(Arc<File>, Range<u64>)>, Error> {
+    pub(super) async fn find(&self, name: &str) -> Result<Option<(Arc<File>, Range<u64>)>, Error> {
         if let Some(tar) = &self.tar {
             return Ok(self.content.lock().spots.get(name).map(|spot| (tar.clone(), spot.clone())));
         }
@@ -153,7 +185,7 @@ impl Layout {
         blocking(&self.path.join(name), open).await
     }
 
-    async fn whole(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Error> {
+    pub(super) async fn whole(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, Error> {
         match self.find(name).await? {
             Some((_, spot)) if spot.end - spot.start > bytes_max => {
                 Err(Error::Invalid(format!("{name} has more than {bytes_max} bytes")))
@@ -164,8 +196,17 @@ impl Layout {
     }
 
     pub(super) async fn document(&self, digest: Digest) -> Result<Document, Error> {
-        let body = self.whole(&blob_path(digest), MANIFEST_BYTES_MAX as u64).await?;
-        let body = body.ok_or_else(|| Error::Missing(format!("the manifest {digest}")))?;
+        let known = self.content.lock().manifests.get(&digest).cloned();
+        let body = match (known, self.find_blob(digest).await?) {
+            (Some(body), _) => body,
+            (None, Some((file, spot))) if spot.end - spot.start <= MANIFEST_BYTES_MAX as u64 => {
+                blocking(&self.path, move || read(&file, spot)).await?
+            }
+            (None, Some(_)) => {
+                return Err(Error::Invalid(format!("the manifest {digest} has more than {MANIFEST_BYTES_MAX} bytes")));
+            }
+            (None, None) => return Err(Error::Missing(format!("the manifest {digest}"))),
+        };
         let json: Value = serde_json::from_slice(&body).unwrap_or_default();
         let unstated = if json["manifests"].is_array() { ManifestKind::OciIndex } else { ManifestKind::OciManifest };
         Document::new(digest, json["mediaType"].as_str().unwrap_or(unstated.as_str()), body)
@@ -194,18 +235,12 @@ impl Source for Layout {
     }
 
     async fn size(&self, _: &RepositoryName, digest: Digest) -> Result<Option<u64>, Error> {
-        Ok(self.find(&blob_path(digest)).await?.map(|(_, spot)| spot.end - spot.start))
+        Ok(self.find_blob(digest).await?.map(|(_, spot)| spot.end - spot.start))
     }
 
     async fn read(&self, _: &RepositoryName, digest: Digest, range: Range<u64>) -> Result<Pieces, Error> {
-        let (file, spot) =
-            self.find(&blob_path(digest)).await?.ok_or_else(|| Error::Missing(format!("the blob {digest}")))?;
-        let (path, end) = (self.path.clone(), spot.end.min(spot.start + range.end));
-        let pieces = stream::iter((spot.start + range.start..end).step_by(PIECE_BYTES as usize)).then(move |at| {
-            let (file, path) = (file.clone(), path.clone());
-            async move { blocking(&path, move || read(&file, at..end.min(at + PIECE_BYTES))).await }
-        });
-        Ok(pieces.boxed())
+        let (file, spot) = self.find_blob(digest).await?.ok_or_else(|| Error::Missing(format!("the blob {digest}")))?;
+        Ok(self.pieces(file, spot.start + range.start..spot.end.min(spot.start + range.end)))
     }
 }
 
@@ -221,30 +256,4 @@ fn read(file: &File, spot: Range<u64>) -> io::Result<Bytes> {
     let mut bytes = vec![0; usize::try_from(spot.end - spot.start).map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, spot.start)?;
     Ok(bytes.into())
-}
-
-type Scanned = (Option<Arc<File>>, HashMap<String, Range<u64>>);
-
-/// Notes the places of the index and of the blobs. Links and all other entries are ignored.
-fn scan(path: &Path) -> io::Result<Scanned> {
-    let metadata = std::fs::metadata(path)?;
-    if !metadata.is_file() {
-        return Err(io::Error::other("expected a file or a folder; save the content of a pipe first"));
-    }
-    let (file, mut spots) = (File::open(path)?, HashMap::new());
-    let unreadable = |_| io::Error::other("this is no complete tar file; if it is compressed, decompress it first");
-    for entry in tar::Archive::new(&file).entries_with_seek()? {
-        let entry = entry.map_err(unreadable)?;
-        let name = String::from_utf8_lossy(&entry.path_bytes()).trim_start_matches("./").to_owned();
-        let is_blob =
-            name.strip_prefix("blobs/").is_some_and(|rest| rest.replacen('/', ":", 1).parse::<Digest>().is_ok());
-        let spot = entry.raw_file_position()..entry.raw_file_position().saturating_add(entry.size());
-        if spot.end > metadata.len() || spots.len() >= BLOBS_MAX {
-            return Err(io::Error::other("the file is cut off, or has more than a million blobs"));
-        }
-        if entry.header().entry_type().is_file() && (is_blob || name == INDEX) {
-            spots.insert(name, spot);
-        }
-    }
-    Ok((Some(Arc::new(file)), spots))
 }

@@ -1,18 +1,23 @@
 //! Copies of images between registries and OCI layouts.
 //!
 //! A [`Copier`] takes an image from a [`Source`] to a [`Target`], with all that is below it (children, configs, layers) and beside
-//! it (referrers, the tags of cosign). Manifests are never rewritten, and the tag comes last. [`Remote`] is a registry, [`Layout`]
+//! it (referrers, the tags of cosign). Digests stay as they are, and the tag comes last. [`Remote`] is a registry, [`Layout`]
 //! a folder or a tar file to read, and [`Export`] one to write. Read `copier` next.
 
+mod archive;
 mod copier;
 mod export;
 mod feed;
+mod formats;
+mod host;
 mod layout;
 mod name;
 mod remote;
+pub mod signatures;
 mod upload;
 
-pub use copier::{Copier, Route};
+pub use archive::UNPACKED_BYTES_MAX;
+pub use copier::{Attachments, Copier, NO_PLATFORM, Route};
 pub use export::Export;
 pub use feed::{Feed, Meter, Totals};
 pub use layout::Layout;
@@ -143,6 +148,16 @@ impl Document {
         }
         let manifest = oci::Manifest::parse_stored(&body, media_type).map_err(|error| invalid(error.to_string()))?;
         Ok(Self { digest, body, manifest })
+    }
+
+    fn json(&self) -> serde_json::Value {
+        serde_json::from_slice(&self.body).unwrap_or_default()
+    }
+
+    /// A manifest of the same type with other content.
+    fn rewritten(&self, json: &serde_json::Value) -> Result<Self, Error> {
+        let body = Bytes::from(json.to_string());
+        Self::new(crate::registry::digest_of(&body), self.manifest.kind.as_str(), body)
     }
 
     /// Its entry in an index.

@@ -1,6 +1,6 @@
 //! A registry as the source or the target of copies.
 
-use super::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target, upload::Uploads};
+use super::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target, host::Host, upload::Uploads};
 use crate::{
     Registry,
     http::Answer,
@@ -16,8 +16,8 @@ use flotilla_proto::{
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderName, Method, StatusCode, header};
 use serde_json::{Value, json};
-use std::{io, ops::Range, time::Duration};
-use tokio::time::timeout;
+use std::{io, ops::Range, sync::Arc, time::Duration};
+use tokio::{sync::Semaphore, time::timeout};
 
 /// Header of a delete that no person has asked this registry for. Flotilla refuses it while the image runs.
 pub const AUTOMATIC: HeaderName = HeaderName::from_static("flotilla-automatic");
@@ -33,6 +33,9 @@ pub struct Remote {
     /// For messages.
     address: String,
     pub(super) uploads: Uploads,
+    pub(super) host: Arc<Host>,
+    /// The index under a fallback tag is read and then written, so two changes at once would lose one.
+    fallback_turn: Semaphore,
 }
 
 fn is_absent(error: &crate::Error) -> bool {
@@ -42,7 +45,25 @@ fn is_absent(error: &crate::Error) -> bool {
 impl Remote {
     /// `address` names the registry in messages.
     pub fn new(registry: Registry, address: &str) -> Self {
-        Self { registry, address: address.to_owned(), uploads: Uploads::default() }
+        Self {
+            registry,
+            address: address.to_owned(),
+            uploads: Uploads::default(),
+            host: Host::at(address),
+            fallback_turn: Semaphore::new(1),
+        }
+    }
+
+    /// Makes it the target of copies: it asks for tokens with `pull,push` also to read. Quay creates a repository only then.
+    #[must_use]
+    pub fn for_pushes(self) -> Self {
+        self.registry.expect_pushes();
+        self
+    }
+
+    /// Ends the pause that the host has asked for with status 429.
+    pub fn end_pause(&self) {
+        self.host.end_pause();
     }
 
     /// Makes a request that can be repeated.
@@ -50,9 +71,17 @@ impl Remote {
     where
         F: Future<Output = Result<T, crate::Error>>,
     {
-        // A request without an answer is not repeated: it has taken long already.
-        let once = || async { timeout(SILENCE_MAX, request()).await.map_or(Ok(None), |answer| answer.map(Some)) };
-        Policy::default().run(once).await?.ok_or_else(|| self.silent())
+        // The inner errors are not repeated: the pause is long, or the request has taken long already.
+        let once = || async {
+            if let Err(limit) = self.host.admit().await {
+                return Ok(Err(limit));
+            }
+            match timeout(SILENCE_MAX, request()).await {
+                Ok(answer) => answer.map(Ok).inspect_err(|error| self.host.note(error)),
+                Err(_) => Ok(Err(self.silent())),
+            }
+        };
+        Policy::default().run(once).await?
     }
 
     pub(super) fn silent(&self) -> crate::Error {
@@ -158,6 +187,7 @@ impl Remote {
     ) -> Result<(), Error> {
         let (path, kind) =
             (format!("/v2/{repository}/manifests/{}", fallback_tag(&subject)), ManifestKind::OciIndex.as_str());
+        let _turn = self.fallback_turn.acquire().await;
         let answer = self.send(Method::GET, &path, &[(header::ACCEPT, ACCEPT)], Bytes::new(), &[200, 404]).await?;
         let index: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
         let mut entries = match index["manifests"].as_array() {
@@ -270,9 +300,14 @@ impl Target for Remote {
             headers.push((header::IF_NONE_MATCH, "*"));
         }
         let answer = self.send(Method::PUT, &path, &headers, body.clone(), &[201, 412]).await?;
-        // An earlier attempt may have set the tag.
-        if answer.status == StatusCode::PRECONDITION_FAILED && is_ours().await? != Some(true) {
-            return Err(Error::Taken);
+        if answer.status == StatusCode::PRECONDITION_FAILED {
+            match is_ours().await? {
+                // An earlier attempt has set the tag.
+                Some(true) => {}
+                Some(false) if tagging.is_some_and(|tagging| tagging.if_absent) => return Err(Error::Taken),
+                // Harbor's answer for an immutable tag.
+                Some(false) | None => return Err(refused(Method::PUT, &path, &answer).into()),
+            }
         }
         match manifest.subject.as_ref().filter(|_| tagging.is_none() && !answer.headers.contains_key("oci-subject")) {
             Some(subject) => {

@@ -1,13 +1,13 @@
 //! Uploads that continue after a broken connection.
 //!
 //! A blob first goes in one request: every registry takes that, and stores one object. After a break, the rest goes in chunks,
-//! because a registry keeps nothing of a request that is incomplete.
+//! because a registry keeps nothing of a request that is incomplete. A registry that refuses the chunks gets the whole blob again.
 
-use super::{Error, Feed, Remote, Source as _, remote::SILENCE_MAX};
+use super::{Error, Feed, Remote, Source as _, host::Chunks, remote::SILENCE_MAX};
 use crate::{http::Body, registry::Upload, retry::is_transient};
 use bytes::Bytes;
 use flotilla_proto::oci::{Digest, ErrorCode, RepositoryName};
-use http::{Method, header};
+use http::{HeaderName, Method, header};
 use parking_lot::Mutex;
 use std::{collections::HashMap, pin::pin, time::Duration};
 use tokio::time::{sleep, timeout};
@@ -44,13 +44,23 @@ impl Remote {
     pub(super) async fn upload(&self, repository: &RepositoryName, feed: &Feed<'_>) -> Result<(), Error> {
         let (key, mut breaks, mut best) = ((repository.clone(), feed.digest), 0, 0);
         loop {
-            let (earlier, mut reached) = (self.uploads.0.lock().get(&key).cloned(), 0);
-            let result = self.attempt(repository, feed, earlier, &mut reached).await;
+            let earlier = self.uploads.0.lock().get(&key).cloned();
+            let chunks = if earlier.is_some() { self.host.chunks() } else { Chunks::Refused };
+            let mut reached = 0;
+            let result = self.attempt(repository, feed, earlier, chunks, &mut reached).await;
             feed.check()?;
-            // 416: a chunk that seemed to be lost has arrived.
+            // 416: a chunk that seemed to be lost has arrived, or the chunks have the wrong size.
             let is_break =
                 |error: &crate::Error| is_transient(error) || error.status().is_some_and(|status| status == 416);
+            let refuses_chunks = |error: &crate::Error| match error.status().map(u16::from) {
+                Some(416 | 500) => breaks > 1 && reached <= best,
+                status => matches!(status, Some(400 | 404 | 405 | 413 | 501)),
+            };
             match result {
+                Err(Error::Registry(error)) if chunks != Chunks::Refused && refuses_chunks(&error) => {
+                    self.host.refuses(chunks);
+                    self.uploads.0.lock().remove(&key);
+                }
                 Err(Error::Registry(error)) if is_break(&error) => {
                     (breaks, best) = (if reached > best { 1 } else { breaks + 1 }, best.max(reached));
                     if breaks > BREAKS_MAX || matches!(error, crate::Error::Connect { .. }) {
@@ -78,21 +88,28 @@ impl Remote {
         repository: &RepositoryName,
         feed: &Feed<'_>,
         earlier: Option<Upload>,
+        chunks: Chunks,
         reached: &mut u64,
     ) -> Result<(), Error> {
         let (digest, size) = (feed.digest, feed.size);
         let continued = match &earlier {
             Some(_) if self.size(repository, digest).await?.is_some() => return Ok(()),
-            Some(upload) => self.progress(upload).await?.filter(|(_, offset)| *offset <= size),
-            None => None,
+            Some(upload) if chunks != Chunks::Refused => {
+                self.progress(upload).await?.filter(|(_, offset)| *offset <= size)
+            }
+            Some(_) | None => None,
         };
         let (mut upload, mut offset) = match continued {
             Some(continued) => continued,
-            None => (self.ask(|| self.registry.start_upload(repository)).await?, 0),
+            None => (self.start_upload(repository).await?, 0),
         };
         self.uploads.note(repository, digest, &upload);
-        let chunk = (size / PARTS).clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX).max(size / CHUNKS_MAX);
-        while earlier.is_some() && offset < size {
+        let chunk = match chunks {
+            Chunks::OfSize(bytes) => bytes,
+            Chunks::Small | Chunks::Refused => (size / PARTS).min(CHUNK_BYTES_MAX),
+        };
+        let chunk = chunk.max(CHUNK_BYTES_MIN).max(size / CHUNKS_MAX).min(size);
+        while chunks != Chunks::Refused && offset < size {
             *reached = offset;
             let end = size.min(offset + chunk);
             let (range, body) =
@@ -111,10 +128,18 @@ impl Remote {
         Ok(self.watch(feed, patience, self.registry.finish_upload(&upload, &digest, body)).await?)
     }
 
+    async fn start_upload(&self, repository: &RepositoryName) -> Result<Upload, crate::Error> {
+        let path = format!("/v2/{repository}/blobs/uploads/");
+        let answer = self.send(Method::POST, &path, &[], Bytes::new(), &[202]).await?;
+        let stated = answer.text(&HeaderName::from_static("oci-chunk-min-length"));
+        self.host.states_chunk(stated.and_then(|bytes| bytes.parse().ok()));
+        Upload::of(&answer, &path)
+    }
+
     /// An upload with the number of its bytes; `None` if the registry cannot continue it.
     async fn progress(&self, upload: &Upload) -> Result<Option<(Upload, u64)>, crate::Error> {
         let answer = match self.send(Method::GET, &upload.location, &[], Bytes::new(), &[204]).await {
-            Err(error) if !is_transient(&error) => return Ok(None),
+            Err(error) if !is_transient(&error) || self.registry.is_unreachable_redirect(&error) => return Ok(None),
             answer => answer?,
         };
         let last = answer.text(&header::RANGE).and_then(|range| range.rsplit('-').next()?.parse::<u64>().ok());
@@ -130,11 +155,12 @@ impl Remote {
         patience: Duration,
         request: impl Future<Output = Result<(), crate::Error>>,
     ) -> Result<(), crate::Error> {
+        self.host.admit().await?;
         let mut request = pin!(request);
         loop {
             let before = feed.activity();
             match timeout(patience, &mut request).await {
-                Ok(result) => return result,
+                Ok(result) => return result.inspect_err(|error| self.host.note(error)),
                 Err(_) if feed.activity() == before => return Err(self.silent()),
                 Err(_) => {}
             }

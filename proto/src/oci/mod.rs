@@ -12,6 +12,7 @@ mod json;
 mod manifest;
 mod media_type;
 mod name;
+pub mod platform;
 mod reference;
 mod tag;
 

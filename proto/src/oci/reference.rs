@@ -2,7 +2,7 @@ use super::{Digest, DigestError, Tag, TagError};
 use std::{fmt, str::FromStr};
 
 /// Reference to a manifest, the path segment after `/manifests/`: a tag or a digest.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reference {
     /// By tag.
     Tag(Tag),

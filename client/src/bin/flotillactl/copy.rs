@@ -1,19 +1,18 @@
-//! The commands `copy`, `export` and `import`.
+//! The command `copy`, and the copies and the summary that `export` and `import` share with it.
 
 use crate::{
-    Node,
-    endpoint::{self, Endpoint},
-    output::{self, Usage, count, short, size},
+    Node, endpoint,
+    output::{self, count, short, size},
 };
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use flotilla_client::{
     progress::{Done, Progress},
-    transfer::{self, Copier, Error, Layout, Name, Remote, Route, Source, Tagging, Target, Totals},
+    transfer::{self, Copier, Error, Name, Route, Source, Tagging, Target, Totals},
 };
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, cosign};
+use flotilla_proto::oci::{Digest, Reference, RepositoryName, platform};
 use serde::Serialize;
-use std::{collections::HashMap, path::PathBuf, pin::pin, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, pin::pin, process::ExitCode, time::Duration};
 
 /// Time between two updates of the bar.
 const TICK: Duration = Duration::from_millis(200);
@@ -35,42 +34,25 @@ pub(crate) struct Copy {
     /// Fail if the tag exists with another digest. At a Flotilla, only one of two such copies at the same time succeeds
     #[arg(long)]
     if_absent: bool,
+    #[command(flatten)]
+    platforms: Platforms,
 }
 
-/// Write images with their platforms and signatures to a file that `import`, docker, podman and skopeo read
-///
-/// Exits with 1 if an image failed; the file then has the others.
 #[derive(Args)]
-#[command(after_help = "flotillactl export registry.example.com/pay/api:v1 registry.example.com/pay/web:v1 -o pay.tar")]
-pub(crate) struct Export {
-    /// The images, with their registries
-    #[arg(required = true, value_name = "IMAGE")]
-    images: Vec<String>,
-    /// The tar file. A folder, or a name that ends with a slash, gets an OCI layout, and keeps the images that it has
-    #[arg(long, short, value_name = "FILE")]
-    output: PathBuf,
+pub(crate) struct Platforms {
+    /// Take only these platforms of an image that has several, like linux/amd64,linux/arm64
+    #[arg(long, value_delimiter = ',', value_name = "OS/ARCH")]
+    platform: Vec<platform::Wanted>,
 }
 
-/// Push all images of an exported file, or of another OCI layout
-///
-/// It sends only what the registry lacks. Exits with 1 if an image failed.
-#[derive(Args)]
-#[command(
-    after_help = "flotillactl import pay.tar registry.internal\nflotillactl import pay.tar registry.internal/vendor"
-)]
-pub(crate) struct Import {
-    /// A tar file or a folder
-    file: PathBuf,
-    /// The registry, and optionally a prefix for the repositories
-    #[arg(value_name = "HOST[/PREFIX]")]
-    to: String,
-    /// Leave tags that exist with another digest, and count them as failures
-    #[arg(long)]
-    if_absent: bool,
+impl Platforms {
+    pub(crate) fn copier(self) -> Copier {
+        Copier::new(None).with_platforms(self.platform)
+    }
 }
 
 /// The copies of one command.
-struct Job {
+pub(crate) struct Job {
     copier: Copier,
     progress: Progress,
     images: Vec<Outcome>,
@@ -88,9 +70,10 @@ struct Summary {
     images: Vec<Outcome>,
     #[serde(flatten)]
     totals: Totals,
+    warnings: BTreeSet<String>,
 }
 
-fn route<'a>(
+pub(crate) fn route<'a>(
     source: &'a dyn Source,
     from: &'a RepositoryName,
     target: &'a dyn Target,
@@ -100,28 +83,28 @@ fn route<'a>(
 }
 
 /// Without a tag or a digest, a name means `latest`.
-fn with_default(name: Name) -> Name {
+pub(crate) fn with_default(name: Name) -> Name {
     Name { reference: name.reference.or("latest".parse().ok()), ..name }
 }
 
 /// The name that the copy of an image gets. Of a tag and a digest, the digest selects the image, and the tag names it.
-fn label(written: &str) -> anyhow::Result<Name> {
+pub(crate) fn label(written: &str) -> anyhow::Result<Name> {
     let tagged = endpoint::image(written.rsplit_once('@').map_or(written, |(tagged, _)| tagged))?.1;
     Ok(if tagged.reference.is_some() { tagged } else { with_default(endpoint::image(written)?.1) })
 }
 
-async fn resolve(source: &dyn Source, name: &Name) -> anyhow::Result<Digest> {
+pub(crate) async fn resolve(source: &dyn Source, name: &Name) -> anyhow::Result<Digest> {
     let head = source.resolve(&name.repository, name.reference.as_ref().context("no tag")?).await?;
     Ok(head.with_context(|| format!("{name} does not exist"))?.digest)
 }
 
 impl Job {
-    fn new() -> Self {
-        Self { copier: Copier::new(None), progress: Progress::shown(), images: Vec::new() }
+    pub(crate) fn new(copier: Copier) -> Self {
+        Self { copier, progress: Progress::shown(), images: Vec::new() }
     }
 
     /// Copies an image to the reference of `name`, while it shows the progress.
-    async fn copy(
+    pub(crate) async fn copy(
         &self,
         route: Route<'_>,
         digest: Digest,
@@ -143,7 +126,8 @@ impl Job {
             }
             Some(Reference::Digest(_)) | None => None,
         };
-        let (mut copy, mut ticks) = (pin!(self.copier.copy(route, digest, tagging)), tokio::time::interval(TICK));
+        let (mut copy, mut ticks) =
+            (pin!(self.copier.copy_or_reduce(route, digest, tagging)), tokio::time::interval(TICK));
         loop {
             tokio::select! {
                 copied = &mut copy => return Ok(copied?),
@@ -155,7 +139,11 @@ impl Job {
         }
     }
 
-    fn note(&mut self, name: &Name, result: anyhow::Result<Digest>) {
+    pub(crate) fn has_success(&self) -> bool {
+        self.images.iter().any(|image| image.error.is_none())
+    }
+
+    pub(crate) fn note(&mut self, name: &Name, result: anyhow::Result<Digest>) {
         let explain = |error: &anyhow::Error| {
             let cause = error.chain().find_map(|cause| match cause.downcast_ref() {
                 Some(Error::Registry(error)) => Some(error),
@@ -179,11 +167,15 @@ impl Job {
         self.images.push(Outcome { name: name.to_string(), digest, error });
     }
 
-    fn finish(self, node: &Node) -> anyhow::Result<ExitCode> {
+    pub(crate) fn finish(self, node: &Node) -> anyhow::Result<ExitCode> {
         drop(self.progress);
-        let summary = Summary { images: self.images, totals: self.copier.meter().totals() };
+        let summary = Summary {
+            images: self.images,
+            totals: self.copier.meter().totals(),
+            warnings: self.copier.take_warnings(),
+        };
         let failed = summary.images.iter().filter(|image| image.error.is_some()).count() as u64;
-        node.show(&summary, |Summary { images, totals }| {
+        node.show(&summary, |Summary { images, totals, warnings }| {
             for Outcome { name, digest, error } in images {
                 match (digest, error) {
                     (Some(digest), _) => output::line(&format!("{name}  {}", short(digest)))?,
@@ -193,6 +185,7 @@ impl Job {
                 }
             }
             let Totals { bytes, sent, mounted, attachments, kept, .. } = *totals;
+            warnings.iter().for_each(|warning| output::complain(warning));
             if kept > 0 {
                 output::complain(&format!(
                     "{} left as it is, because the target has other signatures there",
@@ -211,90 +204,15 @@ impl Job {
     }
 }
 
-pub(crate) async fn copy(node: &Node, Copy { from, to, if_absent }: Copy) -> anyhow::Result<ExitCode> {
+pub(crate) async fn copy(node: &Node, Copy { from, to, if_absent, platforms }: Copy) -> anyhow::Result<ExitCode> {
     let ((there, from), own, (here, to)) = (endpoint::image(&from)?, label(&from)?, endpoint::image(&to)?);
     let (from, to) = (with_default(from), Name { reference: to.reference.or(own.reference), ..to });
-    let (source, target, mut job) = (there.open().await?, here.open().await?, Job::new());
+    let source = there.open(&from.repository).await?;
+    let target = here.open(&to.repository).await?.for_pushes();
+    let mut job = Job::new(platforms.copier());
     let route =
         Route { is_within: there.host == here.host, ..route(&source, &from.repository, &target, &to.repository) };
     let result = async { Ok(job.copy(route, resolve(&source, &from).await?, &to, if_absent).await?.digest) }.await;
     job.note(&to, result);
-    job.finish(node)
-}
-
-pub(crate) async fn export(node: &Node, Export { images, output: path }: Export) -> anyhow::Result<ExitCode> {
-    let images = images.iter().map(|image| Ok((endpoint::image(image)?, label(image)?)));
-    let images = images.collect::<anyhow::Result<Vec<_>>>()?;
-    let mut hosts = HashMap::new();
-    for (_, name) in &images {
-        let earlier = hosts.insert(Name { host: None, ..name.clone() }.to_string(), &name.host);
-        ensure!(
-            earlier.is_none_or(|host| *host == name.host),
-            Usage(format!("two registries have {name}: export them to two files"))
-        );
-    }
-    ensure!(path.as_os_str() != "-", Usage("name a file: the archive is not written in order".to_owned()));
-    let export = match path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
-        true => transfer::Export::to_folder(&path).await?,
-        false => transfer::Export::to_tar(&path).await?,
-    };
-    let (mut job, mut sources) = (Job::new(), HashMap::<Endpoint, Remote>::new());
-    for ((endpoint, from), name) in images {
-        let from = with_default(from);
-        export.name_after(name.host.clone());
-        let copy = async {
-            if !sources.contains_key(&endpoint) {
-                sources.insert(endpoint.clone(), endpoint.open().await?);
-            }
-            let (source, repository) = (&sources[&endpoint], &name.repository);
-            let document = job
-                .copy(route(source, repository, &export, repository), resolve(source, &from).await?, &name, false)
-                .await?;
-            name.reference.iter().for_each(|reference| export.list(repository, reference.clone(), &document));
-            Ok(document.digest)
-        };
-        // Without this, the temporary file would stay.
-        let result = tokio::select! {
-            result = copy => result,
-            _ = tokio::signal::ctrl_c() => return Err(anyhow!("interrupted")),
-        };
-        job.note(&name, result);
-    }
-    if job.images.iter().any(|image| image.error.is_none()) {
-        export.finish().await?;
-    }
-    job.finish(node)
-}
-
-pub(crate) async fn import(node: &Node, Import { file, to, if_absent }: Import) -> anyhow::Result<ExitCode> {
-    let (endpoint, prefix) = endpoint::split(&to)?;
-    let prefix = prefix.trim_end_matches('/');
-    ensure!(
-        prefix.is_empty() || prefix.parse::<RepositoryName>().is_ok(),
-        Usage(format!("{prefix} cannot begin the name of a repository"))
-    );
-    let (layout, target, mut job) = (Layout::open(&file).await?, endpoint.open().await?, Job::new());
-    let images = layout.images();
-    ensure!(!images.is_empty(), "{} has no image", file.display());
-    for (name, digest) in images {
-        // A signature comes with its image.
-        let signed = if let Some(Reference::Tag(tag)) = &name.reference { cosign::subject(tag.as_str()) } else { None };
-        if let Some(signed) = signed
-            && layout.size(&name.repository, signed).await?.is_some()
-        {
-            continue;
-        }
-        let own = if Layout::is_named(&name.repository) { name.repository.as_str() } else { "" };
-        let Ok(repository) = format!("{prefix}/{own}").trim_matches('/').parse::<RepositoryName>() else {
-            job.note(
-                &name,
-                Err(anyhow!("it gets no valid name; if the file names no repository, write HOST/REPOSITORY")),
-            );
-            continue;
-        };
-        let to = Name { host: Some(endpoint.host.clone()), repository, reference: name.reference.clone() };
-        let result = job.copy(route(&layout, &name.repository, &target, &to.repository), digest, &to, if_absent).await;
-        job.note(&to, result.map(|document| document.digest));
-    }
     job.finish(node)
 }

@@ -11,6 +11,7 @@ use flotilla_client::{
     text,
     transfer::{Name, Remote},
 };
+use flotilla_proto::oci::RepositoryName;
 use std::{fs, net::IpAddr, path::Path, time::Duration};
 use tokio::time::timeout;
 
@@ -61,9 +62,11 @@ pub(crate) fn image(text: &str) -> anyhow::Result<(Endpoint, Name)> {
 }
 
 impl Endpoint {
-    /// Connects with the stored login.
-    pub(crate) async fn open(&self) -> anyhow::Result<Remote> {
-        let credentials = Credentials::stored_for(&self.host).await.context("cannot read the stored logins")?;
+    /// Connects with the stored login for a repository.
+    pub(crate) async fn open(&self, repository: &RepositoryName) -> anyhow::Result<Remote> {
+        let credentials = Credentials::stored_for(&format!("{}/{repository}", self.host))
+            .await
+            .context("cannot read the stored logins")?;
         Ok(Remote::new(self.connect(credentials).await?.0, self.address()))
     }
 

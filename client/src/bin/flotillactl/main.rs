@@ -6,6 +6,7 @@
 mod access;
 mod account;
 mod adopt;
+mod air_gap;
 mod audit;
 mod backup;
 mod cluster;
@@ -99,8 +100,9 @@ enum Command {
     Running(running::Running),
     Events(events::Events),
     Copy(copy::Copy),
-    Export(copy::Export),
-    Import(copy::Import),
+    Export(air_gap::Export),
+    Import(air_gap::Import),
+    Inventory(air_gap::Inventory),
     /// Show and steer the copies to and from other registries
     #[command(subcommand)]
     Replication(replication::Replication),
@@ -207,8 +209,9 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Running(command) => running::run(node, command).await?,
         Command::Events(command) => events::run(node, command).await?,
         Command::Copy(command) => return copy::copy(node, command).await,
-        Command::Export(command) => return copy::export(node, command).await,
-        Command::Import(command) => return copy::import(node, command).await,
+        Command::Export(command) => return air_gap::export(node, command).await,
+        Command::Import(command) => return air_gap::import(node, command).await,
+        Command::Inventory(command) => return air_gap::inventory(node, command).await,
         Command::Replication(command) => return replication::run(node, command).await,
         Command::Policy(command) => return policy::run(node, command).await,
         Command::Namespace(command) => return namespace::run(node, command).await,

@@ -1,0 +1,278 @@
+//! The commands `export`, `import` and `inventory`.
+
+use crate::{
+    Node,
+    copy::{Job, Platforms, label, resolve, route, with_default},
+    endpoint::{self, Endpoint},
+    output::{self, Usage},
+};
+use anyhow::{Context as _, anyhow, ensure};
+use clap::Args;
+use flotilla_client::{
+    text,
+    transfer::{self, Copier, Error, Layout, Name, Remote, Source as _, UNPACKED_BYTES_MAX},
+};
+use flotilla_proto::oci::{Digest, Reference, RepositoryName, content, cosign};
+use std::{
+    collections::{BTreeSet, HashMap, HashSet, hash_map::Entry},
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+
+const INVENTORY_BYTES_MAX: u64 = 256 << 20;
+
+/// Write images with their platforms and signatures to a file that `import`, docker, podman, ctr and skopeo read
+///
+/// Exits with 1 if an image failed; the file then has the others.
+#[derive(Args)]
+#[command(
+    after_help = "flotillactl export registry.example.com/pay/api:v1 registry.example.com/pay/web:v1 -o pay.tar\n\
+    flotillactl export registry.example.com/pay/api --all-tags --without have.txt -o news.tar"
+)]
+pub(crate) struct Export {
+    /// The images, with their registries
+    #[arg(required = true, value_name = "IMAGE")]
+    images: Vec<String>,
+    /// The tar file. A folder, or a name that ends with a slash, gets an OCI layout, and keeps the images that it has
+    #[arg(long, short, value_name = "FILE")]
+    output: PathBuf,
+    /// A name without a tag means all tags of its repository, not `latest`
+    #[arg(long)]
+    all_tags: bool,
+    #[command(flatten)]
+    platforms: Platforms,
+    /// Leave out the layers that `flotillactl inventory` has listed at the other side
+    #[arg(long, value_name = "FILE")]
+    without: Option<PathBuf>,
+}
+
+/// Push all images of a file from `export`, docker, podman, ctr, skopeo or cosign
+///
+/// It sends only what the registry lacks. Exits with 1 if an image failed.
+#[derive(Args)]
+#[command(
+    after_help = "flotillactl import pay.tar registry.internal\nflotillactl import pay.tar registry.internal/vendor"
+)]
+pub(crate) struct Import {
+    /// A folder, or a tar file, which may be compressed with gzip or zstd
+    file: PathBuf,
+    /// The registry, and optionally a prefix for the repositories. For a file with one image, also its whole name with a tag
+    #[arg(value_name = "HOST[/PREFIX]")]
+    to: String,
+    /// Leave tags that exist with another digest, and count them as failures
+    #[arg(long)]
+    if_absent: bool,
+    /// Refuse a compressed file that unpacks to more than this. It is unpacked in TMPDIR
+    #[arg(long, value_name = "MIB", default_value_t = UNPACKED_BYTES_MAX >> 20)]
+    max_unpacked_mib: u64,
+}
+
+/// List the layers of the tagged images in repositories, for `export --without`
+#[derive(Args)]
+#[command(after_help = "flotillactl inventory registry.internal/vendor/pay/api")]
+pub(crate) struct Inventory {
+    /// The repositories, with their registry
+    #[arg(required = true, value_name = "REPOSITORY")]
+    repositories: Vec<String>,
+}
+
+/// One connection for each repository, because a login can be for a namespace.
+#[derive(Default)]
+struct Remotes {
+    open: HashMap<(Endpoint, RepositoryName), Remote>,
+    for_pushes: bool,
+}
+
+impl Remotes {
+    async fn get(&mut self, endpoint: &Endpoint, repository: &RepositoryName) -> anyhow::Result<&Remote> {
+        Ok(match self.open.entry((endpoint.clone(), repository.clone())) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(new) => {
+                let remote = endpoint.open(repository).await?;
+                new.insert(if self.for_pushes { remote.for_pushes() } else { remote })
+            }
+        })
+    }
+}
+
+/// An image to export.
+struct Chosen {
+    endpoint: Endpoint,
+    from: Name,
+    name: Name,
+}
+
+async fn choose(images: &[String], all_tags: bool, sources: &mut Remotes) -> anyhow::Result<Vec<Chosen>> {
+    let mut chosen = Vec::new();
+    for written in images {
+        let (endpoint, from) = endpoint::image(written)?;
+        if !all_tags || from.reference.is_some() {
+            chosen.push(Chosen { endpoint, from: with_default(from), name: label(written)? });
+            continue;
+        }
+        let mut tags =
+            sources.get(&endpoint, &from.repository).await?.tags(&from.repository).await?.unwrap_or_default();
+        // Attachments come with their images.
+        tags.retain(|tag| content::subject(tag.as_str()).is_none());
+        ensure!(!tags.is_empty(), "{from} does not exist, or has no tag");
+        for tag in tags {
+            let name = Name { reference: Some(Reference::Tag(tag)), ..from.clone() };
+            chosen.push(Chosen { endpoint: endpoint.clone(), from: name.clone(), name });
+        }
+    }
+    let mut hosts = HashMap::new();
+    for Chosen { name, .. } in &chosen {
+        let earlier = hosts.insert(Name { host: None, ..name.clone() }.to_string(), &name.host);
+        ensure!(
+            earlier.is_none_or(|host| *host == name.host),
+            Usage(format!("two registries have {name}: export them to two files"))
+        );
+    }
+    Ok(chosen)
+}
+
+fn read_inventory(path: &Path) -> anyhow::Result<Vec<(RepositoryName, Digest)>> {
+    let content = text::read(path, INVENTORY_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))?;
+    let parse = |line: &str| {
+        let (repository, digest) = line.trim().split_once('@')?;
+        repository.parse().ok().zip(digest.parse().ok())
+    };
+    let lines = (1..).zip(content.lines()).filter(|(_, line)| !line.trim().is_empty());
+    lines
+        .map(|(number, line)| {
+            parse(line)
+                .with_context(|| format!("line {number} of {} is not from flotillactl inventory", path.display()))
+        })
+        .collect()
+}
+
+pub(crate) async fn export(node: &Node, command: Export) -> anyhow::Result<ExitCode> {
+    let Export { images, output: path, all_tags, platforms, without } = command;
+    ensure!(path.as_os_str() != "-", Usage("name a file: the archive is not written in order".to_owned()));
+    let delivered = without.as_deref().map(read_inventory).transpose()?.unwrap_or_default();
+    let mut sources = Remotes::default();
+    let images = choose(&images, all_tags, &mut sources).await?;
+    let export = if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+        transfer::Export::to_folder(&path).await?
+    } else {
+        transfer::Export::to_tar(&path).await?
+    };
+    let export = export.without(delivered);
+    let mut job = Job::new(platforms.copier());
+    for Chosen { endpoint, from, name } in images {
+        export.name_after(name.host.clone());
+        let copy = async {
+            let repository = &name.repository;
+            let source = sources.get(&endpoint, repository).await?;
+            let document = job
+                .copy(route(source, repository, &export, repository), resolve(source, &from).await?, &name, false)
+                .await?;
+            name.reference.iter().for_each(|reference| export.list(repository, reference.clone(), &document));
+            Ok(document.digest)
+        };
+        // Without this, the temporary file would stay.
+        let result = tokio::select! {
+            result = copy => result,
+            _ = tokio::signal::ctrl_c() => return Err(anyhow!("interrupted")),
+        };
+        job.note(&name, result);
+    }
+    if job.has_success() {
+        export.finish().await?;
+    }
+    job.finish(node)
+}
+
+/// The images of a layout, without the signatures that come with them.
+async fn images_of(layout: &Layout) -> anyhow::Result<Vec<(Name, Digest)>> {
+    let mut images = Vec::new();
+    for (name, digest) in layout.images() {
+        if let Some(Reference::Tag(tag)) = &name.reference
+            && let Some(signed) = cosign::subject(tag.as_str())
+            && layout.size(&name.repository, signed).await?.is_some()
+        {
+            continue;
+        }
+        images.push((name, digest));
+    }
+    Ok(images)
+}
+
+pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitCode> {
+    let Import { file, to, if_absent, max_unpacked_mib } = command;
+    let (endpoint, prefix) = endpoint::split(&to)?;
+    let prefix = prefix.trim_end_matches('/');
+    let whole_name = if prefix.contains(':') { Some(endpoint::image(&to)?.1) } else { None };
+    ensure!(
+        whole_name.is_some() || prefix.is_empty() || prefix.parse::<RepositoryName>().is_ok(),
+        Usage(format!("{prefix} cannot begin the name of a repository"))
+    );
+    let layout = Layout::open_within(&file, max_unpacked_mib.saturating_mul(1 << 20)).await?;
+    let mut images = images_of(&layout).await?;
+    ensure!(!images.is_empty(), "{} has no image", file.display());
+    ensure!(
+        whole_name.is_none() || images.iter().all(|(_, digest)| *digest == images[0].1),
+        Usage(format!("{} has several images: write a prefix without a tag", file.display()))
+    );
+    if whole_name.is_some() {
+        images.truncate(1);
+    }
+    let mut targets = Remotes { for_pushes: true, ..Remotes::default() };
+    let mut job = Job::new(Copier::new(None).allowing_gaps());
+    for (name, digest) in images {
+        let own = if Layout::is_named(&name.repository) { name.repository.as_str() } else { "" };
+        let repository = format!("{prefix}/{own}").trim_matches('/').parse().ok();
+        let prefixed = repository.map(|repository| Name {
+            host: Some(endpoint.host.clone()),
+            repository,
+            reference: name.reference.clone(),
+        });
+        let Some(to) = whole_name.clone().or(prefixed) else {
+            job.note(
+                &name,
+                Err(anyhow!("it gets no valid name; if the file names no repository, write HOST/REPOSITORY")),
+            );
+            continue;
+        };
+        if matches!(to.reference, Some(Reference::Digest(_))) && whole_name.is_none() {
+            output::complain(&format!("{to} gets no tag; for a file with one image, write HOST/REPOSITORY:TAG"));
+        }
+        let target = targets.get(&endpoint, &to.repository).await?;
+        let result = job.copy(route(&layout, &name.repository, target, &to.repository), digest, &to, if_absent).await;
+        job.note(&to, result.map(|document| document.digest));
+    }
+    job.finish(node)
+}
+
+pub(crate) async fn inventory(node: &Node, Inventory { repositories }: Inventory) -> anyhow::Result<ExitCode> {
+    let mut lines = BTreeSet::new();
+    for written in repositories {
+        let (endpoint, Name { repository, reference, .. }) = endpoint::image(&written)?;
+        ensure!(reference.is_none(), Usage(format!("{written} is an image: name its repository")));
+        let remote = endpoint.open(&repository).await?;
+        let Some(tags) = remote.tags(&repository).await? else {
+            output::complain(&format!("{written} does not exist, so it has no layers"));
+            continue;
+        };
+        let mut open = Vec::new();
+        for tag in tags {
+            open.extend(remote.resolve(&repository, &Reference::Tag(tag)).await?.map(|head| head.digest));
+        }
+        let mut seen = HashSet::new();
+        while let Some(digest) = open.pop() {
+            if !seen.insert(digest) {
+                continue;
+            }
+            let manifest = match remote.manifest(&repository, digest).await {
+                // An index may lack platforms, and trust rules may block an image.
+                Err(Error::Missing(_)) => continue,
+                Err(Error::Registry(error)) if error.has_code("UNTRUSTED") => continue,
+                document => document?.manifest,
+            };
+            open.extend(manifest.children.iter().map(|child| child.digest));
+            lines.extend(manifest.blobs.iter().map(|blob| format!("{repository}@{}", blob.digest)));
+        }
+    }
+    node.show(&lines, |lines| lines.iter().try_for_each(|line| output::line(line)))?;
+    Ok(ExitCode::SUCCESS)
+}

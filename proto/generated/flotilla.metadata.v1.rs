@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -214,6 +214,10 @@ pub mod command {
         NoteDeliveries(super::NoteDeliveries),
         #[prost(message, tag = "120")]
         SetDescription(super::SetDescription),
+        #[prost(message, tag = "121")]
+        SetPairing(super::SetPairing),
+        #[prost(message, tag = "122")]
+        ReleaseCopies(super::ReleaseCopies),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -462,6 +466,9 @@ pub struct Guard {
     /// must be `Namespace.guarded_version` of the repository's namespace
     #[prost(uint64, tag = "6")]
     pub document_version: u64,
+    /// needs feature level 5
+    #[prost(message, optional, tag = "7")]
+    pub replicated: ::core::option::Option<Replicated>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TagExpectation {
@@ -1417,6 +1424,12 @@ pub struct Cluster {
     /// absent until a policy names owners, or a namespace has settings
     #[prost(message, optional, tag = "24")]
     pub namespaces: ::core::option::Option<Namespaces>,
+    /// number of the newest one
+    #[prost(uint64, tag = "25")]
+    pub tombstones: u64,
+    /// id of the cluster before its first restore at feature level 5 or later
+    #[prost(string, tag = "26")]
+    pub origin: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -1941,6 +1954,9 @@ pub struct Repository {
     /// counted from feature level 5 on
     #[prost(uint64, tag = "16")]
     pub pulls: u64,
+    /// counted while a pairing names it
+    #[prost(uint64, tag = "17")]
+    pub scan_writes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrashedRepository {
@@ -2104,6 +2120,12 @@ pub struct Manifest {
     /// time at which it has lost its last tag or a holder; unlike `waits`, no request moves it
     #[prost(uint64, optional, tag = "19")]
     pub alone_mono: ::core::option::Option<u64>,
+    /// see `ReleaseCopies`
+    #[prost(string, repeated, tag = "20")]
+    pub released_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// another site has reported the last pull, so it is not reported back
+    #[prost(bool, tag = "21")]
+    pub pulled_elsewhere: bool,
     /// A manifest without tags is in at most one queue. If it is in none, an index or its subject holds it.
     #[prost(oneof = "manifest::Waits", tags = "10, 11, 12")]
     pub waits: ::core::option::Option<manifest::Waits>,
@@ -2196,6 +2218,9 @@ pub struct Tag {
     /// like `spared_version`, for the document of its namespace
     #[prost(uint64, tag = "9")]
     pub spared_document: u64,
+    /// see `ReleaseCopies`
+    #[prost(string, repeated, tag = "10")]
+    pub released_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Earlier targets of a tag, newest first, key (repository, tag). It exists while the tag does, also in the trash.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2353,6 +2378,19 @@ pub struct ReplicationProgress {
     pub day_mono: u64,
     #[prost(message, optional, tag = "13")]
     pub summary: ::core::option::Option<TaskSummary>,
+    /// From feature level 5 on, with another Flotilla:
+    ///
+    /// of the pairing for which the tasks were made
+    #[prost(uint64, tag = "14")]
+    pub epoch: u64,
+    /// something has changed since the last comparison began
+    #[prost(bool, tag = "15")]
+    pub unproven: bool,
+    /// From feature level 5 on:
+    ///
+    /// the leader's configuration lacks the rule
+    #[prost(bool, tag = "16")]
+    pub orphaned: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskSummary {
@@ -2393,6 +2431,9 @@ pub struct Task {
     /// of its last failure, or of its state
     #[prost(string, tag = "6")]
     pub reason: ::prost::alloc::string::String,
+    /// time for a tag whose source tells none; needs feature level 5
+    #[prost(uint64, optional, tag = "7")]
+    pub pushed_wall: ::core::option::Option<u64>,
 }
 /// Last known line of an audit log, key (ID of the log). See `MarkAudit`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2771,6 +2812,9 @@ pub struct Findings {
     /// a scanner with another scope has influenced `late`, so copies do not get it
     #[prost(bool, tag = "6")]
     pub has_other_scanner: bool,
+    /// the times are those of another site, whose replicated time is this far ahead
+    #[prost(sint64, tag = "7")]
+    pub clock_offset_ms: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LateFinding {
@@ -2954,6 +2998,107 @@ pub struct PullCount {
     pub repository: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub count: u64,
+}
+/// This site's part in a replication rule of its own or of another site, key (id).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pairing {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(string, tag = "3")]
+    pub rule: ::prost::alloc::string::String,
+    /// of the other side; empty if the rule is that of the other site
+    #[prost(string, tag = "4")]
+    pub url: ::prost::alloc::string::String,
+    /// id of the other site; empty for a foreign registry, absent until it has answered
+    #[prost(string, optional, tag = "5")]
+    pub peer: ::core::option::Option<::prost::alloc::string::String>,
+    /// patterns of the names here
+    #[prost(string, repeated, tag = "6")]
+    pub repositories: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(enumeration = "SiteRole", tag = "7")]
+    pub role: i32,
+    /// grows with each move of the home; the site with the higher one is right
+    #[prost(uint64, tag = "8")]
+    pub epoch: u64,
+    #[prost(bool, tag = "9")]
+    pub failover: bool,
+    /// end of the role `ASKING`
+    #[prost(uint64, tag = "10")]
+    pub asks_until_mono: u64,
+    /// For a rule of the other site:
+    #[prost(string, tag = "11")]
+    pub account: ::prost::alloc::string::String,
+    /// patterns of the repositories to which the account may push
+    #[prost(string, repeated, tag = "12")]
+    pub scope: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "13")]
+    pub heard_mono: u64,
+    /// For a rule of this site, about the last copy of the policy and the robots:
+    ///
+    /// id of the home's cluster; empty after a move
+    #[prost(string, tag = "14")]
+    pub access_from: ::prost::alloc::string::String,
+    /// the same for the standby
+    #[prost(string, tag = "15")]
+    pub access_to: ::prost::alloc::string::String,
+    /// of the standby's state after that copy
+    #[prost(bytes = "bytes", tag = "16")]
+    pub access_hash: ::prost::bytes::Bytes,
+}
+/// Replaces or removes the record that has `pairing.version`, or creates one for 0. Otherwise the count is 0.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetPairing {
+    #[prost(message, optional, tag = "1")]
+    pub pairing: ::core::option::Option<Pairing>,
+    #[prost(bool, tag = "2")]
+    pub removes: bool,
+}
+/// A replica keeps all tags and manifests, until the pairing releases those (max. 1,000) that the home does not keep.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReleaseCopies {
+    #[prost(string, tag = "1")]
+    pub pairing: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub released: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "4")]
+    pub kept: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// tags that were restored at the home; they count as restored here, too
+    #[prost(string, repeated, tag = "5")]
+    pub spared: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Marks a change that a replication rule makes. It is refused if the pairing has another epoch.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Replicated {
+    #[prost(string, tag = "1")]
+    pub pairing: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// the removal at the home
+    #[prost(message, optional, tag = "3")]
+    pub follows: ::core::option::Option<Tombstone>,
+}
+/// The last removal of a tag, a manifest or a repository that a pairing names, key (repository, 0, reference). It stays if the
+/// content returns.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Tombstone {
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// empty for a repository
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+    /// at the site that has decided it
+    #[prost(uint64, tag = "3")]
+    pub at_wall: u64,
+    /// by retention or collection
+    #[prost(bool, tag = "4")]
+    pub automatic: bool,
+    /// another site has decided it
+    #[prost(bool, tag = "5")]
+    pub followed: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3311,6 +3456,40 @@ impl Coverage {
             "COVERAGE_COVERED" => Some(Self::Covered),
             "COVERAGE_END_OF_LIFE" => Some(Self::EndOfLife),
             "COVERAGE_UNCOVERED" => Some(Self::Uncovered),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SiteRole {
+    Home = 0,
+    Replica = 1,
+    /// a replica that asks to become the home
+    Asking = 2,
+    /// a home that refuses pushes until the other site has all of them
+    Leaving = 3,
+}
+impl SiteRole {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Home => "SITE_ROLE_HOME",
+            Self::Replica => "SITE_ROLE_REPLICA",
+            Self::Asking => "SITE_ROLE_ASKING",
+            Self::Leaving => "SITE_ROLE_LEAVING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SITE_ROLE_HOME" => Some(Self::Home),
+            "SITE_ROLE_REPLICA" => Some(Self::Replica),
+            "SITE_ROLE_ASKING" => Some(Self::Asking),
+            "SITE_ROLE_LEAVING" => Some(Self::Leaving),
             _ => None,
         }
     }

@@ -24,6 +24,12 @@ pub mod wire {
     pub mod metadata {
         include!("../generated/flotilla.metadata.v1.rs");
     }
+    /// Calls between clusters.
+    #[expect(missing_docs, reason = "documented in proto/site.proto")]
+    #[expect(clippy::large_enum_variant, reason = "generated code")]
+    pub mod site {
+        include!("../generated/flotilla.site.v1.rs");
+    }
     /// Calls between nodes.
     #[expect(missing_docs, reason = "documented in proto/cluster.proto")]
     #[expect(clippy::allow_attributes, reason = "generated code")]

@@ -10,7 +10,7 @@ use std::{error::Error, fs, path::Path};
 
 fn compile() -> Result<Compiler, Box<dyn Error>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
-    let files = ["metadata.proto", "cluster.proto"].map(|file| root.join(file));
+    let files = ["metadata.proto", "cluster.proto", "site.proto"].map(|file| root.join(file));
     let mut compiler = Compiler::new([root])?;
     compiler.include_source_info(true).include_imports(true).open_files(files)?;
     Ok(compiler)
@@ -27,8 +27,10 @@ fn the_generated_code_is_fresh() -> Result<(), Box<dyn Error>> {
     let generator = tonic_prost_build::configure().out_dir(fresh.path()).bytes(".flotilla").skip_debug(secret);
     let generator = generator.boxed(".flotilla.metadata.v1.AdoptItem.change.manifest");
     generator.compile_fds(compiler.file_descriptor_set())?;
-    for name in ["flotilla.metadata.v1.rs", "flotilla.cluster.v1.rs"] {
+    for name in ["flotilla.metadata.v1.rs", "flotilla.cluster.v1.rs", "flotilla.site.v1.rs"] {
         let (code, stored) = (fs::read_to_string(fresh.path().join(name))?, root.join("generated").join(name));
+        // The modules in `wire` have no version.
+        let code = code.replace("super::metadata::v1::", "metadata::");
         if std::env::var_os("FLOTILLA_WRITE_DOCS").is_some() {
             fs::write(&stored, &code)?;
         }

@@ -161,7 +161,7 @@ impl Access {
         self.own.get().filter(|own| own.is_always_on || self.has_records())
     }
 
-    pub(super) fn has_external_tokens(&self) -> bool {
+    pub(crate) fn has_external_tokens(&self) -> bool {
         self.tokens.as_ref().is_some_and(|tokens| tokens.signer == Signer::External)
     }
 

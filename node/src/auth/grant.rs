@@ -4,7 +4,7 @@
 use super::{Caller, Policy, pattern::covers};
 use crate::keeping::is_among;
 use flotilla_proto::oci::RepositoryName;
-use flotilla_proto::wire::metadata::{Actor, ActorKind, PolicyRule, RequestInfo};
+use flotilla_proto::wire::metadata::{Actor, ActorKind, PolicyRule, Replicated, RequestInfo};
 use std::{fmt, marker::PhantomData, sync::Arc};
 
 pub use crate::config::Right;
@@ -59,23 +59,40 @@ pub struct Grant<K> {
     is_for_client: bool,
     /// The rules whose tags it may change; `None` for all tags.
     tags: Option<Arc<[PolicyRule]>>,
+    replicated: Option<Arc<Replicated>>,
     kind: PhantomData<K>,
 }
 
 impl<K: Kind> Grant<K> {
     pub(super) fn new(repository: RepositoryName, tags: Option<Arc<[PolicyRule]>>) -> Self {
-        Self { repository, request: None, is_for_client: true, tags, kind: PhantomData }
+        Self { repository, request: None, is_for_client: true, tags, replicated: None, kind: PhantomData }
     }
 
     /// Only for the requests of operators, who may do everything, and to take back what the cluster itself has removed.
     pub(crate) fn of_operator(repository: RepositoryName, request: Option<RequestInfo>) -> Self {
-        Self { repository, request: request.map(Arc::new), is_for_client: false, tags: None, kind: PhantomData }
+        Self {
+            repository,
+            request: request.map(Arc::new),
+            is_for_client: false,
+            tags: None,
+            replicated: None,
+            kind: PhantomData,
+        }
     }
 
     /// Only for the rule of replication with this name. It is bound by the configuration and the policy as a client is.
     pub(crate) fn of_rule(repository: RepositoryName, rule: &str) -> Self {
         let actor = Some(Actor { kind: ActorKind::User.into(), name: format!("replication:{rule}") });
         Self::new(repository, None).for_request(RequestInfo { actor, ..RequestInfo::default() })
+    }
+
+    /// Marks its changes as those of a replication rule.
+    pub(crate) fn replicating(self, replicated: Option<Replicated>) -> Self {
+        Self { replicated: replicated.map(Arc::new), ..self }
+    }
+
+    pub(crate) fn replicated(&self) -> Option<&Replicated> {
+        self.replicated.as_deref()
     }
 
     /// Adds the request that got this permission, for the events of its changes.
@@ -123,7 +140,7 @@ impl Grant<Cache> {
     pub(crate) fn of_upstream(repository: RepositoryName) -> Self {
         let actor = Some(Actor { kind: ActorKind::Cache.into(), name: String::new() });
         let request = Some(Arc::new(RequestInfo { actor, ..RequestInfo::default() }));
-        Self { repository, request, is_for_client: false, tags: None, kind: PhantomData }
+        Self { repository, request, is_for_client: false, tags: None, replicated: None, kind: PhantomData }
     }
 
     /// Permission for an operation of the registry that the cache uses.
@@ -133,6 +150,7 @@ impl Grant<Cache> {
             request: self.request.clone(),
             is_for_client: false,
             tags: None,
+            replicated: None,
             kind: PhantomData,
         }
     }

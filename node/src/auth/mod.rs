@@ -35,6 +35,7 @@ pub use document::trust_rules;
 pub use grant::{Cache, Delete, Everything, Grant, Kind, Listing, Pull, Push, Right, Scan, Scope};
 pub use htpasswd::Htpasswd;
 pub use login::{Login, Logins};
+pub(crate) use pattern::covers;
 pub(crate) use pattern::matches;
 pub use people::{People, Person};
 pub(crate) use policy::Role;

@@ -13,7 +13,7 @@ pub(super) fn is_pattern(text: &str) -> bool {
 }
 
 /// True if `wide` matches every name that `narrow` matches. Each star of `narrow` must lie within a star of `wide`.
-pub(super) fn covers(wide: &str, narrow: &str) -> bool {
+pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
     fn tokens(pattern: &str) -> Vec<&[u8]> {
         let runs = pattern.as_bytes().chunk_by(|a, b| *a == b'*' && *b == b'*');
         runs.map(|run| &run[..run.len().min(2)]).collect()

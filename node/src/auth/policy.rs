@@ -107,6 +107,11 @@ impl Policy {
         }
     }
 
+    /// The role that the caller would have under another policy.
+    pub(crate) fn role_under(policy: wire::Policy, caller: &Caller) -> Role {
+        Self::of(Rules::of_policy(policy), 0, 0, false).role(caller)
+    }
+
     /// True if the caller may change the document of a namespace.
     pub(crate) fn owns(&self, caller: &Caller, namespace: &str) -> bool {
         self.scope_of(caller, Right::Own).is_some_and(|scope| scope.contains_all(&format!("{namespace}/")))

@@ -24,6 +24,7 @@ mod range;
 mod request_info;
 mod route;
 mod router;
+mod site;
 mod token;
 mod trust;
 mod v2;

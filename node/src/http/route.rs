@@ -12,6 +12,7 @@ pub(super) enum Route {
     Root,
     Probe(&'static str),
     Token,
+    Site,
     /// With the path after `/ui/`.
     Ui(String),
     /// With the path after `/api/v1/`.
@@ -29,6 +30,7 @@ impl Route {
             Self::Root => "root",
             Self::Probe(_) => "probe",
             Self::Token => "token",
+            Self::Site => "site",
             Self::Ui(_) => "ui",
             Self::Api(_) => "api",
             Self::Endpoint(endpoint, _) => endpoint.label(),
@@ -40,7 +42,7 @@ impl Route {
         match self {
             Self::Endpoint(_, Some(_)) => "GET, HEAD",
             Self::Endpoint(endpoint, None) => endpoint.methods(),
-            Self::Ui(_) | Self::Api(_) => "GET, HEAD, POST",
+            Self::Site | Self::Ui(_) | Self::Api(_) => "GET, HEAD, POST",
             Self::Root | Self::Probe(_) | Self::Token | Self::Moved(_) | Self::Nothing(_) => "GET, HEAD",
         }
     }
@@ -50,6 +52,7 @@ impl Route {
             Self::Endpoint(endpoint, _) => endpoint.repository().map(|name| name.as_str()),
             Self::Root
             | Self::Probe(_)
+            | Self::Site
             | Self::Token
             | Self::Ui(_)
             | Self::Api(_)
@@ -96,6 +99,7 @@ fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
         "/livez" => Route::Probe("/livez"),
         "/readyz" => Route::Probe("/readyz"),
         TOKEN_PATH if inner.is_some() && front.access().issuer().is_some() => Route::Token,
+        crate::registry::sites::PATH if inner.is_some() => Route::Site,
         path if inner.is_some() => match Endpoint::parse(path) {
             Ok(endpoint) => owned(endpoint, head, front),
             // For a read, an invalid tag is a manifest that does not exist.

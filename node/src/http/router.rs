@@ -228,6 +228,7 @@ impl Front {
             // Boxed, so that the futures of all other requests stay small.
             Route::Ui(path) => Box::pin(async { web::ui::answer(&call()?, path).await }).await,
             Route::Api(path) => Box::pin(async { web::api::answer(&call()?, path).await }).await,
+            Route::Site => Box::pin(super::site::answer(self, head, body, origin, who)).await,
             Route::Moved(path) => Ok(moved(head, origin, path)),
         }
     }

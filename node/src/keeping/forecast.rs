@@ -127,7 +127,7 @@ fn add(
             at: (fate.expires() && !fate.is_due(mono)).then(|| time_at(fate.until_mono, mono)),
             kept: fate.hold.as_ref().map(|hold| explain(hold, mono)),
         };
-        let runs = matches!(fate.hold, Some(Hold::Runs(_)));
+        let runs = matches!(fate.hold, Some(Hold::Runs(_) | Hold::Home(_)));
         going.extend((!runs && !fate.is_untagged()).then(|| fate.tag.name.clone()));
         let (list, limit) = if runs {
             (&mut removals.listed_running, OTHERS_MAX)

@@ -183,6 +183,11 @@ impl Rules {
             && self.document.as_ref().is_none_or(|document| tag.spared_document >= document.retention_version)
     }
 
+    /// True if a tag was restored, and some rule would spare it for that.
+    pub(crate) fn spares_by_any_rule(&self, tag: &wire::Tag) -> bool {
+        (0..self.retention.len()).any(|rule| self.spares(tag, rule))
+    }
+
     /// True if the policy or any document has rules of retention.
     pub(crate) fn has_any_retention(&self, cluster: &wire::Cluster) -> bool {
         !self.retention.is_empty() || cluster.namespaces.is_some_and(|all| all.retention_rules > 0)

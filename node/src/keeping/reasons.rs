@@ -21,6 +21,9 @@ pub(super) fn explain(hold: &Hold, mono: u64) -> String {
     let left = || duration(hold.until().saturating_sub(mono));
     match hold {
         Hold::Runs(sources) => format!("it stays while it runs in {}", sources.join(", ")),
+        Hold::Home(rule) => {
+            format!("it is a replica by the replication rule {rule}, so its home decides how long it stays")
+        }
         Hold::Adoption => "registry:2 has it, too, so it stays until flotillactl adopt commit".to_owned(),
         Hold::Pulled(_) => format!("it is in use, and stays for another {}, or longer if it is pulled", left()),
         Hold::Undo(_) => format!("it is kept for a rollback or an undo for at least {}", left()),

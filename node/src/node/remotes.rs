@@ -11,7 +11,7 @@ use crate::{
     proxy::{self, Proxy},
     raft::RaftStore,
     registry::Registry,
-    replication::Replication,
+    replication::{CacheUse, Replication},
     workers::{
         Supervisor,
         pulls::LastPulls,
@@ -147,10 +147,17 @@ impl Node {
         self.remotes().proxy.workers.run(self.last_pulls(), LastPulls::INTERVAL);
     }
 
+    fn run_proxy(&self, part: &Part<Option<Proxy>>) {
+        proxy::run(part.value.as_ref(), self.raft.clone(), &part.workers);
+        if let Some(proxy) = &part.value {
+            part.workers.run(CacheUse::new(proxy.clone()), CacheUse::INTERVAL);
+        }
+    }
+
     /// Starts the other workers of all parts.
     pub(super) fn run_remotes(&self, settings_of_events: Replicated<EventSettings>) {
         let remotes = self.remotes();
-        proxy::run(remotes.proxy(), self.raft.clone(), &remotes.proxy.workers);
+        self.run_proxy(&remotes.proxy);
         run_webhooks(&remotes.webhooks, settings_of_events);
         remotes.replication.value.run(&remotes.replication.workers);
     }
@@ -162,7 +169,7 @@ impl Node {
         if !Arc::ptr_eq(&earlier.proxy, &next.proxy) {
             earlier.proxy.workers.end().await;
             self.record_pulls();
-            proxy::run(next.proxy(), self.raft.clone(), &next.proxy.workers);
+            self.run_proxy(&next.proxy);
             info!("reloaded the section proxy");
         }
         if !Arc::ptr_eq(&earlier.webhooks, &next.webhooks) {

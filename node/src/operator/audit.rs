@@ -10,7 +10,7 @@ use flotilla_proto::{
         SetVoters, TransferLeader, Undelete,
     },
     admin::keeping::{Rollback, UndoRun},
-    admin::replication::{Order, SteerReplication},
+    admin::replication::{Order, SiteOrder, SteerReplication, SteerSite},
     oci::Tag,
     oci::{Algorithm, Digest, ImageName, Reference, RepositoryName, Selector},
 };
@@ -210,6 +210,22 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
             let rule = rule.as_deref().map(|rule| cut(rule).to_owned());
             ("replicate", Change { object: Some("replication"), mode: Some(mode), rule, ..Change::default() })
         }
+        Ask::SteerSite(SteerSite { rule, order }) => {
+            let mode = match order {
+                SiteOrder::TakeOver => "takeover",
+                SiteOrder::Force => "forced takeover",
+                SiteOrder::Forget => "forget",
+            };
+            (
+                "replicate",
+                Change {
+                    object: Some("replication"),
+                    mode: Some(mode),
+                    rule: Some(cut(rule).to_owned()),
+                    ..Change::default()
+                },
+            )
+        }
         Ask::RunAdoption(_) => ("adopt", Change { object: Some("store"), ..Change::default() }),
         Ask::CommitAdoption(_) => ("commit", Change { object: Some("store"), ..Change::default() }),
         Ask::AcceptAdoption(asked) => {
@@ -294,6 +310,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetAdoption(_)
         | Ask::ReviewAdoption(_)
         | Ask::GetReplication(_)
+        | Ask::ListDifferences(_)
         | Ask::GetStatus(_)
         | Ask::GetCollection(_)
         | Ask::Explain(_)

@@ -77,7 +77,7 @@ use flotilla_proto::{
             AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
             PlanNamespace, TestWebhook,
         },
-        replication::{GetReplication, SteerReplication},
+        replication::{GetReplication, ListDifferences, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
     },
@@ -370,6 +370,8 @@ impl Operators {
             Ask::GetUsage(GetUsage { path }) => reply::<GetUsage>(desk.usage(path).await?),
             Ask::GetReplication(_) => reply::<GetReplication>(desk.replication().await?),
             Ask::SteerReplication(asked) => reply::<SteerReplication>(desk.steer_replication(asked).await?),
+            Ask::SteerSite(asked) => reply::<SteerSite>(desk.steer_site(asked).await?),
+            Ask::ListDifferences(asked) => reply::<ListDifferences>(desk.differences(asked.rule).await?),
             Ask::GetAdoption(_) => reply::<GetAdoption>(desk.adoption().await?),
             Ask::RunAdoption(RunAdoption { deletes }) => reply::<RunAdoption>(desk.run_adoption(deletes).await?),
             Ask::CommitAdoption(CommitAdoption { accept_loss }) => {

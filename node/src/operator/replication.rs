@@ -1,13 +1,18 @@
 //! Requests about replication.
 
-use super::Desk;
+use super::{Desk, desk::refusal};
 use crate::{metadata::Terms, replication};
-use flotilla_proto::admin::replication::{Replication, Rule, SteerReplication};
+use flotilla_proto::admin::replication::{Item, Replication, Rule, Site, SteerReplication, SteerSite};
 
 impl Desk {
     /// The rules as this node knows them, also without a leader.
     pub fn known_rules(&self) -> anyhow::Result<Vec<Rule>> {
         Ok(replication::describe(&self.registry().metadata().view()?)?)
+    }
+
+    /// The roles of this site as this node knows them, also without a leader.
+    pub(crate) fn known_sites(&self) -> anyhow::Result<Vec<Site>> {
+        Ok(replication::homes::describe(&self.registry().metadata().view()?)?)
     }
 
     async fn confirmed_rules(&self) -> anyhow::Result<Vec<Rule>> {
@@ -16,7 +21,17 @@ impl Desk {
     }
 
     pub(super) async fn replication(&self) -> anyhow::Result<Replication> {
-        Ok(Replication { rules: self.confirmed_rules().await? })
+        Ok(Replication { rules: self.confirmed_rules().await?, sites: self.known_sites()? })
+    }
+
+    pub(super) async fn steer_site(&self, asked: SteerSite) -> anyhow::Result<Site> {
+        self.confirmed_rules().await?;
+        replication::homes::steer(self.registry(), asked).await.map_err(refusal)
+    }
+
+    pub(super) async fn differences(&self, rule: String) -> anyhow::Result<Vec<Item>> {
+        let view = self.view().await?;
+        Ok(tokio::task::spawn_blocking(move || replication::differences(&view, &rule)).await??)
     }
 
     pub(super) async fn steer_replication(&self, asked: SteerReplication) -> anyhow::Result<Replication> {

@@ -178,6 +178,16 @@ impl Proxy {
         &self.0.parts.registry
     }
 
+    /// For each upstream, the start of the names of its repositories here, and its client.
+    pub(crate) fn clients(&self) -> Vec<(String, flotilla_client::Registry)> {
+        self.0
+            .upstreams
+            .iter()
+            .enumerate()
+            .map(|(at, upstream)| (self.0.names.prefix(at), upstream.client.clone()))
+            .collect()
+    }
+
     pub(crate) fn config(&self) -> &config::Proxy {
         &self.0.config
     }

@@ -197,13 +197,18 @@ impl Names {
         upstream: usize,
         mut each: impl FnMut(wire::Repository),
     ) -> Result<(), metadata::Error> {
-        let (prefix, mut last) = (format!("{}/", self.configured.upstreams[upstream].1), None::<String>);
+        let (prefix, mut last) = (self.prefix(upstream), None::<String>);
         loop {
             let page = view.repository_records(&prefix, last.as_deref(), WORK_MAX)?;
             let Some(end) = page.last() else { return Ok(()) };
             last = Some(end.name.clone());
             page.into_iter().filter(|repository| repository.cached).for_each(&mut each);
         }
+    }
+
+    /// Start of the names of the repositories that cache an upstream.
+    pub(super) fn prefix(&self, upstream: usize) -> String {
+        format!("{}/", self.configured.upstreams[upstream].1)
     }
 
     /// Size of all cached images.

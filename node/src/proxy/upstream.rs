@@ -53,7 +53,7 @@ const SILENT: &str = "does not respond";
 pub(super) struct Upstream {
     pub(super) name: Arc<str>,
     pub(super) url: String,
-    client: client::Registry,
+    pub(super) client: client::Registry,
     metadata: Arc<dyn MetadataStore>,
     metrics: Metrics,
     state: Mutex<State>,

@@ -13,7 +13,7 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::{
-        REMOVAL_LEVEL, TAGS_DELETED_MAX,
+        REMOVAL_LEVEL, SITES_LEVEL, TAGS_DELETED_MAX,
         changes::{Change, Guarded},
     },
     oci::{Digest, Tag, content},
@@ -52,7 +52,7 @@ impl Registry {
                 Err(Some(Reason::Tag(tag))) => {
                     check_tag(&*self.rules(&self.0.metadata.view()?, grant.repository().as_str())?, grant, &tag)?
                 }
-                Err(None) => {}
+                Err(None) => self.check_fence(grant, matches!(effect, Effect::Push(_)))?,
             }
         }
         Err(metadata::Error::Overloaded.into())
@@ -74,13 +74,19 @@ impl Registry {
     async fn guard<K: Kind>(&self, grant: &Grant<K>, effect: Effect<'_>) -> Result<Option<wire::Guard>, Error> {
         let view = self.0.metadata.view()?;
         let name = grant.repository().as_str();
-        if self.rules(&view, name)?.guard() == wire::Guard::default() && grant.has_all_tags() {
+        if self.rules(&view, name)?.guard() == wire::Guard::default()
+            && grant.has_all_tags()
+            && grant.replicated().is_none()
+        {
             return Ok(None);
         }
         let reads_tags = matches!(effect, Effect::DeleteManifest(_) | Effect::DeleteRepository);
         let view = if reads_tags { self.view().await? } else { view };
         let rules = self.rules(&view, name)?;
         let mut guard = rules.guard();
+        if view.cluster()?.feature_level >= SITES_LEVEL {
+            guard.replicated = grant.replicated().cloned();
+        }
         let repository = view.repository(grant.repository())?;
         // The tags of a cached repository follow their upstream.
         let no_rules = Rules::default();

@@ -174,6 +174,16 @@ impl Registry {
 
     /// Stores a manifest and its tags in one atomic step.
     pub async fn put_manifest(&self, grant: &Grant<Push>, new: NewManifest<'_>) -> Result<ManifestPut, Error> {
+        self.put_manifest_with_gaps(grant, new, false).await
+    }
+
+    /// The same. If it `allows_gaps`, an index may lack platforms whatever the configuration says.
+    pub(crate) async fn put_manifest_with_gaps(
+        &self,
+        grant: &Grant<Push>,
+        new: NewManifest<'_>,
+        allows_gaps: bool,
+    ) -> Result<ManifestPut, Error> {
         let name = grant.repository();
         let NewManifest { reference, tags, content_type, body, condition, pushed: pushed_wall } = new;
         let manifest = oci::Manifest::parse(&body, content_type)?;
@@ -203,7 +213,7 @@ impl Registry {
         };
         let command = wire::PutManifest {
             tags: tags.into_iter().collect(),
-            allow_missing_children: self.0.settings.sparse_indexes,
+            allow_missing_children: allows_gaps || self.0.settings.sparse_indexes,
             pushed_wall,
             ..put_command(name, digest, &manifest, body)
         };

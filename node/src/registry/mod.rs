@@ -29,6 +29,7 @@ mod scans;
 mod session;
 mod settings;
 mod signers;
+pub(crate) mod sites;
 mod survey;
 mod tags;
 mod threads;

@@ -123,7 +123,8 @@ impl Registry {
             None => mono.saturating_sub(view.longest_unused()?.unwrap_or(mono)),
         };
         let is_outdated = |manifest: wire::Manifest, step: u64| match manifest.waits {
-            Some(Waits::UsedMono(at)) => mono.saturating_sub(at) > cached_age / SHARE,
+            _ if manifest.pulled_elsewhere => true,
+            Some(Waits::UsedMono(at)) => mono.saturating_sub(at) > step.min(cached_age / SHARE),
             // Only a pull after the removal of its holder keeps it.
             Some(Waits::LostMono(_))
                 if manifest.alone_mono.is_some_and(|lost| (manifest.pulled_mono..mono).contains(&lost)) =>

@@ -5,20 +5,22 @@ use super::{
     scans::{check_database, lacks_report},
 };
 use crate::{
-    auth::{Grant, Scan, Scope},
+    auth::{Grant, Pull, Scan, Scope},
     metadata::{View, query::RepositoryId},
     trust::{findings, names, report::Report},
 };
 use flotilla_proto::{
+    browse::Time,
     metadata::{HOUR_MS, REPORTS_LEVEL},
     oci::{Digest, Reference, RepositoryName},
     trust::{
         self, DetailedFinding, DetailedReport, FAILURE_BYTES_MAX, Finding, LINK_BYTES_MAX, REPORTED_MAX, System,
         TEXT_BYTES_MAX, TITLE_BYTES_MAX,
     },
-    wire::metadata as wire,
+    wire::{metadata as wire, site},
 };
 use futures_util::future::try_join_all;
+use prost::Message as _;
 use std::time::Duration;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
 
@@ -27,6 +29,8 @@ const RETRY_MS: u64 = 10_000;
 const RETRY_MAX_MS: u64 = 24 * HOUR_MS;
 /// Number of a scanner's patterns within which its results are shared.
 const SCOPE_MAX: usize = 32;
+/// Limit for the records of a result from another site.
+const SUMMARY_BYTES_MAX: usize = 128 << 10;
 /// Number of reports that a node reads at once, and the longest time for one.
 const READING_MAX: usize = 4;
 const READ_LIMIT: Duration = Duration::from_secs(10);
@@ -102,6 +106,64 @@ impl Registry {
         }
     }
 
+    /// The result for an image with its times, for another site.
+    pub(super) async fn export_scan(&self, grant: &Grant<Pull>, digest: Digest) -> Result<site::ScanCopy, Error> {
+        let view = self.view().await?;
+        let Some(repository) = view.repository(grant.repository())? else { return Ok(site::ScanCopy::default()) };
+        let scan = view.scan(repository.id, &digest)?;
+        let findings = view
+            .stored_findings(repository.id, &digest)?
+            .map(|findings| wire::Findings { scope: Vec::new(), ..findings });
+        let mono = view.mono()?;
+        drop(view);
+        let all = match findings.as_ref().and_then(|findings| Digest::from_bytes(&findings.report)) {
+            Some(report) => self.read_report(report).await?,
+            None => Vec::new(),
+        };
+        Ok(site::ScanCopy { scan, findings, mono, report: self.0.threads.in_turn(|| Report::new(all).json).await? })
+    }
+
+    /// Replaces the result for an image by that of another site.
+    pub(super) async fn import_scan(
+        &self,
+        grant: &Grant<Scan>,
+        digest: Digest,
+        copy: site::ScanCopy,
+    ) -> Result<(), Error> {
+        let Some((scan, mut findings)) = copy.scan.zip(copy.findings) else { return Ok(()) };
+        let view = self.view().await?;
+        check_database(scan.database_wall, &view.cluster()?)?;
+        let id = view.repository(grant.repository())?.ok_or_else(|| Error::NameUnknown(grant.repository().clone()))?.id;
+        let prepare = move || {
+            let all = serde_json::from_slice(&copy.report)
+                .map_err(|_| Error::Invalid("the report of a scan is not valid"))?;
+            let mut posted = DetailedReport::from(trust::Report {
+                digest: digest.to_string(),
+                database: Time(scan.database_wall),
+                findings: None,
+                failure: None,
+            });
+            posted.findings = Some(all);
+            check(&posted, digest)?;
+            if scan.encoded_len() + findings.encoded_len() > SUMMARY_BYTES_MAX
+                || scan.counts.len() != trust::Severity::ALL.len()
+            {
+                return Err(Error::Invalid("the summary of a scan is not valid"));
+            }
+            let report = Report::new(posted.findings.unwrap_or_default());
+            findings.report =
+                if report.findings.is_empty() { Default::default() } else { report.digest.to_bytes().into() };
+            findings.scope.clear();
+            findings.clock_offset_ms =
+                findings.clock_offset_ms.saturating_add(copy.mono.wrapping_sub(view.mono()?).cast_signed());
+            let version = view.scan(id, &digest)?.unwrap_or_default().version + 1;
+            let scan = wire::Scan { version, failure: String::new(), failures: 0, retry_mono: 0, ..scan };
+            let own = wire::RecordScan { findings: Some(findings), ..command(id, digest, scan) };
+            Ok(Changes { own, copies: Vec::new(), upload: upload_for(&view, report)? })
+        };
+        self.store_result(grant.repository(), self.0.threads.in_turn(prepare).await??).await.map(drop)
+    }
+
     /// A copy that misses the result stays due.
     async fn store_result(
         &self,
@@ -145,18 +207,7 @@ impl Success {
             }
         }
         let Self { view, report, .. } = self;
-        let is_stored = view.report_terms(&report.digest.to_bytes())?.is_some()
-            && view.blob_anywhere(&report.digest)?.is_some_and(|blob| !blob.suspect);
-        let is_needed = view.cluster()?.feature_level >= REPORTS_LEVEL && !report.findings.is_empty();
-        let upload = (is_needed && !is_stored).then(|| {
-            let command = wire::RecordReport {
-                summary: Some(report.summary()),
-                terms: report.terms().into(),
-                ..Default::default()
-            };
-            (report, command)
-        });
-        Ok(Some(Changes { own, copies, upload }))
+        Ok(Some(Changes { own, copies, upload: upload_for(&view, report)? }))
     }
 
     /// The times of the findings follow from the repository's own earlier result. `None` if that has a newer database.
@@ -191,6 +242,18 @@ impl Success {
         let has_changed = view.stored_findings(id, digest)?.is_none_or(|stored| stored != findings);
         Ok(Some(wire::RecordScan { findings: has_changed.then_some(findings), news, ..command(id, *digest, scan) }))
     }
+}
+
+/// The report with its command, if the store needs it and lacks it.
+fn upload_for(view: &View, report: Report) -> Result<Option<(Report, wire::RecordReport)>, Error> {
+    let is_stored = view.report_terms(&report.digest.to_bytes())?.is_some()
+        && view.blob_anywhere(&report.digest)?.is_some_and(|blob| !blob.suspect);
+    let is_needed = view.cluster()?.feature_level >= REPORTS_LEVEL && !report.findings.is_empty();
+    Ok((is_needed && !is_stored).then(|| {
+        let command =
+            wire::RecordReport { summary: Some(report.summary()), terms: report.terms().into(), ..Default::default() };
+        (report, command)
+    }))
 }
 
 fn command(id: RepositoryId, digest: Digest, scan: wire::Scan) -> wire::RecordScan {

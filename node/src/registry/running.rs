@@ -173,6 +173,53 @@ impl Registry {
         Ok(accepted)
     }
 
+    /// Replaces the report of another site, which has its pulls, too. So an image that a person has deleted is no problem.
+    pub(super) async fn report_site(&self, source: String, by: &str, images: Images) -> Result<(), Error> {
+        let view = self.view().await?;
+        let before = match view.running_source(&source)? {
+            Some(before) if before.by == by => before,
+            Some(_) => {
+                return Err(Error::Conflict(format!(
+                    "another account reports {source}: run flotillactl running forget {source} there"
+                )));
+            }
+            None if images.is_empty() => return Ok(()),
+            // The other half is for the accounts with the right `report`.
+            None if view.running_sources()?.len() >= SOURCES_MAX / 2 => {
+                return Err(Error::Conflict("there are too many sources of running images".to_owned()));
+            }
+            None => wire::RunningSource::default(),
+        };
+        // A site that uses nothing needs no record, and is not missed.
+        let reporter = (!images.is_empty()).then(|| by.to_owned());
+        let mut change = wire::ReportRunning {
+            source: source.clone(),
+            version: before.version,
+            by: reporter,
+            silence_ms: SILENCE_MS,
+            ..Default::default()
+        };
+        let is_due = view.mono()?.saturating_sub(before.heard_mono) > SILENCE_MS / RECORDS_PER_SILENCE;
+        let compare = move || {
+            let last = Images::from_iter(view.reported(&change.source)?);
+            change.added.extend(images.difference(&last).cloned());
+            change.removed.extend(last.difference(&images).cloned());
+            let mut resolved = Resolved::default();
+            for image in &change.added {
+                if let Some((name, reference)) = image.repository.parse().ok().zip(image.reference.parse().ok()) {
+                    resolved.add(&view, &name, &reference)?;
+                }
+            }
+            resolved.deleted.clear();
+            Ok::<_, Error>((change, resolved))
+        };
+        let (change, resolved) = self.0.threads.in_turn(compare).await??;
+        if is_due || !change.added.is_empty() || !change.removed.is_empty() {
+            self.write_report(change).await?;
+        }
+        self.restore_running(&source, by, resolved).await.map(drop)
+    }
+
     /// Removes a source with its report. Returns false if there is none of this name.
     pub(crate) async fn forget_source(&self, source: &str) -> Result<bool, Error> {
         let view = self.view().await?;

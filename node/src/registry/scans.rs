@@ -83,6 +83,7 @@ fn candidates(
             || scan.database_wall < database_wall
             || scan.database_wall == database_wall && lacks_report(view, id, &digest)?)
             && mono >= scan.retry_mono
+            && !view.is_standby(name.as_str())?
             && view
                 .manifest_body(id, &digest)?
                 .is_some_and(|body| registry.known_as_runnable(digest, &body) != Some(false));

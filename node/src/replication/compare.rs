@@ -1,108 +1,190 @@
-//! Comparisons: they only read, and name what needs a look.
+//! The comparison of a repository between two Flotilla clusters, by their inventories.
 
 use super::{
-    link::{Link, Pair, is_current},
-    local::{self, failed},
+    decision::{Action, Case, subject_of},
+    link::Place,
+    sync::{Pair, digest_of},
 };
-use flotilla_client::transfer::{Error, Route};
-use flotilla_proto::oci::content::referrers_subject;
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use std::collections::{BTreeSet, HashSet};
-use tokio::task::spawn_blocking;
+use crate::config::ReplicationRule;
+use flotilla_client::transfer::Error;
+use flotilla_proto::{
+    metadata::WORK_MAX,
+    oci::{Digest, Reference},
+    wire::{
+        metadata::{self as wire, TaskState},
+        site::{Item, request::Kind},
+    },
+};
+use std::collections::{BTreeMap, BTreeSet};
 
-/// Number of tags of a repository that are compared at once.
-const PARALLEL: usize = 4;
+type Items = BTreeMap<Reference, Item>;
 
-/// Result of the comparison of a repository.
-pub(super) struct Differences {
-    /// Tags that the target lacks, has with another digest, or has without all of their referrers.
-    pub(super) changed: Vec<Tag>,
-    /// Tags of the rule that only the target has.
-    pub(super) surplus: Vec<Tag>,
+/// The result of a comparison: a task for each item that differs, in the order in which they should begin.
+pub(super) type Differences = Vec<(Reference, wire::Task)>;
+
+/// A change of the way in which the target keeps an item.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mark {
+    /// The target's own retention decides.
+    Released,
+    /// The home decides.
+    Kept,
+    /// The tag was restored at the home, so it also stays after a failover.
+    Spared,
 }
 
-impl Link {
-    /// The repositories of the rule at its source. Names without a star need no catalog, which public registries do not have.
-    pub(super) async fn list(&self) -> Result<Vec<String>, Error> {
-        let mut names = BTreeSet::new();
-        if self.rule.is_push {
-            let view = self.local.view()?;
-            let all =
-                spawn_blocking(move || local::repositories(&view)).await.map_err(|error| Error::Other(error.into()))?;
-            names.extend(all.map_err(failed)?.iter().map(ToString::to_string));
-        } else {
-            names.extend(self.rule.repositories.iter().filter(|pattern| !pattern.contains('*')).cloned());
-            if self.rule.repositories.iter().any(|pattern| pattern.contains('*')) {
-                let all = self.remote.repositories().await?;
-                names.extend(all.iter().filter_map(|name| name.strip_prefix(&self.rule.prefix)).map(str::to_owned));
-            }
-        }
-        Ok(names
-            .into_iter()
-            .filter(|name| self.has_repository(name) && name.parse::<RepositoryName>().is_ok())
-            .collect())
-    }
+/// The task that leads to an action. `deleted_wall` is the time of the source's removal.
+pub(super) fn task_for(action: Action, deleted_wall: Option<u64>) -> Option<wire::Task> {
+    let bulk = wire::Task { bulk: true, ..Default::default() };
+    let settled = |state: TaskState, reason: &str| wire::Task {
+        state: state.into(),
+        reason: reason.to_owned(),
+        ..Default::default()
+    };
+    Some(match action {
+        Action::Nothing => return None,
+        Action::Hold(reason) => settled(TaskState::Held, reason),
+        Action::Report(reason) => settled(TaskState::Reported, reason),
+        Action::Remove => wire::Task { deleted_wall, ..bulk },
+        Action::Expire => wire::Task { deleted_wall, confirmed: true, ..bulk },
+        Action::Withdraw => wire::Task::default(),
+        Action::Copy | Action::Merge | Action::CopyScan | Action::CopyBack | Action::CopyScanBack => bulk,
+    })
+}
 
-    pub(super) async fn compare(&self, pair: &Pair) -> Result<Differences, Error> {
-        let (here, there) = (self.local.tags(&pair.here).await?, self.remote.tags(&pair.there).await?);
-        if there.is_none() && !self.rule.is_push && self.rule.repositories.contains(&pair.here.to_string()) {
-            return Err(Error::Missing(format!("the repository {}", pair.there)));
-        }
-        let (source, target) = if self.rule.is_push { (here, there) } else { (there, here) };
-        let [source, target] = [source, target].map(|tags| BTreeSet::from_iter(tags.into_iter().flatten()));
-        let is_surplus = |tag: &&Tag| self.has_tag(tag.as_str()) && referrers_subject(tag.as_str()).is_none();
-        let surplus = target.difference(&source).filter(is_surplus).cloned().collect();
-        // Without the API, a new referrer shows as a new fallback tag.
-        let probe = flotilla_client::registry::digest_of(b"");
-        let lists_referrers = self.rule.is_push || self.remote.lists_referrers(&pair.there, probe).await?;
-        let target = &target;
-        let differs = stream::iter(source).map(move |tag| async move {
-            let differs = self.differs(pair, &tag, target.contains(&tag), lists_referrers).await?;
-            Ok::<_, Error>(differs.then_some(tag))
-        });
-        let changed: Vec<Option<Tag>> = differs.buffer_unordered(PARALLEL).try_collect().await?;
-        Ok(Differences { changed: changed.into_iter().flatten().collect(), surplus })
-    }
+fn by_reference(items: Vec<Item>) -> Items {
+    items.into_iter().filter_map(|item| Some((item.reference.parse().ok()?, item))).collect()
+}
 
-    async fn differs(&self, pair: &Pair, tag: &Tag, is_at_target: bool, lists_referrers: bool) -> Result<bool, Error> {
-        let (route, reference) = (self.route(pair), Reference::Tag(tag.clone()));
-        if !self.wants(route, tag).await? {
-            return Ok(false);
+fn has(items: &Items, digest: Digest) -> bool {
+    items.get(&Reference::Digest(digest)).is_some_and(|item| item.content.is_some())
+}
+
+fn needs(item: &Item) -> impl Iterator<Item = Digest> {
+    item.content.iter().flat_map(|content| &content.needs).filter_map(|digest| Digest::from_bytes(digest))
+}
+
+/// The items of the source that the rule means: its tags, the images that they have and had, and all that belongs to these.
+fn chosen(rule: &ReplicationRule, source: &Items) -> BTreeSet<Reference> {
+    if rule.has_all_images() {
+        return source.keys().cloned().collect();
+    }
+    let mut attachments = BTreeMap::<Reference, Vec<Reference>>::new();
+    let mut tags = Vec::new();
+    for (reference, item) in source {
+        match (subject_of(reference, item), reference) {
+            (Some(image), _) => attachments.entry(Reference::Digest(image)).or_default().push(reference.clone()),
+            (None, Reference::Tag(tag)) => tags.push(tag),
+            (None, Reference::Digest(_)) => {}
         }
-        let check = async {
-            let heads = (
-                route.source.resolve(route.from, &reference).await?,
-                route.target.resolve(route.to, &reference).await?,
-            );
-            match heads {
-                (Some(source), Some(target)) if is_current(source, target) => {
-                    Ok::<_, Error>(lists_referrers && self.lacks_referrers(route, source.digest).await?)
+    }
+    let mut open: Vec<_> = rule.choose(tags).into_iter().cloned().map(Reference::Tag).collect();
+    let mut chosen = BTreeSet::new();
+    while let Some(reference) = open.pop() {
+        if let Some(item) = source.get(&reference)
+            && chosen.insert(reference.clone())
+        {
+            open.extend(needs(item).chain(digest_of(item).ok()).map(Reference::Digest));
+            open.extend(attachments.remove(&reference).unwrap_or_default());
+        }
+    }
+    chosen
+}
+
+/// Adds the removals of those references that a side lacks.
+async fn add_absent<'a>(
+    place: &Place<'_>,
+    items: &mut Items,
+    references: impl Iterator<Item = &'a Reference>,
+) -> Result<(), Error> {
+    let absent: Vec<_> = references.filter(|reference| !items.contains_key(reference)).collect();
+    for some in absent.chunks(WORK_MAX) {
+        items.extend(by_reference(place.inventory(some).await?.items));
+    }
+    Ok(())
+}
+
+impl Pair<'_> {
+    /// Also tells the target which of its items the source does not keep.
+    pub(super) async fn compare_sites(&self) -> Result<Differences, Error> {
+        let rule = self.course.rule();
+        // In this order, an item that is copied meanwhile never looks as if only the target had it.
+        let target = self.target.inventory(&[]).await?;
+        let source = self.source.inventory(&[]).await?;
+        if source.items.is_empty() && rule.named_repositories().contains(&self.target.name) {
+            return Err(Error::Missing(format!("the repository {}", self.source.name)));
+        }
+        let terms = self.course.terms_with(source.may_scan && target.may_scan);
+        let mut targets = by_reference(target.items);
+        let mut sources = by_reference(source.items);
+        let chosen = chosen(rule, &sources);
+        add_absent(&self.source, &mut sources, targets.keys()).await?;
+        add_absent(&self.target, &mut targets, chosen.iter()).await?;
+
+        let mut differences = Differences::new();
+        let mut marks = Vec::new();
+        // Manifests that come with the copy of a tag, an index or their subject.
+        let mut included = BTreeSet::new();
+        for (reference, target) in &targets {
+            let Some(source) = sources.get(reference) else { continue };
+            let subject = subject_of(reference, if source.content.is_some() { source } else { target });
+            let has_image = subject.is_some_and(|image| has(&sources, image));
+            let is_meant = match reference {
+                _ if source.content.is_some() => chosen.contains(reference),
+                Reference::Tag(tag) => subject.is_some() || rule.has_tag(tag.as_str()),
+                Reference::Digest(_) => true,
+            };
+            let action = if is_meant {
+                Case { terms, reference, source, target, has_image, is_confirmed: false }.decide()
+            } else {
+                Action::Nothing
+            };
+            if let Some(content) = &target.content {
+                let waits_for_limit = action == Action::Remove;
+                let is_released =
+                    !chosen.contains(reference) && !waits_for_limit && (!rule.failover || content.leaving);
+                if is_released != content.released {
+                    marks.push((reference, if is_released { Mark::Released } else { Mark::Kept }));
                 }
-                _ => Ok(true),
+                let is_spared =
+                    source.content.as_ref().is_some_and(|home| home.spared && home.digest == content.digest);
+                if is_spared && !content.spared && !is_released {
+                    marks.push((reference, Mark::Spared));
+                }
             }
-        };
-        match if is_at_target { check.await } else { Ok(true) } {
-            // The look at this tag reports the error, and the other tags go on.
-            Err(error) if !error.is_transient() => Ok(true),
-            differs => differs,
+            if action == Action::Copy {
+                match reference {
+                    Reference::Tag(_) => included.extend(digest_of(source).ok()),
+                    Reference::Digest(_) => included.extend(needs(source)),
+                }
+                if has_image && subject.is_some_and(|image| !has(&targets, image)) {
+                    continue;
+                }
+            }
+            let deleted_wall = source.tombstone.as_ref().map(|removal| removal.at_wall);
+            differences.extend(task_for(action, deleted_wall).map(|task| (reference.clone(), task)));
         }
+        differences.retain(|(reference, _)| !matches!(reference, Reference::Digest(digest) if included.contains(digest) && !has(&targets, *digest)));
+        self.mark(&marks).await?;
+        Ok(differences)
     }
 
-    /// Only at a local source are the platforms and the referrers searched, too: registries count each read of a manifest.
-    async fn lacks_referrers(&self, route: Route<'_>, digest: Digest) -> Result<bool, Error> {
-        let (mut open, mut seen) = (vec![digest], HashSet::from([digest]));
-        while let Some(digest) = open.pop() {
-            let referrers = route.referrers(digest).await?;
-            if referrers.iter().any(|(_, is_listed)| !is_listed) {
-                return Ok(true);
-            }
-            if self.rule.is_push {
-                let children = route.source.manifest(route.from, digest).await?.manifest.children;
-                let next = children.iter().map(|child| child.digest).chain(referrers.iter().map(|(digest, _)| *digest));
-                open.extend(next.filter(|digest| seen.insert(*digest)));
-            }
+    async fn mark(&self, changes: &[(&Reference, Mark)]) -> Result<(), Error> {
+        let site = self.target.end.site()?;
+        for some in changes.chunks(WORK_MAX) {
+            let names = |wanted: Mark| {
+                some.iter().filter(|(_, mark)| *mark == wanted).map(|(reference, _)| reference.to_string()).collect()
+            };
+            let pairing = site.replicated.clone().unwrap_or_default().pairing;
+            site.ask::<()>(Kind::Release(wire::ReleaseCopies {
+                pairing,
+                repository: self.target.name.to_string(),
+                released: names(Mark::Released),
+                kept: names(Mark::Kept),
+                spared: names(Mark::Spared),
+            }))
+            .await?;
         }
-        Ok(false)
+        Ok(())
     }
 }

@@ -1,197 +1,214 @@
-//! One rule with its two ends, and the work for a single tag or manifest.
+//! One rule with its two ends.
 
-use super::local::Local;
-use crate::{auth::matches, config::ReplicationRule, proxy::client_for, registry::Registry};
+use super::{
+    decision::{Relation, Terms},
+    local::{Local, failed},
+    site::{Site, Way},
+};
+use crate::{config::ReplicationRule, metadata::state::sites::is_home, proxy::client_for, registry::Registry};
 use flotilla_client::{
+    self as client,
     http::Settings,
-    transfer::{Copier, Error, Head, Remote, Route, Source, Tagging, Target},
+    registry::SITE,
+    transfer::{Copier, Error, Remote, Route, Source as _, Target},
 };
 use flotilla_proto::{
-    oci::{
-        Digest, Reference, RepositoryName, Tag,
-        content::{referrers_subject, subject},
+    metadata::WORK_MAX,
+    oci::{Digest, Reference, RepositoryName},
+    wire::{
+        metadata as wire,
+        site::{self, request::Kind},
     },
-    wire::metadata as wire,
 };
+use std::sync::Arc;
 
-pub(super) const SURPLUS: &str = "only the target has this tag";
-const KEPT: &str = "the target has this tag with another digest, and `overwrite` is off";
-const NEWER: &str = "the target's tag was set later than the source's";
-const RESTORED: &str = "the source was restored since it set this tag, so the target's may be newer";
-
-/// A rule, ready to copy.
+/// A rule of the configuration.
 pub(super) struct Link {
     pub(super) rule: ReplicationRule,
-    pub(super) local: Local,
-    pub(super) remote: Remote,
+    pub(super) registry: Registry,
+    pub(super) client: client::Registry,
+}
+
+/// A rule that knows what the other side is, and which side is the source.
+pub(super) struct Course {
+    pub(super) link: Arc<Link>,
+    /// The records of this site and of the other one, as far as they exist.
+    pub(super) pairings: Pairings,
+    pub(super) terms: Terms,
+    /// True if this site is the source.
+    pub(super) is_push: bool,
+    pub(super) source: End,
+    pub(super) target: End,
     pub(super) copier: Copier,
 }
 
-/// A repository under its names in this registry and in the other one.
-pub(super) struct Pair {
-    pub(super) here: RepositoryName,
-    pub(super) there: RepositoryName,
+#[derive(Clone, Default)]
+pub(super) struct Pairings {
+    pub(super) own: wire::Pairing,
+    pub(super) theirs: wire::Pairing,
 }
 
-/// Result of a look at a tag or a manifest.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    /// Nothing is left to do.
-    Done,
-    /// The same, after a tag was deleted.
-    Deleted,
-    /// An operator must decide, for this reason.
-    Held(&'static str),
-    /// This difference stays.
-    Reported(&'static str),
+pub(super) struct End {
+    pub(super) images: Arc<dyn Target>,
+    pub(super) metadata: Metadata,
+    /// Start of the names of its repositories.
+    pub(super) prefix: String,
 }
 
-/// True if the target's tag is as it should be. A push of the same digest renews the time.
-pub(super) fn is_current(source: Head, target: Head) -> bool {
-    source.digest == target.digest && source.pushed.zip(target.pushed).is_none_or(|(source, target)| source <= target)
+/// The way to all that a copy of images does not cover.
+pub(super) enum Metadata {
+    Site(Site),
+    Foreign(Arc<Remote>),
 }
 
-/// The reason why a change from the time `changed` must not replace the target's tag without an operator. Because a copy keeps its
-/// time, this also brings two rules that overlap to rest.
-fn doubt(changed: Option<u64>, target: Head, restored_wall: u64) -> Option<&'static str> {
-    match (changed?, target.pushed) {
-        (changed, Some(there)) => (there > changed).then_some(NEWER),
-        (changed, None) => (changed <= restored_wall).then_some(RESTORED),
+/// A repository at one end.
+pub(super) struct Place<'a> {
+    pub(super) end: &'a End,
+    pub(super) name: RepositoryName,
+}
+
+fn replicated(pairing: &wire::Pairing) -> wire::Replicated {
+    wire::Replicated { pairing: pairing.id.clone(), epoch: pairing.epoch, follows: None }
+}
+
+impl Pairings {
+    /// True if a course for one is right for the other.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let essence =
+            |pairing: &wire::Pairing| (replicated(pairing), pairing.peer().to_owned(), pairing.account.clone());
+        essence(&self.own) == essence(&other.own) && essence(&self.theirs) == essence(&other.theirs)
     }
 }
 
 impl Link {
     pub(super) fn open(rule: ReplicationRule, registry: Registry) -> anyhow::Result<Self> {
-        let remote = Remote::new(client_for(&rule.remote, Settings::default())?, &rule.remote.url);
-        Ok(Self { local: Local::new(registry, &rule.remote.name), remote, copier: Copier::new(rule.rate), rule })
+        Ok(Self { client: client_for(&rule.remote, Settings::default())?, rule, registry })
     }
 
-    pub(super) fn name(&self) -> &str {
-        &self.rule.remote.name
+    /// The URL as it was written.
+    pub(super) fn url(&self) -> String {
+        format!("{}/{}", self.rule.remote.url, self.rule.prefix).trim_end_matches('/').to_owned()
     }
 
-    pub(super) fn has_repository(&self, name: &str) -> bool {
-        self.rule.repositories.iter().any(|pattern| matches(pattern, name))
+    /// The patterns of the rule for names that have a prefix.
+    pub(super) fn patterns(&self, prefix: &str) -> Vec<String> {
+        self.rule.repositories.iter().map(|pattern| format!("{prefix}{pattern}")).collect()
     }
 
-    pub(super) fn has_tag(&self, tag: &str) -> bool {
-        self.rule.tags.iter().any(|pattern| matches(pattern, tag))
+    pub(super) fn other_site(&self) -> Result<Site, Error> {
+        let other = self.registry.metadata().view().and_then(|view| view.site_id()).map_err(failed)?;
+        Ok(Site { way: Way::There(self.client.clone()), other, replicated: None })
     }
 
-    pub(super) fn pair(&self, repository: &str) -> Result<Pair, Error> {
-        let name = |text: &str| text.parse().map_err(|error| Error::Invalid(format!("{text}: {error}")));
-        Ok(Pair { here: name(repository)?, there: name(&format!("{}{repository}", self.rule.prefix))? })
+    pub(super) fn remote(&self) -> Remote {
+        Remote::new(self.client.clone(), &self.rule.remote.url)
     }
 
-    pub(super) fn route<'a>(&'a self, Pair { here, there }: &'a Pair) -> Route<'a> {
-        let ((source, from), (target, to)): ((&dyn Source, _), (&dyn Target, _)) = match self.rule.is_push {
-            true => ((&self.local, here), (&self.remote, there)),
-            false => ((&self.remote, there), (&self.local, here)),
+    pub(super) fn course(self: &Arc<Self>, pairings: Pairings, restored_wall: u64) -> Result<Course, Error> {
+        let rule = &self.rule;
+        let Pairings { own, theirs } = &pairings;
+        let relation = match own.peer() {
+            "" => Relation::Foreign,
+            _ if rule.failover => Relation::Standby { has_moved: own.epoch > 0 },
+            _ => Relation::Replica,
         };
-        Route { source, from, target, to, is_within: false, keeps_time: true }
-    }
-
-    /// True if the rule names the tag, or the tag is attached to an image that the target has.
-    pub(super) async fn wants(&self, route: Route<'_>, tag: &Tag) -> Result<bool, Error> {
-        match subject(tag.as_str()).filter(|_| !self.has_tag(tag.as_str())) {
-            Some(subject) => Ok(route.target.resolve(route.to, &Reference::Digest(subject)).await?.is_some()),
-            None => Ok(self.has_tag(tag.as_str())),
-        }
-    }
-
-    /// True for a fallback tag at a target without the referrers API. Its index there is written as the referrers arrive.
-    async fn is_kept_by_copies(&self, pair: &Pair, tag: &Tag) -> Result<bool, Error> {
-        match referrers_subject(tag.as_str()).filter(|_| self.rule.is_push) {
-            Some(subject) => Ok(!self.remote.lists_referrers(&pair.there, subject).await?),
-            None => Ok(false),
-        }
-    }
-
-    /// Makes a tag of the target as it is at the source now.
-    pub(super) async fn look_at_tag(
-        &self,
-        pair: &Pair,
-        tag: &Tag,
-        task: &wire::Task,
-        restored_wall: u64,
-    ) -> Result<Outcome, Error> {
-        let (route, reference) = (self.route(pair), Reference::Tag(tag.clone()));
-        let Some(head) = route.source.resolve(route.from, &reference).await? else {
-            return self.follow_deletion(pair, tag, task, restored_wall).await;
+        let is_push = if rule.failover { is_home(own) } else { rule.is_push };
+        let mut copier = Copier::new(rule.rate).with_platforms(rule.platforms.clone());
+        let prefix = rule.prefix.clone();
+        let there = if relation == Relation::Foreign {
+            let remote = Arc::new(if is_push { self.remote().for_pushes() } else { self.remote() });
+            End { images: remote.clone(), metadata: Metadata::Foreign(remote), prefix }
+        } else {
+            copier = copier.allowing_gaps();
+            let client = self.client.with_header(SITE, &format!("{} {}", theirs.id, theirs.epoch))?;
+            let site = Site { replicated: Some(replicated(theirs)), ..self.other_site()? };
+            End { images: Arc::new(Remote::new(client, &rule.remote.url)), metadata: Metadata::Site(site), prefix }
         };
-        if !self.wants(route, tag).await? {
-            return Ok(Outcome::Done);
-        }
-        // A signature is of no use without its image, which may have no tag.
-        if let Some(subject) = subject(tag.as_str())
-            && route.source.resolve(route.from, &Reference::Digest(subject)).await?.is_some()
-        {
-            self.copier.copy(route, subject, None).await?;
-        }
-        // Some tools tag an image with its own digest.
-        if referrers_subject(tag.as_str()) != Some(head.digest) && self.is_kept_by_copies(pair, tag).await? {
-            return Ok(Outcome::Done);
-        }
-        let present = route.target.resolve(route.to, &reference).await?;
-        // A second signature moves its tag.
-        let may_move = self.rule.overwrite || subject(tag.as_str()).is_some();
-        if let Some(other) = present.filter(|present| present.digest != head.digest) {
-            if !may_move {
-                return Ok(Outcome::Reported(KEPT));
-            }
-            if let Some(reason) = doubt(head.pushed, other, restored_wall).filter(|_| !task.confirmed) {
-                return Ok(Outcome::Held(reason));
-            }
-        }
-        let tagging = Tagging { tag, if_absent: !may_move && present.is_none(), pushed: head.pushed };
-        let tagging = present.is_none_or(|present| !is_current(head, present)).then_some(tagging);
-        match self.copier.copy(route, head.digest, tagging).await {
-            Err(Error::Taken) => Ok(Outcome::Reported(KEPT)),
-            copied => copied.map(|_| Outcome::Done),
+        let here = End::local(&self.registry, rule.name(), own);
+        let (source, target) = if is_push { (here, there) } else { (there, here) };
+        let restored_wall = if is_push { restored_wall } else { 0 };
+        let terms =
+            Terms { relation, overwrite: rule.overwrite, deletes: rule.deletes, scans: rule.scans, restored_wall };
+        Ok(Course { link: self.clone(), pairings, terms, is_push, source, target, copier })
+    }
+}
+
+impl Course {
+    pub(super) fn rule(&self) -> &ReplicationRule {
+        &self.link.rule
+    }
+
+    pub(super) fn is_foreign(&self) -> bool {
+        self.terms.relation == Relation::Foreign
+    }
+
+    /// Scans travel if the rule's account may scan. For a standby they must, so there the missing right shows as a failure.
+    pub(super) fn terms_with(&self, may_scan: bool) -> Terms {
+        Terms { scans: self.terms.scans && (may_scan || self.rule().failover), ..self.terms }
+    }
+}
+
+impl End {
+    pub(super) fn local(registry: &Registry, rule: &str, pairing: &wire::Pairing) -> Self {
+        let way = Way::Here { registry: registry.clone(), rule: rule.to_owned() };
+        let site = Site { way, other: pairing.peer().to_owned(), replicated: Some(replicated(pairing)) };
+        Self {
+            images: Arc::new(Local::new(registry.clone(), rule, replicated(pairing))),
+            metadata: Metadata::Site(site),
+            prefix: String::new(),
         }
     }
 
-    async fn follow_deletion(
-        &self,
-        pair: &Pair,
-        tag: &Tag,
-        task: &wire::Task,
-        restored_wall: u64,
-    ) -> Result<Outcome, Error> {
-        let route = self.route(pair);
-        // A copy that has not begun before the deletion is not needed any more.
-        let Some(present) = route.target.resolve(route.to, &Reference::Tag(tag.clone())).await? else {
-            return Ok(Outcome::Done);
-        };
-        if task.deleted_wall.is_none()
-            || !self.rule.deletes
-            || doubt(task.deleted_wall, present, restored_wall).is_some()
-        {
-            return Ok(Outcome::Reported(SURPLUS));
-        }
-        self.remote.delete_tag(&pair.there, tag).await?;
-        Ok(Outcome::Deleted)
+    pub(super) fn place(&self, repository: &RepositoryName) -> Result<Place<'_>, Error> {
+        let text = format!("{}{repository}", self.prefix);
+        Ok(Place { end: self, name: text.parse().map_err(|error| Error::Invalid(format!("{text}: {error}")))? })
     }
 
-    /// Copies what is attached to a manifest, if the target has it. A deleted manifest follows only if it is a referrer: an image
-    /// leaves with its tags, by the target's own collection.
-    pub(super) async fn look_at_manifest(
-        &self,
-        pair: &Pair,
-        digest: Digest,
-        task: &wire::Task,
-        restored_wall: u64,
-    ) -> Result<Outcome, Error> {
-        let route = self.route(pair);
-        let exists = match route.source.manifest(route.from, digest).await {
-            Err(Error::Missing(_)) => false,
-            document => document.map(|_| true)?,
-        };
-        if exists && route.target.resolve(route.to, &Reference::Digest(digest)).await?.is_some() {
-            self.copier.copy(route, digest, None).await?;
-        } else if !exists && self.rule.deletes && task.deleted_wall.is_some_and(|deleted| deleted > restored_wall) {
-            self.remote.delete_referrer(&pair.there, digest).await?;
+    pub(super) fn site(&self) -> Result<&Site, Error> {
+        match &self.metadata {
+            Metadata::Site(site) => Ok(site),
+            Metadata::Foreign(_) => Err(Error::Invalid("the other registry is no Flotilla of this version".to_owned())),
         }
-        Ok(Outcome::Done)
+    }
+}
+
+impl Place<'_> {
+    pub(super) fn route_to<'a>(&'a self, target: &'a Self) -> Route<'a> {
+        Route {
+            source: &*self.end.images,
+            from: &self.name,
+            target: &*target.end.images,
+            to: &target.name,
+            is_within: false,
+            keeps_time: true,
+        }
+    }
+
+    /// The items for at most [`WORK_MAX`] references, or without any, all that exist.
+    pub(super) async fn inventory(&self, references: &[&Reference]) -> Result<site::Inventory, Error> {
+        let references = references.iter().take(WORK_MAX).map(ToString::to_string).collect();
+        self.end
+            .site()?
+            .ask(Kind::GetInventory(site::GetInventory { repository: self.name.to_string(), references }))
+            .await
+    }
+
+    /// One item, and true if the rule may scan here.
+    pub(super) async fn item(&self, reference: &Reference) -> Result<(site::Item, bool), Error> {
+        let Metadata::Foreign(remote) = &self.end.metadata else {
+            let mut inventory = self.inventory(&[reference]).await?;
+            return Ok((inventory.items.pop().unwrap_or_default(), inventory.may_scan));
+        };
+        let head = remote.resolve(&self.name, reference).await?;
+        let content = head.map(|head| site::Content {
+            digest: head.digest.to_bytes().into(),
+            set_wall: head.pushed,
+            ..Default::default()
+        });
+        Ok((site::Item { content, ..Default::default() }, false))
+    }
+
+    pub(super) async fn has(&self, digest: Digest) -> Result<bool, Error> {
+        Ok(self.item(&Reference::Digest(digest)).await?.0.content.is_some())
     }
 }

@@ -8,7 +8,8 @@ use crate::{
 };
 use async_trait::async_trait;
 use flotilla_client::transfer::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target};
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
+use flotilla_proto::oci::{Digest, Reference, RepositoryName};
+use flotilla_proto::wire::metadata::Replicated;
 use futures_util::{StreamExt as _, TryStreamExt as _, future::ready, stream};
 use parking_lot::Mutex;
 use std::{collections::HashMap, ops::Range};
@@ -28,7 +29,7 @@ pub(super) struct Local {
 
 /// The source of the permissions.
 enum Authority {
-    Rule(String),
+    Rule(String, Replicated),
     Promotion(Box<Promotion>),
 }
 
@@ -59,8 +60,8 @@ pub(super) fn repositories(view: &View) -> Result<Vec<RepositoryName>, metadata:
 }
 
 impl Local {
-    pub(super) fn new(registry: Registry, rule: &str) -> Self {
-        Self { registry, authority: Authority::Rule(rule.to_owned()), uploads: Mutex::default() }
+    pub(super) fn new(registry: Registry, rule: &str, replicated: Replicated) -> Self {
+        Self { registry, authority: Authority::Rule(rule.to_owned(), replicated), uploads: Mutex::default() }
     }
 
     pub(super) fn promoting(registry: Registry, promotion: Promotion) -> Self {
@@ -69,7 +70,7 @@ impl Local {
 
     fn grant(&self, repository: &RepositoryName) -> Grant<Pull> {
         match &self.authority {
-            Authority::Rule(rule) => Grant::of_rule(repository.clone(), rule),
+            Authority::Rule(rule, _) => Grant::of_rule(repository.clone(), rule),
             Authority::Promotion(promotion) if promotion.to.repository() == repository => promotion.to.to_pull(),
             Authority::Promotion(promotion) => promotion.from.clone(),
         }
@@ -77,25 +78,10 @@ impl Local {
 
     fn push_grant(&self, repository: &RepositoryName) -> Grant<Push> {
         match &self.authority {
-            Authority::Rule(rule) => Grant::of_rule(repository.clone(), rule),
-            Authority::Promotion(promotion) => promotion.to.clone(),
-        }
-    }
-
-    pub(super) fn view(&self) -> Result<View, Error> {
-        self.registry.metadata().view().map_err(failed)
-    }
-
-    /// All tags of a repository; `None` if there is no such repository.
-    pub(super) async fn tags(&self, repository: &RepositoryName) -> Result<Option<Vec<Tag>>, Error> {
-        let (grant, mut all, mut last) = (self.grant(repository), Vec::new(), None::<String>);
-        loop {
-            let Some(page) = found(self.registry.tags(&grant, last.as_deref(), PAGE).await)? else { return Ok(None) };
-            all.extend(page.names.iter().filter_map(|tag| tag.parse::<Tag>().ok()));
-            last = page.next_after;
-            if last.is_none() {
-                return Ok(Some(all));
+            Authority::Rule(rule, replicated) => {
+                Grant::of_rule(repository.clone(), rule).replicating(Some(replicated.clone()))
             }
+            Authority::Promotion(promotion) => promotion.to.clone(),
         }
     }
 }
@@ -202,7 +188,9 @@ impl Target for Local {
             condition: tagging.filter(|tagging| tagging.if_absent).map(|_| &is_free as registry::Condition<'_>),
             pushed: tagging.and_then(|tagging| tagging.pushed),
         };
-        match self.registry.put_manifest(&self.push_grant(repository), new).await {
+        // A rule may choose platforms, and its source may lack some.
+        let allows_gaps = matches!(self.authority, Authority::Rule(..));
+        match self.registry.put_manifest_with_gaps(&self.push_grant(repository), new, allows_gaps).await {
             Err(registry::Error::PreconditionFailed) => Err(Error::Taken),
             put => put.map(drop).map_err(failed),
         }

@@ -1,18 +1,33 @@
 //! Replication: rules that copy tags to other registries, or from them (section `replication`).
 //!
-//! The leader turns events and comparisons into tasks (`runner`), which the state keeps (`queue`). So neither a change of leader
-//! nor a long outage loses one. A task means "look at this again": `link` and `compare` find out what to do, and copy by
-//! `flotilla_client::transfer`. `local` is this registry as one end of a copy. `report` has what operators see. Read `link` next.
+//! The leader turns events, checks and comparisons into jobs (`runner`, `job`), which the state keeps (`queue`). So neither a change
+//! of leader nor a long outage loses one. `check` and `compare` find the differences from another Flotilla, and `foreign` those from
+//! any other registry. `decision` says what to do about one, and `sync` does it; `access` copies the policy.
+//! `link` has the two ends, which `local` and `site` reach. `report` and `homes` have what operators see. Read `decision` next.
 
+mod access;
+mod cache;
+mod check;
 mod compare;
+mod decision;
+mod foreign;
+pub(crate) mod homes;
+mod job;
 mod link;
 mod local;
 mod promotion;
 mod queue;
 mod report;
 mod runner;
+mod selection;
+mod site;
+mod sync;
+#[cfg(test)]
+mod tests;
 
+pub(crate) use cache::CacheUse;
 pub(crate) use promotion::Promotion;
+pub(crate) use report::differences;
 pub use report::{Metrics, describe, steer};
 
 use crate::{
@@ -24,7 +39,7 @@ use crate::{
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
-use flotilla_proto::{metadata::REPLICATION_LEVEL, wire::metadata as wire};
+use flotilla_proto::{metadata::SITES_LEVEL, wire::metadata as wire};
 use link::Link;
 use std::{collections::HashMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -41,11 +56,12 @@ type Leads = Arc<dyn Fn() -> bool + Send + Sync>;
 #[derive(Clone)]
 pub struct Replication {
     links: Arc<[Arc<Link>]>,
+    registry: Registry,
     metadata: Arc<dyn MetadataStore>,
     leads: Leads,
 }
 
-/// Removes the records of rules that are gone.
+/// Marks the records of rules that are gone, and later removes them.
 struct Sweeper {
     replication: Replication,
     unknown: HashMap<String, Instant>,
@@ -60,7 +76,7 @@ impl Replication {
                 .with_context(|| format!("replication.rules: {}", rule.remote.name))
         };
         let links = config.replication.iter().map(open).collect::<anyhow::Result<_>>()?;
-        Ok(Self { links, metadata: registry.metadata().clone(), leads })
+        Ok(Self { links, registry: registry.clone(), metadata: registry.metadata().clone(), leads })
     }
 
     /// Starts the workers.
@@ -85,22 +101,24 @@ impl Replication {
             return Vec::new();
         }
         let Ok(view) = self.metadata.view() else { return Vec::new() };
-        if view.cluster().is_ok_and(|cluster| cluster.feature_level < REPLICATION_LEVEL) && !self.links.is_empty() {
+        if view
+            .cluster()
+            .is_ok_and(|cluster| self.links.iter().any(|link| cluster.feature_level < runner::needed_level(&link.rule)))
+        {
             let next = "upgrade all nodes, then run flotillactl cluster upgrade";
             return vec![format!("replication.rules do not run yet: {next}")];
         }
         let problem = |rule: flotilla_proto::admin::replication::Rule| match self.has(&rule.name) {
             true => Some(format!("replication {}: {}", rule.name, rule.problem?)),
-            false => Some(format!(
-                "replication {} does not run, because the leader's configuration lacks it; it is forgotten after 30 minutes",
-                rule.name
-            )),
+            false => Some(format!("replication {} {}", rule.name, report::ORPHANED)),
         };
-        describe(&view).unwrap_or_default().into_iter().filter_map(problem).collect()
+        let sites = homes::describe(&view).unwrap_or_default().into_iter();
+        let of_sites = sites.filter_map(|site| Some(format!("replication {}: {}", site.id, site.problem?)));
+        describe(&view).unwrap_or_default().into_iter().filter_map(problem).chain(of_sites).collect()
     }
 
     fn has(&self, rule: &str) -> bool {
-        self.links.iter().any(|link| link.name() == rule)
+        self.links.iter().any(|link| link.rule.name() == rule)
     }
 }
 
@@ -115,11 +133,23 @@ impl Worker for Sweeper {
         // Another leader may have run a rule meanwhile.
         let known = std::mem::take(&mut self.unknown);
         let mut done = 0;
-        for (rule, wire::Replication { version, .. }) in records {
+        let has_sites_level = metadata.view()?.cluster()?.feature_level >= SITES_LEVEL;
+        for (rule, wire::Replication { version, progress, .. }) in records {
+            let progress = progress.unwrap_or_default();
+            if has_sites_level && !progress.orphaned {
+                let progress = Some(wire::ReplicationProgress { orphaned: true, ..progress });
+                metadata.change(wire::SaveReplication { rule, version, progress, changes: Vec::new() }).await?;
+                continue;
+            }
             let key = format!("{rule} {version}");
             let since =
                 *self.unknown.entry(key.clone()).or_insert(known.get(&key).copied().unwrap_or_else(Instant::now));
             if since.elapsed() >= GRACE {
+                let pairing = metadata.view()?.pairing(&rule)?;
+                // A standby must not become a second home because of a slip in its configuration.
+                if let Some(pairing) = pairing.filter(|pairing| !pairing.failover) {
+                    self.replication.registry.forget_pairing(pairing).await?;
+                }
                 done += metadata
                     .change(wire::SaveReplication { rule, version, progress: None, changes: Vec::new() })
                     .await?

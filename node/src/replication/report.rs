@@ -1,6 +1,6 @@
 //! The state of the rules for operators and for Prometheus, and their orders. Any node answers from the records.
 
-use super::queue::Key;
+use super::job::Job;
 use crate::{
     clock,
     metadata::{self, MetadataStore, View},
@@ -25,35 +25,43 @@ use std::{fmt, sync::Arc};
 /// The gauges of all rules.
 pub struct Metrics(pub Arc<dyn MetadataStore>);
 
-/// A task as people name it.
-pub(super) fn name((repository, item): &Key) -> String {
-    match (repository.as_str(), item.as_str()) {
-        ("", _) => "the list of repositories".to_owned(),
-        (_, "") => repository.clone(),
-        _ => format!("{repository}{}{item}", if item.contains(':') { '@' } else { ':' }),
-    }
+/// Time without a recorded check of another Flotilla after which a rule is not up to date.
+const PROOF_LIFE_MS: u64 = 300_000;
+
+pub(super) const ORPHANED: &str =
+    "does not run, because the leader's configuration lacks it; it is forgotten after 30 minutes";
+
+fn item(stored: wire::TaskChange) -> Option<Item> {
+    let name = Job::of(&stored)?.to_string();
+    let task = stored.task.filter(|task| !task.reason.is_empty())?;
+    let state = match task.state() {
+        TaskState::Waiting => "failing",
+        TaskState::Held => "held",
+        TaskState::Reported => "reported",
+    };
+    Some(Item { name, state: state.to_owned(), reason: task.reason })
+}
+
+/// All items of a rule that fail, are held, or are reported. Blocks.
+pub(crate) fn differences(view: &View, rule: &str) -> Result<Vec<Item>, metadata::Error> {
+    Ok(view.tasks(rule)?.into_iter().filter_map(item).collect())
 }
 
 /// The state of all rules.
 pub fn describe(view: &View) -> Result<Vec<Rule>, metadata::Error> {
     let (mono, last) = (view.mono()?, view.event_state()?.unwrap_or_default().last);
-    view.replications()?.into_iter().map(|(name, record)| Ok(rule(name, record, mono, last))).collect()
+    let describe = |(name, record): (String, _)| {
+        let pairing = view.pairing(&name)?.unwrap_or_default();
+        Ok(rule(name, record, &pairing, mono, last))
+    };
+    view.replications()?.into_iter().map(describe).collect()
 }
 
-fn rule(rule: String, record: wire::Replication, mono: u64, last_event: u64) -> Rule {
+fn rule(rule: String, record: wire::Replication, pairing: &wire::Pairing, mono: u64, last_event: u64) -> Rule {
     let (orders, progress) = (record.orders.unwrap_or_default(), record.progress.unwrap_or_default());
     let wire::TaskSummary { waiting, failing, held, reported, stopped_deletes, oldest_mono, examples } =
         progress.summary.unwrap_or_default();
-    let item = |wire::TaskChange { repository, item, task }| {
-        let task: wire::Task = task.unwrap_or_default();
-        let state = match task.state() {
-            TaskState::Waiting => "failing",
-            TaskState::Held => "held",
-            TaskState::Reported => "reported",
-        };
-        Item { name: name(&(repository, item)), state: state.to_owned(), reason: task.reason }
-    };
-    let items: Vec<Item> = examples.into_iter().map(item).collect();
+    let items: Vec<Item> = examples.into_iter().filter_map(item).collect();
     let first = |state: &str| {
         items.iter().find(|item| item.state == state).map(|item| format!("{}: {}", item.name, item.reason))
     };
@@ -66,18 +74,26 @@ fn rule(rule: String, record: wire::Replication, mono: u64, last_event: u64) -> 
     });
     let problem =
         stopped.or_else(|| first("failing").map(|first| format!("{failing} failing, like {first}"))).or_else(|| {
-            let next = format!("push the right image here, or run flotillactl replication run {rule} --overwrite");
+            let next = format!("correct it at the source, or run flotillactl replication run {rule} --overwrite");
             first("held").map(|first| format!("{held} held, like {first}; {next}"))
         });
+    let problem = if progress.orphaned { Some(format!("the rule {ORPHANED}")) } else { problem };
     // The leader has not stored yet what the last events and orders mean.
     let is_unread =
         progress.direction == "to" && progress.cursor != last_event || progress.followed.unwrap_or_default() != orders;
+    let is_stale =
+        !pairing.peer().is_empty() && progress.compared_wall > 0 && mono > progress.compared_mono + PROOF_LIFE_MS;
+    let is_unproven =
+        is_unread || is_stale || progress.orphaned || progress.unproven || progress.epoch != pairing.epoch;
+    let oldest_mono = oldest_mono.into_iter().chain(is_stale.then_some(progress.compared_mono)).min();
+    let follows = pairing.failover && !metadata::state::sites::is_home(pairing);
     Rule {
         name: rule,
-        direction: progress.direction,
+        direction: if follows { "from".to_owned() } else { progress.direction },
+        lag_seconds: oldest_mono.map_or(0, |oldest| mono.saturating_sub(oldest) / 1_000),
         url: progress.url,
         paused: orders.paused,
-        waiting: waiting.max(is_unread.into()),
+        waiting: waiting.max(is_unproven.into()),
         failing,
         held,
         stopped_deletes,
@@ -99,7 +115,8 @@ pub async fn steer(
     if meant.is_empty() {
         let known: Vec<&str> = others.iter().map(|rule| rule.name.as_str()).collect();
         bail!(Refused(match known.as_slice() {
-            [] => "no rule of replication has run: see replication.rules, and flotillactl status".to_owned(),
+            [] => "no rule of replication has run here: use the site that has the rule, or see replication.rules"
+                .to_owned(),
             known => format!("there is no such rule; there are: {}", known.join(", ")),
         }));
     }
@@ -117,7 +134,7 @@ pub async fn steer(
         };
         metadata.change(steer).await?;
     }
-    Ok(Replication { rules: describe(&metadata.view()?)?.into_iter().filter(is_meant).collect() })
+    Ok(Replication { rules: describe(&metadata.view()?)?.into_iter().filter(is_meant).collect(), sites: Vec::new() })
 }
 
 impl fmt::Debug for Metrics {

@@ -52,7 +52,8 @@ pub fn summarize(mut found: Vec<Finding>, before: Option<&wire::Findings>, now: 
     // Of several versions of a package, the worst one.
     let listed: HashMap<_, _> = earlier.clone().rev().map(|it| ((it.id.as_str(), it.package.as_str()), it)).collect();
     let counted: HashMap<_, _> = earlier.filter(|it| it.more > 0).map(|it| (class(it), it)).collect();
-    let (fresh, mut worst) = (before.map_or(0, |_| now.mono.max(1)), Vec::<wire::Finding>::new());
+    let fresh = before.map_or(0, |before| now.mono.saturating_add_signed(before.clock_offset_ms).max(1));
+    let mut worst = Vec::<wire::Finding>::new();
     for Finding { id, package, installed, severity, fixed, .. } in found {
         let own = (severity as usize, fixed.is_some());
         let known = listed.get(&(id.as_str(), package.as_str())).or(counted.get(&own)).copied();
@@ -73,7 +74,7 @@ pub fn summarize(mut found: Vec<Finding>, before: Option<&wire::Findings>, now: 
             worst.push(wire::Finding { more: 1, ..times });
         }
     }
-    wire::Findings { worst, ..Default::default() }
+    wire::Findings { worst, clock_offset_ms: before.map_or(0, |before| before.clock_offset_ms), ..Default::default() }
 }
 
 /// The reason why findings pass a rule that has a severity, or as the error why they do not.
@@ -83,13 +84,14 @@ pub fn judge(
     findings: &wire::Findings,
     now: &wire::Cluster,
 ) -> Result<String, String> {
+    let mono = now.mono.saturating_add_signed(findings.clock_offset_ms);
     let least = rule.severity.unwrap_or_default() as usize;
     let (mut counting, mut notes) = (Vec::new(), Vec::new());
     for finding in &findings.worst {
         let fixable = if rule.fixable { finding.fixable_mono } else { Some(0) };
         let Some((severe, fixable)) = finding.since_mono.get(least).zip(fixable) else { continue };
         let since = fixable.max(*severe);
-        let left = if since == 0 { 0 } else { since.saturating_add(rule.new_findings_ms).saturating_sub(now.mono) };
+        let left = if since == 0 { 0 } else { since.saturating_add(rule.new_findings_ms).saturating_sub(mono) };
         let exception = exceptions.iter().find(|exception| {
             exception.digest.is_empty()
                 && exception.finding.eq_ignore_ascii_case(&finding.id)

@@ -91,6 +91,7 @@ impl Report {
                 && before.is_some_and(|before| before.has_other_scanner || before.scope != scope),
             late,
             scope: scope.to_vec(),
+            clock_offset_ms: summary.clock_offset_ms,
         }
     }
 

@@ -3,7 +3,10 @@
 use super::frame::command;
 use super::words::{ago, count, duration, number, size};
 use super::{Answer, Frame};
-use flotilla_proto::admin::{Collection, Delays, Problem, Status, replication::Rule};
+use flotilla_proto::admin::{
+    Collection, Delays, Problem, Status,
+    replication::{Rule, Site},
+};
 use flotilla_proto::browse::Stamp;
 use maud::{Markup, html};
 use serde::Serialize;
@@ -30,6 +33,7 @@ pub struct Cluster {
     freed_limit: u64,
     queues: Vec<Queue>,
     replication: Vec<Rule>,
+    sites: Vec<Site>,
 }
 
 #[derive(Serialize)]
@@ -104,7 +108,13 @@ impl Cluster {
             freed_in_a_day: collection.day_bytes,
             freed_limit: collection.day_bytes_max,
             replication,
+            sites: Vec::new(),
         }
+    }
+
+    /// Adds the roles of this site towards other clusters.
+    pub(crate) fn with_sites(self, sites: Vec<Site>) -> Self {
+        Self { sites, ..self }
     }
 
     fn summary(&self) -> String {
@@ -153,6 +163,7 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                 p { b { (number(cluster.damaged_blobs)) } "damaged blobs" }
             }
             @for rule in &cluster.replication { (replication(rule)) }
+            @for pairing in &cluster.sites { (site(pairing)) }
             div.two {
                 section.card {
                     h2 { "Garbage collection " span.tag.good[is_on].warn[!is_on] { (cluster.collection) } }
@@ -191,6 +202,23 @@ fn replication(rule: &Rule) -> Markup {
                 @for item in &rule.items { p { code { (item.name) } small { (item.state) ": " (item.reason) } } }
                 (command(&format!("flotillactl replication {} {}", if rule.paused { "resume" } else { "pause" }, rule.name)))
                 @if !rule.paused { (command(&format!("flotillactl replication run {}", rule.name))) }
+            }
+        }
+    }
+}
+
+fn site(site: &Site) -> Markup {
+    let is_well = site.problem.is_none();
+    html! {
+        section.card {
+            h2 { "Role of this site in " (site.id) " " span.tag.good[is_well].warn[!is_well] { (site.role) } }
+            div.text {
+                p {
+                    "for " code { (site.repositories.join(", ")) }
+                    @if let Some(heard) = site.heard { "; the last recorded visit of the other site was " (ago(heard)) }
+                }
+                @if let Some(problem) = &site.problem { p.note.warn { (problem) } }
+                @if site.role == "standby" { (command(&format!("flotillactl replication takeover {}", site.id))) }
             }
         }
     }

@@ -696,6 +696,7 @@ components:
       required: [seen_by, problem, problems, nodes, size, blobs, uploads, damaged_blobs, collection, pause_reason, freed_in_a_day, freed_limit, queues, replication]
       properties:
         replication: {type: array, items: {$ref: '#/components/schemas/ReplicationRule'}}
+        sites: {type: array, items: {$ref: '#/components/schemas/SiteRole'}}
         seen_by: {type: [integer, 'null'], description: 'Id of this node.'}
         problem: {type: [string, 'null'], description: 'The most important problem and its remedy.'}
         problems: {type: array, items: {$ref: '#/components/schemas/Problem'}}
@@ -734,6 +735,16 @@ components:
         waiting: {type: integer}
         due: {type: integer}
         more: {type: boolean, description: 'True if the count reached its limit.'}
+    SiteRole:
+      description: The role of this cluster in a replication rule with another Flotilla.
+      type: object
+      required: [id, repositories, role, heard, problem]
+      properties:
+        id: {type: string, description: 'Name of the rule. For a rule of the other site, `@` and the id of that site follow.'}
+        repositories: {type: array, items: {type: string}}
+        role: {type: string, enum: [home, replica, standby, taking over, handing over]}
+        heard: {type: [string, 'null'], format: date-time, description: 'For a rule of the other site, its last recorded visit.'}
+        problem: {type: [string, 'null']}
     ReplicationRule:
       description: The state of a rule of replication.
       type: object
@@ -751,6 +762,7 @@ components:
         oldest: {type: [string, 'null'], format: date-time}
         compared: {type: [string, 'null'], format: date-time}
         problem: {type: [string, 'null']}
+        lag_seconds: {type: integer, description: Age of the oldest change that the target may lack.}
         items: {type: array, items: {$ref: '#/components/schemas/ReplicationItem'}}
     Problem:
       description: A problem of a node or of the cluster.

@@ -1764,6 +1764,12 @@ components:
           items:
             $ref: '#/components/schemas/OpRule'
           type: array
+        sites:
+          default: []
+          description: The role of this site towards other Flotilla clusters, also by their rules.
+          items:
+            $ref: '#/components/schemas/OpSite'
+          type: array
       required:
       - rules
       type: object
@@ -1956,6 +1962,12 @@ components:
           items:
             $ref: '#/components/schemas/OpItem'
           type: array
+        lag_seconds:
+          default: 0
+          description: Age of the oldest change that the target may lack.
+          format: uint64
+          minimum: 0
+          type: integer
         name:
           description: Its name.
           type: string
@@ -2163,6 +2175,47 @@ components:
       - high
       - critical
       type: string
+    OpSite:
+      description: The pairing of this site with another one.
+      properties:
+        heard:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: For a rule of the other site, its last recorded visit. One is recorded every 10 minutes.
+        id:
+          description: The name of the rule. For a rule of the other site, `@` and the id of that site follow.
+          type: string
+        problem:
+          description: The problem and its remedy.
+          type:
+          - string
+          - 'null'
+        repositories:
+          description: Patterns of the repositories.
+          items:
+            type: string
+          type: array
+        role:
+          description: 'The role of this site: `home`, `replica`, `standby`, `taking over` or `handing over`.'
+          type: string
+      required:
+      - id
+      - repositories
+      - role
+      type: object
+    OpSiteOrder:
+      description: An order about the home of a rule's repositories.
+      oneOf:
+      - const: takeover
+        description: Ask the home to hand over.
+        type: string
+      - const: force
+        description: Become the home at once.
+        type: string
+      - const: forget
+        description: Remove the pairing.
+        type: string
     OpSource:
       description: A cluster or host that reports its images.
       properties:
@@ -3675,6 +3728,35 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the first 10,000 repositories in the trash.
+  /operations/ListDifferences:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opListDifferences
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                rule:
+                  description: Name of the rule.
+                  type: string
+              required:
+              - rule
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpItem'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for all items of a rule that fail, are held, or are reported.
   /operations/ListImages:
     post:
       description: Needs the right `pull` for `repository`.
@@ -4178,6 +4260,37 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives an order to a rule. The answer has the rules that it has reached.
+  /operations/SteerSite:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opSteerSite
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                order:
+                  $ref: '#/components/schemas/OpSiteOrder'
+                  description: The order.
+                rule:
+                  description: Name of the rule, or the id of its pairing.
+                  type: string
+              required:
+              - rule
+              - order
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpSite'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Changes the role of this site. The answer has the pairing that was meant.
   /operations/TagImage:
     post:
       description: Needs the right `pull` for `from`, and the right `push` for `to`.

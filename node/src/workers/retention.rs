@@ -43,8 +43,9 @@ pub struct Retention {
 }
 
 /// The inputs that affect all repositories at once.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 struct Basis {
+    pairings: Vec<wire::Pairing>,
     policy_version: u64,
     grace_ms: u64,
     /// True until an adoption is committed.
@@ -202,7 +203,12 @@ impl Worker for Retention {
             return Ok(Report::default());
         }
         let adopts = cluster.adoption.as_ref().is_some_and(|adoption| adoption.committed_mono.is_none());
-        let basis = Basis { policy_version: rules.version(), grace_ms: view.gc()?.0.grace_ms, adopts };
+        let pairings = view
+            .pairings()?
+            .into_iter()
+            .map(|pairing| wire::Pairing { version: 0, heard_mono: 0, ..pairing })
+            .collect();
+        let basis = Basis { pairings, policy_version: rules.version(), grace_ms: view.gc()?.0.grace_ms, adopts };
         let before = before.filter(|round| round.basis == basis && round.recent.0.elapsed() < AWAY);
         let mut round = before.unwrap_or_else(|| Round::new(basis, cluster.mono));
         if round.recent.0.elapsed() >= SETTLE {

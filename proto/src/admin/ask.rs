@@ -19,7 +19,7 @@ use super::namespaces::{
     PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
-use super::replication::{GetReplication, Replication, SteerReplication};
+use super::replication::{self, GetReplication, ListDifferences, Replication, SteerReplication, SteerSite};
 use super::repositories::{self, GetChart, GetDescription, SetDescription, TagImage};
 use super::running::{ForgetSource, ListSources, Source};
 use super::{
@@ -180,6 +180,8 @@ asks! {
     TagImage => String, changes, [Pull(from), Push(to)];
     GetDescription => repositories::Description, reads, [Pull(repository)];
     SetDescription => (), changes, [Push(repository)];
+    SteerSite => replication::Site, changes, [Admin];
+    ListDifferences => Vec<replication::Item>, reads, [Audit];
     GetChart => repositories::Chart, reads, [Pull(image)];
 }
 

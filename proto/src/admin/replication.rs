@@ -38,12 +38,68 @@ pub enum Order {
     },
 }
 
+/// Longest time for which a standby asks its home to hand over.
+pub const TAKEOVER_MS: u64 = 90_000;
+
+/// Changes the role of this site. The answer has the pairing that was meant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct SteerSite {
+    /// Name of the rule, or the id of its pairing.
+    pub rule: String,
+    /// The order.
+    pub order: SiteOrder,
+}
+
+/// An order about the home of a rule's repositories.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum SiteOrder {
+    /// Ask the home to hand over.
+    TakeOver,
+    /// Become the home at once.
+    Force,
+    /// Remove the pairing.
+    Forget,
+}
+
+/// Asks for all items of a rule that fail, are held, or are reported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ListDifferences {
+    /// Name of the rule.
+    pub rule: String,
+}
+
+/// The pairing of this site with another one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Site {
+    /// The name of the rule. For a rule of the other site, `@` and the id of that site follow.
+    pub id: String,
+    /// Patterns of the repositories.
+    pub repositories: Vec<String>,
+    /// The role of this site: `home`, `replica`, `standby`, `taking over` or `handing over`.
+    pub role: String,
+    /// For a rule of the other site, its last recorded visit. One is recorded every 10 minutes.
+    pub heard: Option<Time>,
+    /// The problem and its remedy.
+    pub problem: Option<String>,
+}
+
 /// The rules, by name.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct Replication {
     /// The rules.
     pub rules: Vec<Rule>,
+    /// The role of this site towards other Flotilla clusters, also by their rules.
+    #[serde(default)]
+    pub sites: Vec<Site>,
 }
 
 /// State of a rule.
@@ -72,6 +128,9 @@ pub struct Rule {
     pub oldest: Option<Time>,
     /// Start of the last comparison.
     pub compared: Option<Time>,
+    /// Age of the oldest change that the target may lack.
+    #[serde(default)]
+    pub lag_seconds: u64,
     /// The most important problem and its remedy.
     pub problem: Option<String>,
     /// Some of the items that fail, are held, or are reported.

@@ -2,7 +2,8 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
-    NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL,
+    WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -211,4 +212,6 @@ changes! {
     SetWebhook(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
     NoteDeliveries(NAMESPACES_LEVEL, Later, AnyNode) => Done;
     SetDescription(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
+    SetPairing(SITES_LEVEL, Awaited, AnyNode) => Done;
+    ReleaseCopies(SITES_LEVEL, Later, AnyNode) => Done;
 }

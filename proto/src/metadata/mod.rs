@@ -77,7 +77,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      its rights; each CI job has a limit on logins; a scan keeps all its findings, and counts for copies of the image; \
      trust rules can name digests, keyless signers and unsupported systems; the policy can have rates; the search for a digest \
      uses an index; the policy can name admins, auditors and the owners of namespaces, who have documents and webhooks of their \
-     own; repositories have descriptions, and their pulls are counted",
+     own; repositories have descriptions, and their pulls are counted; a replica keeps what its home keeps and can take \
+     over, and a mirror does not fetch again what retention has removed",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -129,6 +130,8 @@ pub const REMOVAL_LEVEL: u32 = 5;
 pub const ACCOUNTS_LEVEL: u32 = 5;
 /// Feature level from which namespaces have documents, webhooks and an activity, and repositories descriptions and counts of pulls.
 pub const NAMESPACES_LEVEL: u32 = 5;
+/// Feature level from which clusters know the home of a replicated repository, and remember removals.
+pub const SITES_LEVEL: u32 = 5;
 /// Maximum number of namespaces with a document.
 pub const DOCUMENTS_MAX: u64 = 5_000;
 /// Maximum number of webhooks of one namespace.

@@ -64,6 +64,14 @@ fn records_keep_their_bytes() {
     let scanning = Some(wire::Scanning { heard_mono: 1, database_wall: 2 });
     check_record("scanned_cluster", wire::Cluster { scanning, ..Default::default() });
     check_record("copied_tag", wire::Tag { copied: true, ..Default::default() });
+    let released_by = vec!["west".to_owned()];
+    check_record("released_tag", wire::Tag { released_by: released_by.clone(), ..Default::default() });
+    check_record("released_manifest", wire::Manifest { released_by, pulled_elsewhere: true, ..Default::default() });
+    check_record("paired_cluster", wire::Cluster { tombstones: 1, origin: "first".to_owned(), ..Default::default() });
+    check_record(
+        "tombstone",
+        wire::Tombstone { number: 1, digest: digest(5), at_wall: 2, automatic: true, followed: true },
+    );
     let clusters =
         [("cluster", cluster), ("collecting", collecting), ("recovered", recovered), ("with_events", telling)];
     check("record_cluster.txt", &clusters);

@@ -170,7 +170,15 @@ pub fn login() -> wire::Login {
 
 pub fn task_change() -> wire::TaskChange {
     let (state, reason) = (wire::TaskState::Held.into(), "newer".to_owned());
-    let task = wire::Task { state, since_mono: 2, deleted_wall: Some(3), bulk: true, confirmed: true, reason };
+    let task = wire::Task {
+        state,
+        since_mono: 2,
+        deleted_wall: Some(3),
+        bulk: true,
+        confirmed: true,
+        reason,
+        pushed_wall: None,
+    };
     wire::TaskChange { repository: name(), item: "v1".to_owned(), task: Some(task) }
 }
 
@@ -199,6 +207,7 @@ pub fn replication() -> wire::Replication {
         deleted: 11,
         day_mono: 12,
         summary: Some(summary),
+        ..Default::default()
     };
     wire::Replication { version: 1, progress: Some(progress), orders }
 }
@@ -263,6 +272,7 @@ pub fn findings_in_report() -> wire::Findings {
         late,
         scope: vec!["**".to_owned()],
         has_other_scanner: true,
+        clock_offset_ms: 0,
     }
 }
 

@@ -5,8 +5,15 @@ use crate::{
     output::{self, ago, line},
 };
 use clap::Subcommand;
-use flotilla_proto::admin::replication::{self, GetReplication, Order, SteerReplication};
-use std::process::ExitCode;
+use flotilla_proto::admin::replication::{
+    self, GetReplication, ListDifferences, Order, SiteOrder, SteerReplication, SteerSite, TAKEOVER_MS,
+};
+use std::{process::ExitCode, time::Duration};
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(200);
+/// Time after the end of a request for the home in which the answer may still arrive.
+const LAST_ANSWER: Duration = Duration::from_secs(10);
 
 #[derive(Subcommand)]
 pub(crate) enum Replication {
@@ -14,7 +21,28 @@ pub(crate) enum Replication {
     ///
     /// Exits with 1 if something does.
     #[command(alias = "list", after_help = "flotillactl replication status")]
-    Status,
+    Status {
+        /// List all items that fail, are held or are reported, not only ten of each kind
+        #[arg(long)]
+        all: bool,
+    },
+    /// Make this site the home of a rule's repositories: a failover, or a failback
+    ///
+    /// The present home refuses pushes until this site has all of them, and then becomes the standby.
+    #[command(after_help = "flotillactl replication takeover west\nflotillactl replication takeover west --force")]
+    Takeover {
+        /// Name of the rule
+        rule: String,
+        /// Do not wait for the home, because it is lost. Its last pushes may be missing here
+        #[arg(long)]
+        force: bool,
+    },
+    /// End the pairing with another site, after its rule was removed. This site's own retention then decides alone
+    #[command(after_help = "flotillactl replication forget west")]
+    Forget {
+        /// Name of the rule
+        rule: String,
+    },
     /// Stop the copies of a rule. It goes on noting what changes
     #[command(after_help = "flotillactl replication pause west")]
     Pause {
@@ -32,7 +60,7 @@ pub(crate) enum Replication {
     Run {
         /// Name of the rule; without it, all rules
         rule: Option<String>,
-        /// Replace the tags that are held now, although the target's may be newer
+        /// Make what is held as it is at the source. For a mirror, also fetch again what retention has removed
         #[arg(long, requires = "rule")]
         overwrite: bool,
         /// Carry out the deletions that are stopped now
@@ -43,14 +71,30 @@ pub(crate) enum Replication {
 
 pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<ExitCode> {
     let (rule, order, effect) = match command {
-        Replication::Status => {
-            let all = node.open()?.ask(GetReplication {}).await?;
+        Replication::Takeover { rule, force } => return take_over(node, rule, force).await,
+        Replication::Forget { rule } => {
+            let site = node.open()?.ask(SteerSite { rule, order: SiteOrder::Forget }).await?;
+            node.show(&site, |site| line(&format!("{} is forgotten; it returns if its rule still runs", site.id)))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        Replication::Status { all: lists_all } => {
+            let admin = node.open()?;
+            let mut all = admin.ask(GetReplication {}).await?;
+            if lists_all {
+                for rule in &mut all.rules {
+                    rule.items = admin.ask(ListDifferences { rule: rule.name.clone() }).await?;
+                }
+            }
             node.show(&all, status)?;
-            return Ok(if all.rules.iter().all(|rule| rule.problem.is_none()) {
-                ExitCode::SUCCESS
-            } else {
-                ExitCode::FAILURE
-            });
+            return Ok(
+                if all.rules.iter().all(|rule| rule.problem.is_none())
+                    && all.sites.iter().all(|site| site.problem.is_none())
+                {
+                    ExitCode::SUCCESS
+                } else {
+                    ExitCode::FAILURE
+                },
+            );
         }
         Replication::Pause { rule } => (rule, Order::Pause, "is paused"),
         Replication::Resume { rule } => (rule, Order::Resume, "goes on"),
@@ -63,18 +107,51 @@ pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
+async fn take_over(node: &Node, rule: String, force: bool) -> anyhow::Result<ExitCode> {
+    let admin = node.open()?;
+    let mut site =
+        admin.ask(SteerSite { rule, order: if force { SiteOrder::Force } else { SiteOrder::TakeOver } }).await?;
+    let end = Instant::now() + Duration::from_millis(TAKEOVER_MS) + LAST_ANSWER;
+    if site.role != "home" {
+        output::complain("waiting for the home to hand over; if it is lost, use --force");
+    }
+    while site.role != "home" {
+        anyhow::ensure!(
+            Instant::now() < end,
+            "the home has not handed over: see flotillactl replication status at the site that has the rule. If the home is lost, add --force"
+        );
+        sleep(POLL).await;
+        site = admin.ask(GetReplication {}).await?.sites.into_iter().find(|known| known.id == site.id).unwrap_or(site);
+    }
+    node.show(&site, |site| line(&format!("this site is the home of {}: push here", site.repositories.join(", "))))?;
+    Ok(ExitCode::SUCCESS)
+}
+
 fn status(all: &replication::Replication) -> anyhow::Result<()> {
-    if all.rules.is_empty() {
+    if all.rules.is_empty() && all.sites.is_empty() {
         return line("no rule of replication has run: see replication.rules, and flotillactl status");
     }
     for rule in &all.rules {
         line(&format!("{}, {} {}: {}", rule.name, rule.direction, rule.url, rule.state()))?;
-        let since = rule.oldest.map(|oldest| format!("; the oldest item came {}", ago(oldest.0))).unwrap_or_default();
-        line(&format!("  compared {}{since}", rule.compared.map_or_else(|| "never".to_owned(), |at| ago(at.0))))?;
+        let compared = rule.compared.map_or_else(|| "never".to_owned(), |at| ago(at.0));
+        line(&format!("  compared {compared}; lag {} s", rule.lag_seconds))?;
         output::lines("  problem: ", rule.problem.as_slice())?;
         for item in &rule.items {
             line(&format!("  {:<8}  {}: {}", item.state, item.name, item.reason))?;
         }
+    }
+    for site in &all.sites {
+        let heard = site
+            .heard
+            .map(|heard| format!("; the other site has the rule, and its last recorded visit was {}", ago(heard.0)));
+        line(&format!(
+            "{}, role of this site for {}: {}{}",
+            site.id,
+            site.repositories.join(", "),
+            site.role,
+            heard.unwrap_or_default()
+        ))?;
+        output::lines("  problem: ", site.problem.as_slice())?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ use crate::config::{
     load::Loader,
     value::{boolean, with_days},
 };
-use flotilla_proto::oci::RepositoryName;
+use flotilla_proto::oci::{RepositoryName, platform};
 use serde_json::{Map, Value};
 use std::time::Duration;
 
@@ -35,17 +35,46 @@ pub struct ReplicationRule {
     pub overwrite: bool,
     /// `deletes`
     pub deletes: bool,
+    /// `except`
+    pub except: Vec<String>,
+    /// `newest`
+    pub newest: Option<usize>,
+    /// `platforms`; empty for all
+    pub platforms: Vec<platform::Wanted>,
+    /// `scans`
+    pub scans: bool,
+    /// `failover`
+    pub failover: bool,
+    /// `access`
+    pub access: bool,
 }
 
 const RULES: &str = "replication.rules";
-const FIELDS: [&str; 9] = ["name", "to", "from", "repositories", "tags", "interval", "rate", "overwrite", "deletes"];
+const FIELDS: [&str; 15] = [
+    "name",
+    "to",
+    "from",
+    "repositories",
+    "tags",
+    "interval",
+    "rate",
+    "overwrite",
+    "deletes",
+    "except",
+    "newest",
+    "platforms",
+    "scans",
+    "failover",
+    "access",
+];
 const RULES_MAX: usize = 32;
 const RATE_MIN: u64 = 64 << 10;
 /// Default of `interval` for `from`.
 const INTERVAL: Duration = Duration::from_secs(600);
 
 pub(in crate::config) const KEYS: &[Key] = keys! {
-    /// list of at most 32 `{name, to or from, repositories, tags, interval, rate, overwrite, deletes}`, with `username`,
+    /// list of at most 32 `{name, to or from, repositories, tags, except, newest, platforms, interval, rate, overwrite,
+    /// deletes, scans, failover, access}`, with `username`,
     /// `password`, `passwordfile`, `exec` and `trustedhosts` as for upstreams; see [replication.md](replication.md#rules)
     key(RULES);
 };
@@ -107,7 +136,30 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
     let switch = |key: &str, default| {
         map.get(key).map_or(Some(default), boolean).ok_or(format!("`{key}` must be true or false"))
     };
-    let (overwrite, deletes) = (switch("overwrite", true)?, switch("deletes", false)?);
+    let failover = switch("failover", false)?;
+    let overwrite = switch("overwrite", true)?;
+    let deletes = switch("deletes", failover)?;
+    let scans = switch("scans", is_push)?;
+    let access = switch("access", false)?;
+    let except = patterns(map, "except", is_tags)?.unwrap_or_default();
+    let newest = written("newest")
+        .map(|text| text.parse().ok().filter(|count| *count > 0).ok_or("`newest` must be a number from 1 on"))
+        .transpose()?;
+    let platforms =
+        patterns(map, "platforms", |_| true).map_err(|_| "`platforms` must be a list like [linux/amd64]")?;
+    let platforms = platforms.iter().flatten().map(|text| text.parse()).collect::<Result<Vec<_>, String>>()?;
+    if is_push && (newest.is_some() || !platforms.is_empty()) {
+        return Err("`newest` and `platforms` need `from`".to_owned());
+    }
+    if failover && !(is_push && overwrite && deletes && scans && tags == ["*"] && except.is_empty()) {
+        return Err(
+            "`failover` needs `to` and a whole copy: leave out `tags`, `except`, `overwrite`, `deletes` and `scans`"
+                .to_owned(),
+        );
+    }
+    if access && !(failover && prefix.is_empty()) {
+        return Err("`access` needs `failover: true`, and a URL without a path".to_owned());
+    }
     if deletes && !is_push {
         return Err(
             "`deletes` needs `to`: a rule with `from` only compares, and a comparison deletes nothing".to_owned()
@@ -124,6 +176,12 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
         rate: rate.transpose()?,
         overwrite,
         deletes,
+        except,
+        newest,
+        platforms,
+        scans,
+        failover,
+        access,
     })
 }
 

@@ -150,7 +150,13 @@ fn event(head: &Parts, route: &Route, who: &Who, status: StatusCode) -> Option<&
             };
         }
         Route::Endpoint(endpoint, _) => endpoint,
-        Route::Root | Route::Probe(_) | Route::Ui(_) | Route::Api(_) | Route::Moved(_) | Route::Nothing(_) => {
+        Route::Root
+        | Route::Probe(_)
+        | Route::Site
+        | Route::Ui(_)
+        | Route::Api(_)
+        | Route::Moved(_)
+        | Route::Nothing(_) => {
             return None;
         }
     };

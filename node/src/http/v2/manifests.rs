@@ -61,6 +61,7 @@ pub async fn get(
         (value.manifest, Some(value.body), degraded)
     };
     let mut response = headers_of(fields, &manifest)?;
+    crate::http::site::announce(fields, &mut response);
     if let Reference::Tag(tag) = reference
         && fields.contains_key(PUSHED)
         && let Some(pushed) = registry.pushed(&grant, tag, manifest.digest)?
@@ -127,14 +128,16 @@ async fn admit(
     Ok(())
 }
 
-/// False for the requests of scanners, and of the callers in `ignorepulls`.
+/// False for the requests of scanners, of replication rules, and of the callers in `ignorepulls`.
 fn is_use(request: &Context<'_>, grant: &Grant<Pull>) -> bool {
     let policy = request.front.access().policy();
     let is_scan = || {
         let agent = request.head.headers.get(header::USER_AGENT);
         agent.is_some_and(|agent| agent.as_bytes().starts_with(b"trivy/")) || request.caller.only_scans()
     };
-    policy.counts_pulls(request.caller) && !(policy.scans(request.caller, grant.repository()) && is_scan())
+    policy.counts_pulls(request.caller)
+        && !request.head.headers.contains_key(flotilla_client::registry::SITE)
+        && !(policy.scans(request.caller, grant.repository()) && is_scan())
 }
 
 /// Remembers a pull, and queues its event. There is no event if the client already has the manifest.

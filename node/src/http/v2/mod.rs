@@ -112,7 +112,11 @@ impl Context<'_> {
         }
         let allow = if matches!(self.endpoint, Endpoint::Uploads(_)) { "" } else { "GET, HEAD" };
         self.front.registry().check_write(&grant).map_err(|error| refused_write(error, allow))?;
-        Ok(grant.for_request(self.info()))
+        let replicated = match super::site::replicated(&self.head.headers) {
+            Some(claimed) => self.front.registry().accept_mark(self.caller, claimed)?,
+            None => None,
+        };
+        Ok(grant.for_request(self.info()).replicating(replicated))
     }
 
     /// Description of the request for events.

@@ -171,7 +171,8 @@ impl<'a> Call<'a> {
                     (self.web.status)().await.map_err(failed)?,
                     collection,
                     self.web.desk.known_rules().map_err(failed)?,
-                );
+                )
+                .with_sites(self.web.desk.known_sites().map_err(failed)?);
                 show(caller, frame, state, cluster::page)
             }
         };

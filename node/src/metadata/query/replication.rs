@@ -1,9 +1,41 @@
 //! Queries of the rules of replication.
 
-use super::{Error, Table, View, decode, get, key, scan};
+use super::{Error, Table, View, decode, get, key, scan, state::sites};
+use flotilla_proto::oci::Reference;
 use flotilla_proto::wire::metadata as wire;
+use sha2::{Digest as _, Sha256};
 
 impl View {
+    /// The name of this cluster among sites. A restore does not change it.
+    pub(crate) fn site_id(&self) -> Result<String, Error> {
+        let wire::Cluster { origin, store, .. } = self.cluster()?;
+        let first = if origin.is_empty() { store.unwrap_or_default().cluster_id } else { origin };
+        Ok(hex::encode(&Sha256::digest(first)[..6]))
+    }
+
+    pub(crate) fn pairings(&self) -> Result<Vec<wire::Pairing>, Error> {
+        Ok(sites::pairings(self.tables())?)
+    }
+
+    pub(crate) fn pairing(&self, id: &str) -> Result<Option<wire::Pairing>, Error> {
+        Ok(get(self.tables(), &key(Table::Pairing, &[id.as_bytes()]))?)
+    }
+
+    /// True if this site follows another one that it can take over from.
+    pub(crate) fn is_standby(&self, repository: &str) -> Result<bool, Error> {
+        Ok(sites::homes_of(self.tables(), repository)?.iter().any(|home| home.failover))
+    }
+
+    /// The last removal of a tag or manifest, or of its whole repository.
+    pub(crate) fn tombstone(&self, repository: &str, reference: &Reference) -> Result<Option<wire::Tombstone>, Error> {
+        let read = |item: &[u8]| get::<wire::Tombstone>(self.tables(), &sites::tombstone_key(repository, item));
+        let own = match reference {
+            Reference::Tag(tag) => read(tag.as_str().as_bytes())?,
+            Reference::Digest(digest) => read(&digest.to_bytes())?,
+        };
+        Ok(own.into_iter().chain(read(&[])?).max_by_key(|tombstone| tombstone.number))
+    }
+
     /// The record of a rule.
     pub fn replication(&self, rule: &str) -> Result<Option<wire::Replication>, Error> {
         Ok(get(self.tables(), &key(Table::Replication, &[rule.as_bytes()]))?)

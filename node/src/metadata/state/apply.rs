@@ -201,6 +201,8 @@ impl Machine<'_> {
             Command::SetWebhook(command) => self.set_webhook(command),
             Command::NoteDeliveries(command) => self.note_deliveries(command),
             Command::SetDescription(command) => self.set_description(command),
+            Command::SetPairing(command) => self.set_pairing(command),
+            Command::ReleaseCopies(command) => self.release_copies(command),
         }
     }
 

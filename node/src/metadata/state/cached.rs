@@ -51,8 +51,12 @@ impl Machine<'_> {
             return Ok(UNSUPPORTED);
         }
         self.count_pulls(&command.pulls)?;
+        self.record_pulls(&command.manifests, false)
+    }
+
+    pub(super) fn record_pulls(&mut self, manifests: &[wire::LinkId], is_elsewhere: bool) -> Applied {
         let mut count = 0;
-        for wire::LinkId { repository_id, digest } in &command.manifests {
+        for wire::LinkId { repository_id, digest } in manifests {
             let has_pulls = self.cluster.keeping.is_some();
             let manifest = self.manifest(repository_id, digest)?.filter(|manifest| has_pulls || is_cached(manifest));
             let Some(mut manifest) = manifest else { continue };
@@ -61,6 +65,7 @@ impl Machine<'_> {
             }
             if has_pulls {
                 (manifest.pulled_mono, manifest.pulled_wall) = (self.cluster.mono, self.cluster.wall.max(1));
+                manifest.pulled_elsewhere = is_elsewhere;
                 self.note_pull(repository_id)?;
             }
             self.put(&key(Table::Manifest, &[repository_id, digest]), &manifest)?;

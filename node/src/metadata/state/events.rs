@@ -30,6 +30,8 @@ pub(super) struct Cause {
     /// Id of the next event.
     id: u128,
     request: Option<wire::RequestInfo>,
+    /// The removal at another site that this operation follows.
+    pub(super) follows: Option<wire::Tombstone>,
 }
 
 impl Cause {
@@ -52,7 +54,9 @@ impl Cause {
             (None, Command::Collect(_) | Command::SweepManifests(_)) => of(ActorKind::Collection),
             (request, _) => request.clone(),
         };
-        Self { id: operation.request_id.as_ref().try_into().map_or(0, u128::from_be_bytes), request }
+        let follows =
+            super::guards::guard_of(command).and_then(|(guard, _)| guard?.replicated.as_ref()?.follows.clone());
+        Self { id: operation.request_id.as_ref().try_into().map_or(0, u128::from_be_bytes), request, follows }
     }
 }
 

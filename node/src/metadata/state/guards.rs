@@ -21,18 +21,28 @@ pub(super) fn protect(guard: Option<&wire::Guard>, tag: &[u8]) -> Option<Outcome
     (!is_free).then(|| forbidden(Reason::Tag(String::from_utf8_lossy(tag).into_owned())))
 }
 
+/// The guard and the repository of a command that can have a guard.
+pub(super) fn guard_of(command: &Command) -> Option<(Option<&wire::Guard>, &str)> {
+    let (Command::PutManifest(wire::PutManifest { guard, repository, .. })
+    | Command::DeleteManifest(wire::DeleteManifest { guard, repository, .. })
+    | Command::UndeleteManifest(wire::UndeleteManifest { guard, repository, .. })
+    | Command::DeleteTag(wire::DeleteTag { guard, repository, .. })
+    | Command::TrashRepository(wire::TrashRepository { guard, repository, .. })
+    | Command::DeleteRepository(wire::DeleteRepository { guard, repository, .. })) = command
+    else {
+        return None;
+    };
+    Some((guard.as_ref(), repository))
+}
+
 impl Machine<'_> {
+    /// Also true if a pairing forbids the command. Its proposer then finds the reason.
     pub(super) fn has_outdated_guard(&self, command: &Command) -> Result<bool, TablesError> {
-        let (Command::PutManifest(wire::PutManifest { guard, repository, .. })
-        | Command::DeleteManifest(wire::DeleteManifest { guard, repository, .. })
-        | Command::UndeleteManifest(wire::UndeleteManifest { guard, repository, .. })
-        | Command::DeleteTag(wire::DeleteTag { guard, repository, .. })
-        | Command::TrashRepository(wire::TrashRepository { guard, repository, .. })
-        | Command::DeleteRepository(wire::DeleteRepository { guard, repository, .. })) = command
-        else {
-            return Ok(false);
-        };
-        self.is_outdated(guard.as_ref(), repository)
+        let Some((guard, repository)) = guard_of(command) else { return Ok(false) };
+        let replicated = guard.and_then(|guard| guard.replicated.as_ref());
+        let fence =
+            super::sites::fence(&*self.tables, repository, replicated, matches!(command, Command::PutManifest(_)))?;
+        Ok(fence.is_some() || self.is_outdated(guard, repository)?)
     }
 
     pub(super) fn is_outdated(&self, guard: Option<&wire::Guard>, repository: &str) -> Result<bool, TablesError> {

@@ -5,8 +5,8 @@
 
 use super::keys::{Table, key};
 use super::records::{get, scan};
-use super::running;
 use super::tables::{Tables, TablesError};
+use super::{cached::is_cached, running, sites};
 use bytes::Bytes;
 use flotilla_proto::metadata::{GC_DELAYS, HOUR_MS, ITEMS_MAX, WORK_MAX};
 use flotilla_proto::{
@@ -14,6 +14,7 @@ use flotilla_proto::{
     pattern::matches,
     wire::metadata as wire,
 };
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use wire::manifest::Waits;
 
@@ -27,6 +28,8 @@ const PARENTS_MAX: usize = 100;
 pub(crate) enum Hold {
     /// These sources report that they run it.
     Runs(Vec<String>),
+    /// It is a replica by this rule, and its home keeps it.
+    Home(String),
     /// registry:2 has it, and may have its clients.
     Adoption,
     /// It has no tag, but is in use until this time.
@@ -47,7 +50,7 @@ impl Hold {
 
     pub(crate) fn until(&self) -> u64 {
         match self {
-            Self::Runs(_) | Self::Adoption => u64::MAX,
+            Self::Runs(_) | Self::Adoption | Self::Home(_) => u64::MAX,
             Self::Pulled(until) | Self::Undo(until) | Self::Restored(until) | Self::Waits(until) => *until,
         }
     }
@@ -76,11 +79,22 @@ pub(crate) struct Holds<'a> {
     untagged: Option<(u64, usize)>,
     step_ms: u64,
     applied_mono: u64,
+    homes: OnceCell<Vec<wire::Pairing>>,
 }
 
 impl<'a> Holds<'a> {
     pub(crate) fn new(tables: &'a dyn Tables, cluster: &'a wire::Cluster, id: &'a [u8], name: &'a str) -> Self {
-        Self { tables, cluster, id, name, use_ms: 0, untagged: None, step_ms: PULL_STEP_MAX_MS, applied_mono: 0 }
+        Self {
+            tables,
+            cluster,
+            id,
+            name,
+            use_ms: 0,
+            untagged: None,
+            step_ms: PULL_STEP_MAX_MS,
+            applied_mono: 0,
+            homes: OnceCell::new(),
+        }
     }
 
     /// Adds the rules of a policy that is in force from `applied_mono` on.
@@ -116,6 +130,9 @@ impl<'a> Holds<'a> {
         if !sources.is_empty() {
             return Ok(Some(Hold::Runs(sources)));
         }
+        if let Some(home) = self.home(manifest, tag)? {
+            return Ok(Some(home));
+        }
         if self.is_in_old_tree(digest)? {
             return Ok(Some(Hold::Adoption));
         }
@@ -127,6 +144,29 @@ impl<'a> Holds<'a> {
         let holds =
             [self.wait(manifest).map(Hold::Waits), Some(undo), restored, self.used_until(manifest)?.map(Hold::Pulled)];
         Ok(holds.into_iter().flatten().max_by_key(Hold::until))
+    }
+
+    /// The hold of a home that has not released the tag, or without one the manifest.
+    pub(super) fn home(&self, manifest: &wire::Manifest, tag: Option<&str>) -> Result<Option<Hold>, TablesError> {
+        let homes = match self.homes.get() {
+            Some(homes) => homes,
+            None => {
+                let homes = sites::homes_of(self.tables, self.name)?;
+                self.homes.get_or_init(|| homes)
+            }
+        };
+        if homes.is_empty() || is_cached(manifest) {
+            return Ok(None);
+        }
+        let released_by = match tag {
+            Some(tag) => {
+                &get::<wire::Tag>(self.tables, &key(Table::Tag, &[self.id, tag.as_bytes()]))?
+                    .unwrap_or_default()
+                    .released_by
+            }
+            None => &manifest.released_by,
+        };
+        Ok(homes.iter().find(|home| !released_by.contains(&home.id)).map(|home| Hold::Home(home.rule.clone())))
     }
 
     /// Time until which its pulls keep a manifest without a tag.

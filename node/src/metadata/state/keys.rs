@@ -142,6 +142,12 @@ pub(crate) enum Table {
     Replication = 0xb0,
     /// rule, 0, repository, 0, item → `Task`
     Task = 0xb1,
+    /// id → `Pairing`
+    Pairing = 0xb2,
+    /// name of a repository, 0, reference → `Tombstone`
+    Tombstone = 0xb3,
+    /// number → key of a tombstone
+    TombstoneNumber = 0xb4,
     /// repository, digest → `Scan`
     Scan = 0xc0,
     /// repository, digest → `Findings`

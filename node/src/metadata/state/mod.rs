@@ -47,6 +47,7 @@ mod running;
 pub(crate) mod scans;
 mod sessions;
 mod signatures;
+pub(crate) mod sites;
 mod stored_logins;
 pub mod tables;
 mod tags;

@@ -11,7 +11,7 @@ use super::{
 use crate::metadata::Command;
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::{VOTERS_LEVEL, WORK_MAX, operation},
+    metadata::{SITES_LEVEL, VOTERS_LEVEL, WORK_MAX, operation},
     wire::metadata as wire,
 };
 
@@ -31,6 +31,9 @@ pub(crate) fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire:
     let mut cluster: wire::Cluster = get(&*tables, &record)?.unwrap_or_default();
     expect_objects(tables, &cluster)?;
     if let Some(old) = cluster.store.take() {
+        if cluster.origin.is_empty() && cluster.feature_level >= SITES_LEVEL {
+            cluster.origin.clone_from(&old.cluster_id);
+        }
         let place = wire::StorePlace { cluster_id: old.cluster_id, incarnation: old.incarnation };
         store.earlier = old.earlier.into_iter().chain([place]).chain(store.earlier).collect();
     }

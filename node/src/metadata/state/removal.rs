@@ -52,7 +52,13 @@ impl Machine<'_> {
 
     /// Applies a delete that a client or an operator has asked for.
     pub(super) fn deleting(&mut self, steps: impl FnOnce(&mut Self) -> Applied) -> Applied {
-        if self.has_removal_level() { self.removing(self.usual_terms(), steps) } else { steps(self) }
+        // The breaker of the home has judged its automatic removals.
+        let is_admitted = self.cause.follows.as_ref().is_some_and(|home| home.automatic);
+        if self.has_removal_level() {
+            self.removing(Removal { is_admitted, ..self.usual_terms() }, steps)
+        } else {
+            steps(self)
+        }
     }
 
     /// The rules of retention in the policy.

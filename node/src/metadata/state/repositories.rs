@@ -102,6 +102,7 @@ impl Machine<'_> {
         if command.guard.as_ref().and_then(|guard| guard.tag_writes).is_some_and(|seen| repository.tag_write > seen) {
             return Ok(super::guards::OUTDATED);
         }
+        self.add_tombstone(&repository.id, &[], &[])?;
         self.drop_usage(&repository)?;
         self.delete(&key(Table::Repository, &[repository.name.as_bytes()]))?;
         self.delete(&key(Table::RepositoryName, &[&repository.id]))?;

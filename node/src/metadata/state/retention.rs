@@ -234,7 +234,9 @@ impl Machine<'_> {
     ) -> Result<bool, TablesError> {
         let id = repository.id.clone();
         let manifest = self.manifest(&id, digest)?.ok_or_else(|| damaged("manifest of a tag", digest))?;
-        let is_needed = manifest.needed_mono > self.cluster.mono || manifest.held_mono > self.lease_end();
+        let is_needed = manifest.needed_mono > self.cluster.mono
+            || manifest.held_mono > self.lease_end()
+            || self.holds(repository).home(&manifest, None)?.is_some();
         let is_used =
             manifest.tags == 0 && self.holds_under(repository, rules).used_until(&manifest)? > Some(self.cluster.mono);
         if manifest.tags > 0 || is_needed || is_used || self.has_holder(&id, digest, &manifest)? {

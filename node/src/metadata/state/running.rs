@@ -54,7 +54,7 @@ impl Machine<'_> {
             if self.tables.get(&entries[0])?.is_some() {
                 source.references = source.references.saturating_sub(1);
                 entries.iter().try_for_each(|entry| self.delete(entry))?;
-                self.note_stop(image)?;
+                self.note_stop(image, command.source.starts_with(super::sites::SOURCE_PREFIX))?;
             }
         }
         if let Some(by) = &command.by {
@@ -71,7 +71,7 @@ impl Machine<'_> {
     }
 
     /// An image was in use until now, which counts as its last pull.
-    fn note_stop(&mut self, image: &wire::RunningImage) -> Result<(), TablesError> {
+    fn note_stop(&mut self, image: &wire::RunningImage, is_elsewhere: bool) -> Result<(), TablesError> {
         let Some(mut repository) = self.repository(&image.repository)? else { return Ok(()) };
         let digest = match image.reference.parse::<Digest>() {
             Ok(digest) => Some(digest.to_bytes().into()),
@@ -79,7 +79,7 @@ impl Machine<'_> {
         };
         let manifests =
             Vec::from_iter(digest.map(|digest| wire::LinkId { repository_id: repository.id.clone(), digest }));
-        self.use_manifests(&wire::UseManifests { manifests, pulls: Vec::new() })?;
+        self.record_pulls(&manifests, is_elsewhere)?;
         self.wake_retention(&mut repository);
         self.put_repository(&repository)
     }

@@ -48,6 +48,7 @@ impl Machine<'_> {
         }
         self.cluster.scanning.get_or_insert_default().heard_mono = self.cluster.mono;
         self.put(&key(Table::Scan, &fields), scan)?;
+        self.count_scan(fields[0])?;
         if scan.failures > 0 {
             // So that the first attempts after it do not wait for a pass over all images.
             self.note_arrival(fields[0], fields[1])?;

@@ -37,6 +37,7 @@ impl Machine<'_> {
         if let Some(older) = self.get::<wire::Trashed>(&key(Table::Trash, &[id, digest]))? {
             self.forget_manifest(id, digest, older.until_mono)?;
         }
+        self.add_tombstone(id, digest, digest)?;
         let sparse = !self.has_all(id, &manifest.children)?;
         let until_mono = self.lease_end();
         let manifest = wire::Manifest { tags: 0, waits: None, uncounted: false, ..manifest.clone() };
@@ -61,6 +62,10 @@ impl Machine<'_> {
         let record = key(Table::TrashTag, &[id, name]);
         if let Some(older) = self.get::<wire::TrashedTag>(&record)? {
             self.forget_tag(id, name, &older)?;
+        }
+        // At each site, a signature stays as long as its image.
+        if cause != GoesWith::Subject {
+            self.add_tombstone(id, name, &tag.digest)?;
         }
         let (until_mono, at_wall, by) = (self.lease_end(), self.cluster.wall, self.actor());
         let wire::Tag { digest, version, .. } = tag.clone();

@@ -361,6 +361,8 @@ impl Model {
             | Command::SetWebhook(_)
             | Command::NoteDeliveries(_)
             | Command::SetDescription(_)
+            | Command::SetPairing(_)
+            | Command::ReleaseCopies(_)
             | Command::ForgetLogins(_)
             | Command::SaveReplication(_)
             | Command::SteerReplication(_)

@@ -1,0 +1,193 @@
+//! The copy of the policy, the documents of namespaces, the robots and the blocks of accounts, for a standby.
+
+use super::Visitor;
+use crate::{
+    auth::{Policy, Role},
+    metadata::{View, state::sites::is_home},
+    registry::{Error, Registry},
+};
+use bytes::Bytes;
+use flotilla_proto::{
+    metadata::changes::Change,
+    wire::{metadata as wire, site},
+};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use tracing::info;
+
+/// The text without its first line, which has the version.
+fn content(policy: &wire::Policy) -> &str {
+    policy.text.split_once('\n').map_or("", |(_, rest)| rest)
+}
+
+/// A robot without the fields that differ between sites.
+fn essence(robot: &wire::Robot) -> wire::Robot {
+    let mut robot = wire::Robot { used_day: 0, ..robot.clone() };
+    for secret in robot.secret.iter_mut().chain(&mut robot.former) {
+        secret.until_mono = None;
+    }
+    robot
+}
+
+fn is_account(robot: &str, account: &str) -> bool {
+    account.strip_prefix("robot:") == Some(robot)
+}
+
+pub(super) fn read(view: &View, account: &str) -> Result<site::AccessCopy, Error> {
+    let cluster = view.cluster()?;
+    let confirmed = cluster.keeping.is_some_and(|keeping| keeping.confirmed);
+    let policy = view.policy()?.map(|policy| wire::Policy { confirmed, ..policy });
+    let mut copy = site::AccessCopy {
+        account: account.to_owned(),
+        mono: cluster.mono,
+        policy,
+        cluster_id: cluster.store.unwrap_or_default().cluster_id,
+        ..Default::default()
+    };
+    for (name, _) in view.namespaces()? {
+        let document = view.document(&name)?;
+        if !content(&document).is_empty() {
+            copy.documents.push(site::NamedDocument { name, document: Some(document) });
+        }
+    }
+    let robots = view.robots()?.into_iter().filter(|(name, _)| !is_account(name, account));
+    copy.robots.extend(robots.map(|(name, robot)| site::NamedRobot { name, robot: Some(robot) }));
+    view.each_account(|found| {
+        if found.record.block.is_some() {
+            copy.blocks.push(wire::BlockAccount { account: found.key, block: found.record.block });
+        }
+        Ok(())
+    })?;
+    Ok(copy)
+}
+
+/// Equal at two sites that need no copy.
+pub(crate) fn hash(mut copy: site::AccessCopy) -> Bytes {
+    copy.mono = 0;
+    copy.cluster_id.clear();
+    for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
+        *policy = wire::Policy { text: content(policy).to_owned(), ..Default::default() };
+    }
+    for robot in copy.robots.iter_mut().flat_map(|named| &mut named.robot) {
+        *robot = essence(robot);
+    }
+    for blocked in &mut copy.blocks {
+        blocked.block = None;
+    }
+    Sha256::digest(copy.encode_to_vec()).to_vec().into()
+}
+
+/// The home's policy or document as the next version here; `None` if this site has it.
+fn successor(present: &wire::Policy, home: wire::Policy) -> Option<wire::Policy> {
+    let version = present.version + 1;
+    let retention = |policy: &wire::Policy| policy.keep.clone().unwrap_or_default().retention;
+    (content(present) != content(&home)).then(|| wire::Policy {
+        version,
+        text: format!("version: {version}\n{}", content(&home)),
+        retention_version: if retention(present) == retention(&home) { present.retention_version } else { version },
+        admitted: 0,
+        ..home
+    })
+}
+
+impl Registry {
+    pub(super) async fn replace_access(
+        &self,
+        visitor: &Visitor,
+        replicated: &wire::Replicated,
+        home: site::AccessCopy,
+    ) -> Result<(), Error> {
+        visitor.ensure_admin()?;
+        let pairing = self.pairing_of(visitor, &replicated.pairing).await?;
+        if !pairing.failover || is_home(&pairing) || pairing.epoch != replicated.epoch {
+            return Err(Error::Conflict("this site is not the standby".to_owned()));
+        }
+        let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;
+        if let Visitor::Account { caller, .. } = visitor
+            && Policy::role_under(policy.clone(), caller) != Role::Admin
+        {
+            return Err(Error::Conflict(format!(
+                "the home's policy would lock the rule out: add {} to its `admins`",
+                visitor.name()
+            )));
+        }
+        let view = self.view().await?;
+        let present = self.0.threads.in_turn(move || read(&view, &home.account)).await??;
+        self.replace_blocks(present.blocks, home.blocks).await?;
+        self.replace_robots(present.robots, home.robots, present.mono.wrapping_sub(home.mono).cast_signed()).await?;
+        if let Some(policy) = successor(&present.policy.unwrap_or_default(), policy) {
+            self.change_access(wire::SetPolicy { policy: Some(policy) }).await?;
+        }
+        // A document that the home lacks becomes empty.
+        let mut documents: BTreeMap<_, _> = present.documents.into_iter().map(|named| (named.name, None)).collect();
+        documents.extend(home.documents.into_iter().map(|named| (named.name, named.document)));
+        for (name, document) in documents {
+            let view = self.0.metadata.view()?;
+            let Some(document) = successor(&view.document(&name)?, document.unwrap_or_default()) else { continue };
+            let policy_version = view.cluster()?.access.unwrap_or_default().policy_version;
+            drop(view);
+            let summary = "took over the document of the home site".to_owned();
+            self.change_access(wire::SetNamespace { name, document: Some(document), policy_version, summary }).await?;
+        }
+        info!("replication {} has copied the policy, the documents and the robots of the home", pairing.id);
+        Ok(())
+    }
+
+    async fn replace_blocks(
+        &self,
+        present: Vec<wire::BlockAccount>,
+        home: Vec<wire::BlockAccount>,
+    ) -> Result<(), Error> {
+        let mut lifted: BTreeSet<String> = present.into_iter().map(|blocked| blocked.account).collect();
+        for blocked in home {
+            // This site may know the id of an account that the home has blocked by its name.
+            let key = self
+                .0
+                .metadata
+                .view()?
+                .account(&blocked.account)?
+                .map_or_else(|| blocked.account.clone(), |known| known.key);
+            if !lifted.remove(&key) {
+                self.change(blocked).await?;
+            }
+        }
+        for account in lifted {
+            self.change(wire::BlockAccount { account, block: None }).await?;
+        }
+        Ok(())
+    }
+
+    /// The replicated time of this site is `ahead_ms` later than that of the home.
+    async fn replace_robots(
+        &self,
+        present: Vec<site::NamedRobot>,
+        home: Vec<site::NamedRobot>,
+        ahead_ms: i64,
+    ) -> Result<(), Error> {
+        let by_name = |all: Vec<site::NamedRobot>| -> BTreeMap<String, wire::Robot> {
+            all.into_iter().filter_map(|named| Some((named.name, named.robot?))).collect()
+        };
+        let present = by_name(present);
+        let home = by_name(home);
+        for name in present.keys().chain(home.keys()).collect::<BTreeSet<_>>() {
+            let mut robot = home.get(name).cloned();
+            if robot.as_ref().map(essence) == present.get(name).map(essence) {
+                continue;
+            }
+            for secret in robot.iter_mut().flat_map(|robot| robot.secret.iter_mut().chain(&mut robot.former)) {
+                secret.until_mono = secret.until_mono.map(|until| until.saturating_add_signed(ahead_ms));
+            }
+            let expected = present.get(name).and_then(|robot| robot.secret.clone()).unwrap_or_default().hash;
+            self.change_access(wire::SetRobot { name: name.clone(), expected, robot }).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_access(&self, change: impl Change<Outcome = wire::Done>) -> Result<(), Error> {
+        match self.change(change).await?.count {
+            0 => Err(Error::Conflict("somebody else has changed the policy or a robot at the same time".to_owned())),
+            _ => Ok(()),
+        }
+    }
+}

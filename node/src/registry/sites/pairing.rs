@@ -1,0 +1,239 @@
+//! The agreement of two sites on the home. Each has a record, and the site with the rule shows its own to the other one.
+//!
+//! A planned move has three steps: the standby is `Asking`; the home is `Leaving`, and refuses pushes; when nothing is left to
+//! copy, the rule begins a new epoch. A forced move begins one at once. A site that sees a higher epoch takes the other role.
+
+use super::{MALFORMED, Visitor, account_of, are_patterns, is_label, source_name};
+use crate::{
+    auth::{Caller, Grant, Kind, Right},
+    metadata::{
+        self, View,
+        state::sites::{self, Fence, is_home, is_own},
+    },
+    registry::{Error, Registry},
+};
+use flotilla_proto::{
+    metadata::HOUR_MS,
+    wire::{
+        metadata::{self as wire, SiteRole},
+        site,
+    },
+};
+use tracing::info;
+
+/// Maximum number of rules of other sites.
+const GUESTS_MAX: usize = 100;
+const ATTEMPTS: u32 = 8;
+/// Shortest time between two records of a visit.
+pub(crate) const HEARD_STEP_MS: u64 = HOUR_MS / 6;
+
+/// Adjusts a site's role to the record of the other site.
+pub(crate) fn settle(own: &mut wire::Pairing, other: &wire::Pairing, mono: u64) {
+    if other.epoch > own.epoch {
+        enter_epoch(own, other.epoch, if is_home(other) { SiteRole::Replica } else { SiteRole::Home });
+    }
+    let is_asked = own.failover && other.epoch == own.epoch && other.role() == SiteRole::Asking;
+    own.set_role(match own.role() {
+        SiteRole::Home | SiteRole::Leaving if is_asked => SiteRole::Leaving,
+        SiteRole::Leaving => SiteRole::Home,
+        SiteRole::Asking if mono >= own.asks_until_mono => SiteRole::Replica,
+        role => role,
+    });
+}
+
+/// Begins an epoch. It is at least the time of day, so that of two forced moves the later one wins, also after a restore.
+pub(crate) fn begin_epoch(own: &mut wire::Pairing, role: SiteRole, wall: u64) {
+    enter_epoch(own, wall.max(own.epoch.saturating_add(1)), role);
+}
+
+fn enter_epoch(own: &mut wire::Pairing, epoch: u64, role: SiteRole) {
+    own.epoch = epoch;
+    own.access_from.clear();
+    own.access_to.clear();
+    own.set_role(role);
+}
+
+/// The id of the record for another site's rule. A site that was set up anew continues the record of the lost one.
+fn guest_id(view: &View, site: &str, account: &str, theirs: &wire::Pairing) -> Result<String, Error> {
+    let mut guests = view.pairings()?;
+    guests.retain(|pairing| !is_own(pairing));
+    let known = guests.iter().find(|known| known.peer() == site && known.rule == theirs.rule);
+    let is_similar = |known: &&wire::Pairing| {
+        (known.failover || known.epoch > 0)
+            && known.repositories.iter().any(|pattern| theirs.repositories.contains(pattern))
+    };
+    match known.or_else(|| guests.iter().find(is_similar)) {
+        Some(known) if known.peer() == site || is_home(known) && known.account == account => Ok(known.id.clone()),
+        Some(known) => Err(Error::Conflict(format!(
+            "these repositories are paired with another site: if that is lost, run flotillactl replication takeover {0} --force at the target, or else replication forget {0}",
+            known.id
+        ))),
+        None if guests.len() >= GUESTS_MAX => Err(Error::Conflict(format!(
+            "{GUESTS_MAX} rules of other sites copy to this one: run flotillactl replication forget for those that are gone"
+        ))),
+        None => Ok(format!("{}@{site}", theirs.rule)),
+    }
+}
+
+impl Registry {
+    /// Changes or creates a pairing, and returns it. Writes only if something differs.
+    pub(crate) async fn update_pairing(
+        &self,
+        id: &str,
+        change: impl Fn(&mut wire::Pairing, &wire::Cluster) -> Result<(), Error>,
+    ) -> Result<wire::Pairing, Error> {
+        for _ in 0..ATTEMPTS {
+            let view = self.view().await?;
+            let before = view.pairing(id)?.unwrap_or_else(|| wire::Pairing { id: id.to_owned(), ..Default::default() });
+            let mut pairing = before.clone();
+            change(&mut pairing, &view.cluster()?)?;
+            drop(view);
+            if pairing == before
+                || self.change(wire::SetPairing { pairing: Some(pairing.clone()), removes: false }).await?.count > 0
+            {
+                if pairing.epoch != before.epoch {
+                    info!(
+                        "replication {id}: the home is now {} site",
+                        if is_home(&pairing) { "this" } else { "the other" }
+                    );
+                }
+                return Ok(pairing);
+            }
+        }
+        Err(metadata::Error::Overloaded.into())
+    }
+
+    /// Removes a pairing, and the report of its other site.
+    pub(crate) async fn forget_pairing(&self, pairing: wire::Pairing) -> Result<(), Error> {
+        self.forget_source(&source_name(pairing.peer(), &pairing.rule)).await?;
+        match self.change(wire::SetPairing { pairing: Some(pairing), removes: true }).await?.count {
+            0 => {
+                Err(Error::Conflict("the rule has just been in use: remove it from the configuration first".to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn pairing_of(&self, visitor: &Visitor, id: &str) -> Result<wire::Pairing, Error> {
+        let pairing = self
+            .view()
+            .await?
+            .pairing(id)?
+            .filter(|pairing| matches!(visitor, Visitor::Rule(_)) || pairing.account == visitor.name());
+        pairing.ok_or_else(|| Error::Conflict("this site does not know the rule".to_owned()))
+    }
+
+    /// `None` if the pairing belongs to another account. That caller then is a usual client, whose pushes a standby refuses.
+    pub(crate) fn accept_mark(
+        &self,
+        caller: &Caller,
+        claimed: wire::Replicated,
+    ) -> Result<Option<wire::Replicated>, Error> {
+        let pairing = self.0.metadata.view()?.pairing(&claimed.pairing)?;
+        Ok(pairing.is_none_or(|pairing| pairing.account == account_of(caller)).then_some(claimed))
+    }
+
+    pub(super) async fn meet(&self, visitor: &Visitor, site: &str, asked: site::Meet) -> Result<site::Met, Error> {
+        let own_site = self.view().await?.site_id()?;
+        let Some(theirs) = asked.pairing else { return Ok(site::Met { site: own_site, pairing: None }) };
+        if site.is_empty()
+            || !is_label(&theirs.rule)
+            || !are_patterns(&theirs.repositories)
+            || theirs.epoch > u64::MAX / 2
+        {
+            return Err(MALFORMED);
+        }
+        if site == own_site {
+            return Err(Error::Conflict(
+                "the rule names its own cluster, or one that was restored from its backup".to_owned(),
+            ));
+        }
+        // A standby refuses the pushes of all others, so the right to push is not enough for that.
+        let right = if theirs.failover { Right::Delete } else { Right::Push };
+        let scope = visitor.scope(right);
+        if scope.is_empty() {
+            return Err(Error::Forbidden(format!("the rule's account needs the right `{}`", right.as_str())));
+        }
+        let account = visitor.name();
+        let id = guest_id(&self.0.metadata.view()?, site, &account, &theirs)?;
+        let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
+            if own.version == 0 && theirs.failover && !is_home(&theirs) {
+                return Err(Error::Conflict(format!(
+                    "the home has lost its data: restore it, or run flotillactl replication takeover {} --force at the standby",
+                    theirs.rule
+                )));
+            } else if own.version == 0 {
+                own.set_role(SiteRole::Replica);
+            } else if own.account != account
+                && !own.scope.iter().all(|earlier| scope.iter().any(|pattern| crate::auth::covers(pattern, earlier)))
+            {
+                return Err(Error::Conflict(format!(
+                    "an account with other rights has used this rule: run flotillactl replication forget {id} at the target"
+                )));
+            }
+            if own.version == 0 || cluster.mono >= own.heard_mono + HEARD_STEP_MS {
+                own.heard_mono = cluster.mono;
+            }
+            own.peer = Some(site.to_owned());
+            own.rule.clone_from(&theirs.rule);
+            own.repositories.clone_from(&theirs.repositories);
+            own.failover = theirs.failover;
+            own.account.clone_from(&account);
+            own.scope.clone_from(&scope);
+            settle(own, &theirs, cluster.mono);
+            Ok(())
+        };
+        Ok(site::Met { site: own_site, pairing: Some(self.update_pairing(&id, change).await?) })
+    }
+
+    /// Fails if a pairing forbids a change.
+    pub(in crate::registry) fn check_fence<K: Kind>(&self, grant: &Grant<K>, is_push: bool) -> Result<(), Error> {
+        let name = grant.repository();
+        let fence = sites::fence(self.0.metadata.view()?.tables(), name.as_str(), grant.replicated(), is_push)
+            .map_err(metadata::Error::from)?;
+        Err(Error::Forbidden(match fence {
+            None => return Ok(()),
+            Some(Fence::Outdated) => format!("the home of {name} has moved"),
+            Some(Fence::Standby(pairing)) if is_home(&pairing) => {
+                format!("the home of {name} is moving to the other site: push there in a moment")
+            }
+            Some(Fence::Standby(pairing)) => format!(
+                "this site is the standby for {name}: push to its home, or let an operator run flotillactl replication takeover {}",
+                pairing.rule
+            ),
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use SiteRole::{Asking, Home, Leaving, Replica};
+
+    #[test]
+    fn a_site_takes_its_role_from_the_other_one() {
+        let pairing = |(role, epoch): (SiteRole, u64)| wire::Pairing {
+            role: role.into(),
+            epoch,
+            failover: true,
+            asks_until_mono: 10,
+            ..Default::default()
+        };
+        for (own, other, mono, expected) in [
+            ((Home, 1), (Replica, 1), 0, (Home, 1)),
+            ((Home, 1), (Asking, 1), 0, (Leaving, 1)),
+            ((Home, 2), (Asking, 1), 0, (Home, 2)),
+            ((Leaving, 1), (Replica, 1), 0, (Home, 1)),
+            ((Leaving, 1), (Home, 2), 0, (Replica, 2)),
+            ((Asking, 1), (Leaving, 1), 9, (Asking, 1)),
+            ((Asking, 1), (Leaving, 1), 10, (Replica, 1)),
+            ((Asking, 1), (Replica, 2), 10, (Home, 2)),
+            ((Home, 1), (Home, 2), 0, (Replica, 2)),
+            ((Home, 2), (Home, 1), 0, (Home, 2)),
+        ] {
+            let mut settled = pairing(own);
+            settle(&mut settled, &pairing(other), mono);
+            assert_eq!(settled, pairing(expected), "{own:?} meets {other:?}");
+        }
+    }
+}

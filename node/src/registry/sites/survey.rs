@@ -1,0 +1,154 @@
+//! The overview of a site: one hash for each repository, and the images in use.
+
+use super::{MALFORMED, Visitor, access, are_patterns, parse, source_name};
+use crate::{
+    auth::{Pull, Scan, matches},
+    metadata::View,
+    registry::{Error, Registry},
+};
+use flotilla_proto::{
+    admin::running::IMAGES_MAX,
+    metadata::WORK_MAX,
+    wire::{metadata as wire, site},
+};
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+use std::collections::{BTreeMap, BTreeSet};
+use wire::manifest::Waits;
+
+/// A pull counts as use for at least this time, so that a comparison sees it.
+const USE_MIN_MS: u64 = 10_000;
+
+/// True if a client of this site has pulled the manifest since this time.
+pub(super) fn is_pulled(manifest: &wire::Manifest, since_mono: u64) -> bool {
+    let pulled = match manifest.waits {
+        Some(Waits::UsedMono(at)) => Some(at),
+        _ => (manifest.pulled_wall > 0).then_some(manifest.pulled_mono),
+    };
+    !manifest.pulled_elsewhere && pulled >= Some(since_mono)
+}
+
+/// The references that run here, by repository. The reports of `site` itself do not count.
+fn running(view: &View, site: &str) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
+    let mut all = BTreeMap::<_, BTreeSet<_>>::new();
+    for (source, _) in view.running_sources()?.iter().filter(|(source, _)| !source.starts_with(&source_name(site, "")))
+    {
+        for image in view.reported(source)? {
+            all.entry(image.repository).or_default().insert(image.reference);
+        }
+    }
+    Ok(all)
+}
+
+impl Registry {
+    /// Time for which a recorded pull counts as use. Only one pull in each step is recorded.
+    pub(super) fn use_ms(&self, view: &View, repository: &str) -> Result<u64, Error> {
+        Ok((2 * self.rules(view, repository)?.pull_step_ms()).max(USE_MIN_MS))
+    }
+
+    /// Returns the encoded survey.
+    pub(super) async fn site_survey(
+        &self,
+        visitor: Visitor,
+        site: String,
+        asked: site::GetSurvey,
+    ) -> Result<Vec<u8>, Error> {
+        if !are_patterns(&asked.repositories) {
+            return Err(MALFORMED);
+        }
+        let view = self.view().await?;
+        let registry = self.clone();
+        let read = move || {
+            let encoded = registry.read_survey(&view, &visitor, &site, &asked)?.encode_to_vec();
+            Ok(if Sha256::digest(&encoded)[..] == asked.known { Vec::new() } else { encoded })
+        };
+        self.0.threads.in_turn(read).await?
+    }
+
+    fn read_survey(
+        &self,
+        view: &View,
+        visitor: &Visitor,
+        site: &str,
+        asked: &site::GetSurvey,
+    ) -> Result<site::Survey, Error> {
+        let cluster = view.cluster()?;
+        let mut survey =
+            site::Survey { cluster_id: cluster.store.clone().unwrap_or_default().cluster_id, ..Default::default() };
+        if let Some(access) = &asked.access
+            && visitor.ensure_admin().is_ok()
+        {
+            survey.access_hash = access::hash(access::read(view, &access.account)?);
+        }
+        let mut running = if asked.silence_ms.is_some() { running(view, site)? } else { BTreeMap::new() };
+        let is_meant =
+            |name: &str| asked.repositories.iter().any(|pattern| matches(pattern, name)) && visitor.may::<Pull>(name);
+        let mut pulled = Vec::new();
+        let mut after = None;
+        loop {
+            let page = view.repository_records("", after.as_deref(), WORK_MAX)?;
+            let Some(last) = page.last() else { break };
+            after = Some(last.name.clone());
+            for repository in page.into_iter().filter(|repository| is_meant(&repository.name)) {
+                let runs = running.remove(&repository.name).unwrap_or_default();
+                let pulls = match asked.silence_ms {
+                    Some(silence_ms) => self.recent_pulls(view, &cluster, &repository, silence_ms)?,
+                    None => BTreeSet::new(),
+                };
+                let wire::Repository { id, name, tags, manifests, tag_write, pushed_wall, scan_writes, cached, .. } =
+                    repository;
+                let image =
+                    |reference: &String| wire::RunningImage { repository: name.clone(), reference: reference.clone() };
+                survey.used.extend(runs.iter().map(image));
+                pulled.extend(pulls.difference(&runs).map(image).take(IMAGES_MAX - pulled.len()));
+                // New rules of retention end the protection of restored tags.
+                let rules = self.rules(view, &name)?;
+                let mut hash = Sha256::new_with_prefix(&survey.cluster_id).chain_update(id);
+                for number in [
+                    tags,
+                    manifests,
+                    tag_write,
+                    pushed_wall,
+                    scan_writes,
+                    cluster.suspects,
+                    rules.version(),
+                    rules.document_version(),
+                    visitor.may::<Scan>(&name).into(),
+                ] {
+                    hash.update(number.to_be_bytes());
+                }
+                runs.union(&pulls).for_each(|reference| hash.update(reference));
+                if !cached {
+                    survey.stamps.push(site::Stamp { repository: name, hash: hash.finalize()[..16].to_vec().into() });
+                }
+            }
+        }
+        survey.used.extend(pulled);
+        survey.used.truncate(IMAGES_MAX);
+        Ok(survey)
+    }
+
+    fn recent_pulls(
+        &self,
+        view: &View,
+        cluster: &wire::Cluster,
+        repository: &wire::Repository,
+        silence_ms: u64,
+    ) -> Result<BTreeSet<String>, Error> {
+        let mut pulls = BTreeSet::new();
+        let window_ms = self.use_ms(view, &repository.name)?.saturating_add(silence_ms);
+        if !repository.cached && view.usage(&repository.name)?.pulled_wall.saturating_add(window_ms) < cluster.wall {
+            return Ok(pulls);
+        }
+        let Some(found) = view.repository(&parse(&repository.name)?)? else { return Ok(pulls) };
+        for digest in view.manifests(found.id, None, usize::MAX)? {
+            if view
+                .manifest(found.id, &digest)?
+                .is_some_and(|manifest| is_pulled(&manifest, cluster.mono.saturating_sub(window_ms)))
+            {
+                pulls.insert(digest.to_string());
+            }
+        }
+        Ok(pulls)
+    }
+}

@@ -1,0 +1,120 @@
+//! The copy of the policy, the documents, the robots and the blocks to a standby. It replaces all of them, so it waits for an
+//! operator if that could let somebody back in.
+
+use super::{link::Course, local::failed};
+use crate::registry::sites::access_hash;
+use bytes::Bytes;
+use flotilla_client::transfer::Error;
+use flotilla_proto::wire::{
+    metadata as wire,
+    site::{self, AccessCopy, request::Kind},
+};
+use std::collections::BTreeSet;
+
+const RESTORED: &str = "the home was restored, and the copy would undo later changes at the standby";
+const OWN: &str = "the standby has robots, documents or blocks that the home lacks, and the copy would remove them";
+const CHANGED: &str = "the standby has changes that the home lacks, and the copy would undo them";
+/// Stands for the id of the standby while a copy is incomplete, so that its part does not count as a change there.
+const INCOMPLETE: &str = "incomplete";
+/// Number of the differences that a reason names.
+const NAMED_MAX: usize = 8;
+
+fn names(copy: &AccessCopy) -> BTreeSet<(&str, &String)> {
+    let robots = copy.robots.iter().map(|robot| ("robot", &robot.name));
+    let documents = copy.documents.iter().map(|document| ("document", &document.name));
+    robots.chain(documents).chain(copy.blocks.iter().map(|block| ("block", &block.account))).collect()
+}
+
+/// The reason to wait for an operator. `last` has the record of the last copy.
+fn obstacle(last: &wire::Pairing, home: &AccessCopy, standby: &AccessCopy) -> Option<&'static str> {
+    if last.access_hash.is_empty() {
+        return (!names(standby).is_subset(&names(home))).then_some(OWN);
+    }
+    if !last.access_from.is_empty() && last.access_from != home.cluster_id {
+        return Some(RESTORED);
+    }
+    // A restored standby has an older state, not changes of its own.
+    let is_behind = !last.access_to.is_empty() && last.access_to != standby.cluster_id;
+    (!is_behind && access_hash(standby.clone()) != last.access_hash).then_some(CHANGED)
+}
+
+/// Adds the robots, documents and blocks that only one site has.
+fn explain(reason: &str, home: &AccessCopy, standby: &AccessCopy) -> String {
+    let home = names(home);
+    let standby = names(standby);
+    let only_standby = standby.difference(&home).map(|(kind, name)| format!("{kind} {name} only at the standby"));
+    let only_home = home.difference(&standby).map(|(kind, name)| format!("{kind} {name} only at the home"));
+    let named: Vec<String> = only_standby.chain(only_home).take(NAMED_MAX).collect();
+    if named.is_empty() { reason.to_owned() } else { format!("{reason} ({})", named.join(", ")) }
+}
+
+impl Course {
+    pub(super) fn get_access(&self) -> site::GetAccess {
+        site::GetAccess { account: self.pairings.theirs.account.clone() }
+    }
+
+    /// Records the clusters of the last copy, and the state that it has left at the standby.
+    pub(super) async fn note_access(&self, from: &str, to: &str, hash: &Bytes) -> Result<(), Error> {
+        let change = |own: &mut wire::Pairing, _: &wire::Cluster| {
+            if own.epoch == self.pairings.own.epoch {
+                from.clone_into(&mut own.access_from);
+                to.clone_into(&mut own.access_to);
+                own.access_hash = hash.clone();
+            }
+            Ok(())
+        };
+        self.link.registry.update_pairing(self.rule().name(), change).await.map(drop).map_err(failed)
+    }
+
+    /// Returns the reason if the copy is held.
+    pub(super) async fn copy_access(&self, is_confirmed: bool) -> Result<Option<String>, Error> {
+        let target = self.target.site()?;
+        let home: AccessCopy = self.source.site()?.ask(Kind::GetAccess(self.get_access())).await?;
+        let standby: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
+        let last = self.link.own_pairing().await?;
+        if !is_confirmed && let Some(reason) = obstacle(&last, &home, &standby) {
+            return Ok(Some(explain(reason, &home, &standby)));
+        }
+        let from = home.cluster_id.clone();
+        self.note_access(&from, INCOMPLETE, &access_hash(standby)).await?;
+        target.ask::<()>(Kind::PutAccess(home)).await?;
+        let copied: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
+        let to = copied.cluster_id.clone();
+        self.note_access(&from, &to, &access_hash(copied)).await?;
+        Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(cluster: &str, robots: &str) -> AccessCopy {
+        let robot = |name: &str| site::NamedRobot { name: name.to_owned(), robot: None };
+        let robots = robots.split_whitespace().map(robot).collect();
+        AccessCopy { cluster_id: cluster.to_owned(), robots, ..Default::default() }
+    }
+
+    #[test]
+    fn a_copy_waits_if_it_could_undo_a_revocation() {
+        let copied = |from: &str, to: &str| wire::Pairing {
+            access_from: from.to_owned(),
+            access_to: to.to_owned(),
+            access_hash: access_hash(state("", "a b")),
+            ..Default::default()
+        };
+        for (case, last, home, standby, expected) in [
+            ("first copy", wire::Pairing::default(), state("east", "a"), state("west", ""), None),
+            ("own robots", wire::Pairing::default(), state("east", "a"), state("west", "b"), Some(OWN)),
+            ("change at the home", copied("east", "west"), state("east", "a c"), state("west", "a b"), None),
+            ("change at the standby", copied("east", "west"), state("east", "a b"), state("west", "a"), Some(CHANGED)),
+            ("restored home", copied("east", "west"), state("east 2", "a"), state("west", "a b"), Some(RESTORED)),
+            ("restored standby", copied("east", "west"), state("east", "a b"), state("west 2", "a"), None),
+            ("broken copy", copied("east", INCOMPLETE), state("east", "c"), state("west", "a"), None),
+            ("former home", copied("", ""), state("west", "a"), state("east", "a b"), None),
+            ("former home with changes", copied("", ""), state("west", "a b"), state("east", "a"), Some(CHANGED)),
+        ] {
+            assert_eq!(obstacle(&last, &home, &standby), expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! The regular check of a rule. With another Flotilla, it agrees on the home, passes on the use of images, and finds the
+//! repositories whose hashes have changed at either site.
+
+use super::{
+    link::{Course, End, Link, Pairings},
+    local::failed,
+    site::{decode, is_site},
+};
+use crate::{
+    clock::millis,
+    registry::sites::{is_label, pairing::settle},
+};
+use bytes::Bytes;
+use flotilla_client::transfer::Error;
+use flotilla_proto::{
+    admin::running::IMAGES_MAX,
+    oci::RepositoryName,
+    wire::{
+        metadata::{self as wire, SiteRole},
+        site::{self, request::Kind},
+    },
+};
+use sha2::{Digest as _, Sha256};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::Instant;
+
+/// Time after which an unchanged report is sent again, so that its site does not count as silent.
+pub(super) const REPORT_LIFE: Duration = Duration::from_secs(600);
+/// A longer time without a check is an outage, whose pulls are reported afterwards.
+const SILENCE_MIN: Duration = Duration::from_secs(180);
+
+/// The last answer of one end.
+#[derive(Default)]
+pub(super) struct Surveyed {
+    hash: Bytes,
+    survey: site::Survey,
+}
+
+/// The knowledge that one check leaves to the next.
+#[derive(Clone, Default)]
+pub(super) struct Memory {
+    source: Arc<Surveyed>,
+    target: Arc<Surveyed>,
+    reported: Option<Instant>,
+}
+
+pub(super) struct Check {
+    pub(super) link: Arc<Link>,
+    pub(super) course: Option<Arc<Course>>,
+    pub(super) memory: Memory,
+    pub(super) restored_wall: u64,
+    /// Time since the last check that succeeded.
+    pub(super) silence: Duration,
+    /// False while the rule waits for an operator. A planned move could not end then, so the home goes on taking pushes.
+    pub(super) may_move: bool,
+}
+
+pub(super) struct Checked {
+    pub(super) course: Arc<Course>,
+    pub(super) memory: Memory,
+    pub(super) changed: BTreeSet<RepositoryName>,
+    pub(super) access_differs: bool,
+    /// True if the home refused pushes before it was surveyed.
+    pub(super) is_moving: bool,
+    /// True if a registry that may be a Flotilla has not told so.
+    pub(super) is_doubtful: bool,
+    /// A protection that the rule lacks.
+    pub(super) remark: Option<String>,
+}
+
+impl Link {
+    /// Brings this site's record in line with the configuration.
+    pub(super) async fn own_pairing(&self) -> Result<wire::Pairing, Error> {
+        let rule = &self.rule;
+        let change = |own: &mut wire::Pairing, _: &wire::Cluster| {
+            if own.epoch == 0 && (!rule.failover || own.role() != SiteRole::Leaving) {
+                own.set_role(if rule.is_push { SiteRole::Home } else { SiteRole::Replica });
+            }
+            if own.url != self.url() && !rule.failover || !rule.platforms.is_empty() {
+                own.peer = None;
+            }
+            own.url = self.url();
+            own.failover = rule.failover;
+            rule.name().clone_into(&mut own.rule);
+            own.repositories.clone_from(&rule.repositories);
+            Ok(())
+        };
+        self.registry.update_pairing(rule.name(), change).await.map_err(failed)
+    }
+
+    async fn meet(&self, own: &wire::Pairing, may_move: bool) -> Result<Pairings, Error> {
+        let rule = &self.rule;
+        let as_seen = |mut pairing: wire::Pairing| {
+            if pairing.role() == SiteRole::Asking && !may_move {
+                pairing.set_role(SiteRole::Replica);
+            }
+            pairing
+        };
+        let mut met = site::Met::default();
+        if !own.peer().is_empty() || is_site(&self.client).await? {
+            let pairing = rule
+                .is_push
+                .then(|| wire::Pairing { repositories: self.patterns(&rule.prefix), ..as_seen(own.clone()) });
+            met = self.other_site()?.ask(Kind::Meet(site::Meet { pairing })).await?;
+        }
+        let theirs = as_seen(met.pairing.unwrap_or_default());
+        if rule.failover && met.site.is_empty() || !is_label(&met.site) {
+            return Err(Error::Invalid(
+                "`failover` needs a Flotilla with feature level 5 and without auth.token at the other site".to_owned(),
+            ));
+        }
+        if !rule.failover && rule.is_push && (theirs.epoch > own.epoch || own.role() != SiteRole::Home) {
+            return Err(Error::Invalid(format!(
+                "the other site has taken over: set `failover: true` to follow it, or run flotillactl replication forget {} at both sites",
+                rule.name()
+            )));
+        }
+        let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
+            own.peer = Some(met.site.clone());
+            if rule.failover {
+                settle(own, &theirs, cluster.mono);
+            }
+            Ok(())
+        };
+        Ok(Pairings { own: self.registry.update_pairing(rule.name(), change).await.map_err(failed)?, theirs })
+    }
+}
+
+impl Check {
+    pub(super) async fn run(self) -> Result<Checked, Error> {
+        let link = &self.link;
+        let own = link.own_pairing().await?;
+        let met = if link.rule.platforms.is_empty() {
+            link.meet(&own, self.may_move).await
+        } else {
+            Ok(Pairings { own: own.clone(), ..Default::default() })
+        };
+        let (pairings, doubt) = match met {
+            Ok(pairings) => (pairings, None),
+            // Copies need no pairing, so they go on.
+            Err(error) if own.peer().is_empty() && !link.rule.failover => {
+                (Pairings { own, ..Default::default() }, Some(error))
+            }
+            Err(error) => return Err(error),
+        };
+        let roles = [pairings.own.role(), pairings.theirs.role()];
+        let (course, memory) = match self.course.clone().filter(|course| course.pairings.is_like(&pairings)) {
+            Some(course) => (course, self.memory.clone()),
+            None => (Arc::new(link.course(pairings, self.restored_wall)?), Memory::default()),
+        };
+        let is_refusal = |error: &&Error| matches!(error, Error::Registry(error) if error.status().is_some_and(|status| status.is_client_error()));
+        let mut checked = Checked {
+            course,
+            memory,
+            changed: BTreeSet::new(),
+            access_differs: false,
+            is_moving: roles.contains(&SiteRole::Leaving) && roles.contains(&SiteRole::Asking),
+            is_doubtful: doubt.is_some(),
+            remark: doubt
+                .as_ref()
+                .filter(is_refusal)
+                .map(|error| format!("it is treated as a foreign registry: {error}")),
+        };
+        if !checked.course.is_foreign() {
+            self.compare(&mut checked).await?;
+        }
+        Ok(checked)
+    }
+
+    async fn compare(&self, checked: &mut Checked) -> Result<(), Error> {
+        let course = &checked.course;
+        let before = &checked.memory;
+        let rule = course.rule();
+        let target = self.survey(course, &course.target, &before.target, true).await?;
+        let source = self.survey(course, &course.source, &before.source, rule.failover).await?;
+        let is_restored = source.survey.cluster_id != before.source.survey.cluster_id
+            || target.survey.cluster_id != before.target.survey.cluster_id;
+        let mut reported = before.reported.filter(|at| at.elapsed() < REPORT_LIFE && !is_restored);
+        let is_due = reported.is_none();
+        reported.get_or_insert_with(Instant::now);
+        for (from, to, now, earlier) in [
+            (&course.target, &course.source, &target, &before.target),
+            (&course.source, &course.target, &source, &before.source),
+        ] {
+            let names = changed(&earlier.survey, &now.survey, &from.prefix);
+            checked.changed.extend(names.into_iter().filter(|name| rule.has_repository(name.as_str())));
+            if now.survey.used.len() >= IMAGES_MAX {
+                checked.remark =
+                    Some("a site uses more than 50,000 references, and the other one learns only of these".to_owned());
+            }
+            if !is_due && now.survey.used == earlier.survey.used {
+                continue;
+            }
+            match course.report_use(&now.survey.used, from, to).await {
+                Err(error) if !error.is_transient() && !rule.failover => {
+                    checked.remark = Some(format!("the home does not learn what its replica uses: {error}"));
+                    reported = None;
+                }
+                sent => sent?,
+            }
+        }
+        checked.access_differs = source.survey.access_hash != target.survey.access_hash;
+        if rule.access && !checked.access_differs {
+            course
+                .note_access(&source.survey.cluster_id, &target.survey.cluster_id, &target.survey.access_hash)
+                .await?;
+        }
+        if rule.failover && source.survey.stamps.is_empty() {
+            checked.remark = Some("the home has no repository that the rule names".to_owned());
+        }
+        checked.memory = Memory { source, target, reported };
+        Ok(())
+    }
+
+    async fn survey(
+        &self,
+        course: &Course,
+        end: &End,
+        known: &Arc<Surveyed>,
+        with_use: bool,
+    ) -> Result<Arc<Surveyed>, Error> {
+        let asked = site::GetSurvey {
+            repositories: self.link.patterns(&end.prefix),
+            known: known.hash.clone(),
+            silence_ms: with_use.then(|| if self.silence > SILENCE_MIN { millis(self.silence) } else { 0 }),
+            access: course.rule().access.then(|| course.get_access()),
+        };
+        let answer = end.site()?.exchange(Kind::GetSurvey(asked)).await?;
+        if answer.is_empty() {
+            return Ok(known.clone());
+        }
+        Ok(Arc::new(Surveyed { hash: Sha256::digest(&answer).to_vec().into(), survey: decode(answer)? }))
+    }
+}
+
+/// The repositories that are new, gone, or have another hash.
+fn changed(before: &site::Survey, now: &site::Survey, prefix: &str) -> Vec<RepositoryName> {
+    let [before, now] = [before, now]
+        .map(|survey| BTreeSet::from_iter(survey.stamps.iter().map(|stamp| (&stamp.repository, &stamp.hash))));
+    (&before ^ &now).into_iter().filter_map(|(name, _)| name.strip_prefix(prefix)?.parse().ok()).collect()
+}
+
+impl Course {
+    async fn report_use(&self, used: &[wire::RunningImage], from: &End, to: &End) -> Result<(), Error> {
+        let rename = |image: &wire::RunningImage| {
+            let name = image.repository.strip_prefix(&from.prefix).filter(|name| self.rule().has_repository(name))?;
+            Some(wire::RunningImage { repository: format!("{}{name}", to.prefix), reference: image.reference.clone() })
+        };
+        let report =
+            site::ReportUse { name: self.rule().name().to_owned(), used: used.iter().filter_map(rename).collect() };
+        to.site()?.ask(Kind::ReportUse(report)).await
+    }
+}

@@ -1,0 +1,177 @@
+//! The comparison with a foreign registry, tag by tag. It only reads.
+
+use super::{
+    compare::{Differences, task_for},
+    decision::{Action, SURPLUS, SURPLUS_SIGNATURE},
+    link::{Course, Metadata, Place},
+    local::{self, failed},
+    sync::{Pair, digest_of},
+};
+use crate::clock;
+use flotilla_client::transfer::Error;
+use flotilla_proto::{
+    oci::{
+        Digest, Reference, RepositoryName, Tag,
+        content::{referrers_subject, subject},
+        platform,
+    },
+    wire::metadata as wire,
+};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use std::collections::{BTreeSet, HashSet};
+use tokio::task::spawn_blocking;
+
+/// Number of tags of a repository that are compared at once.
+const PARALLEL: usize = 4;
+
+impl Course {
+    /// The repositories of the rule at its source, except those that it names without a star.
+    pub(super) async fn list(&self) -> Result<BTreeSet<RepositoryName>, Error> {
+        let rule = self.rule();
+        let all = match &self.source.metadata {
+            Metadata::Foreign(remote) if rule.repositories.iter().any(|pattern| pattern.contains('*')) => remote
+                .repositories()
+                .await?
+                .iter()
+                .filter_map(|name| name.strip_prefix(&rule.prefix)?.parse().ok())
+                .collect(),
+            Metadata::Foreign(_) => Vec::new(),
+            Metadata::Site(_) => {
+                let view = self.link.registry.metadata().view().map_err(failed)?;
+                spawn_blocking(move || local::repositories(&view))
+                    .await
+                    .map_err(|error| Error::Other(error.into()))?
+                    .map_err(failed)?
+            }
+        };
+        let named = rule.named_repositories();
+        Ok(all.into_iter().filter(|name| rule.has_repository(name.as_str()) && !named.contains(name)).collect())
+    }
+}
+
+impl Place<'_> {
+    /// `None` if a foreign registry lacks the repository.
+    async fn tags(&self) -> Result<Option<BTreeSet<Tag>>, Error> {
+        Ok(match &self.end.metadata {
+            Metadata::Foreign(remote) => remote.tags(&self.name).await?.map(BTreeSet::from_iter),
+            Metadata::Site(_) => {
+                Some(self.inventory(&[]).await?.items.iter().filter_map(|item| item.reference.parse().ok()).collect())
+            }
+        })
+    }
+}
+
+impl Pair<'_> {
+    /// `task` has the time at which the source has deleted the repository, and an operator's wish to fetch removed tags again.
+    pub(super) async fn compare_foreign(&self, task: &wire::Task) -> Result<Differences, Error> {
+        let rule = self.course.rule();
+        let target = &self.target.tags().await?.unwrap_or_default();
+        let source = self.source.tags().await?;
+        if source.is_none() && rule.named_repositories().contains(&self.target.name) {
+            return Err(Error::Missing(format!("the repository {}", self.source.name)));
+        }
+        let source = source.unwrap_or_default();
+        // Without the API, a new referrer shows as a new fallback tag.
+        let lists_referrers = match &self.source.end.metadata {
+            Metadata::Foreign(remote) => {
+                remote.lists_referrers(&self.source.name, flotilla_client::registry::digest_of(b"")).await?
+            }
+            Metadata::Site(_) => true,
+        };
+        let attached = source.iter().filter(|tag| subject(tag.as_str()).is_some());
+        let tags: Vec<Tag> = rule.choose(&source).into_iter().chain(attached).cloned().collect();
+        let confirmed = task.confirmed && !self.course.is_push;
+        let keeps_order = !self.course.is_push && !self.course.pairings.own.id.is_empty();
+        let now = clock::wall_ms();
+        let compared = stream::iter((0..).zip(tags)).map(move |(rank, tag): (u64, Tag)| async move {
+            let mut found = Differences::new();
+            let differs = match self.differs(&tag, target.contains(&tag), confirmed).await {
+                Ok(Tagged::Current(digest)) => self.lacks_parts(digest, lists_referrers, &mut found).await,
+                tagged => tagged.map(|tagged| tagged == Tagged::Differs),
+            };
+            // The job for this tag reports a lasting error, and the other tags go on.
+            if differs.or_else(|error| if error.is_transient() { Err(error) } else { Ok(true) })? {
+                // The source tells no times, and `last` of retention must keep the highest versions.
+                let pushed_wall = keeps_order.then_some(now - rank);
+                found.push((
+                    Reference::Tag(tag),
+                    wire::Task { bulk: true, confirmed, pushed_wall, ..Default::default() },
+                ));
+            }
+            Ok::<_, Error>(found)
+        });
+        let mut differences: Differences = compared.buffered(PARALLEL).try_concat().await?;
+        for tag in target.difference(&source).filter(|tag| referrers_subject(tag.as_str()).is_none()) {
+            let action = match subject(tag.as_str()) {
+                _ if rule.has_tag(tag.as_str()) && rule.deletes && task.deleted_wall.is_some() => Action::Remove,
+                Some(_) => Action::Report(SURPLUS_SIGNATURE),
+                None if rule.has_tag(tag.as_str()) => Action::Report(SURPLUS),
+                None => Action::Nothing,
+            };
+            differences.extend(task_for(action, task.deleted_wall).map(|task| (Reference::Tag(tag.clone()), task)));
+        }
+        Ok(differences)
+    }
+
+    async fn differs(&self, tag: &Tag, is_at_target: bool, is_confirmed: bool) -> Result<Tagged, Error> {
+        let reference = Reference::Tag(tag.clone());
+        if !self.wants_tag(tag).await? {
+            return Ok(Tagged::AtRest);
+        }
+        if !is_at_target && (self.course.is_push || self.target.item(&reference).await?.0.tombstone.is_none()) {
+            return Ok(Tagged::Differs);
+        }
+        let facts = self.facts(&reference, None).await?;
+        Ok(match self.case(&reference, &facts, is_confirmed).decide() {
+            Action::Nothing => digest_of(&facts.target).map_or(Tagged::AtRest, Tagged::Current),
+            Action::Merge if self.is_merged(&facts).await? => Tagged::AtRest,
+            _ => Tagged::Differs,
+        })
+    }
+
+    /// True if the target lacks a referrer or a platform. Adds the referrers that only a mirror has to `found`. Only manifests of
+    /// this registry are read, because others count each read.
+    async fn lacks_parts(&self, digest: Digest, lists_referrers: bool, found: &mut Differences) -> Result<bool, Error> {
+        let route = self.source.route_to(&self.target);
+        if !self.course.is_push {
+            let index = route.target.manifest(route.to, digest).await?;
+            for child in platform::select(&index.body, &self.course.rule().platforms) {
+                if !self.target.has(child).await? {
+                    return Ok(true);
+                }
+            }
+            let ours = route.target.referrers(route.to, digest).await?;
+            if !lists_referrers && ours.is_empty() {
+                return Ok(false);
+            }
+            let theirs = route.source.referrers(route.from, digest).await?;
+            for surplus in ours.iter().filter(|referrer| !theirs.contains(referrer)) {
+                found.extend(
+                    task_for(Action::Report(SURPLUS_SIGNATURE), None).map(|task| (Reference::Digest(*surplus), task)),
+                );
+            }
+            return Ok(theirs.iter().any(|referrer| !ours.contains(referrer)));
+        }
+        let mut open = vec![digest];
+        let mut seen = HashSet::from([digest]);
+        while let Some(digest) = open.pop() {
+            let referrers = route.referrers(digest).await?;
+            if referrers.iter().any(|(_, is_listed)| !is_listed) {
+                return Ok(true);
+            }
+            let children = route.source.manifest(route.from, digest).await?.manifest.children;
+            let next = children.iter().map(|child| child.digest).chain(referrers.iter().map(|(digest, _)| *digest));
+            open.extend(next.filter(|digest| seen.insert(*digest)));
+        }
+        Ok(false)
+    }
+}
+
+/// The state of one tag at the target.
+#[derive(PartialEq, Eq)]
+enum Tagged {
+    Current(Digest),
+    Differs,
+    /// It is not as at the source, and should not be.
+    AtRest,
+}

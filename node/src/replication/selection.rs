@@ -1,0 +1,74 @@
+//! The repositories and tags that a rule means.
+
+use crate::{auth::matches, config::ReplicationRule, keeping::is_among};
+use flotilla_proto::oci::{RepositoryName, Tag, content::subject};
+
+/// The order of tags by the numbers in them: `v1.9`, `v1.10-rc1`, `v1.10`.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Version {
+    /// False for a tag like `s390x` or `nightly-0131`. These rank below all that begin like `1.2` or `v1.2`.
+    begins_with_number: bool,
+    numbers: Vec<u64>,
+    is_release: bool,
+    suffix: String,
+    suffix_numbers: Vec<u64>,
+}
+
+impl Version {
+    /// `None` for a tag without a digit.
+    fn of(tag: &str) -> Option<Self> {
+        let is_digit = |letter: char| letter.is_ascii_digit();
+        let numbers =
+            |text: &str| text.split(|letter| !is_digit(letter)).filter_map(|digits| digits.parse().ok()).collect();
+        let rest = &tag[tag.find(is_digit)?..];
+        let (version, suffix) =
+            rest.split_at(rest.find(|letter: char| letter.is_ascii_alphabetic()).unwrap_or(rest.len()));
+        Some(Self {
+            begins_with_number: tag.trim_start_matches(['v', 'V']).starts_with(is_digit),
+            numbers: numbers(version),
+            is_release: suffix.is_empty(),
+            suffix: suffix.replace(is_digit, ""),
+            suffix_numbers: numbers(suffix),
+        })
+    }
+}
+
+impl ReplicationRule {
+    pub(super) fn name(&self) -> &str {
+        &self.remote.name
+    }
+
+    pub(super) fn has_repository(&self, name: &str) -> bool {
+        self.repositories.iter().any(|pattern| matches(pattern, name))
+    }
+
+    /// The repositories that a rule with `from` names without a star. They need no catalog, which public registries refuse.
+    pub(super) fn named_repositories(&self) -> Vec<RepositoryName> {
+        if self.is_push {
+            return Vec::new();
+        }
+        self.repositories.iter().filter_map(|pattern| pattern.parse().ok()).collect()
+    }
+
+    pub(super) fn has_tag(&self, tag: &str) -> bool {
+        is_among(tag, &self.tags, &self.except)
+    }
+
+    /// True if it means all images of its repositories, also those without a tag.
+    pub(super) fn has_all_images(&self) -> bool {
+        self.tags.iter().any(|pattern| pattern.bytes().all(|byte| byte == b'*'))
+            && self.except.is_empty()
+            && self.newest.is_none()
+    }
+
+    /// The tags that it means, newest first, without those that are attached to images. Tags like `latest` come first, and
+    /// `newest` does not count them.
+    pub(super) fn choose<'a>(&self, tags: impl IntoIterator<Item = &'a Tag>) -> Vec<&'a Tag> {
+        let named = tags.into_iter().filter(|tag| self.has_tag(tag.as_str()) && subject(tag.as_str()).is_none());
+        let (mut versions, others): (Vec<_>, Vec<_>) =
+            named.map(|tag| (Version::of(tag.as_str()), tag)).partition(|(version, _)| version.is_some());
+        versions.sort_unstable();
+        let newest = versions.into_iter().rev().take(self.newest.unwrap_or(usize::MAX));
+        others.into_iter().chain(newest).map(|(_, tag)| tag).collect()
+    }
+}

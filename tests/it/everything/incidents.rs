@@ -61,7 +61,7 @@ impl Story {
     }
 
     /// All nodes are killed and lose their disks. New ones restore the archive.
-    async fn restore(&mut self) {
+    pub async fn restore(&mut self) {
         self.wait_for_archive().await;
         for node in &mut self.site.cluster.nodes {
             node.kill();

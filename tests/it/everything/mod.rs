@@ -21,6 +21,7 @@ mod policy;
 mod registry;
 mod rest;
 mod site;
+mod standby;
 mod steps;
 mod undo;
 mod users;
@@ -70,7 +71,9 @@ async fn the_promises_hold_with_everything_on() {
             story.commit_adoption().await;
         }
     }
+    let standby = story.play_with_standby().await;
     story.come_to_rest().await;
+    drop(standby);
     let verdict = story.end();
     println!("{verdict}");
     assert!(!verdict.has_violations() && verdict.unexercised().is_empty(), "failed with FLOTILLA_STORY_SEED={seed}");

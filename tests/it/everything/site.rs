@@ -29,7 +29,7 @@ pub struct Site {
     /// Index of the node that is down.
     pub killed: Option<usize>,
     turn: Cell<usize>,
-    _passwords: NamedTempFile,
+    pub passwords: NamedTempFile,
 }
 
 impl Site {
@@ -57,7 +57,7 @@ impl Site {
         });
         let cluster = Cluster::builder().sections(&serde_yaml_ng::to_string(&sections).unwrap()).prepare().unwrap();
         let key = KeyPair::generate().unwrap();
-        Self { cluster, upstream, key, killed: None, turn: Cell::new(0), _passwords: passwords }
+        Self { cluster, upstream, key, killed: None, turn: Cell::new(0), passwords }
     }
 
     /// Starts all nodes, and waits until the cluster can lose one.

@@ -70,6 +70,14 @@ impl Story {
         self.create_or_delete_repository().await;
     }
 
+    pub async fn push_running_images(&mut self) {
+        for (naming, usage) in
+            [(Naming::Build, Usage::RunsByTag), (Naming::Moving, Usage::RunsByDigest), (Naming::Moving, Usage::Unused)]
+        {
+            self.push_application(naming, usage).await;
+        }
+    }
+
     pub async fn delete_one_of_each(&mut self) {
         for cause in [Cause::TagDelete, Cause::ImageDelete] {
             self.push_application(Naming::Build, Usage::Unused).await;

@@ -6,6 +6,7 @@ mod retention;
 use super::*;
 use crate::lifecycle::{Load, replace};
 use flotilla_tests::{cluster::server, haproxy::Haproxy};
+use http::Method;
 
 /// Folder with the source of a release, and its programs in `bin`.
 fn built(release: Release) -> PathBuf {
@@ -124,5 +125,53 @@ async fn pack(release: Release, nodes: usize) {
 async fn logins_and_robots_of_each_release_work_through_a_rolling_upgrade() {
     for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {
         crate::access::people::upgrade::keep_credentials(&built(release).join("bin/flotilla")).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs releases"]
+async fn rules_replicate_to_and_from_each_release() {
+    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {
+        let old = built(release).join("bin/flotilla");
+        for programs in [[server(), old.clone()], [old, server()]] {
+            let start = async |builder: flotilla_tests::cluster::Builder, program: &PathBuf| {
+                let mut cluster = builder.nodes(1).prepare().unwrap();
+                cluster.nodes[0].program.clone_from(program);
+                start_all(&mut cluster).await;
+                cluster
+            };
+            let other = start(Cluster::builder(), &programs[1]).await;
+            let url = format!("http://{}", other.nodes[0].http);
+            let rules = serde_json::json!([
+                {"name": "out", "to": url, "repositories": ["out"], "deletes": true},
+                {"name": "in", "from": url, "repositories": ["in"], "interval": "1s"},
+            ]);
+            let ours =
+                start(Cluster::builder().sections(&format!("replication: {{rules: {rules}}}\n")), &programs[0]).await;
+            for (source, target, repository) in [(&ours, &other, "out"), (&other, &ours, "in")] {
+                let path = format!("/v2/{repository}/manifests/latest");
+                let read = async |site: &Cluster| {
+                    let head = site
+                        .client()
+                        .send_body(Method::HEAD, &path, &[("flotilla-pushed", "?")], flotilla_tests::http::empty())
+                        .await
+                        .unwrap();
+                    ["docker-content-digest", "flotilla-pushed"].map(|name| head.headers.get(name).cloned())
+                };
+                for label in ["first", "second"] {
+                    source.client().push_image(repository, "latest", label).await.unwrap();
+                    wait_for("the tag with its time", LIMIT, || async {
+                        (read(source).await == read(target).await).then_some(())
+                    })
+                    .await;
+                }
+            }
+            let path = "/v2/out/manifests/latest";
+            ours.client().send(Method::DELETE, path).await.unwrap().expect(202).unwrap();
+            wait_for("the deletion", LIMIT, || async {
+                other.client().send(Method::HEAD, path).await.ok()?.expect(404).ok()
+            })
+            .await;
+        }
     }
 }

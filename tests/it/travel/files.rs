@@ -4,15 +4,6 @@ use super::*;
 use crate::access::apply;
 use flotilla_tests::{dockerd::Dockerd, images::Layout};
 
-/// A shell in which the manual's registries are these.
-fn shell(example: &str, internal: &str) -> Place {
-    let place = Place::new();
-    place.stands_for("flotillactl", &operator().display().to_string());
-    place.stands_for("registry.example.com", example);
-    place.stands_for("registry.internal", internal);
-    place
-}
-
 /// The exit code and the summary of a command.
 async fn summary(place: &Place, command: &str) -> (u64, Value) {
     let printed = place.sh(&format!("code=0; flotillactl {command} --json || code=$?; echo $code")).await.unwrap();
@@ -106,7 +97,7 @@ async fn an_export_is_read_by_all_clients_and_comes_back_whole() {
         summary(&place, "export registry.example.com/prod/web:v1 registry.example.com/prod/api:v1 -o folder").await;
     assert_eq!((code, &second["sent"]), (0, &json!(2)));
     let layer = index.blobs.iter().max_by_key(|(_, size)| *size).unwrap().0.replace(':', "/");
-    place.sh(&format!("printf x | dd of=folder/blobs/{layer} conv=notrunc; head -c 5000 release.tar > cut.tar; gzip -k release.tar")).await.unwrap();
+    place.sh(&format!("printf x | dd of=folder/blobs/{layer} conv=notrunc; head -c 5000 release.tar > cut.tar; gzip -c release.tar > whole.gz; head -c 5000 whole.gz > cut.gz")).await.unwrap();
     let fresh = alone().await;
     let (code, damaged) = summary(&place, &format!("import folder {}", fresh.nodes[0].http)).await;
     assert_eq!(code, 1, "{damaged}");
@@ -116,7 +107,7 @@ async fn an_export_is_read_by_all_clients_and_comes_back_whole() {
     let (code, mended) = summary(&place, "export registry.example.com/prod/api:v1 -o folder").await;
     assert_eq!((code, &mended["sent"]), (0, &json!(1)));
     assert_eq!(summary(&place, &format!("import folder {}", fresh.nodes[0].http)).await.0, 0);
-    for (file, reason) in [("cut.tar", "cut off"), ("release.tar.gz", "decompress"), ("root.tar", "no index.json")] {
+    for (file, reason) in [("cut.tar", "cut off"), ("cut.gz", "cut off"), ("root.tar", "no index.json")] {
         let said = place.sh(&format!("flotillactl import {file} registry.internal")).await.unwrap_err().to_string();
         assert!(said.contains(reason), "{said}");
     }

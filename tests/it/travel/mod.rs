@@ -1,6 +1,11 @@
 //! Replication, `copy`, `export` and `import`, with the examples of `docs/replication.md` and `docs/air-gap.md`.
 
+mod archives;
+mod failover;
 mod files;
+mod homes;
+mod hosts;
+mod mirrors;
 mod rules;
 mod sites;
 
@@ -8,6 +13,8 @@ use crate::auth_docs::{Book, Place};
 use flotilla_tests::{
     cluster::{Builder, Cluster, Node, operator},
     http::{Client, Noise, digest_of, empty, full, manifest},
+    identity::with,
+    mock::{Asked, Mock, Reply, forward, header, reply},
     ports,
     process::output,
     relay::{Line, Relay},
@@ -30,15 +37,92 @@ const ACCEPT: (&str, &str) = (
     "application/vnd.oci.image.manifest.v1+json, application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.v2+json",
 );
+/// Writes `root.tar`, which can run `echo`.
+const ROOT: &str = r#"for file in /bin/echo $(ldd /bin/echo | grep -o '/[^ ]*'); do install -D "$file" "root$file"; done
+tar -C root -cf root.tar ."#;
 const AS_TAG: &str = "--yes --key cosign.key --use-signing-config=false --new-bundle-format=false --tlog-upload=false";
 const AS_REFERRER: &str = "--yes --key cosign.key --signing-config sc.json --trusted-root tr.json";
 
 fn book() -> Book {
-    Book::chapter(&["replication.md", "air-gap.md"], "travel")
+    Book::chapter(&["replication.md", "air-gap.md", "second-site.md"], "travel")
 }
 
 fn with_rules(nodes: usize, rules: Value) -> Builder {
     Cluster::builder().nodes(nodes).sections(&format!("replication: {}\n", json!({ "rules": rules })))
+}
+
+/// A rule for all repositories.
+fn to(target: &str, more: Value) -> Value {
+    json!([with(json!({"name": "west", "to": format!("http://{target}"), "repositories": ["**"]}), &more)])
+}
+
+/// A shell in which the manual's registries are these.
+fn shell(example: &str, internal: &str) -> Place {
+    let place = Place::new();
+    place.stands_for("flotillactl", &operator().display().to_string());
+    place.stands_for("registry.example.com", example);
+    place.stands_for("registry.internal", internal);
+    place
+}
+
+/// Applies a policy that is open to all, and confirms what it removes.
+async fn keep(node: &Node, keys: Value) {
+    let file = node.config.with_extension("policy").display().to_string();
+    let open = json!({"rules": [{"repositories": ["**"], "users": ["$all"], "rights": ["push", "delete"]}]});
+    std::fs::write(&file, with(open, &keys).to_string()).unwrap();
+    let plan: Value = serde_json::from_str(&node.ask(&["policy", "plan", &file, "--json"]).await).unwrap();
+    node.ask(&["policy", "apply", &file, "--remove", &plan["removals"]["number"].as_u64().unwrap_or(0).to_string()])
+        .await;
+}
+
+async fn robot(node: &Node, name: &str, allow: &str) -> String {
+    let robot: Value =
+        serde_json::from_str(&node.ask(&["robot", "create", name, "--allow", allow, "--json"]).await).unwrap();
+    robot["secret"].as_str().unwrap().to_owned()
+}
+
+/// The names of the tags. This is no pull.
+async fn names(client: &Client, repository: &str) -> Vec<String> {
+    let list: Value =
+        serde_json::from_slice(&client.send(Method::GET, &format!("/v2/{repository}/tags/list")).await.unwrap().body)
+            .unwrap();
+    serde_json::from_value(list["tags"].clone()).unwrap_or_default()
+}
+
+async fn until_names(client: &Client, repository: &str, expected: &[&str]) {
+    wait_for(&format!("the tags {expected:?}"), LIMIT, || async {
+        (names(client, repository).await == expected).then_some(())
+    })
+    .await;
+}
+
+async fn pull(client: &Client, repository: &str, reference: &str) -> u16 {
+    client.send(Method::GET, &format!("/v2/{repository}/manifests/{reference}")).await.unwrap().status.as_u16()
+}
+
+/// Waits for the end of a comparison that begins now.
+async fn compared(node: &Node) -> Value {
+    until_rule(node, "the rule", |_| true).await;
+    node.ask(&["replication", "run"]).await;
+    until_idle(node).await
+}
+
+/// A node that looks like a foreign registry. `habit` may answer in its place.
+async fn foreign(node: &Node, habit: impl Fn(&Asked) -> Option<Reply> + Send + Sync + 'static) -> Mock {
+    let address = node.http.clone();
+    let answer = move |mut asked: Asked| {
+        let own = habit(&asked);
+        asked.headers_mut().remove("flotilla-pushed");
+        asked.headers_mut().remove("authorization");
+        let forwarded = forward(address.clone(), asked);
+        async {
+            match own {
+                Some(reply) => reply,
+                None => forwarded.await,
+            }
+        }
+    };
+    Mock::start(answer).await.unwrap()
 }
 
 async fn alone() -> Cluster {
@@ -70,6 +154,7 @@ async fn until_same((source, from): (&Client, &str), (target, to): (&Client, &st
 async fn until_rule(node: &Node, what: &str, is_reached: impl Fn(&Value) -> bool) -> Value {
     let look = || async {
         let printed = node.operate(&["replication", "status", "--json"], LIMIT).await.ok()?;
+        flotilla_tests::wait::saw(format_args!("{}", String::from_utf8_lossy(&printed.stdout)));
         Some(serde_json::from_slice::<Value>(&printed.stdout).ok()?["rules"].get(0)?.clone()).filter(&is_reached)
     };
     wait_for(what, LIMIT, look).await

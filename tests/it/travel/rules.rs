@@ -2,12 +2,8 @@
 
 use super::*;
 use crate::access::apply;
-use flotilla_tests::{bucket::Store, identity::with};
+use flotilla_tests::bucket::Store;
 use std::time::Instant;
-
-fn to(target: &str, more: Value) -> Value {
-    json!([with(json!({"name": "west", "to": format!("http://{target}"), "repositories": ["**"]}), &more)])
-}
 
 #[tokio::test]
 async fn a_refused_repository_and_a_damaged_source_are_named_hold_up_nothing_and_heal() {
@@ -192,9 +188,8 @@ async fn a_mirror_gets_later_signatures_and_keeps_the_times_that_retention_needs
     let cosign = Cosign::new(dir.path()).await;
     let debian = Debian::start("").await.unwrap();
     let vendor = alone().await;
-    for (host, has_times) in [(&vendor.nodes[0].http, true), (&debian.listen, false)] {
+    for host in [&vendor.nodes[0].http, &debian.listen] {
         let (source, mut digest) = (Client::new([host]), String::new());
-        // The copies arrive in the order of their names.
         for tag in ["v3", "v2", "v1"] {
             digest = source.push_image("public/agent", tag, tag).await.unwrap();
         }
@@ -208,11 +203,18 @@ async fn a_mirror_gets_later_signatures_and_keeps_the_times_that_retention_needs
         cosign.sign(&format!("{host}/public/agent@{digest}")).await;
         let is_verified = || async { cosign.verify(&format!("{}/agent:v1", node.http)).await.ok() };
         wait_for("the signatures", LIMIT, is_verified).await;
-        if has_times {
-            let policy = "rules: []\nretention: [{repositories: [agent], tags: ['v*'], last: 1}]\n";
-            std::fs::write(dir.path().join("policy.yml"), policy).unwrap();
-            let plan = node.ask(&["policy", "plan", &dir.path().join("policy.yml").display().to_string()]).await;
-            assert!(plan.contains("agent:v2") && plan.contains("agent:v3") && !plan.contains("agent:v1"), "{plan}");
-        }
+        // Without the rule, the mirror's own retention decides. It has the times of a Flotilla, or else the order of the versions.
+        let (kept, removed) = if *host == debian.listen {
+            ("agent:v3", "agent:v1")
+        } else {
+            let config = std::fs::read_to_string(&node.config).unwrap();
+            std::fs::write(&node.config, config.replace("[\"agent\"]", "[\"other\"]")).unwrap();
+            until_rule(node, "the changed rule", |rule| rule["failing"] == 1).await;
+            ("agent:v1", "agent:v3")
+        };
+        let policy = "rules: []\nretention: [{repositories: [agent], tags: ['v*'], last: 1}]\n";
+        std::fs::write(dir.path().join("policy.yml"), policy).unwrap();
+        let plan = node.ask(&["policy", "plan", &dir.path().join("policy.yml").display().to_string()]).await;
+        assert!(plan.contains("agent:v2") && plan.contains(removed) && !plan.contains(kept), "{plan}");
     }
 }

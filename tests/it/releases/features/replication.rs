@@ -12,6 +12,10 @@ pub(super) fn settings() -> Value {
 
 /// Passes a request on to the target. Its tag `deleted` gets a time before the golden data, because a deletion spares newer tags.
 pub(super) async fn forward_to_target(address: String, request: Asked) -> Reply {
+    // As a target of the same release would answer.
+    if request.uri().path().contains("/_flotilla/") {
+        return flotilla_tests::mock::reply(404, &[], "");
+    }
     let is_deleted_tag = request.uri().path().ends_with("/manifests/deleted");
     let mut reply = forward(address, request).await;
     if is_deleted_tag {

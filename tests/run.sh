@@ -4,7 +4,7 @@
 #   tests/run.sh              format, lints, and all tests that need only our programs; needs no root
 #   tests/run.sh real         the other tests, with real clients, stores, a browser and Kubernetes;
 #                             needs root on Debian and micromamba, and installs these programs
-#   tests/run.sh deep         both in their long forms, limits of time, upgrades and fuzzing; takes hours
+#   tests/run.sh deep         both in their long forms, the long tests, rustdoc, limits of time, upgrades and fuzzing; takes hours
 #   tests/run.sh [real | deep] STAGE...
 #                             only some stages
 #
@@ -35,9 +35,11 @@ source tests/lib/stages.sh
 export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
 export AWS_EC2_METADATA_DISABLED=true
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-stages=(nextest fmt clippy doc build unit integration)
+stages=(nextest fmt clippy build unit integration)
 # The value of nextest's --run-ignored. A test that needs root or a foreign program is marked as ignored.
 ignored=default
+# Integration tests that need a machine for themselves or move gigabytes. Only `deep` runs them, and `it` and `stress` by name.
+long_tests='test(/^(deploy::(kubernetes|compose)::|crowds::a_crowd|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
 
 case ${1:-} in
 -h | --help | help)
@@ -54,6 +56,7 @@ deep)
     stages=(install fmt clippy doc shellcheck targets deny build unit stores integration)
     stages+=(plain deployments releases fuzz timing compare gc costs)
     ignored=all
+    long_tests=
     DEBIAN_PACKAGES+=(samba-ad-dc samba-ad-provision)
     export FLOTILLA_STORES=${FLOTILLA_STORES:-minio seaweedfs}
     export FLOTILLA_LAYER_MIB=${FLOTILLA_LAYER_MIB:-1024} FLOTILLA_CHURN_SECONDS=${FLOTILLA_CHURN_SECONDS:-1800}

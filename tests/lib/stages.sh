@@ -98,11 +98,12 @@ without_skipped() {
 }
 
 # run_tests TARGETS ARGUMENT...: `cargo nextest run`, whose output is kept for the summary. TARGETS is one flag of cargo.
+# It leaves out the tests of the filter `left_out`.
 run_tests() {
     local filter status
     filter=$(without_skipped "$1") || return 1
     cargo nextest run --config-file tests/nextest.toml --locked --release --workspace --run-ignored "$ignored" \
-        --filterset "$filter" "$@" 2>&1 | tee -a "$scratch/tests"
+        --filterset "$filter${left_out:+ - $left_out}" "$@" 2>&1 | tee -a "$scratch/tests"
     status=$?
     # 4 means that no test ran. That is no failure if FLOTILLA_MAY_SKIP has left out the whole stage.
     if [ $status = 4 ] && [ "$filter" != 'all()' ] && [ -z "${wanted:-}" ]; then return $SKIPPED; fi
@@ -157,7 +158,10 @@ stage_fuzz() {
 }
 
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).
-stage_integration() { run_tests --test=it --profile integration; }
+stage_integration() {
+    [ -z "$long_tests" ] || report_skip "long tests, which tests/run.sh deep runs: $long_tests" >/dev/null
+    left_out=$long_tests run_tests --test=it --profile integration
+}
 
 stage_fast() { run_tests --lib --profile quick --status-level fail; }
 

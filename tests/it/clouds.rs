@@ -73,6 +73,8 @@ impl Cloud {
 async fn redirected(client: &Client, path: &str, headers: &[(&str, &str)]) -> Response {
     let redirect = client.send(Method::GET, path).await.unwrap().expect(307).unwrap();
     let location = redirect.header("location");
+    // An account with a SAS expiration policy refuses a signed URL of Azure without a start.
+    assert_eq!(location.contains("sig="), location.contains("&st=") || location.contains("?st="), "{location}");
     Client::new(location.split('/').nth(2)).send_body(Method::GET, &path_of(location), headers, empty()).await.unwrap()
 }
 

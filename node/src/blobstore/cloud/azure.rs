@@ -1,12 +1,12 @@
 //! The client for Azure Blob Storage, and the tree that registry:2 has there.
 
-use super::{Cloud, Service, Shared, no_retries, transport::Transport, variable};
+use super::{Cloud, Service, Shared, no_retries, tokens::Tokens, transport::Transport, variable};
 use crate::{
     blobstore::{Error, bucket::Base},
     clock,
     config::{self, AzureLogin},
 };
-use flotilla_proto::{metadata::OLD_TREE, time::rfc3339};
+use flotilla_proto::{metadata::OLD_TREE, time};
 use object_store::{
     azure::{
         AzureAccessKey, AzureAuthorizer, AzureConfigKey, AzureCredential, AzureCredentialProvider,
@@ -89,9 +89,15 @@ impl Cloud {
             AzureLogin::Default => {}
         }
         let transport = Transport::new(account)?;
-        builder = builder.with_http_connector(transport.clone()).with_crypto_provider(Arc::new(NoStart));
+        builder = builder.with_http_connector(transport.clone()).with_crypto_provider(Arc::new(EarlyStart));
         let (url, name) = (&config.service_url, &config.container);
-        let service = builder.clone().with_endpoint(url.clone()).with_container_name(name).build().map_err(unusable)?;
+        builder = builder.with_endpoint(url.clone()).with_container_name(name);
+        if !matches!(config.login, AzureLogin::Key(_)) {
+            let identity = builder.clone();
+            let tokens = Tokens::new(move || Ok(identity.clone().build()?.credentials().clone()));
+            builder = builder.with_credentials(tokens);
+        }
+        let service = builder.clone().build().map_err(unusable)?;
         let (place, credentials) = (format!("{url}/{name}"), service.credentials().clone());
         let slashed =
             builder.with_credentials(credentials.clone()).with_endpoint(place.clone()).with_container_name("");
@@ -111,7 +117,7 @@ impl Cloud {
             base,
             service: Box::new(service),
             container: Some(container),
-            redirect: can_sign.then_some(without_start),
+            redirect: can_sign.then_some(with_early_start),
             unsigned: Mutex::default(),
             description: format!("azure container {name} at {url}"),
         })))
@@ -162,26 +168,37 @@ impl Shared {
     }
 }
 
-/// HMAC-SHA256 that leaves the start time out of the text of a signed URL. The crate sets it to now, so Azure would refuse the
-/// redirects of a node whose clock is ahead.
+/// HMAC-SHA256 that moves the start time in the text of a signed URL into the past. The crate sets it to now, so Azure would
+/// refuse the redirects of a node whose clock is ahead. An account with an expiration policy refuses URLs without a start.
 #[derive(Debug)]
-struct NoStart;
+struct EarlyStart;
 
-/// The counterpart of [`NoStart`].
-fn without_start(mut url: Url) -> Url {
-    let pairs: Vec<(String, String)> = url.query_pairs().into_owned().filter(|(name, _)| name != "st").collect();
+/// The counterpart of [`EarlyStart`].
+fn with_early_start(mut url: Url) -> Url {
+    let mut pairs: Vec<(String, String)> = url.query_pairs().into_owned().collect();
+    for (_, start) in pairs.iter_mut().filter(|(name, _)| name == "st") {
+        *start = early(start);
+    }
     url.query_pairs_mut().clear().extend_pairs(pairs);
     url
 }
 
-/// Lets the key with which an identity signs URLs begin earlier than now, for the same reason.
+fn early(start: &str) -> String {
+    time::parse(start).map_or_else(|| start.to_owned(), |ms| azure_time(ms.saturating_sub(SKEW_MAX_MS)))
+}
+
+fn azure_time(wall_ms: u64) -> String {
+    format!("{:.19}Z", time::rfc3339(wall_ms))
+}
+
+/// Lets the key with which an identity signs URLs begin before these do.
 pub(super) fn backdate(request: &mut HttpRequest) {
     if request.uri().query().is_some_and(|query| query.contains("comp=userdelegationkey"))
         && let Some(Ok(body)) = request.body().as_bytes().map(|body| str::from_utf8(body))
         && let (Some((before, _)), Some((_, after))) = (body.split_once("<Start>"), body.split_once("</Start>"))
     {
-        let start = rfc3339(clock::wall_ms().saturating_sub(SKEW_MAX_MS));
-        *request.body_mut() = format!("{before}<Start>{start:.19}Z</Start>{after}").into();
+        let start = azure_time(clock::wall_ms().saturating_sub(2 * SKEW_MAX_MS));
+        *request.body_mut() = format!("{before}<Start>{start}</Start>{after}").into();
     }
 }
 
@@ -198,15 +215,17 @@ impl HmacContext for Signature {
 
     fn finish(&mut self) -> object_store::Result<&[u8]> {
         let mut lines: Vec<&[u8]> = self.text.split(|byte| *byte == b'\n').collect();
+        let early_start;
         // The text of a URL begins with its permission, and that of a request with its method.
         if let [b"r", start, ..] = lines.as_mut_slice() {
-            *start = b"";
+            early_start = early(&String::from_utf8_lossy(start));
+            *start = early_start.as_bytes();
         }
         Ok(hmac::Tag::as_ref(self.tag.insert(hmac::sign(&self.key, &lines.join(&b'\n')))))
     }
 }
 
-impl CryptoProvider for NoStart {
+impl CryptoProvider for EarlyStart {
     fn hmac(&self, _: DigestAlgorithm, secret: &[u8]) -> object_store::Result<Box<dyn HmacContext>> {
         Ok(Box::new(Signature { key: hmac::Key::new(hmac::HMAC_SHA256, secret), text: Vec::new(), tag: None }))
     }

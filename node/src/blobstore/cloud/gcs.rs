@@ -1,6 +1,6 @@
 //! The client for Google Cloud Storage.
 
-use super::{Cloud, Shared, no_retries, transport::Transport, variable};
+use super::{Cloud, Shared, no_retries, tokens::Tokens, transport::Transport, variable};
 use crate::{
     blobstore::{Error, bucket::Base},
     config,
@@ -49,7 +49,11 @@ pub(in crate::blobstore) fn client(config: &config::Gcs) -> Result<GoogleCloudSt
         (Some(file), ..) => ("storage.gcs.keyfile", read("storage.gcs.keyfile", file)?),
         (None, Some(key), _) => ("storage.gcs.credentials", key.clone()),
         (None, None, Some(file)) => (KEY_VARIABLE, read(KEY_VARIABLE, Path::new(&file))?),
-        (None, None, None) => return builder.build().map_err(|_| unusable("the default credentials of gcloud")),
+        (None, None, None) => {
+            let identity = builder.clone();
+            let tokens = Tokens::new(move || Ok(identity.clone().build()?.credentials().clone()));
+            return builder.with_credentials(tokens).build().map_err(|_| unusable("the default credentials of gcloud"));
+        }
     };
     builder.with_service_account_key(key).build().map_err(|_| unusable(source))
 }

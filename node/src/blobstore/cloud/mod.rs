@@ -7,6 +7,7 @@ mod azure;
 mod failure;
 mod gcs;
 mod objects;
+mod tokens;
 mod transport;
 
 pub(super) use gcs::client as gcs_client;

@@ -1,6 +1,6 @@
 //! Sends the requests of the crate over the connections of `flotilla_client`, so that certificates and proxies work as for S3.
 
-use super::{azure, failure::Answered};
+use super::{azure, failure::Answered, tokens};
 use crate::blobstore::{
     Error,
     bucket::{self, Body, CONNECT, causes},
@@ -97,6 +97,7 @@ impl Transport {
         if !head.status.is_success() || is_listing && !String::from_utf8_lossy(&body).contains("<ListBucketResult") {
             return Err(Answered::new(&uri, &head, &body).into());
         }
+        tokens::note_response(&body);
         Ok(HttpResponse::from_parts(head, body.into()))
     }
 }

@@ -104,8 +104,11 @@ groups:
           runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/lets-encrypt.md#problems
       - alert: FlotillaCertificateExpires
         expr: >-
-          min by (namespace, job, instance) ({__name__=~"flotilla_(http|cluster)_tls_certificate_expiry_timestamp_seconds"} > 0)
-          < time() + 14 * 86400
+          min by (namespace, job, instance) (flotilla_cluster_tls_certificate_expiry_timestamp_seconds > 0) < time() + 14 * 86400
+          or min by (namespace, job, instance) (
+            flotilla_http_tls_certificate_expiry_timestamp_seconds > 0
+            unless flotilla_http_tls_certificate_expiry_timestamp_seconds - time() > (flotilla_http_tls_certificate_lifetime_seconds > 0) / 4
+          ) < time() + 14 * 86400
         for: 1h
         labels: {severity: warning}
         annotations:

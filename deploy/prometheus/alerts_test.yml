@@ -111,10 +111,17 @@ tests:
       - {series: 'flotilla_cluster_tls_certificate_expiry_timestamp_seconds{job="fires"}', values: 9000000+0x60}
       - {series: 'flotilla_cluster_tls_certificate_expiry_timestamp_seconds{job="nearly"}', values: 1220000+0x60}
       - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="not-issued-yet"}', values: 0+0x60}
+      - {series: 'flotilla_http_tls_certificate_lifetime_seconds{job="fires"}', values: 0+0x60}
+      - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="short-lived"}', values: 200000+0x60}
+      - {series: 'flotilla_http_tls_certificate_lifetime_seconds{job="short-lived"}', values: 576000+0x60}
+      - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="not-renewed"}', values: 140000+0x60}
+      - {series: 'flotilla_http_tls_certificate_lifetime_seconds{job="not-renewed"}', values: 576000+0x60}
     promql_expr_test:
       - expr: ALERTS{alertname="FlotillaCertificateExpires", alertstate="firing"}
         eval_time: 1h
-        exp_samples: [{labels: 'ALERTS{alertname="FlotillaCertificateExpires", alertstate="firing", severity="warning", job="fires"}', value: 1}]
+        exp_samples:
+          - {labels: 'ALERTS{alertname="FlotillaCertificateExpires", alertstate="firing", severity="warning", job="fires"}', value: 1}
+          - {labels: 'ALERTS{alertname="FlotillaCertificateExpires", alertstate="firing", severity="warning", job="not-renewed"}', value: 1}
   - interval: 1m
     input_series:
       - {series: 'flotilla_http_tls_certificate_expiry_timestamp_seconds{job="fires"}', values: 0+0x15}

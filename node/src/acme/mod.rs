@@ -1,15 +1,17 @@
 //! Certificates from Let's Encrypt or another ACME authority, for `http.tls.letsencrypt`. The state has the account, the running
-//! order and the certificate. The leader orders (`order`), when `plan` says so. Every node presents the certificate (`served`) and
+//! order and the certificate. The leader orders (`order`), when `plan` or the authority (`renewal`) says so. Every node presents the certificate (`served`) and
 //! answers the challenges of the authority (`challenges`).
 
 mod challenges;
 mod order;
 mod plan;
+mod renewal;
 mod served;
 mod transport;
 
 pub use challenges::{Challenges, PROTOCOL};
 pub use order::Orders;
+pub(crate) use order::retry_now;
 pub use served::{Follower, Served};
 
 use crate::files::certificate::Certificate;

@@ -1,6 +1,12 @@
 //! Orders the certificate. Each step is in the state before the authority sees it, so the next leader continues the same order.
 
-use super::{plan, served, transport, validity};
+use super::{
+    plan,
+    renewal::{self, Advice},
+    served,
+    transport::{self, RetryAfter},
+    validity,
+};
 use crate::{
     clock,
     config::LetsEncrypt,
@@ -9,7 +15,7 @@ use crate::{
 };
 use anyhow::{Context as _, anyhow, bail, ensure};
 use async_trait::async_trait;
-use flotilla_proto::{metadata::ACME_LEVEL, wire::metadata as wire};
+use flotilla_proto::{admin::Refused, metadata::ACME_LEVEL, wire::metadata as wire};
 use instant_acme::{
     Account, AuthorizationStatus, ChallengeStatus, ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus,
     RetryPolicy,
@@ -31,13 +37,32 @@ const FAILURE_CHARS_MAX: usize = 500;
 pub struct Orders {
     metadata: Arc<dyn MetadataStore>,
     wanted: LetsEncrypt,
+    advice: Advice,
 }
 
 impl Orders {
     /// Creates the worker.
     pub fn new(metadata: Arc<dyn MetadataStore>, wanted: LetsEncrypt) -> Self {
-        Self { metadata, wanted }
+        Self { metadata, wanted, advice: Advice::default() }
     }
+}
+
+/// `flotillactl certificate retry`: ends the pause before the next order. Returns the text for the operator.
+pub(crate) async fn retry_now(metadata: &dyn MetadataStore) -> anyhow::Result<String> {
+    metadata.catch_up().await?;
+    let (version, acme) = metadata.view()?.acme()?;
+    ensure!(version > 0, Refused("this cluster has never ordered a certificate: see http.tls.letsencrypt".to_owned()));
+    if acme.attempts > 0 && acme.failure.is_empty() && acme.order.is_some() {
+        return Ok("An order is under way. `flotillactl status` shows if it fails.".to_owned());
+    }
+    let message = match acme.attempts {
+        0 => "No order has failed. The leader orders a certificate as soon as one is due.",
+        _ => "The leader orders the certificate now. `flotillactl status` shows if that fails.",
+    };
+    let change = wire::SetAcme { version: version + 1, acme: Some(wire::Acme { next_wall: 0, ..acme }) };
+    let is_changed = metadata.change(change).await?.count == 1;
+    ensure!(is_changed, Refused("an order has just begun or ended: see `flotillactl status`".to_owned()));
+    Ok(message.to_owned())
 }
 
 #[async_trait]
@@ -49,10 +74,21 @@ impl Worker for Orders {
             let view = self.metadata.view()?;
             (view.cluster()?.feature_level, view.acme()?)
         };
-        if level < ACME_LEVEL || !plan::is_due(&acme, &self.wanted, clock::wall_ms()) {
+        let advised = match acme.certificate.as_ref().filter(|issued| issued.directory == self.wanted.directory) {
+            Some(certificate) => stop.run_until_cancelled(self.advice.renewal_time(certificate)).await.flatten(),
+            None => None,
+        };
+        if level < ACME_LEVEL || !plan::is_due(&acme, &self.wanted, advised, clock::wall_ms()) {
             return Ok(Report::default());
         }
-        let mut attempt = Attempt { metadata: &*self.metadata, wanted: &self.wanted, version, acme };
+        let mut attempt = Attempt {
+            metadata: &*self.metadata,
+            wanted: &self.wanted,
+            version,
+            acme,
+            is_advised: advised.is_some(),
+            retry_after: RetryAfter::default(),
+        };
         attempt.begin().await?;
         let Some(result) = stop.run_until_cancelled(timeout(ATTEMPT_MAX, attempt.obtain())).await else {
             return Ok(Report::default());
@@ -68,6 +104,9 @@ struct Attempt<'a> {
     wanted: &'a LetsEncrypt,
     version: u64,
     acme: wire::Acme,
+    /// True if the authority has renewal information about the present certificate.
+    is_advised: bool,
+    retry_after: RetryAfter,
 }
 
 impl Attempt<'_> {
@@ -91,7 +130,7 @@ impl Attempt<'_> {
         // A continued order is the same attempt.
         acme.attempts = acme.attempts.saturating_add(u32::from(acme.order.is_none() || !acme.failure.is_empty()));
         acme.failure.clear();
-        acme.next_wall = clock::wall_ms() + plan::pause(acme.attempts);
+        acme.next_wall = plan::next_attempt(acme, None, clock::wall_ms());
         self.save().await
     }
 
@@ -116,7 +155,7 @@ impl Attempt<'_> {
                     }
                 }
                 acme.failure = format!("{error:#}").chars().take(FAILURE_CHARS_MAX).collect();
-                acme.next_wall = clock::wall_ms() + plan::pause(acme.attempts);
+                acme.next_wall = plan::next_attempt(acme, *self.retry_after.lock(), clock::wall_ms());
                 let next = clock::rfc3339(acme.next_wall);
                 warn!("cannot obtain a certificate for {hosts}; the next attempt is at {next}: {}", acme.failure);
                 self.save().await.map(|()| false)
@@ -155,13 +194,14 @@ impl Attempt<'_> {
 
     async fn account(&mut self) -> anyhow::Result<Account> {
         if let Ok(credentials) = serde_json::from_slice(&self.acme.account) {
-            return Ok(transport::account()?.from_credentials(credentials).await?);
+            return Ok(transport::account(&self.retry_after)?.from_credentials(credentials).await?);
         }
         let contact = self.wanted.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = contact.as_deref();
         let new =
             NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) = transport::account()?.create(&new, self.wanted.directory.clone(), None).await?;
+        let builder = transport::account(&self.retry_after)?;
+        let (account, credentials) = builder.create(&new, self.wanted.directory.clone(), None).await?;
         (self.acme.account, self.acme.order) = (serde_json::to_vec(&credentials)?.into(), None);
         self.save().await?;
         Ok(account)
@@ -170,7 +210,16 @@ impl Attempt<'_> {
     /// Makes a new order, and returns it with the key of its certificate.
     async fn order(&mut self, account: &Account) -> anyhow::Result<(Order, bytes::Bytes)> {
         let names: Vec<_> = self.wanted.hosts.iter().cloned().map(Identifier::Dns).collect();
-        let mut order = account.new_order(&NewOrder::new(&names)).await?;
+        let mut new_order = NewOrder::new(&names);
+        // Rate limits do not apply to an order that names its predecessor. The authority accepts only one such order.
+        if self.is_advised
+            && self.acme.attempts == 1
+            && let Some(old) = self.acme.certificate.as_ref().filter(|old| old.hosts == self.wanted.hosts)
+            && let Some(id) = renewal::identifier(old)
+        {
+            new_order = new_order.replaces(id);
+        }
+        let mut order = account.new_order(&new_order).await?;
         let mut challenges = Vec::new();
         let mut authorizations = order.authorizations();
         while let Some(mut authorization) = authorizations.next().await.transpose()? {

@@ -67,6 +67,7 @@ impl Follower {
         *self.served.problem.lock() = self.problem(&acme)?;
         let Some(certificate) = acme.certificate else { return Ok(false) };
         self.metrics.serves(validity(&certificate).map(|time| time.end / 1_000));
+        self.metrics.set_lifetime(validity(&certificate).map_or(0, |time| time.end.saturating_sub(time.start) / 1_000));
         let is_new = self.loaded.as_ref() != Some(&certificate);
         if is_new {
             *self.served.key.lock() = Some(Arc::new(load(&certificate)?));
@@ -76,7 +77,9 @@ impl Follower {
     }
 
     fn problem(&self, acme: &wire::Acme) -> Result<Option<String>, metadata::Error> {
-        if plan::suffices(acme, &self.wanted, clock::wall_ms()) {
+        // The authority may have asked for an early renewal.
+        let has_failed = plan::is_same(acme, &self.wanted) && !acme.failure.is_empty();
+        if plan::suffices(acme, &self.wanted, clock::wall_ms()) && !has_failed {
             return Ok(None);
         }
         let hosts = self.wanted.hosts.join(", ");

@@ -10,6 +10,12 @@ pub const SEQUENCE: u8 = 0x30;
 const VERSION: u8 = 0xa0;
 /// Object identifier of the extension subjectAltName.
 const NAMES: [u8; 5] = [0x06, 0x03, 0x55, 0x1d, 0x11];
+/// Tag `[3]`, which contains the extensions.
+const EXTENSIONS: u8 = 0xa3;
+/// Object identifier of the extension authorityKeyIdentifier, and the tag of the identifier in it.
+const AUTHORITY_KEY: [u8; 3] = [0x55, 0x1d, 0x23];
+const KEY_IDENTIFIER: u8 = 0x80;
+const OCTET_STRING: u8 = 0x04;
 const DAY: u64 = 24 * 3600;
 
 /// Parts of a certificate (section 4.1).
@@ -48,6 +54,22 @@ impl<'a> Certificate<'a> {
         let key = &rest[..rest.len() - fields.0.len()];
         let has_names = fields.0.windows(NAMES.len()).any(|window| window == NAMES);
         Some(Self { version, subject, not_before, not_after, key, has_names })
+    }
+
+    /// The identifier of the issuer's key, and the serial number.
+    pub fn authority_key_and_serial(der: &'a [u8]) -> Option<(&'a [u8], &'a [u8])> {
+        let mut fields = Der(Der(Der(der).next(SEQUENCE)?).next(SEQUENCE)?);
+        fields.next(VERSION)?;
+        let serial = fields.next(INTEGER)?;
+        let (_, extensions) = std::iter::from_fn(|| fields.any()).find(|(tag, _)| *tag == EXTENSIONS)?;
+        let mut extensions = Der(Der(extensions).next(SEQUENCE)?);
+        loop {
+            let mut extension = Der(extensions.next(SEQUENCE)?);
+            if extension.next(OBJECT_IDENTIFIER)? == AUTHORITY_KEY {
+                let key = Der(Der(extension.next(OCTET_STRING)?).next(SEQUENCE)?).next(KEY_IDENTIFIER)?;
+                return Some((key, serial));
+            }
+        }
     }
 }
 
@@ -104,6 +126,17 @@ impl<'a> Der<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_key_of_the_issuer_and_the_serial_number_are_read() {
+        let mut parameters = rcgen::CertificateParams::new(vec!["x".to_owned()]).unwrap();
+        parameters.serial_number = Some(0x8765_4321.into());
+        parameters.key_identifier_method = rcgen::KeyIdMethod::PreSpecified(vec![1, 2, 3]);
+        parameters.use_authority_key_identifier_extension = true;
+        let certificate = parameters.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        let expected: (&[u8], &[u8]) = (&[1, 2, 3], &[0, 0x87, 0x65, 0x43, 0x21]);
+        assert_eq!(Certificate::authority_key_and_serial(certificate.der()), Some(expected));
+    }
 
     #[test]
     fn the_end_of_a_certificate_is_read() {

@@ -140,6 +140,7 @@ impl<T: Send + Sync + 'static> Reloader<T> {
 pub struct Metrics {
     reloads: Family<[(&'static str, &'static str); 1], Counter>,
     expiry: Gauge,
+    lifetime: Gauge,
 }
 
 impl Metrics {
@@ -155,6 +156,16 @@ impl Metrics {
         let help = "Earliest expiry of a certificate in the chain, in Unix seconds";
         tls.register("certificate_expiry_timestamp_seconds", help, metrics.expiry.clone());
         metrics
+    }
+
+    /// Registers the metric for certificates that the cluster orders. Alerts need it for those that last only days.
+    pub(crate) fn register_lifetime(&self, registry: &mut Registry) {
+        let help = "Whole lifetime of the certificate from Let's Encrypt; 0 without one";
+        registry.register("flotilla_http_tls_certificate_lifetime_seconds", help, self.lifetime.clone());
+    }
+
+    pub(crate) fn set_lifetime(&self, seconds: u64) {
+        self.lifetime.set(i64::try_from(seconds).unwrap_or_default());
     }
 
     fn reloaded(&self, result: &'static str) {

@@ -35,6 +35,8 @@ pub mod raft;
 pub mod registry;
 mod released;
 pub mod replication;
+mod second_store;
+mod stores;
 pub mod telemetry;
 pub mod trust;
 pub mod web;

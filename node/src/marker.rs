@@ -6,7 +6,7 @@ use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use serde::{Deserialize, Serialize};
 
-/// The content of `flotilla.json`. Markers of one owner are equal, whatever its kind.
+/// The content of `flotilla.json`. Markers of one owner are equal, whatever its kind and the role of the store.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 pub(crate) struct Marker {
     pub(crate) cluster_id: String,
@@ -15,6 +15,56 @@ pub(crate) struct Marker {
     /// `None` in markers of versions that do not know this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) kind: Option<Kind>,
+    #[serde(default, skip_serializing_if = "Role::is_original")]
+    pub(crate) role: Role,
+}
+
+/// The part of a store among those that its registry has had (`stores`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Role {
+    /// Grows whenever another store becomes the first one.
+    pub(crate) generation: u64,
+    /// A name of the registry that restores do not change. May be empty.
+    pub(crate) registry: String,
+    /// Set in a second store: a random id, by which nodes tell that they all see the same one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) copy: Option<u64>,
+    /// Set until the leader has looked for all objects in a new first store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unchecked: Option<Unchecked>,
+}
+
+/// Reason why a first store may lack objects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Unchecked {
+    /// The last ones may only be in the second store.
+    Switch,
+    /// They may be lost. No manifest is accepted until it is known which.
+    #[serde(other)]
+    Loss,
+}
+
+impl Role {
+    fn is_original(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(crate) fn is_copy(&self) -> bool {
+        self.copy.is_some()
+    }
+
+    /// The role of a store after a restore or a recovery. `owner` is its marker until then, and `recorded` the generation in the
+    /// metadata. A copy becomes the first store.
+    pub(crate) fn succeeding(owner: Option<&Marker>, recorded: u64) -> Self {
+        let before = owner.map(|owner| owner.role.clone()).unwrap_or_default();
+        let generation = before.generation.max(recorded);
+        match before.is_copy() {
+            true => Self { generation: generation + 1, copy: None, unchecked: Some(Unchecked::Loss), ..before },
+            false => Self { generation, ..before },
+        }
+    }
 }
 
 /// Kind of the owner of a store.
@@ -42,7 +92,21 @@ impl Marker {
     /// Reads the marker of a store. `None` if there is none.
     pub(crate) async fn read(blobs: &dyn BlobStore) -> anyhow::Result<Option<Self>> {
         let text = blobs.read_marker().await?;
-        text.map(|text| serde_json::from_slice(&text).context(Damaged)).transpose()
+        text.map(|text| Self::parse(&text)).transpose()
+    }
+
+    pub(crate) fn parse(text: &[u8]) -> anyhow::Result<Self> {
+        serde_json::from_slice(text).context(Damaged)
+    }
+
+    /// True for the first store of the cluster with the record `store`.
+    pub(crate) fn is_of(&self, store: &wire::Store) -> bool {
+        *self == store.clone().into() && !self.role.is_copy() && self.role.generation >= store.generation
+    }
+
+    /// True if both are of one registry, though perhaps from before and after a restore.
+    pub(crate) fn is_related(&self, other: &Self) -> bool {
+        self == other || !self.role.registry.is_empty() && self.role.registry == other.role.registry
     }
 
     /// Writes the marker to a store and replaces the present one.
@@ -71,7 +135,8 @@ impl PartialEq for Marker {
 
 impl From<wire::Store> for Marker {
     fn from(store: wire::Store) -> Self {
-        Self { cluster_id: store.cluster_id, incarnation: store.incarnation, token: store.token, kind: None }
+        let role = Role { generation: store.generation, ..Role::default() };
+        Self { cluster_id: store.cluster_id, incarnation: store.incarnation, token: store.token, kind: None, role }
     }
 }
 
@@ -79,7 +144,7 @@ impl From<wire::Store> for Marker {
 pub(crate) async fn is_ours(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> anyhow::Result<bool> {
     let marker = Marker::read_intact(blobs).await.context("cannot read the store's marker")?;
     let store = metadata.view()?.cluster()?.store.context("the identity of the blob store is not recorded yet")?;
-    Ok(marker == Some(store.into()))
+    Ok(marker.is_some_and(|marker| marker.is_of(&store)))
 }
 
 /// Fails unless the store's marker matches the metadata. A blob must not be marked as suspect because a wrong store lacks it, and

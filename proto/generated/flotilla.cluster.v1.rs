@@ -325,6 +325,9 @@ pub struct CompareResponse {
     /// Absent in versions up to 0.2.0.
     #[prost(message, optional, tag = "27")]
     pub store: ::core::option::Option<StoreState>,
+    /// ID in the marker of this node's second store; 0 if it has none, or has not read it.
+    #[prost(fixed64, tag = "28")]
+    pub second_store: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -218,6 +218,8 @@ pub mod command {
         SetPairing(super::SetPairing),
         #[prost(message, tag = "122")]
         ReleaseCopies(super::ReleaseCopies),
+        #[prost(message, tag = "123")]
+        SteerStores(super::SteerStores),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -243,6 +245,27 @@ pub struct CreateStore {
 pub struct MarkStore {
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
+}
+/// Records what has happened to the blob stores. `Done` contains 1 if the state has changed. Needs feature level 5.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SteerStores {
+    #[prost(oneof = "steer_stores::Step", tags = "1, 2, 3")]
+    pub step: ::core::option::Option<steer_stores::Step>,
+}
+/// Nested message and enum types in `SteerStores`.
+pub mod steer_stores {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Step {
+        /// replaces the record, except for `switch_until_mono`; ID 0 removes it
+        #[prost(message, tag = "1")]
+        Report(super::SecondStore),
+        /// the wanted generation; only the next one, and only with a whole second store
+        #[prost(uint64, tag = "2")]
+        AskSwitch(u64),
+        /// the generation in the marker of the first store; only a higher one
+        #[prost(uint64, tag = "3")]
+        Switched(u64),
+    }
 }
 /// Allows later entries to use the features of this level. A node that does not know the level stops before it applies the entry,
 /// so the leader only proposes it when all members run a version that knows the level.
@@ -1430,6 +1453,9 @@ pub struct Cluster {
     /// id of the cluster before its first restore at feature level 5 or later
     #[prost(string, tag = "26")]
     pub origin: ::prost::alloc::string::String,
+    /// absent without `backup.store`, and after a switch or a restore until it is found again
+    #[prost(message, optional, tag = "27")]
+    pub second_store: ::core::option::Option<SecondStore>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Adoption {
@@ -1902,6 +1928,25 @@ pub struct Store {
     /// places of objects that were written before the cluster was recovered, oldest first
     #[prost(message, repeated, tag = "5")]
     pub earlier: ::prost::alloc::vec::Vec<StorePlace>,
+    /// grows whenever another store becomes the first one
+    #[prost(uint64, tag = "6")]
+    pub generation: u64,
+}
+/// The copy in `backup.store`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SecondStore {
+    /// as in its marker
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// true once it can be restored, and follows the log
+    #[prost(bool, tag = "2")]
+    pub is_whole: bool,
+    /// progress until then
+    #[prost(uint64, tag = "3")]
+    pub copied_bytes: u64,
+    /// until this time, the leader is to make it the first store
+    #[prost(uint64, tag = "4")]
+    pub switch_until_mono: u64,
 }
 /// The keys of objects begin with these two values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

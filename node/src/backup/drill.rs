@@ -6,12 +6,18 @@ use crate::{
     blobstore::BlobStore,
     metadata::{Command, Error, MetadataStore, Outcome, RequestInfo, View},
     raft::make_dir,
-    workers::gc::verify::verify_copy,
+    workers::gc::verify::find_lost_blobs,
 };
 use anyhow::Context;
 use async_trait::async_trait;
-use flotilla_proto::admin::Verification;
-use std::{env, fs, path::PathBuf, sync::Arc, time::Duration};
+use flotilla_proto::{admin::Verification, oci::Digest};
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{task::spawn_blocking, time::Instant};
 
 /// Result of a drill.
@@ -26,6 +32,12 @@ pub struct Drill {
     pub took: Duration,
     /// Comparison of the state with the blob store.
     pub found: Verification,
+    /// The blobs that differ.
+    pub lost: BTreeSet<Digest>,
+    /// The restored state.
+    pub view: View,
+    /// Has the file of that state.
+    _dir: Temporary,
 }
 
 /// Restores `source` in a temporary directory, and checks that `blobs` has everything that the state needs. With `hash`, also
@@ -37,8 +49,8 @@ pub async fn drill(source: &Source, blobs: Arc<dyn BlobStore>, hash: bool) -> an
     let took = begun.elapsed();
     let (state, reached, notes) = (loaded.state, loaded.reached, loaded.notes);
     let (view, sha256) = (state.view()?, spawn_blocking(move || state.hash()).await??);
-    let found = verify_copy(Arc::new(Still(view)), blobs, hash, &source.progress).await;
-    Ok(Drill { reached, sha256, notes, took, found })
+    let (found, lost) = find_lost_blobs(Arc::new(Still(view.clone())), blobs, hash, &source.progress).await;
+    Ok(Drill { reached, sha256, notes, took, found, lost, view, _dir: dir })
 }
 
 /// Reads something of the state at the end of `source`, which is restored in a temporary directory for this.
@@ -48,10 +60,14 @@ pub async fn peek<T>(source: &Source, read: impl FnOnce(&View) -> Result<T, Erro
 }
 
 /// Directory that is deleted when this is dropped.
-struct Temporary(PathBuf);
+pub(crate) struct Temporary(PathBuf);
 
 impl Temporary {
-    fn new() -> anyhow::Result<Self> {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+
+    pub(crate) fn new() -> anyhow::Result<Self> {
         let dir = env::temp_dir().join(format!("flotilla-drill-{:016x}", rand::random::<u64>()));
         make_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self(dir))

@@ -9,10 +9,11 @@
 //!   `index`. The snapshot only counts if its part `last` exists, which is written after all others.
 //!
 //! Small objects under `parent/` and `replaced/` link archives (`lineage`); `call/` and `answer/` are those of `ownership::call`,
-//! and `leader/` and `proof/` those of `outage`.
+//! and `leader/` and `proof/` those of `outage`. In a second store, `unneeded/<mono>-<sha256>-<random>` lists objects that may be
+//! deleted later (`second_store::expiry`).
 //!
 //! The content of the others is a line with the version, then protobuf messages, each preceded by its length: `cluster.Entry` as in
-//! the log, or `cluster.SnapshotChunk` as sent to other nodes. Secrets are overwritten with zeros. A name is never written twice, so
+//! the log, `cluster.SnapshotChunk` as sent to other nodes, or `metadata.DeletesDone`. Secrets are overwritten with zeros. A name is never written twice, so
 //! its last field is random.
 
 use crate::blobstore::{Key, KeyError, Listed};
@@ -60,6 +61,21 @@ impl Place {
     /// Prefix of the snapshots.
     pub fn snapshots(&self) -> String {
         format!("{}snapshot/", self.prefix())
+    }
+
+    /// Prefix of the notes about unneeded objects.
+    pub(crate) fn notes(&self) -> String {
+        format!("{}unneeded/", self.prefix())
+    }
+
+    /// Key of a new note, written at the replicated time `mono_ms`.
+    pub(crate) fn note_key(&self, mono_ms: u64, sha256: &str) -> Result<Key, KeyError> {
+        Key::archived(&format!("{}{mono_ms:020}-{sha256}-{}", self.notes(), random()))
+    }
+
+    /// The replicated time in the key of a note.
+    pub(crate) fn note_mono(key: &str) -> Option<u64> {
+        key.rsplit('/').next()?.split('-').next()?.parse().ok()
     }
 
     /// Text that sorts after all objects whose last entry is `index` or an earlier one, and before all others.

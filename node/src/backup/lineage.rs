@@ -99,12 +99,12 @@ impl Lineage {
     }
 
     /// The archives that the one at `place` was restored from, the latest first.
-    pub(super) fn ancestors<'a>(&'a self, place: &Place) -> impl Iterator<Item = &'a Place> {
+    pub(crate) fn ancestors<'a>(&'a self, place: &Place) -> impl Iterator<Item = &'a Place> {
         std::iter::successors(self.parent(place), |place| self.parent(place)).take(self.0.len())
     }
 
     /// All archives.
-    pub(super) fn places(&self) -> impl Iterator<Item = &Place> {
+    pub(crate) fn places(&self) -> impl Iterator<Item = &Place> {
         self.0.keys()
     }
 

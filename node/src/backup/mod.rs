@@ -7,7 +7,7 @@ pub(crate) mod drill;
 pub mod format;
 pub(crate) mod lineage;
 mod metrics;
-mod progress;
+pub(crate) mod progress;
 pub mod read;
 pub(crate) mod restore;
 mod snapshots;
@@ -20,8 +20,11 @@ pub(crate) mod write;
 pub use metrics::Metrics;
 pub use status::status;
 pub use worker::Archiver;
+pub(crate) use worker::{IDLE, is_idle};
 
-use crate::{blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, workers::Supervisor};
+use crate::{
+    blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, stores::Stores, workers::Supervisor,
+};
 use snapshots::{Expiry, Snapshots};
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
@@ -38,7 +41,17 @@ pub fn open(
     blobs: &Arc<dyn BlobStore>,
     metrics: Metrics,
 ) -> anyhow::Result<Option<Arc<Archiver>>> {
-    config.backup.map(|backup| Archiver::new(raft.clone(), blobs.clone(), backup.window, metrics)).transpose()
+    open_in(config, raft, Stores::single(blobs.clone()), metrics)
+}
+
+/// Like [`open`], in whichever store is the first one.
+pub(crate) fn open_in(
+    config: &Config,
+    raft: &Arc<RaftStore>,
+    stores: Stores,
+    metrics: Metrics,
+) -> anyhow::Result<Option<Arc<Archiver>>> {
+    config.backup.map(|backup| Archiver::of(raft.clone(), stores, backup.window, metrics)).transpose()
 }
 
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].

@@ -3,38 +3,40 @@
 use super::format::SnapshotName;
 
 /// Cost of reading one more object during a restore, in bytes.
-pub(super) const OBJECT_COST: u64 = 16 << 10;
+pub(crate) const OBJECT_COST: u64 = 16 << 10;
 /// Cost of the log from which a new snapshot is due, even if the last one was smaller.
 const LOG_COST_MIN: u64 = 32 << 20;
 
 /// Content of the archive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Progress {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Progress {
     /// Term in which this node has read the archive.
-    pub(super) term: u64,
+    pub(crate) term: u64,
+    /// Generation of the store then.
+    pub(crate) generation: u64,
     /// Index of the last archived entry.
-    pub(super) last: u64,
+    pub(crate) last: u64,
     /// Term of this entry; 0 if it is unknown.
-    pub(super) last_term: u64,
+    pub(crate) last_term: u64,
     /// All entries from this index up to `last` are archived.
-    pub(super) since: u64,
+    pub(crate) since: u64,
     /// The newest snapshot, and its length in bytes.
-    pub(super) snapshot: Option<(SnapshotName, u64)>,
+    pub(crate) snapshot: Option<(SnapshotName, u64)>,
     /// Cost of reading the log after this snapshot, in bytes.
-    pub(super) log_cost: u64,
+    pub(crate) log_cost: u64,
 }
 
 impl Progress {
     /// Last entry up to which the cluster can be restored. `None` until there is a snapshot after the last hole. Entries that only
     /// the snapshot has do not count: a restore that has begun with an earlier one reads them from the log.
-    pub(super) fn reach(&self) -> Option<u64> {
+    pub(crate) fn reach(&self) -> Option<u64> {
         let (snapshot, _) = self.snapshot.as_ref()?;
         (snapshot.index + 1 >= self.since).then_some(self.last)
     }
 
     /// True if a new snapshot is needed: to restore the cluster at all, to restore it faster, or because the last one is older than
     /// `age_max_ms`. `mono_ms` is the replicated time.
-    pub(super) fn is_snapshot_due(&self, mono_ms: u64, age_max_ms: u64) -> bool {
+    pub(crate) fn is_snapshot_due(&self, mono_ms: u64, age_max_ms: u64) -> bool {
         let Some((snapshot, bytes)) = self.snapshot.as_ref().filter(|_| self.reach().is_some()) else { return true };
         self.log_cost > LOG_COST_MIN.max(*bytes) || snapshot.mono_ms.saturating_add(age_max_ms) <= mono_ms
     }
@@ -46,7 +48,7 @@ mod tests {
 
     fn progress(since: u64, last: u64, snapshot: Option<(u64, u64)>) -> Progress {
         let snapshot = snapshot.map(|(index, bytes)| (SnapshotName::new(index, 1, 1_000, 0), bytes));
-        Progress { term: 1, last, last_term: 1, since, snapshot, log_cost: 0 }
+        Progress { term: 1, generation: 0, last, last_term: 1, since, snapshot, log_cost: 0 }
     }
 
     #[test]

@@ -266,7 +266,7 @@ impl Snapshot {
     }
 
     /// True if no part is missing or empty.
-    pub(super) fn is_whole(&self) -> bool {
+    pub(crate) fn is_whole(&self) -> bool {
         (0..=self.last).all(|number| self.parts.get(&number).is_some_and(|part| part.length > 0))
     }
 
@@ -296,7 +296,7 @@ impl Snapshot {
 }
 
 /// Places of all archives in `store`.
-pub(super) async fn places(store: &dyn BlobStore) -> Result<Vec<Place>, Error> {
+pub(crate) async fn places(store: &dyn BlobStore) -> Result<Vec<Place>, Error> {
     let (mut places, mut after) = (Vec::new(), None::<String>);
     while let Some(first) = store.list(Key::ARCHIVE, after.as_deref()).await?.objects.into_iter().next() {
         let place = Place::of(&first.key);
@@ -338,7 +338,7 @@ pub(crate) async fn each(
 }
 
 /// Messages of an object.
-pub(super) async fn messages(store: &dyn BlobStore, object: &Object) -> Result<Vec<Bytes>, Error> {
+pub(crate) async fn messages(store: &dyn BlobStore, object: &Object) -> Result<Vec<Bytes>, Error> {
     let mut bytes = BytesMut::with_capacity(usize::try_from(object.length).unwrap_or(0).min(format::OBJECT_BYTES * 4));
     let mut pieces = store.read(&object.key, 0..object.length).await?;
     while let Some(piece) = pieces.try_next().await? {
@@ -357,14 +357,14 @@ fn damaged(key: &Key) -> Error {
 }
 
 /// Commands in a log entry.
-pub(super) fn operations(entry: &wire::Entry) -> Vec<meta::Operation> {
+pub(crate) fn operations(entry: &wire::Entry) -> Vec<meta::Operation> {
     let Some(wire::entry::Payload::Normal(batch)) = &entry.payload else { return Vec::new() };
     // The state machine refuses a damaged batch.
     meta::Batch::decode(batch.clone()).unwrap_or_default().operations
 }
 
 /// Latest time of a proposal, in Unix milliseconds; 0 if there is none.
-pub(super) fn wall_ms(operations: &[meta::Operation]) -> u64 {
+pub(crate) fn wall_ms(operations: &[meta::Operation]) -> u64 {
     operations.iter().map(|operation| operation.proposed_wall).max().unwrap_or(0)
 }
 

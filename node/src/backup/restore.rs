@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     blobstore::{BlobStore, Key},
-    marker::{Kind, Marker},
+    marker::{Kind, Marker, Role},
     raft::{
         self,
         offline::{Restored, new_store},
@@ -213,6 +213,11 @@ async fn load(dir: &Path, snapshot: &Snapshot, progress: &Progress) -> anyhow::R
 }
 
 impl Loaded {
+    /// Generation of the first store in this state.
+    pub(crate) fn generation(&self) -> anyhow::Result<u64> {
+        Ok(self.state.position()?.1.store.map_or(0, |store| store.generation))
+    }
+
     /// Applies entries; `last` is the moment after them.
     async fn apply(self, entries: Vec<wire::Entry>, last: Point) -> anyhow::Result<Self> {
         let Self { state, reached, notes } = self;
@@ -277,6 +282,7 @@ impl From<&Marker> for Place {
 pub struct Successor {
     store: meta::Store,
     kind: Kind,
+    role: Role,
 }
 
 impl Successor {
@@ -288,8 +294,20 @@ impl Successor {
         owner: Option<&Marker>,
         kind: Kind,
     ) -> anyhow::Result<Self> {
+        Self::announce_as(blobs, source, loaded, owner, kind, Role::succeeding(owner, loaded.generation()?)).await
+    }
+
+    /// The same with another role for the store.
+    pub(crate) async fn announce_as(
+        blobs: &dyn BlobStore,
+        source: &Source,
+        loaded: &Loaded,
+        owner: Option<&Marker>,
+        kind: Kind,
+        role: Role,
+    ) -> anyhow::Result<Self> {
         let earlier = later_places(blobs, owner, &source.archive.place).await?;
-        let new = Self { store: meta::Store { earlier, ..new_store() }, kind };
+        let new = Self { store: meta::Store { earlier, ..new_store() }, kind, role };
         let last = match source.end.moment {
             // The old cluster may still archive changes.
             Moment::Newest => source.end.last,
@@ -306,7 +324,7 @@ impl Successor {
 
     /// Marker that the blob store has now.
     pub(crate) fn marker(&self) -> Marker {
-        Marker::from(self.store.clone()).of_kind(self.kind)
+        Marker { role: self.role.clone(), ..Marker::from(self.store.clone()).of_kind(self.kind) }
     }
 
     fn place(&self) -> Place {

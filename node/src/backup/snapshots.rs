@@ -57,8 +57,10 @@ impl Archiver {
         self.ensure_ours().await?;
         let log_cost = self.progress().map_or(0, |progress| progress.log_cost);
         let state = self.raft.copy_state().await?;
-        let written = write::snapshot(&*self.store, &self.place, state, pace, stop).await?;
-        let Some((name, bytes)) = written else { return Ok(None) };
+        // All parts go to one store, also during a switch.
+        let generation = self.stores.generation();
+        let written = write::snapshot(&**self.stores.current(), &self.place, state, pace, stop).await?;
+        let Some((name, bytes)) = written.filter(|_| generation == self.stores.generation()) else { return Ok(None) };
         self.metrics.snapshot.set(seconds(name.wall_ms));
         self.advance(|progress| {
             progress.snapshot = Some((name.clone(), bytes));

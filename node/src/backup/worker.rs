@@ -19,12 +19,23 @@ use crate::{
     marker::ensure_ours,
     metadata::MetadataStore as _,
     raft::RaftStore,
+    stores::Stores,
 };
 use anyhow::Context;
-use flotilla_proto::wire::metadata::{self as meta, command::Kind};
+use flotilla_proto::wire::{
+    cluster::Entry,
+    metadata::{self as meta, command::Kind},
+};
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -32,7 +43,7 @@ use tracing::{info, warn};
 /// Pause between two looks at the log.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time after which entries are archived that only advance the replicated time. They show that the cluster is running.
-const IDLE: Duration = Duration::from_secs(60);
+pub(crate) const IDLE: Duration = Duration::from_secs(60);
 /// Longest wait for a sign that a store that has failed is available again.
 const PROBE: Duration = Duration::from_secs(3);
 /// Time for which the archive may lag behind before that is a problem.
@@ -45,7 +56,11 @@ const LAST: Duration = Duration::from_secs(5);
 /// Archives the metadata of a cluster.
 pub struct Archiver {
     pub(super) raft: Arc<RaftStore>,
+    pub(super) stores: Stores,
+    /// The first of them.
     pub(super) store: Arc<dyn BlobStore>,
+    /// True while clients that wait for the archive get no answer.
+    is_held: AtomicBool,
     pub(super) place: Place,
     pub(super) window: Duration,
     pub(super) metrics: Metrics,
@@ -70,12 +85,23 @@ impl Archiver {
         window: Duration,
         metrics: Metrics,
     ) -> anyhow::Result<Arc<Self>> {
+        Self::of(raft, Stores::single(store), window, metrics)
+    }
+
+    pub(super) fn of(
+        raft: Arc<RaftStore>,
+        stores: Stores,
+        window: Duration,
+        metrics: Metrics,
+    ) -> anyhow::Result<Arc<Self>> {
         let place = raft.view()?.places()?.into_iter().next().context("the blob store has no owner yet")?;
         let place = Place { cluster_id: place.0, incarnation: place.1 };
         let (progress, closing, closed) = (Mutex::default(), CancellationToken::new(), CancellationToken::new());
         Ok(Arc::new(Self {
             raft,
-            store,
+            store: stores.first(),
+            stores,
+            is_held: AtomicBool::new(false),
             place,
             window,
             metrics,
@@ -137,6 +163,12 @@ impl Archiver {
         let _ = timeout(LAST + PAUSE, self.closed.cancelled()).await;
     }
 
+    /// Keeps the clients that wait for the archive waiting, until the result is dropped.
+    pub(crate) fn hold(&self) -> Held<'_> {
+        self.is_held.store(true, Ordering::SeqCst);
+        Held(self)
+    }
+
     /// Reason why the registry could not be restored with all its changes now. Only the leader knows it.
     pub fn problem(&self) -> Option<String> {
         let (since, failure) = self.safe.lock().clone();
@@ -166,7 +198,7 @@ impl Archiver {
 
     /// Content of the archive, if this node is the leader and has read it.
     pub(super) fn progress(&self) -> Option<Progress> {
-        self.lock().clone()
+        self.lock().clone().filter(|progress| progress.generation == self.stores.generation())
     }
 
     /// Changes what this node knows about the archive.
@@ -179,9 +211,14 @@ impl Archiver {
     /// Answers the clients that wait for the archive. Fails if another cluster owns the store: a restored cluster first becomes the
     /// owner, and then reads this archive to its end. So it has everything that was archived before a successful check.
     pub(super) async fn confirm(&self) -> anyhow::Result<()> {
-        let reach = self.progress().and_then(|progress| progress.reach());
+        let progress = self.progress();
         self.ensure_ours().await?;
-        if let (Some(reach), Some(archived)) = (reach, self.raft.archived()) {
+        // After a switch of the stores, the entries have to be in the new one.
+        let counts = |progress: &Progress| {
+            !self.is_held.load(Ordering::SeqCst) && progress.generation == self.stores.generation()
+        };
+        if let (Some(reach), Some(archived)) = (progress.filter(counts).and_then(|it| it.reach()), self.raft.archived())
+        {
             archived.reach(reach);
         }
         Ok(())
@@ -242,13 +279,14 @@ impl Archiver {
 
     /// Reads what the archive has. Closes the fence if it has entries that the cluster has lost.
     async fn look(&self, term: u64, is_leader: bool) -> anyhow::Result<Progress> {
+        let generation = self.stores.generation();
         let archive = Archive::open(&self.store, self.place.clone()).await?;
         if is_leader {
             self.ensure_has(archive.end().await?.map_or(0, |end| end.index)).await?;
         }
         let anew = || {
             let last = self.raft.status().applied_index;
-            Progress { term, last, last_term: 0, since: last + 1, snapshot: None, log_cost: 0 }
+            Progress { term, generation, last, last_term: 0, since: last + 1, snapshot: None, log_cost: 0 }
         };
         let Some(snapshot) = archive.snapshots.last() else { return Ok(anew()) };
         let before = archive.snapshots.iter().rev().nth(1).unwrap_or(snapshot);
@@ -278,7 +316,7 @@ impl Archiver {
         }
         self.metrics.snapshot.set(seconds(snapshot.name.wall_ms));
         let (since, snapshot) = (snapshot.name.index + 1, Some((snapshot.name.clone(), snapshot.bytes())));
-        Ok(Progress { term, last, last_term, since, snapshot, log_cost })
+        Ok(Progress { term, generation, last, last_term, since, snapshot, log_cost })
     }
 
     /// Compares the last archived entry with that of this node. It is at the end of `object`, or part of `snapshot`. Returns its
@@ -320,7 +358,7 @@ impl Archiver {
                 let Some(id) = entry.log_id.filter(|id| id.index == last + 1) else { break 'pages };
                 let operations = read::operations(&entry);
                 wall_ms = wall_ms.max(read::wall_ms(&operations));
-                is_idle &= !operations.is_empty() && operations.iter().all(is_tick);
+                is_idle &= are_ticks(&operations);
                 (last, last_term) = (id.index, id.term);
                 content.push(&entry);
             }
@@ -376,8 +414,23 @@ impl Archiver {
     }
 }
 
-fn is_tick(operation: &meta::Operation) -> bool {
-    matches!(operation.command, Some(meta::Command { kind: Some(Kind::Tick(_)) }))
+/// Result of [`Archiver::hold`].
+pub(crate) struct Held<'a>(&'a Archiver);
+
+impl Drop for Held<'_> {
+    fn drop(&mut self) {
+        self.0.is_held.store(false, Ordering::SeqCst);
+    }
+}
+
+/// True for an entry that only advances the replicated time.
+pub(crate) fn is_idle(entry: &Entry) -> bool {
+    are_ticks(&read::operations(entry))
+}
+
+fn are_ticks(operations: &[meta::Operation]) -> bool {
+    let is_tick = |it: &meta::Operation| matches!(it.command, Some(meta::Command { kind: Some(Kind::Tick(_)) }));
+    !operations.is_empty() && operations.iter().all(is_tick)
 }
 
 /// Unix milliseconds as seconds, for metrics.

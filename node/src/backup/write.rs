@@ -34,15 +34,45 @@ pub(crate) async fn object(store: &dyn BlobStore, key: Key, pieces: Vec<Bytes>) 
     written.with_context(|| format!("cannot write {name}"))
 }
 
+/// A snapshot without its last part, so that it does not count yet.
+pub(crate) struct Unfinished {
+    pub(crate) name: SnapshotName,
+    bytes: u64,
+    key: Key,
+    pieces: Vec<Bytes>,
+}
+
+impl Unfinished {
+    /// Writes the last part. Returns the name of the snapshot and its length in bytes.
+    pub(crate) async fn finish(self, store: &dyn BlobStore) -> anyhow::Result<(SnapshotName, u64)> {
+        object(store, self.key, self.pieces).await?;
+        Ok((self.name, self.bytes))
+    }
+}
+
 /// Writes a snapshot of `state`. `pace` limits the bytes of the state that are read per second. Returns the name of the snapshot and
 /// its length in bytes, or `None` if `stop` was cancelled first.
 pub(super) async fn snapshot(
     store: &dyn BlobStore,
     place: &Place,
+    state: StateCopy,
+    pace: Option<Pace>,
+    stop: &CancellationToken,
+) -> anyhow::Result<Option<(SnapshotName, u64)>> {
+    match snapshot_parts(store, place, state, pace, stop).await? {
+        Some(unfinished) => unfinished.finish(store).await.map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Like [`snapshot`], without the last part.
+pub(crate) async fn snapshot_parts(
+    store: &dyn BlobStore,
+    place: &Place,
     mut state: StateCopy,
     mut pace: Option<Pace>,
     stop: &CancellationToken,
-) -> anyhow::Result<Option<(SnapshotName, u64)>> {
+) -> anyhow::Result<Option<Unfinished>> {
     let name = SnapshotName::new(state.last.index, state.last.term, state.cluster.mono, state.cluster.wall);
     let (mut content, mut number, mut bytes) = (Content::default(), 0, 0);
     // One thread reads all chunks: each thread that had one would keep its memory.
@@ -61,13 +91,14 @@ pub(super) async fn snapshot(
         if content.length >= OBJECT_BYTES || is_last {
             bytes += content.length as u64;
             let (pieces, sha256) = std::mem::take(&mut content).finish();
-            object(store, name.key(place, number, is_last, &sha256)?, pieces).await?;
+            let key = name.key(place, number, is_last, &sha256)?;
+            if is_last {
+                // The reader closes the database, which may delete its file.
+                reader.await.context("the state could not be closed")?;
+                return Ok(Some(Unfinished { name, bytes, key, pieces }));
+            }
+            object(store, key, pieces).await?;
             number += 1;
-        }
-        if is_last {
-            // The reader closes the database, which may delete its file.
-            reader.await.context("the state could not be closed")?;
-            return Ok(Some((name, bytes)));
         }
         if let (Some(pace), Some(Part::Frame(frame))) = (&mut pace, &chunk.part) {
             pace.spend(frame.raw_length.into());

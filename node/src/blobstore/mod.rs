@@ -23,6 +23,7 @@ pub(crate) use budget::SPILL_DEFAULT;
 pub use key::{Key, KeyError};
 pub use metrics::{Metrics, Operation};
 pub use open::{check, open};
+pub(crate) use open::{check_driver, connect};
 pub use resumable::{ResumableHasher, StateError};
 
 #[doc(hidden)]
@@ -149,6 +150,11 @@ pub trait BlobStore: Send + Sync + 'static {
     /// Reads the bytes `range` of an object; fewer if the object is shorter. An object is readable as soon as its write
     /// has finished (strong consistency).
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error>;
+
+    /// Reports an object as damaged. Returns true if a second store has one of this length, from which it is read from now on.
+    async fn use_copy(&self, _key: &Key, _length: u64) -> bool {
+        false
+    }
 
     /// Length of the object in bytes; `None` if it does not exist.
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error>;

@@ -15,11 +15,24 @@ pub async fn open(
     metrics: Metrics,
     spill_dir: PathBuf,
 ) -> Result<Arc<dyn BlobStore>, Error> {
-    let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir, metrics.clone());
-    Ok(match &config.driver {
+    match &config.driver {
         config::Driver::Filesystem(driver) => {
-            Arc::new(fs::Filesystem::open(driver.root_directory.clone(), lifecycle, metrics).await?)
+            Ok(Arc::new(fs::Filesystem::open(driver.root_directory.clone(), lifecycle, metrics).await?))
         }
+        driver => connect(driver, lifecycle, metrics, spill_dir),
+    }
+}
+
+/// Like [`open`], but it neither touches the store nor creates its directory.
+pub(crate) fn connect(
+    driver: &config::Driver,
+    lifecycle: Lifecycle,
+    metrics: Metrics,
+    spill_dir: PathBuf,
+) -> Result<Arc<dyn BlobStore>, Error> {
+    let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir, metrics.clone());
+    Ok(match driver {
+        config::Driver::Filesystem(driver) => Arc::new(fs::Filesystem::at(&driver.root_directory, lifecycle, metrics)?),
         config::Driver::S3(driver) => Arc::new(s3::S3::open(config::S3::clone(driver), budget, lifecycle, metrics)?),
         config::Driver::Azure(driver) => {
             let root = driver.root_directory.as_deref().unwrap_or_default();
@@ -33,6 +46,11 @@ pub async fn open(
 
 /// Fails if the key of a service account of Google is unusable. Sends no request.
 pub fn check(config: &config::Storage) -> Result<(), Error> {
-    let config::Driver::Gcs(driver) = &config.driver else { return Ok(()) };
+    check_driver(&config.driver)
+}
+
+/// The same for any driver.
+pub(crate) fn check_driver(driver: &config::Driver) -> Result<(), Error> {
+    let config::Driver::Gcs(driver) = driver else { return Ok(()) };
     cloud::gcs_client(driver).map(drop)
 }

@@ -75,7 +75,7 @@ fn readable(path: &Path) -> io::Result<()> {
 }
 
 /// Opens the certificates, keys and passwords of each section as a node does. Returns their flaws.
-fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 8] {
+fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 9] {
     let cluster =
         config.cluster.as_ref().and_then(|cluster| Some(raft::check_tls(cluster.tls.as_ref()?, &cluster.advertise)));
     let users = config.htpasswd.as_ref().map(|htpasswd| {
@@ -83,6 +83,7 @@ fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 8]
         Ok(Vec::from_iter(config.access.unknown_users(|user| users.had(user))))
     });
     let tokens = config.token.as_ref().map(|token| External::open(token).map(|_| Vec::new()));
+    let second_store = config.second_store.iter().try_for_each(|second| blobstore::check_driver(&second.driver));
     let mut upstreams = config.proxy.iter().flat_map(|proxy| &proxy.upstreams);
     let passwords = upstreams.try_for_each(|upstream| match &upstream.login {
         Login::File(_, path) if path.is_file() => text::read(path, text::FILE_BYTES_MAX).map(drop),
@@ -90,6 +91,7 @@ fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 8]
     });
     [
         ("storage", blobstore::check(&config.storage).map(|()| Vec::new()).map_err(Into::into)),
+        ("backup.store", second_store.map(|()| Vec::new()).map_err(Into::into)),
         ("proxy.passwordfile", passwords.map(|()| Vec::new()).map_err(Into::into)),
         ("http.tls", config.http.tls.as_ref().map_or_else(|| Ok(Vec::new()), tls::check)),
         ("cluster.tls", cluster.transpose().map(Option::unwrap_or_default)),

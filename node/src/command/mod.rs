@@ -14,4 +14,4 @@ pub use explain::explain;
 pub use garbage_collect::{Output, garbage_collect};
 pub use recover::{Choices, recover};
 pub use repair::repair;
-pub use restore::{Allowed, Drilled, Wanted, list, rehearse, restore};
+pub use restore::{Allowed, Drilled, Options, Wanted, list, list_with, rehearse, rehearse_with, restore, restore_with};

@@ -10,16 +10,16 @@ use crate::{
     clock,
     config::{Config, Driver},
     lifecycle::Lifecycle,
-    marker::{Kind, Marker},
+    marker::{Kind, Marker, Role},
     ownership::{self, call::Caller},
     raft::{
         self,
         offline::{Found, Survivor},
         replica::witness::{Finding, Unread},
     },
+    stores::Stores,
 };
 use anyhow::{Context, bail, ensure};
-use prometheus_client::registry::Registry;
 use std::{fmt::Write as _, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -114,14 +114,25 @@ async fn catch_up(survivor: &mut Survivor, blobs: &Arc<dyn BlobStore>) -> anyhow
     }
 }
 
+/// The stores of a configuration, with their roles. Creates no directory.
+pub(super) async fn open_stores(config: &Config) -> anyhow::Result<Stores> {
+    let metrics = blobstore::Metrics::default();
+    let lifecycle = Lifecycle::new();
+    let storage =
+        blobstore::connect(&config.storage.driver, lifecycle.clone(), metrics.clone(), config.data_dir.join("spill"))?;
+    Stores::open(config, storage, &lifecycle, &metrics).await
+}
+
+/// The first store.
 pub(super) async fn open_store(config: &Config) -> anyhow::Result<Arc<dyn BlobStore>> {
-    if let Driver::Filesystem(driver) = &config.storage.driver {
+    let stores = open_stores(config).await?;
+    if let Driver::Filesystem(driver) = &config.storage.driver
+        && !stores.is_swapped()
+    {
         let root = &driver.root_directory;
-        // Otherwise it would be created.
         ensure!(root.is_dir(), "{} is missing: check that the directory is mounted", root.display());
     }
-    let metrics = blobstore::Metrics::register(&mut Registry::default(), config.storage.driver.metrics_name());
-    Ok(blobstore::open(&config.storage, Lifecycle::new(), metrics, config.data_dir.join("spill")).await?)
+    Ok(stores.current().clone())
 }
 
 /// Recovers the cluster. Can be repeated after a failure at any point.
@@ -158,7 +169,8 @@ pub(crate) async fn accept_loss(
     if !choices.ignore_archive {
         catch_up(&mut survivor, store).await?;
     }
-    let ours = Marker::from(survivor.begin(replaced)?).of_kind(kind);
+    let role = Role::succeeding(Some(&present), known.map_or(0, |known| known.role.generation));
+    let ours = Marker { role, ..Marker::from(survivor.begin(replaced)?).of_kind(kind) };
     // The marker comes before the metadata: it stops the old cluster.
     if !is_planned {
         let parent = old_place(&survivor).filter(|_| !choices.ignore_archive);
@@ -274,7 +286,13 @@ mod tests {
     use crate::blobstore::memory::Memory;
 
     fn marker(cluster_id: &str) -> Marker {
-        Marker { cluster_id: cluster_id.to_owned(), incarnation: "i".to_owned(), token: "t".to_owned(), kind: None }
+        Marker {
+            cluster_id: cluster_id.to_owned(),
+            incarnation: "i".to_owned(),
+            token: "t".to_owned(),
+            kind: None,
+            role: Default::default(),
+        }
     }
 
     /// Result of waiting for the marker of cluster `new`, if the store returns that of cluster `later` after five seconds.

@@ -1,8 +1,10 @@
 //! `flotilla restore`: makes a new cluster of one node from the archived metadata in the blob store.
 
 mod access;
+mod copy;
+mod whole;
 
-use super::recover::{SETTLE, open_store, settle};
+use super::recover::{SETTLE, open_store, open_stores, settle};
 use crate::{
     backup::{
         drill::{self, Drill, drill},
@@ -13,19 +15,24 @@ use crate::{
     },
     blobstore::BlobStore,
     clock,
-    config::Config,
-    marker::Marker,
+    config::{Config, ServerCertificate},
+    marker::{Marker, Role, Unchecked},
     ownership::{self, NOTICE, call::Caller},
     raft::offline::Vacant,
+    second_store::ensure_unused,
 };
 use access::Later;
 use anyhow::{Context, ensure};
 use flotilla_client::{progress::Done, words};
 use flotilla_proto::{admin::Verification, time};
 use std::{fmt::Write as _, sync::Arc};
+use whole::Damage;
 
 /// Age of the last entry in seconds from which a drill reports the archive as outdated. An idle cluster writes one a minute.
 const OUTDATED_SECONDS: u64 = 600;
+
+const NO_CERTIFICATE: &str = "the archive has no keys, so clients cannot connect until Let's Encrypt has issued a new certificate. \
+    If the names lead here only after the start, run `flotillactl certificate retry` then";
 
 /// Metadata to restore.
 #[derive(Clone, Debug, Default)]
@@ -45,6 +52,16 @@ pub struct Allowed {
     pub set_aside: bool,
 }
 
+/// Further options of a restore.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Read from the second store. A restore copies the blobs from there to the first.
+    pub second: bool,
+    /// Restore a moment although some of its images lack blobs.
+    pub accept_loss: bool,
+}
+
 /// Restores the metadata in the empty data directory of `config`, which becomes the only member of a new cluster. This cluster owns
 /// the blob store from then on, and the old one refuses changes.
 ///
@@ -52,20 +69,80 @@ pub struct Allowed {
 /// If the data directory is not empty, the owner of the store runs, or the moment cannot be restored. An error before the last step changes nothing but the owner
 /// of the store; the restore can be repeated then.
 pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyhow::Result<String> {
+    restore_with(config, wanted, allowed, Options::default()).await
+}
+
+/// Like [`restore`], with further options.
+///
+/// # Errors
+/// As [`restore`], and if images lack blobs, unless that is accepted.
+pub async fn restore_with(
+    config: &Config,
+    wanted: &Wanted,
+    allowed: Allowed,
+    options: Options,
+) -> anyhow::Result<String> {
     let mut vacant = Vacant::open(config, allowed.set_aside)?;
-    let (blobs, owner, source) = open(config, wanted).await?;
-    // A cluster also runs without its marker, and with an old one.
-    let marked = owner.as_ref().map_or_else(|| source.archive.place.clone(), Place::from);
-    let owners = Lineage::read(&*blobs).await?.successor(&*blobs, &marked).await?.into_iter().chain([marked]).collect();
+    let (archived_in, archive_owner, source) = open(config, wanted, options).await?;
+    let blobs = if options.second { open_stores(config).await?.current().clone() } else { archived_in.clone() };
+    let owner = if options.second { Marker::read(&*blobs).await? } else { archive_owner.clone() };
+    if let Some(other) = owner.as_ref().filter(|owner| archive_owner.as_ref().is_none_or(|it| !it.is_related(owner))) {
+        anyhow::bail!("{} belongs to cluster {}: set `storage` to an empty store", blobs.describe(), other.cluster_id);
+    }
     let advice = "a restore would end it. To try the restore, add --drill. To replace that cluster, stop all its nodes first, or \
                   add --force if you cannot. Nothing was changed";
-    ownership::ensure_silent(&*blobs, owners, &Caller::new("`flotilla restore`"), allowed.force, advice).await?;
+    match archive_owner.as_ref().filter(|copy| copy.role.is_copy() && owner.as_ref().is_none_or(|it| it.role.is_copy()))
+    {
+        _ if allowed.force => {}
+        Some(marker) => copy::ensure_abandoned(&archived_in, marker, &source.progress, advice).await?,
+        None => {
+            // A cluster also runs without its marker, and with an old one.
+            let marked = owner.as_ref().map_or_else(|| source.archive.place.clone(), Place::from);
+            let successor = Lineage::read(&*blobs).await?.successor(&*blobs, &marked).await?;
+            let owners = successor.into_iter().chain([marked]).collect();
+            ownership::ensure_silent(&*blobs, owners, &Caller::new("`flotilla restore`"), false, advice).await?;
+        }
+    }
     let loaded = source.load(vacant.dir()).await?;
+    let view = loaded.state.view()?;
+    let ensure_whole = async |damage: &Damage, changes: &str| {
+        ensure!(
+            damage.images.is_empty() || options.accept_loss,
+            "{} has lost or damaged {}, so at {} {}{}To restore this moment nevertheless, add --accept-loss, and push these images \
+             again. If the store is still being filled, try again later. {changes}",
+            archived_in.describe(),
+            words::count(damage.blobs.len() as u64, "blob"),
+            loaded.reached,
+            damage.describe(),
+            damage.advise(&view, &archived_in, &source, loaded.reached).await?
+        );
+        Ok(())
+    };
+    let mut damage = Damage::find(&view, &*archived_in, &source.progress).await?;
+    ensure_whole(&damage, "Nothing was changed").await?;
+    let mut role = Role::succeeding(archive_owner.as_ref(), loaded.generation()?);
+    if options.second {
+        if owner.is_none() {
+            ensure_unused(&*blobs, view.clone()).await?;
+        }
+        whole::copy_blobs(&view, &*archived_in, &*blobs, &source.progress).await?;
+        // Only the copy has read the bytes.
+        damage = Damage::find(&view, &*blobs, &source.progress).await?;
+        ensure_whole(&damage, "The other blobs were copied, and need not be copied again").await?;
+        role.generation = role.generation.max(owner.as_ref().map_or(0, |owner| owner.role.generation));
+    }
+    drop(view);
+    role.unchecked = match damage.blobs.is_empty() {
+        true if options.second => Some(Unchecked::Switch),
+        true => None,
+        false => Some(Unchecked::Loss),
+    };
     let later = match &wanted.at {
-        Some(_) => Some(Later::read(&blobs, owner.as_ref(), &source).await),
+        Some(_) => Some(Later::read(&archived_in, archive_owner.as_ref(), &source).await),
         None => None,
     };
-    let successor = Successor::announce(&*blobs, &source, &loaded, owner.as_ref(), ownership::kind_of(config)).await?;
+    let kind = ownership::kind_of(config);
+    let successor = Successor::announce_as(&*blobs, &source, &loaded, owner.as_ref(), kind, role).await?;
     let ours = successor.marker();
     let finish = async {
         // Until then, the old cluster may change its metadata, and delete objects.
@@ -91,18 +168,22 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
         anyhow::Ok((state, reached, notes, aside.map(|aside| aside + "\n").unwrap_or_default()))
     };
     let (state, reached, mut notes, aside) = ownership::while_answering(&*blobs, &ours, finish).await?;
-    notes.extend(wanted.at.as_ref().and_then(|_| before_window(config, reached)));
+    if config.http.tls.as_ref().is_some_and(|tls| matches!(tls.certificate, ServerCertificate::Ordered(_))) {
+        notes.push(NO_CERTIFICATE.to_owned());
+    }
     let access = access::describe(config, &state.view()?)?;
     vacant.fill(state).await?;
+    let second = if options.second { " --second" } else { "" };
     let (old, new) = (&source.archive.place.cluster_id, &ours.cluster_id);
     Ok(format!(
-        "{}{aside}{access}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
+        "{}{}{aside}{access}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
          1. Start this node and wait until it is ready.\n\
          2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
          3. Run `flotillactl verify`, and check your images. To restore another moment instead, stop the nodes, and run \
-         `flotilla restore --set-aside --cluster {old} --at TIME CONFIG`.\n\
+         `flotilla restore --set-aside{second} --cluster {old} --at TIME CONFIG`.\n\
          4. Run `flotillactl gc resume`. Until then, nothing is deleted from the blob store.\n",
-        lines("warning: ", &notes)
+        lines("warning: ", &notes),
+        damage.describe(),
     ))
 }
 
@@ -111,7 +192,15 @@ pub async fn restore(config: &Config, wanted: &Wanted, allowed: Allowed) -> anyh
 /// # Errors
 /// If the blob store cannot be read.
 pub async fn list(config: &Config) -> anyhow::Result<String> {
-    let blobs = open_store(config).await?;
+    list_with(config, Options::default()).await
+}
+
+/// Like [`list`], with further options.
+///
+/// # Errors
+/// As [`list`].
+pub async fn list_with(config: &Config, options: Options) -> anyhow::Result<String> {
+    let blobs = open_chosen(config, options).await?;
     let owner = Marker::read(&*blobs).await?;
     let archives = Archive::list(&blobs).await?;
     let mut page = String::new();
@@ -137,7 +226,9 @@ pub async fn list(config: &Config) -> anyhow::Result<String> {
         }
     }
     let first = archives.iter().filter_map(|archive| archive.snapshots.first()).map(|first| first.point()).min();
-    page += &lines("", first.and_then(|first| before_window(config, first)).as_slice());
+    if !owner.is_some_and(|owner| owner.role.is_copy()) {
+        page += &lines("", first.and_then(|first| before_window(config, first)).as_slice());
+    }
     if archives.is_empty() {
         page = format!("{} has no archived metadata\n", blobs.describe());
     }
@@ -165,18 +256,35 @@ pub struct Drilled {
 /// # Errors
 /// If the moment cannot be restored, or the blob store cannot be read.
 pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool) -> anyhow::Result<Drilled> {
-    let (blobs, _, source) = open(config, wanted).await?;
-    let Drill { reached, sha256, mut notes, took, found } = drill(&source, blobs, hash).await?;
-    if let Some(error) = &found.error {
+    rehearse_with(config, wanted, hash, Options::default()).await
+}
+
+/// Like [`rehearse`], with further options.
+///
+/// # Errors
+/// As [`rehearse`].
+pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options: Options) -> anyhow::Result<Drilled> {
+    let (store, owner, source) = open(config, wanted, options).await?;
+    let drilled = drill(&source, store.clone(), hash).await?;
+    if let Some(error) = &drilled.found.error {
         anyhow::bail!("the blob store could not be checked: {error}");
     }
+    let damage = Damage::of(&drilled.view, drilled.lost.clone())?;
+    let mut broken = damage.describe() + &damage.advise(&drilled.view, &store, &source, drilled.reached).await?;
+    if options.second {
+        broken += &damage.advise_repair(&drilled.view)?;
+    }
+    let Drill { reached, sha256, mut notes, took, found, .. } = drilled;
     let Verification { differences, differences_all, suspects, blobs, bytes, .. } = found;
     let age = clock::wall_ms().saturating_sub(reached.wall_ms) / 1_000;
     if wanted.at.is_none() && wanted.cluster.is_none() && age > OUTDATED_SECONDS {
         notes.push("the archive is outdated: if the cluster runs, the log of its leader has the reason".to_owned());
     }
+    if let Some(owner) = owner.filter(|_| options.second && wanted.cluster.is_none()) {
+        notes.extend(copy::other_owner(&**open_stores(config).await?.current(), &owner).await);
+    }
     let page = format!(
-        "{}{}restored cluster {} up to {reached} in {} ms; the last entry is {age} s old\nstate: sha256:{}\n{differences_all} \
+        "{}{}{broken}restored cluster {} up to {reached} in {} ms; the last entry is {age} s old\nstate: sha256:{}\n{differences_all} \
          differences; {blobs} blobs ({suspects} suspect), {} read\n",
         lines("warning: ", &notes),
         lines("", &differences),
@@ -188,10 +296,25 @@ pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool) -> anyhow::R
     Ok(Drilled { page, is_complete: differences_all == 0 && suspects == 0 && notes.is_empty() })
 }
 
+/// The store to read from.
+async fn open_chosen(config: &Config, options: Options) -> anyhow::Result<Arc<dyn BlobStore>> {
+    if !options.second {
+        return open_store(config).await;
+    }
+    let second = open_stores(config).await?.pair().context("--second needs backup.store in the configuration")?.second;
+    let is_first = Marker::read(&*second).await?.is_some_and(|marker| !marker.role.is_copy());
+    ensure!(!is_first, "{} is no second store: set `storage` to it, and leave out --second", second.describe());
+    Ok(second)
+}
+
 /// Opens the blob store, and finds what is wanted. Also returns the owner of the store.
-async fn open(config: &Config, wanted: &Wanted) -> anyhow::Result<(Arc<dyn BlobStore>, Option<Marker>, Source)> {
+async fn open(
+    config: &Config,
+    wanted: &Wanted,
+    options: Options,
+) -> anyhow::Result<(Arc<dyn BlobStore>, Option<Marker>, Source)> {
     let moment = wanted.at.as_deref().map_or(Ok(Moment::Newest), moment)?;
-    let blobs = open_store(config).await?;
+    let blobs = open_chosen(config, options).await?;
     let owner = Marker::read(&*blobs).await?;
     let found = match (&wanted.cluster, &owner) {
         (None, Some(owner)) => {
@@ -212,11 +335,18 @@ async fn open(config: &Config, wanted: &Wanted) -> anyhow::Result<(Arc<dyn BlobS
             archives.pop().map(|archive| archive.place)
         }
     };
-    let advice = "run `flotilla restore --list CONFIG` to see what can be restored";
+    let advice = match (options.second, config.second_store.is_some()) {
+        (true, _) => "run `flotilla restore --second --list CONFIG` to see what can be restored",
+        (false, true) => "run `flotilla restore --list CONFIG` to see what can be restored, or add --second",
+        (false, false) => "run `flotilla restore --list CONFIG` to see what can be restored",
+    };
     let place = found.with_context(|| format!("{} has no archive of this cluster: {advice}", blobs.describe()))?;
     let of = place.cluster_id.clone();
     let source = Source::find(&blobs, place, moment).await?;
-    let source = source.with_context(|| format!("the archive of cluster {of} does not have this moment: {advice}"))?;
+    let is_copy = owner.as_ref().is_some_and(|owner| owner.role.is_copy());
+    let cause = if is_copy && wanted.at.is_none() { ", because the first copy is not complete" } else { "" };
+    let source =
+        source.with_context(|| format!("the archive of cluster {of} does not have this moment{cause}: {advice}"))?;
     Ok((blobs, owner, source.shown().await))
 }
 

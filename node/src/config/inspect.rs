@@ -72,6 +72,9 @@ impl Inspected {
         if let super::Driver::Gcs(gcs) = &config.storage.driver {
             files.extend(gcs.key_file.iter().map(|path| ("storage.gcs.keyfile", path)));
         }
+        if let Some(super::Driver::Gcs(gcs)) = config.second_store.as_ref().map(|second| &second.driver) {
+            files.extend(gcs.key_file.iter().map(|path| ("backup.store.gcs.keyfile", path)));
+        }
         files.extend(config.htpasswd.iter().map(|htpasswd| ("auth.htpasswd.path", &htpasswd.path)));
         if let Some(token) = &config.token {
             files.extend(token.root_certificates.iter().map(|path| ("auth.token.rootcertbundle", path)));

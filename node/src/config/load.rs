@@ -184,6 +184,30 @@ impl Loader {
         }
     }
 
+    /// Reads the value of `path` as if it were the top-level `section`. `None` if it is absent. Unknown keys in it are mistakes.
+    pub(super) fn read_as<T>(&self, path: &'static str, section: &str, read: impl FnOnce(&Self) -> T) -> Option<T> {
+        let mut inner = Self::new(serde_json::json!({ section: self.set(path)? }));
+        for (origin, name, text) in &self.origins {
+            if let Some(rest) = origin.strip_prefix(path) {
+                inner.origins.push((format!("{section}{rest}"), name.clone(), text.clone()));
+            }
+        }
+        inner.walk("", &inner.tree);
+        let value = read(&inner);
+        let moved = |key: &str| key.replacen(section, path, 1);
+        for notice in inner.notices.into_inner() {
+            match notice.is_slip() {
+                true => self.mistake(&moved(&notice.key), "unknown key in this section", "correct or remove it"),
+                false => self.notices.borrow_mut().push(Notice { key: moved(&notice.key), ..notice }),
+            }
+        }
+        for mistake in inner.mistakes.into_inner() {
+            let fix = mistake.fix.replace(&format!("`{section}"), &format!("`{path}"));
+            self.mistakes.borrow_mut().push(Mistake { key: moved(&mistake.key), fix, ..mistake });
+        }
+        Some(value)
+    }
+
     /// Checks every key of the file or the variables against the rows in `key`.
     fn walk(&self, path: &str, node: &Value) {
         let ignored = |reason: &str| self.notices.borrow_mut().push(Notice::ignored(path, reason));

@@ -119,9 +119,10 @@ pub(super) fn masked(key: &str, value: &Value) -> Value {
             Value::String(url[host..].find(['/', '?']).map_or(url.clone(), |end| format!("{}/***", &url[..host + end])))
         }
         // The query of such a URL is a SAS token, and a connection string has the key.
-        Value::String(text) if key.starts_with("storage.azure.") && text.contains(['?', ';']) => Value::String(
-            format!("{}***", without_user_info(text.split_inclusive(['?', ';']).next().unwrap_or_default())),
-        ),
+        Value::String(text) if key.contains(".azure.") && text.contains(['?', ';']) => Value::String(format!(
+            "{}***",
+            without_user_info(text.split_inclusive(['?', ';']).next().unwrap_or_default())
+        )),
         Value::String(text) => Value::String(without_user_info(text)),
         Value::Bool(_) | Value::Number(_) => value.clone(),
     }

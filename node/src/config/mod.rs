@@ -37,7 +37,7 @@ pub use sections::{
     access::{Access, AccessRule, Right, Who},
     audit::Audit,
     auth::{Htpasswd, TokenAuth},
-    backup::Backup,
+    backup::{Backup, SecondStore},
     blob_cache::{BlobCache, Room},
     clouds::{Azure, AzureLogin, Gcs},
     cluster::{Cluster, ClusterTls, Voters},
@@ -79,6 +79,8 @@ pub struct Config {
     pub gc: Gc,
     /// `backup`; `None` if the archive is disabled
     pub backup: Option<Backup>,
+    /// `backup.store`
+    pub second_store: Option<SecondStore>,
     /// `storage`
     pub storage: Storage,
     /// `adopt.enabled`

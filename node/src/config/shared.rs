@@ -33,7 +33,8 @@ const SHARED: &[&str] = &[
     "validation",
 ];
 /// Names of keys whose values may differ between machines. Only their presence counts.
-const LOCAL: &[&str] = &["ca", "clientcas", "command", "jwks", "path", "rootcertbundle", "tokenfile", "username"];
+const LOCAL: &[&str] =
+    &["ca", "clientcas", "command", "jwks", "path", "rootcertbundle", "store", "tokenfile", "username"];
 
 /// A fingerprint for each key that must be the same on all nodes, also for those that are not set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

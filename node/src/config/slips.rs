@@ -79,7 +79,7 @@ impl Loader {
     }
 }
 
-/// Adds the slips below `path`. Does not look into a slip, or into `access`, where every unknown key is a mistake.
+/// Adds the slips below `path`. Does not look into a slip, or into `access` and `backup.store`, where every unknown key is a mistake.
 fn search(path: &str, node: &Value, slips: &mut Vec<(String, Door)>) {
     let inner: Vec<(String, &Value)> = match node {
         Value::Object(map) => map.iter().map(|(name, value)| (name.clone(), value)).collect(),
@@ -88,7 +88,7 @@ fn search(path: &str, node: &Value, slips: &mut Vec<(String, Door)>) {
     };
     for (name, value) in inner {
         let inner = join(path, &name);
-        if inner == "access" || slips.len() >= SLIPS_MAX {
+        if inner == "access" || inner == "backup.store" || slips.len() >= SLIPS_MAX {
             continue;
         }
         match door(path, &name, value).filter(|_| !is_known(&inner)) {

@@ -2,6 +2,7 @@ mod clouds;
 mod guides;
 mod inspected;
 mod properties;
+mod second_store;
 mod slips;
 mod variables;
 

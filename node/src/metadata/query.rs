@@ -30,9 +30,10 @@ pub(crate) use access::Account;
 pub use browse::Listed;
 pub use events::{Endpoint, Gap};
 pub use flotilla_proto::browse::Order;
+pub(crate) use space::LiveObject;
 pub(crate) use trash::Removed;
 
-/// Maximum number of manifests that [`View::needs_suspect`] reads.
+/// Maximum number of manifests that [`View::lost_blobs`] reads.
 const LOOKS_MAX: usize = 10_000;
 /// Number of session buckets read at a time.
 const HOURS_PAGE: usize = 100;
@@ -223,20 +224,30 @@ impl View {
         if self.cluster()?.suspects == 0 {
             return Ok(false);
         }
+        Ok(!self.lost_blobs(repository, digest, &BTreeSet::new())?.is_empty())
+    }
+
+    /// The blobs of the manifest, and of those below it, that are suspect or among the `lost` ones.
+    pub(crate) fn lost_blobs(
+        &self,
+        repository: RepositoryId,
+        digest: &Digest,
+        lost: &BTreeSet<Digest>,
+    ) -> Result<BTreeSet<Digest>, Error> {
+        let mut found = BTreeSet::new();
         let mut seen = BTreeSet::new();
         let mut below = vec![Bytes::from(digest.to_bytes())];
         while let Some(next) = below.pop().filter(|_| seen.len() < LOOKS_MAX) {
             let manifest: Option<wire::Manifest> = get(self.tables(), &key(Table::Manifest, &[&repository.0, &next]))?;
             let Some(manifest) = manifest.filter(|_| seen.insert(next)) else { continue };
-            for blob in &manifest.blobs {
-                let blob: Option<wire::Blob> = get(self.tables(), &key(Table::Blob, &[blob]))?;
-                if blob.is_some_and(|blob| blob.suspect) {
-                    return Ok(true);
+            for blob in manifest.blobs.iter().filter_map(|blob| Digest::from_bytes(blob)) {
+                if lost.contains(&blob) || self.blob_anywhere(&blob)?.is_some_and(|blob| blob.suspect) {
+                    found.insert(blob);
                 }
             }
             below.extend(manifest.children);
         }
-        Ok(false)
+        Ok(found)
     }
 
     // ------------------------------------------------------------ items due for collection

@@ -46,7 +46,10 @@ use crate::{
         Registry, Settings,
         hot::{self, Hot},
     },
-    replication, telemetry,
+    replication,
+    second_store::{Keeper, RepairObjects, RepairSuspects},
+    stores::Stores,
+    telemetry,
     workers::{
         Supervisor,
         audit_marks::{self, AuditMarks},
@@ -97,7 +100,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     if let Some((_, folder)) = &aside {
         warn!("moved the metadata of this node to {}", folder.display());
     }
-    let ownership = Ownership::new(&config, opened.blobs.clone(), aside.map(|(cause, _)| cause));
+    let ownership = Ownership::of(&config, opened.stores.clone(), aside.map(|(cause, _)| cause));
     let store_owner = match config.cluster {
         Some(_) => establish::named_cluster(&*opened.blobs).await,
         None => None,
@@ -113,17 +116,15 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
         Arc::new(move || raft.is_leader())
     };
     let outage =
-        Outage::new(&config, raft.clone(), opened.blobs.clone(), opened.blob_metrics.clone(), ownership.clone());
+        Outage::new(&config, raft.clone(), opened.stores.clone(), opened.blob_metrics.clone(), ownership.clone());
     let hot_metrics = hot::Metrics::register(&mut metrics);
-    let hot = config
-        .storage
-        .driver
-        .is_bucket()
-        .then(|| Hot::open(config.blob_cache, &config.data_dir, hot_metrics, &lifecycle));
+    let has_bucket =
+        config.storage.driver.is_bucket() || config.second_store.as_ref().is_some_and(|it| it.driver.is_bucket());
+    let hot = has_bucket.then(|| Hot::open(config.blob_cache, &config.data_dir, hot_metrics, &lifecycle));
     let upstreams = Arc::<CurrentNames>::default();
     let registry = Registry::new(
         outage.content(),
-        opened.blobs.clone(),
+        opened.stores.serving(),
         lifecycle.clone(),
         Settings { hot: hot.transpose().context("blobcache")?, ..Settings::of(&config, Some(upstreams.clone())) },
     );
@@ -139,7 +140,10 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
     raft.serve_load(admission.clone());
     metrics.register_collector(Box::new(admission::Metrics(admission.clone())));
+    let keeper = Keeper::new(&config, raft.clone(), outage.content(), opened.stores.clone(), &mut metrics);
     let node = Node {
+        keeper,
+        stores: opened.stores.clone(),
         admission,
         health: Health::new(&mut metrics),
         http_metrics: http::Metrics::new(&mut metrics),
@@ -174,6 +178,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     node.register_problems(&opened);
     services.spawn(count_problems);
     services.spawn(node.outage.clone().run());
+    services.spawn(node.keeper.clone().watch());
     services.spawn(readiness::keep_reading(node.raft.clone()));
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
@@ -253,7 +258,10 @@ struct Node {
     outage: Arc<Outage>,
     /// Set while the blob store refuses the trial write.
     store_refusal: Arc<Mutex<Option<String>>>,
+    stores: Stores,
+    /// The first of them.
     blobs: Arc<dyn BlobStore>,
+    keeper: Arc<Keeper>,
     registry: Registry,
     access: Arc<Access>,
     file: Option<Reloadable>,
@@ -285,6 +293,10 @@ impl Node {
             self.supervisor.run(marks, audit_marks::INTERVAL);
         }
         self.warn_of_hazards();
+        if self.config.second_store.is_some() {
+            self.supervisor.run(RepairObjects(self.keeper.clone()), RepairObjects::INTERVAL);
+            self.supervisor.run(RepairSuspects::new(self.keeper.clone()), RepairSuspects::INTERVAL);
+        }
         let Gc { rate, rehash, recount, scrub, .. } = self.config.gc;
         let (blobs, share) = (self.blobs.clone(), share_of(self.raft.clone()));
         gc::run(
@@ -355,7 +367,7 @@ impl Node {
                 };
             }
         }
-        running.archiver = backup::open(&self.config, &self.raft, &self.blobs, backup_metrics)?;
+        running.archiver = backup::open_in(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
         self.supervisor.run(Dispatcher::new(self.raft.clone())?, Dispatcher::INTERVAL);
@@ -363,8 +375,10 @@ impl Node {
         if let Some(archiver) = &running.archiver {
             backup::run(archiver, &mut running.services, &self.supervisor);
         }
+        running.services.spawn(self.keeper.clone().run(running.archiver.clone()));
         tokio::select! {
             never = self.watch_readiness(true) => Ok(never),
+            failed = self.try_each_new_store() => failed,
             failed = self.keep_reloading(&running.operators) => failed,
         }
     }

@@ -15,6 +15,7 @@ use crate::{
     lifecycle::Lifecycle,
     ownership::establish,
     raft,
+    stores::Stores,
 };
 use anyhow::Context;
 use prometheus_client::registry::Registry;
@@ -24,6 +25,8 @@ use tracing::info;
 
 /// Files, stores and ports of a node.
 pub(super) struct Opened {
+    pub(super) stores: Stores,
+    /// The first of them.
     pub(super) blobs: Arc<dyn BlobStore>,
     pub(super) blob_metrics: blobstore::Metrics,
     pub(super) checks: health::Checks,
@@ -62,9 +65,11 @@ impl Opened {
         let spill = config.data_dir.join("spill");
         fs::create_dir_all(&spill).with_context(|| format!("cannot create {}", spill.display()))?;
         let blob_metrics = blobstore::Metrics::register(registry, config.storage.driver.metrics_name());
-        let blobs = blobstore::open(&config.storage, lifecycle.clone(), blob_metrics.clone(), spill)
+        let storage = blobstore::open(&config.storage, lifecycle.clone(), blob_metrics.clone(), spill)
             .await
             .context("blob store")?;
+        let stores = Stores::open(config, storage, lifecycle, &blob_metrics).await?;
+        let blobs = stores.first();
         info!("storing blobs in {}, and metadata in {}", blobs.describe(), config.data_dir.display());
         if config.backup.is_none() {
             volume::warn_if_temporary(config, &blobs.describe());
@@ -82,6 +87,7 @@ impl Opened {
                 let metrics = tls::Metrics::new(registry, "flotilla_http_tls");
                 let served = Arc::<Served>::default();
                 if let ServerCertificate::Ordered(wanted) = &tls.certificate {
+                    metrics.register_lifetime(registry);
                     ordered =
                         Some(Ordered { wanted: wanted.clone(), served: served.clone(), metrics: metrics.clone() });
                 }
@@ -96,6 +102,9 @@ impl Opened {
         let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, registry));
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
-        Ok((Self { blobs, blob_metrics, checks, access_log, audit, ops, public, tls, ordered, refusals }, access))
+        Ok((
+            Self { stores, blobs, blob_metrics, checks, access_log, audit, ops, public, tls, ordered, refusals },
+            access,
+        ))
     }
 }

@@ -77,6 +77,10 @@ impl Node {
             tokio::time::sleep(POLL).await;
         }
         self.await_level().await?;
+        // `verify` would otherwise take what a former copy has kept for differences. After a failure, the leader does this.
+        if let Err(error) = self.keeper.record_generation().await {
+            warn!("cannot record the change of the blob store yet: {error:#}");
+        }
         self.create_token_key(&cluster_id).await;
         self.say(Readiness::Starting("waiting for the event settings".into()));
         settings_of_events.settle(&leads, self.lifecycle.draining()).await?;

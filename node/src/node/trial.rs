@@ -6,7 +6,7 @@ use crate::{
     blobstore::{self, Key},
     telemetry::Throttle,
 };
-use std::time::Duration;
+use std::{convert::Infallible, time::Duration};
 use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
@@ -49,6 +49,18 @@ impl Node {
         self.lifecycle.spawn(async move { draining.run_until_cancelled(trials).await });
         _ = timeout(WAIT_MAX, tried).await;
         Ok(())
+    }
+
+    /// Tries each store that becomes the first one while the node runs.
+    pub(super) async fn try_each_new_store(&self) -> anyhow::Result<Infallible> {
+        loop {
+            let generation = self.stores.generation();
+            while self.stores.generation() == generation {
+                sleep(super::readiness::INTERVAL).await;
+            }
+            self.try_store().await?;
+            self.warn_of_hazards();
+        }
     }
 
     /// Logs warnings about settings of the store that would delete blobs. Runs in the background.

@@ -175,6 +175,9 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::SetVoters(SetVoters { count }) => ("voters", Change { count: Some(*count), ..Change::default() }),
         Ask::TakeStore(_) => ("take", Change { object: Some("store"), ..Change::default() }),
         Ask::YieldStore(_) => ("yield", Change { object: Some("store"), ..Change::default() }),
+        Ask::SwitchStore(_) => ("switch", Change { object: Some("store"), ..Change::default() }),
+        Ask::ReplaceStore(_) => ("replace", Change { object: Some("store"), ..Change::default() }),
+        Ask::RetryCertificate(_) => ("retry", Change { object: Some("certificate"), ..Change::default() }),
         Ask::UpgradeCluster(_) => ("upgrade", Change::default()),
         Ask::PurgeProxy(PurgeProxy { name }) => {
             let repository = name.as_deref().and_then(repository);
@@ -289,6 +292,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
             ("tag", change)
         }
         Ask::GetCaller(_)
+        | Ask::GetStores(_)
+        | Ask::ListBrokenImages(_)
         | Ask::ListNamespaces(_)
         | Ask::GetNamespace(_)
         | Ask::PlanNamespace(_)

@@ -41,6 +41,7 @@ pub use crate::released::operator::*;
 pub use {crate::workers::gc::verify::Verifier, flotilla_proto::admin::Refused};
 
 use crate::{
+    acme,
     audit::Audit,
     auth::Access,
     backup,
@@ -49,6 +50,8 @@ use crate::{
     ownership::Ownership,
     proxy::Proxy,
     raft::{self, RaftStore},
+    registry::broken,
+    second_store::Keeper,
 };
 use access::refused;
 use anyhow::Context as _;
@@ -69,6 +72,7 @@ use flotilla_proto::{
             ListRepositories, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection, SetVoters,
             TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
         },
+        certificate::RetryCertificate,
         keeping::{
             GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
         },
@@ -80,6 +84,7 @@ use flotilla_proto::{
         replication::{GetReplication, ListDifferences, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
+        stores::{GetStores, ListBrokenImages, ReplaceStore, SwitchStore},
     },
     wire::metadata::{Actor, ActorKind},
 };
@@ -154,6 +159,7 @@ pub struct Operators {
     places: Arc<Semaphore>,
     places_of_users: Arc<Semaphore>,
     addresses: OnceLock<Addresses>,
+    keeper: OnceLock<Arc<Keeper>>,
 }
 
 impl Operators {
@@ -184,12 +190,22 @@ impl Operators {
             places,
             places_of_users: Arc::new(Semaphore::new(REQUESTS_MAX)),
             addresses: OnceLock::new(),
+            keeper: OnceLock::new(),
         })
     }
 
     /// Sets the public addresses of this node, once.
     pub(crate) fn set_addresses(&self, addresses: Addresses) {
         self.addresses.get_or_init(|| addresses);
+    }
+
+    /// Sets the part of the node that answers requests about its stores, once.
+    pub(crate) fn set_keeper(&self, keeper: Arc<Keeper>) {
+        self.keeper.get_or_init(|| keeper);
+    }
+
+    fn keeper(&self) -> anyhow::Result<&Keeper> {
+        Ok(self.keeper.get().context("the node is starting")?)
     }
 
     /// Answers a request with an HTTP status and JSON, and writes changes to the audit log. Continues if the client disconnects,
@@ -310,6 +326,21 @@ impl Operators {
             Ask::YieldStore(YieldStore { force }) => reply::<YieldStore>(Decided {
                 message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
             }),
+            Ask::GetStores(_) => reply::<GetStores>(self.keeper()?.status().await?),
+            Ask::SwitchStore(asked) => reply::<SwitchStore>(self.keeper()?.switch(asked.accept_loss).await?),
+            Ask::ReplaceStore(_) => reply::<ReplaceStore>(self.keeper()?.replace().await?),
+            Ask::ListBrokenImages(asked) => {
+                self.raft.catch_up().await?;
+                let view = self.raft.view()?;
+                let page = tokio::task::spawn_blocking(move || broken::page(&view, &asked.cursor, &Default::default()));
+                reply::<ListBrokenImages>(page.await?.map_err(|error| match error {
+                    crate::registry::Error::Invalid(reason) => Refused(reason.to_owned()).into(),
+                    error => anyhow::Error::new(error),
+                })?)
+            }
+            Ask::RetryCertificate(_) => {
+                reply::<RetryCertificate>(Decided { message: acme::retry_now(&*self.raft).await? })
+            }
             Ask::GetAddresses(_) => reply::<GetAddresses>(self.addresses.get().cloned().unwrap_or_default()),
             Ask::GetProxy(_) => reply::<GetProxy>(self.proxy()?.status().await?),
             Ask::PurgeProxy(PurgeProxy { name }) => {

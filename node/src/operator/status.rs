@@ -106,7 +106,7 @@ pub(crate) async fn status(
     let paused = paused.map(|gc| format!("garbage collection is paused: {}", gc.reason));
     let suspects = (cluster.suspects > 0).then(|| {
         let count = cluster.suspects;
-        format!("{count} blobs are missing or damaged: the log names them, and `flotillactl why DIGEST` their images; push these again")
+        format!("{count} blobs are missing or damaged: `flotillactl broken` lists their images; push these again")
     });
     status.problems = advice::problems(&status, store.obstacle(), reports, store.dead_after(), disk_free);
     status.problems.extend(differences.problems);

@@ -363,7 +363,7 @@ async fn objects_from_before_a_recovery_are_verified_too() {
     let keys = world.store.keys();
     let recover = |id: &str| {
         let (cluster_id, incarnation, token) = (id.to_owned(), "i".to_owned(), id.to_owned());
-        let store = wire::Store { cluster_id, incarnation, token, marked: true, earlier: Vec::new() };
+        let store = wire::Store { cluster_id, incarnation, token, marked: true, ..Default::default() };
         world.metadata.corrupt(|tables| hand_over(tables, 1, store).unwrap());
     };
     recover("first");

@@ -2,7 +2,10 @@
 //! proposals fail at once.
 
 use super::{Outage, POLL};
-use crate::metadata::{Command, Degraded, Error, MetadataStore, Outcome, RequestInfo, View};
+use crate::{
+    marker::Unchecked,
+    metadata::{Command, Degraded, Error, MetadataStore, Outcome, RequestInfo, View},
+};
 use async_trait::async_trait;
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -59,9 +62,12 @@ impl Gate {
         );
         outage.wants_proof.fetch_or(needs_proof, Ordering::Relaxed);
         let deadline = deadline.min(Instant::now() + START_WAIT);
+        // These trust that the blobs of the state exist.
+        let needs_blobs = matches!(command, Command::PutManifest(_) | Command::MountBlob(_));
         loop {
             let is_writable = outage.is_writable.load(Ordering::Relaxed);
-            if is_writable && (outage.is_proven() || !needs_proof && !outage.has_other_store()) {
+            let awaits_check = needs_blobs && outage.stores.role().unchecked == Some(Unchecked::Loss);
+            if is_writable && !awaits_check && (outage.is_proven() || !needs_proof && !outage.has_other_store()) {
                 return Ok(());
             }
             let is_hopeless = if is_writable { outage.has_other_store() } else { outage.lacks_store() };

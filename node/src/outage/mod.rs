@@ -24,6 +24,7 @@ use crate::{
     ownership::{Ownership, place_of},
     problems::kinds,
     raft::{RaftStore, Soundness},
+    stores::Stores,
 };
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::{Mutex, RwLock};
@@ -44,7 +45,7 @@ const POLL: Duration = Duration::from_millis(100);
 /// Knowledge of a node about outages of the leader and of the blob store.
 pub(crate) struct Outage {
     raft: Arc<RaftStore>,
-    blobs: Arc<dyn BlobStore>,
+    stores: Stores,
     requests: blobstore::Metrics,
     ownership: Ownership,
     has_archive: bool,
@@ -78,17 +79,17 @@ struct Permit {
 }
 
 impl Outage {
-    /// `requests` counts the requests to `blobs`.
+    /// `requests` counts the requests to the first store.
     pub(crate) fn new(
         config: &Config,
         raft: Arc<RaftStore>,
-        blobs: Arc<dyn BlobStore>,
+        stores: Stores,
         requests: blobstore::Metrics,
         ownership: Ownership,
     ) -> Arc<Self> {
         Arc::new(Self {
             raft,
-            blobs,
+            stores,
             requests,
             ownership,
             has_archive: config.backup.is_some(),
@@ -114,7 +115,7 @@ impl Outage {
                 None => sleep(POLL / 5).await,
             }
         };
-        let store = Store { blobs: self.blobs.clone(), place: place_of(&record), record };
+        let store = Store { blobs: self.stores.first(), place: place_of(&record), record };
         tokio::join!(self.write_beacons(&store), self.gather_evidence(&store), self.compare_stores(&store));
     }
 

@@ -27,7 +27,7 @@ const WAIT_MIN: Duration = Duration::from_secs(3);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const OTHER_STORE: &str = "this node does not share the blob store of the cluster, so it takes no pushes: it may be a copy. Set \
-    `storage` back. To move the store, stop all nodes, complete the copy, and then start them";
+    `storage` back. To move the store, see docs/second-store.md";
 
 /// Result of the checks so far.
 #[derive(Clone)]
@@ -36,11 +36,13 @@ pub(super) struct Condition {
     failure: Option<Failure>,
     /// Term whose leader has confirmed `sharing`.
     term: Option<u64>,
+    /// True if `sharing` only follows from the marker.
+    is_outdated: bool,
 }
 
 impl Default for Condition {
     fn default() -> Self {
-        Self { sharing: Sharing::Unproven, failure: None, term: None }
+        Self { sharing: Sharing::Unproven, failure: None, term: None, is_outdated: false }
     }
 }
 
@@ -153,9 +155,9 @@ impl Outage {
     }
 
     fn is_check_due(&self, members: &Members, has_failed: bool) -> bool {
-        let Condition { sharing, failure, term } = self.store.lock().clone();
+        let Condition { sharing, failure, term, .. } = self.store.lock().clone();
         let is_confirmed = !is_other(sharing) && term == Some(self.raft.status().term);
-        let is_suspect = has_failed || self.ownership.is_troubled();
+        let is_suspect = has_failed || self.ownership.is_troubled() || self.stores.is_outdated();
         failure.is_some() || is_suspect || !is_confirmed && self.has_leader() || stores(members).any(|(_, it)| it.fails)
     }
 
@@ -167,8 +169,15 @@ impl Outage {
         let is_local = before.as_ref().is_some_and(|failure| failure.spares_another(members));
         let read = within(limit, store.ensure_marked()).await;
         let can_read = read.is_ok();
+        if self.stores.is_outdated() != condition.is_outdated {
+            condition.is_outdated = !condition.is_outdated;
+            condition.sharing = if condition.is_outdated { Sharing::Apart } else { Sharing::Unproven };
+            condition.term = None;
+        }
         let written = match read {
-            Ok(()) if self.has_leader() => self.check_writes(store, members, &mut condition, limit).await,
+            Ok(()) if self.has_leader() && !condition.is_outdated => {
+                self.check_writes(store, members, &mut condition, limit).await
+            }
             read => read.map(|()| false),
         };
         let can_write = matches!(written, Ok(true));
@@ -205,6 +214,7 @@ impl Outage {
             return Ok(false);
         }
         let id = rand::random();
+        let generation = self.stores.generation();
         if let Err(error) = within(limit, store.write_proof(id)).await {
             // Such a store takes no blob either, and deletes must work to make room in it.
             let is_refused = matches!(error.downcast_ref(), Some(Error::Full { .. } | Error::Refused { .. }));
@@ -219,8 +229,15 @@ impl Outage {
         }
         if condition.sharing != Sharing::Proven || condition.term != term {
             let (sharing, is_confirmed) = self.prove(id, condition.sharing, limit).await;
-            condition.sharing = sharing;
-            condition.term = if is_confirmed { term } else { None };
+            if is_other(sharing) {
+                self.stores.refresh().await;
+            }
+            // During a switch, the proof may have gone to the other store.
+            let counts = self.stores.generation() == generation;
+            if counts {
+                condition.sharing = sharing;
+            }
+            condition.term = if counts && is_confirmed { term } else { None };
         }
         _ = timeout(limit, store.delete_proof(id)).await;
         Ok(true)

@@ -105,25 +105,30 @@ impl Line<'_> {
         Ok(false)
     }
 
-    /// Answers calls unless the node `is_relieved`, and tells `called` who has made them, and `failed` why the last look has failed. Never returns. With `is_directory`, each
-    /// look is a listing.
+    /// Answers calls unless the node `is_relieved`, and tells `called` who has made them, and `failed` why the last look has failed. Never returns. In a directory, or
+    /// with `always_lists`, each look is a listing.
     pub(super) async fn answer(
         &self,
-        is_directory: bool,
+        always_lists: bool,
         is_relieved: impl Fn() -> bool + Send + Sync,
         called: impl Fn(&str) + Send + Sync,
         failed: impl Fn(Option<String>) + Send + Sync,
     ) {
         let nothing = || Known { next: None, called: Instant::now(), listed: None, is_busy: true };
         let (mut known, mut limit) = (nothing(), LOOK_MAX.0);
+        let mut location = self.store.describe();
         loop {
+            // After a switch, the other store has calls of its own.
+            if std::mem::replace(&mut location, self.store.describe()) != location {
+                known = nothing();
+            }
             while is_relieved() {
                 known = nothing();
                 failed(None);
                 sleep(POLL).await;
             }
             let begun = Instant::now();
-            let looked = timeout(limit, self.look(is_directory, &mut known, &called)).await;
+            let looked = timeout(limit, self.look(always_lists || self.store.links(), &mut known, &called)).await;
             // A look with an answer takes several requests.
             limit = (begun.elapsed() * if looked.is_ok() { SLOW } else { 2 }).clamp(LOOK_MAX.0, LOOK_MAX.1);
             let failure = looked.context("the blob store does not answer").flatten().err();

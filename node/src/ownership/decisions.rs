@@ -14,7 +14,7 @@ use crate::{
     },
     blobstore::BlobStore,
     lifecycle::Lifecycle,
-    marker::Marker,
+    marker::{Marker, Role},
     metadata::MetadataStore as _,
     raft::{RaftStore, offline::Aside},
 };
@@ -84,7 +84,10 @@ impl Ownership {
             bail!(Refused(format!("this node does not wait for a decision about the blob store: {state}")));
         }
         let blobs = self.blobs();
-        let owner = Place::from(&Marker::read(blobs).await?.context("the blob store has no marker flotilla.json")?);
+        let Some(owner) = Marker::read(blobs).await?.filter(|marker| !marker.role.is_copy()) else {
+            bail!(Refused(self.seen().obstacle.clone().unwrap_or_default()));
+        };
+        let owner = Place::from(&owner);
         let successor = Lineage::read(blobs).await?.successor(blobs, &owner).await?;
         let id = successor.as_ref().unwrap_or(&owner).cluster_id.clone();
         self.ensure_stopped(successor.into_iter().chain([owner]).collect()).await?;
@@ -103,8 +106,11 @@ impl Ownership {
         let position = Position::find(blobs, store).await;
         let position =
             position.context("cannot read the blob store; if only its marker is missing, restart this node")?;
+        let is_former = |marker: &Marker| marker.role.is_copy() || marker.role.generation < store.generation;
         match (position.standing, position.advice(blobs, store)) {
             (Standing::WrongStore, Some(advice)) => bail!(Refused(advice)),
+            // The cluster may run on the store that has replaced this one.
+            (_, Some(advice)) if position.marker.as_ref().is_some_and(is_former) => bail!(Refused(advice)),
             (_, Some(_)) => {}
             (_, None) => {
                 let rest = raft.obstacle().map(|obstacle| format!(" But {obstacle}.")).unwrap_or_default();
@@ -122,7 +128,8 @@ impl Ownership {
             Marker::read_intact(blobs).await? == marker,
             "another cluster has taken the blob store in the meantime"
         );
-        Marker::from(store.clone()).of_kind(self.0.kind).write(blobs).await?;
+        let role = Role::succeeding(marker.as_ref(), store.generation);
+        Marker { role, ..Marker::from(store.clone()).of_kind(self.0.kind) }.write(blobs).await?;
         warn!("an operator has made this cluster the owner of the blob store");
         let kept = owners.iter().map(|Place { cluster_id: id, .. }| {
             format!(" The archive of cluster {id} stays in the store: see `flotilla restore --list`.")

@@ -172,11 +172,14 @@ impl Ownership {
                 // The metadata is read after the store: the leader may have written and recorded the marker in between.
                 Step::Refuse(why) => match look(blobs).await {
                     Ok(Content::Marker(again)) if again != found => {}
+                    Ok(_) if found.is_none() && self.0.stores.pair().is_some() => {
+                        wait(format!("{why}. {}", standing::SWITCH)).await;
+                    }
                     Ok(_) => bail!(why),
                     Err(error) => wait(away("read", error)).await,
                 },
                 Step::Wait => tokio::time::sleep(POLL).await,
-                Step::Outdated => wait(standing::unmarked(&place, found.as_ref())).await,
+                Step::Outdated => wait(standing::unmarked(&place, found.as_ref(), cluster_id)).await,
                 Step::Create => {
                     let id = || Uuid::new_v4().simple().to_string();
                     let create =
@@ -207,6 +210,9 @@ impl Ownership {
     /// anything. Fails with [`Refused`] if `cluster.newstore` must not be followed.
     pub(crate) async fn may_begin_anew(&self, owner: &Marker, new_store: bool) -> anyhow::Result<bool> {
         let (blobs, place) = (self.blobs(), Place::from(owner));
+        if owner.role.is_copy() {
+            return Ok(false);
+        }
         if new_store {
             let read_only =
                 "cluster.newstore is set, but a read-only node does not take the blob store of another cluster";
@@ -295,11 +301,17 @@ mod tests {
 
     fn store(cluster: &str, marked: bool) -> Option<wire::Store> {
         let (cluster_id, incarnation, token) = (cluster.into(), "i".into(), "t".into());
-        Some(wire::Store { cluster_id, incarnation, token, marked, earlier: vec![] })
+        Some(wire::Store { cluster_id, incarnation, token, marked, ..Default::default() })
     }
 
     fn marker(cluster: &str) -> Option<Marker> {
-        Some(Marker { cluster_id: cluster.into(), incarnation: "i".into(), token: "t".into(), kind: None })
+        Some(Marker {
+            cluster_id: cluster.into(),
+            incarnation: "i".into(),
+            token: "t".into(),
+            kind: None,
+            role: Default::default(),
+        })
     }
 
     #[test]

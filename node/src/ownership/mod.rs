@@ -21,12 +21,7 @@ pub(crate) use rules::Found;
 pub(crate) use standing::{look, place_of, testimony};
 pub(crate) use watch::NOTICE;
 
-use crate::{
-    blobstore::BlobStore,
-    config::{Config, Driver},
-    marker::Kind,
-    raft::offline::Aside,
-};
+use crate::{blobstore::BlobStore, config::Config, marker::Kind, raft::offline::Aside, stores::Stores};
 use parking_lot::{Mutex, MutexGuard};
 use std::{fmt, path::PathBuf, sync::Arc};
 use tokio::{runtime::Handle, sync::Notify};
@@ -36,6 +31,8 @@ use tokio::{runtime::Handle, sync::Notify};
 pub struct Ownership(Arc<Inner>);
 
 struct Inner {
+    stores: Stores,
+    /// The first of them.
     blobs: Arc<dyn BlobStore>,
     /// Runtime for the work: that of Raft has other tasks.
     runtime: Handle,
@@ -44,7 +41,6 @@ struct Inner {
     kind: Kind,
     is_read_only: bool,
     has_archive: bool,
-    is_directory: bool,
     /// True if this node has given up its metadata because another one took the store.
     was_displaced: bool,
     /// Notified when an operator has decided.
@@ -65,14 +61,18 @@ struct Seen {
 impl Ownership {
     /// Uses the runtime of the caller. `aside` is the cause for which this start has set the metadata aside.
     pub fn new(config: &Config, blobs: Arc<dyn BlobStore>, aside: Option<Aside>) -> Self {
+        Self::of(config, Stores::single(blobs), aside)
+    }
+
+    pub(crate) fn of(config: &Config, stores: Stores, aside: Option<Aside>) -> Self {
         Self(Arc::new(Inner {
-            blobs,
+            blobs: stores.first(),
+            stores,
             runtime: Handle::current(),
             data_dir: config.data_dir.clone(),
             kind: kind_of(config),
             is_read_only: config.storage.read_only,
             has_archive: config.backup.is_some(),
-            is_directory: matches!(config.storage.driver, Driver::Filesystem(_)),
             was_displaced: aside == Some(Aside::Displaced),
             decided: Notify::new(),
             seen: Mutex::new(Seen { is_chosen: aside == Some(Aside::Chosen), ..Seen::default() }),

@@ -21,6 +21,7 @@ use crate::{
         types::NodeInfo,
     },
 };
+use anyhow::Context as _;
 use async_trait::async_trait;
 use std::{
     collections::BTreeSet,
@@ -118,6 +119,15 @@ impl Claim {
     async fn attempt(&mut self) -> anyhow::Result<Outcome> {
         let blobs = self.ownership.0.blobs.clone();
         let Some(owner) = Marker::read(&*blobs).await? else { return self.without_marker().await };
+        if owner.role.is_copy() {
+            // Its cluster answers no calls there.
+            return Ok(Outcome::Refused(format!(
+                "this node has no metadata, and {} is the second store of cluster {}: set `storage` to its first store. If that is \
+                 lost, stop this node and run `flotilla restore CONFIG`",
+                blobs.describe(),
+                owner.cluster_id
+            )));
+        }
         let marked = Place::from(&owner);
         let line = Line { store: &*blobs, place: marked.clone() };
         let (mut heard, successor) = tokio::try_join!(self.call(&line), async {
@@ -154,6 +164,22 @@ impl Claim {
 
     async fn without_marker(&self) -> anyhow::Result<Outcome> {
         let blobs = self.ownership.blobs();
+        // An empty registry would have no policy.
+        if let Some(pair) = self.ownership.0.stores.pair()
+            && let Some(other) = Marker::read(&*pair.second).await.context("backup.store")?
+        {
+            let advice = match other.role.is_copy() {
+                true => "to restore it, stop this node and run `flotilla restore --second CONFIG`",
+                false => "to continue it, make that store the one in `storage`",
+            };
+            return Ok(Outcome::Refused(format!(
+                "this node has no metadata, and {} is empty, but {} has cluster {}: {advice}. To begin an empty registry, correct \
+                 backup.store",
+                blobs.describe(),
+                pair.second.describe(),
+                other.cluster_id
+            )));
+        }
         if blobs.list(Key::ARCHIVE, None).await?.objects.is_empty() {
             return Ok(Outcome::Nothing);
         }

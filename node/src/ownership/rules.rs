@@ -76,7 +76,7 @@ pub(crate) fn may_replace(owner_answers: bool, is_forced: bool) -> bool {
 pub(crate) enum Found {
     /// It names this cluster.
     Ours,
-    /// It names a cluster that this one has replaced.
+    /// It names a cluster that this one has replaced, or the store is no longer the first one.
     Earlier,
     /// It names another cluster.
     Foreign,

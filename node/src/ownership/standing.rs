@@ -21,12 +21,24 @@ use futures_util::StreamExt as _;
 use std::sync::Arc;
 use tracing::warn;
 
+/// Advice for a cluster with a second store whose first one may be lost.
+pub(super) const SWITCH: &str = "To continue with the second store, run `flotillactl store switch --accept-loss`";
+
 #[async_trait]
 impl Witness for Ownership {
     async fn consult(&self, store: &wire::Store) -> Result<Option<Testimony>, Objection> {
         let away = |error: anyhow::Error| Objection::Away(away(&error));
+        self.0.stores.expect(store.clone());
         let position = Position::find(self.blobs(), store).await.map_err(away)?;
+        let is_unmarked = position.marker.as_ref().is_none_or(|marker| marker.role.is_copy());
         match (position.standing, position.advice(self.blobs(), store)) {
+            // Pulls can use the second store meanwhile.
+            (Standing::WrongStore | Standing::Unmarked, Some(advice))
+                if is_unmarked && self.0.stores.pair().is_some() =>
+            {
+                Err(Objection::Away(format!("{advice}. {SWITCH}")))
+            }
+            (Standing::WrongStore, Some(advice)) if position.marker.is_none() => Err(Objection::Wait(advice)),
             (Standing::WrongStore, Some(advice)) => Err(Objection::Fail(advice)),
             (_, Some(advice)) => Err(Objection::Wait(advice)),
             (_, None) if self.0.has_archive => testimony(&self.0.blobs, place_of(store)).await.map_err(away),
@@ -77,10 +89,10 @@ pub(crate) async fn testimony(blobs: &Arc<dyn BlobStore>, place: Place) -> anyho
 /// Reads the marker, and compares it with the record `store`.
 pub(crate) async fn look(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<(Found, Option<Marker>)> {
     let Some(marker) = Marker::read_intact(blobs).await? else { return Ok((Found::Missing, None)) };
-    let found = if marker == store.clone().into() {
+    let found = if marker.is_of(store) {
         Found::Ours
-    } else if marker.is_earlier(store)
-        && !lineage::replaced_by(blobs, &(&marker).into()).await?.contains(&place_of(store))
+    } else if marker == store.clone().into()
+        || marker.is_earlier(store) && !lineage::replaced_by(blobs, &(&marker).into()).await?.contains(&place_of(store))
     {
         Found::Earlier
     } else {
@@ -127,7 +139,7 @@ impl Position {
             (Standing::WrongStore, Some(found)) => wrong_owner(&place, found, &store.clone().into()),
             (Standing::WrongStore, None) => no_marker(&place, ours),
             (Standing::Displaced, found) => displaced(found.as_ref().map_or("", |found| &found.cluster_id)),
-            (Standing::Unmarked, found) => unmarked(&place, found.as_ref()),
+            (Standing::Unmarked, found) => unmarked(&place, found.as_ref(), ours),
             (Standing::Outdated, _) => format!(
                 "this data directory and flotilla.json are outdated: cluster {} has replaced cluster {ours}. To continue with that \
                  one, run `flotillactl store yield` on every node. To continue with these disks, run `flotillactl store take`",
@@ -146,13 +158,19 @@ pub(super) fn displaced(other: &str) -> String {
     )
 }
 
-/// Advice for a cluster whose store has no marker, or that of an earlier cluster.
-pub(super) fn unmarked(place: &str, found: Option<&Marker>) -> String {
+/// Advice for cluster `ours`, whose store has no marker, or an outdated one.
+pub(super) fn unmarked(place: &str, found: Option<&Marker>, ours: &str) -> String {
+    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours) {
+        return format!(
+            "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
+             serves, `flotillactl store status` shows it"
+        );
+    }
     let state = found
         .map_or("is missing or damaged".to_owned(), |found| format!("names the earlier cluster {}", found.cluster_id));
     format!(
         "the marker flotilla.json of {place} {state}. If that is the right store and it has all objects, run `flotillactl store \
-         take` to write the marker again"
+         take` to write the marker again. If it has lost them, see docs/disaster-recovery.md"
     )
 }
 
@@ -169,6 +187,6 @@ pub(super) fn wrong_owner(place: &str, found: &Marker, ours: &Marker) -> String 
 pub(super) fn no_marker(place: &str, ours: &str) -> String {
     format!(
         "{place} has no marker flotilla.json, but cluster {ours} has written one: every node must see the same bucket or shared \
-         directory"
+         directory. If the store is lost for good, `flotillactl store replace --accept-loss` continues with this empty one"
     )
 }

@@ -115,7 +115,7 @@ impl Ownership {
             while raft.cluster_id().is_none() || !self.has_owned() {
                 sleep(POLL).await;
             }
-            line.answer(self.0.is_directory, is_relieved, called, failed).await;
+            line.answer(false, is_relieved, called, failed).await;
         };
         tokio::join!(answer, self.watch_marker(&store, is_relieved, fence), step_back);
     }
@@ -135,7 +135,7 @@ impl Ownership {
             let now = match &found {
                 Ok((Found::Ours | Found::Foreign, _)) => None,
                 Ok((Found::Earlier | Found::Missing, marker)) => {
-                    Some(unmarked(&self.blobs().describe(), marker.as_ref()))
+                    Some(unmarked(&self.blobs().describe(), marker.as_ref(), &store.cluster_id))
                 }
                 Err(error) => Some(away(&format!("{error:#}"))),
             };
@@ -237,7 +237,13 @@ mod tests {
     use tokio::sync::mpsc;
 
     fn marker(cluster: &str) -> Marker {
-        Marker { cluster_id: cluster.into(), incarnation: "i".into(), token: "t".into(), kind: None }
+        Marker {
+            cluster_id: cluster.into(),
+            incarnation: "i".into(),
+            token: "t".into(),
+            kind: None,
+            role: Default::default(),
+        }
     }
 
     #[tokio::test(start_paused = true)]
@@ -263,8 +269,14 @@ mod tests {
         let ownership = Ownership::new(&config_of("/nowhere".into(), None), blobs.clone(), None);
         let (old, ours) = (marker("old"), marker("a"));
         let earlier = vec![wire::StorePlace { cluster_id: "old".into(), incarnation: "i".into() }];
-        let store =
-            wire::Store { cluster_id: "a".into(), incarnation: "i".into(), token: "t".into(), marked: true, earlier };
+        let store = wire::Store {
+            cluster_id: "a".into(),
+            incarnation: "i".into(),
+            token: "t".into(),
+            marked: true,
+            earlier,
+            generation: 0,
+        };
         ours.write(&*blobs).await.expect("written");
         let (sender, mut fences) = mpsc::channel(8);
         let watching = ownership.watch_marker(&store, || false, move |reason| sender.try_send(reason).expect("room"));

@@ -17,12 +17,13 @@ kinds! {
     STORE = "store", Critical, "check the store, and the node's section `storage`; see docs/storage.md";
     ARCHIVE = "archive", Critical, "delete no data directory, and run flotillactl backup status; see docs/backup.md";
     HISTORY = "history", Critical, "follow docs/damage.md";
-    BLOBS = "blobs", Critical, "run flotillactl verify; see docs/monitoring.md";
+    BLOBS = "blobs", Critical, "run flotillactl broken; see docs/monitoring.md";
     EXPIRED = "certificates", Critical, "follow docs/runbooks/certificates.md";
     LOGINS = "logins", Critical, "run flotillactl access test; see docs/people.md";
     AUDIT = "audit", Critical, "check the disk or the reader of the audit log; see docs/audit.md";
     AUTHENTICATION = "settings", Critical, "compare the output of flotilla config check on the nodes; see docs/members.md";
     SETTINGS = "settings", Warning, "compare the output of flotilla config check on the nodes; see docs/members.md";
+    SECOND_STORE = "copy", Warning, "run flotillactl store status; see docs/second-store.md";
     CACHE = "cache", Warning, "add the names to proxy.local, or run flotillactl repository delete; see docs/pull-through.md";
     EXPIRING = "certificates", Warning, "follow docs/runbooks/certificates.md";
     LETS_ENCRYPT = "letsencrypt", Warning, "check the DNS names and port 443; see docs/lets-encrypt.md";

@@ -34,7 +34,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 use tokio::{
@@ -119,6 +119,8 @@ pub struct Host {
     pub rewriting: tokio::sync::Mutex<()>,
     /// Start and result of the last check of the blob store.
     pub store_state: Slot<(Instant, wire::StoreState)>,
+    /// Id in the marker of this node's second store; 0 if it is unknown.
+    pub(crate) second_store: AtomicU64,
     /// Latest answers of the other members, until `parts` is set.
     pub early_agreement: Agreement,
     /// The log and the state, while they are open. Other nodes compare their history with them even before `parts` is set.

@@ -146,6 +146,7 @@ pub async fn answer(
         problems: problems.into_iter().map(problem_to_wire).collect(),
         settings: Some(settings(host, request.settings)),
         store: Some(host.store_state()),
+        second_store: host.second_store.load(Ordering::Relaxed),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),

@@ -2,7 +2,7 @@
 
 use super::{
     Error, Inner, Registry, Served,
-    blocks::{BLOCK, Check},
+    blocks::{self, BLOCK, Check},
     hot,
     read::Read,
 };
@@ -89,10 +89,20 @@ impl Registry {
         };
         let found = self.find(Read::Immutable, find).await?.ok_or(Error::BlobUnknown(digest))?;
         let (segments, blob) = found.value;
-        if blob.suspect {
+        if blob.suspect && !self.use_copies(&segments).await? {
             return Err(Error::BlobDamaged(digest));
         }
         Ok(Served { value: Blob { digest, size: blob.size, segments }, degraded: found.degraded })
+    }
+
+    /// True if the second store has all objects of a suspect blob, and their checksums can show that they are intact.
+    async fn use_copies(&self, segments: &[wire::Segment]) -> Result<bool, Error> {
+        for segment in segments {
+            if !blocks::has_sums(segment) || !self.0.blobs.use_copy(&key(segment)?, segment.length).await {
+                return Ok(false);
+            }
+        }
+        Ok(!segments.is_empty())
     }
 
     /// The first `bytes` of a blob, or all if it has fewer.
@@ -108,7 +118,7 @@ impl Registry {
         let settings = &self.0.settings;
         let [segment] = blob.segments.as_slice() else { return Ok(None) };
         let is_inside = |networks: &[Network]| client.is_some_and(|ip| networks.iter().any(|one| one.contains(ip)));
-        let has_copy = || settings.hot.as_ref().is_some_and(|hot| hot.has(segment));
+        let has_copy = || self.0.hot().is_some_and(|hot| hot.has(segment));
         let redirects = settings.redirect
             && blob.size > settings.redirect_above
             && settings.redirect_networks.as_deref().is_none_or(|networks| is_inside(networks) && !has_copy());
@@ -137,6 +147,7 @@ impl Registry {
             cache_failed_at: None,
             ready: VecDeque::new(),
             reread: false,
+            has_used_copy: false,
         };
         if reader.at < reader.end {
             reader.open().await?;
@@ -200,11 +211,15 @@ struct BlobReader {
     ready: VecDeque<Bytes>,
     /// True if the record of the blob was already read a second time.
     reread: bool,
+    /// True if the read has already gone on in the second store.
+    has_used_copy: bool,
 }
 
 /// An object that is being read.
 struct Open {
     key: Key,
+    /// Offset in the object of the first requested byte.
+    start: u64,
     stream: ByteStream,
     check: Check,
     /// Number of bytes left to read before the requested range.
@@ -247,7 +262,7 @@ impl Open {
 impl BlobReader {
     /// Waits until the next byte can be read, through the cache if possible.
     async fn open(&mut self) -> Result<(), blobstore::Error> {
-        if let Some(hot) = self.registry.settings.hot.clone() {
+        if let Some(hot) = self.registry.hot().cloned() {
             let mut ranges = self.later_ranges.clone();
             ranges.push_front(self.at..self.end);
             let mut cached = hot::Reader::new(hot, self.registry.blobs.clone(), self.segments.clone(), ranges);
@@ -264,15 +279,16 @@ impl BlobReader {
     async fn open_object(&mut self) -> Result<(), blobstore::Error> {
         loop {
             let (key, segment, mut wanted) = self.place()?;
-            if self.registry.settings.hot.is_some() {
+            if self.registry.hot().is_some() {
                 wanted.end = wanted.end.min((wanted.start / BLOCK + DIRECT_BLOCKS) * BLOCK);
             }
             let (check, read) = Check::new(&segment, wanted.clone());
             match self.registry.blobs.read(&key, read.clone()).await {
                 Ok(stream) => {
                     let (before, behind) = (wanted.start - read.start, read.end - wanted.end);
+                    let start = wanted.start;
                     let wanted = wanted.end - wanted.start;
-                    self.current = Some(Open { key, stream, check, before, wanted, behind, held: None });
+                    self.current = Some(Open { key, start, stream, check, before, wanted, behind, held: None });
                     return Ok(());
                 }
                 Err(error @ blobstore::Error::NotFound { .. }) => self.move_on(error)?,
@@ -320,8 +336,9 @@ impl BlobReader {
                     }
                     Err(block) => {
                         let key = open.key.clone();
-                        self.current = None;
-                        return Err(self.wrong(key, block));
+                        if !self.go_on_in_copy().await? {
+                            return Err(self.wrong(key, block));
+                        }
                     }
                 },
                 Some(Err(error @ blobstore::Error::NotFound { .. })) => {
@@ -330,11 +347,23 @@ impl BlobReader {
                 }
                 Some(Err(error)) => return Err(error),
                 None => {
-                    self.look_for_object();
-                    return Err(self.damaged("the object is shorter than recorded"));
+                    if !self.go_on_in_copy().await? {
+                        self.look_for_object();
+                        return Err(self.damaged("the object is shorter than recorded"));
+                    }
                 }
             }
         }
+    }
+
+    /// Closes a damaged object, and has later reads use the second store if that has it. Returns true if this read can go on there:
+    /// it has returned no byte that was not verified.
+    async fn go_on_in_copy(&mut self) -> Result<bool, blobstore::Error> {
+        let start = self.current.take().map(|open| open.start);
+        let (key, segment, rest) = self.place()?;
+        let is_verified = start == Some(rest.start) || rest.start.is_multiple_of(BLOCK);
+        let has_copy = self.registry.blobs.use_copy(&key, segment.length).await;
+        Ok(has_copy && is_verified && !std::mem::replace(&mut self.has_used_copy, true))
     }
 
     /// Key and segment of the object that holds the byte `at`, and the requested range within this object.
@@ -362,7 +391,7 @@ impl BlobReader {
             match reads_wrong(&registry, &object, &segment, at).await {
                 Ok(true) => mark_suspect(&registry, &digest, &segment).await,
                 Ok(false) => {
-                    warn!(oci.digest = %digest, "a block with a wrong checksum was correct when read again")
+                    warn!(oci.digest = %digest, "a block with a wrong checksum was correct when read again, or in the second store")
                 }
                 Err(error) => warn!(oci.digest = %digest, %error, "cannot reread a block with a wrong checksum"),
             }

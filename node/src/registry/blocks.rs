@@ -99,7 +99,7 @@ pub(super) fn has_sums(segment: &wire::Segment) -> bool {
 }
 
 /// Verifies the checksums of an object while it is read, starting at a block boundary.
-pub(super) struct Check {
+pub(crate) struct Check {
     /// Empty if the object has no checksums; then every read passes.
     sums: Bytes,
     length: u64,
@@ -109,7 +109,7 @@ pub(super) struct Check {
 
 impl Check {
     /// A check for the range `wanted` of the object of `segment`. Also returns the range that must be read to verify it.
-    pub(super) fn new(segment: &wire::Segment, wanted: Range<u64>) -> (Self, Range<u64>) {
+    pub(crate) fn new(segment: &wire::Segment, wanted: Range<u64>) -> (Self, Range<u64>) {
         let length = segment.length;
         let (sums, block) = match segment.crcs.is_empty() {
             true => (&segment.blocks, Sum::Fletcher(Box::default())),
@@ -124,7 +124,7 @@ impl Check {
     }
 
     /// Verifies the next bytes. The error is the range of the first damaged block.
-    pub(super) fn update(&mut self, bytes: &[u8]) -> Result<(), Range<u64>> {
+    pub(crate) fn update(&mut self, bytes: &[u8]) -> Result<(), Range<u64>> {
         if self.sums.is_empty() {
             return Ok(());
         }

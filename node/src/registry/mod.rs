@@ -5,7 +5,8 @@
 //! and [`BlobStore`]. Read `read` (consistency) and `uploads` next.
 
 mod blobs;
-mod blocks;
+pub(crate) mod blocks;
+pub(crate) mod broken;
 pub mod browse;
 mod cached;
 mod catalog;
@@ -89,6 +90,13 @@ struct Inner {
     probed: runnable::Probed,
     threads: threads::Threads,
     reports: reports::Turns,
+}
+
+impl Inner {
+    /// The copies on this node. A directory needs none, and after a switch the store may be of another kind than at the start.
+    fn hot(&self) -> Option<&Arc<hot::Hot>> {
+        self.settings.hot.as_ref().filter(|_| !self.blobs.links())
+    }
 }
 
 impl Registry {

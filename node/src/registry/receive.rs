@@ -53,7 +53,7 @@ impl Registry {
             if received.object.is_none() {
                 let key = self.mint(session)?;
                 let writer = self.0.blobs.writer(key.clone()).await.map_err(Error::NotStored)?;
-                copier = Copier::new(&self.0.settings, &key);
+                copier = self.0.hot().and_then(|_| Copier::new(&self.0.settings, &key));
                 received.object = Some((key, writer));
             }
             if let Some(copier) = &mut copier {

@@ -261,6 +261,41 @@ components:
       - listed
       - is_complete
       type: object
+    OpBrokenImage:
+      description: An image that lacks a blob.
+      properties:
+        digest:
+          description: Digest of its manifest or index.
+          type: string
+        repository:
+          description: Name of its repository.
+          type: string
+        tags:
+          description: Up to 100 of its tags.
+          items:
+            type: string
+          type: array
+      required:
+      - repository
+      - digest
+      - tags
+      type: object
+    OpBrokenImages:
+      description: A page of broken images. It can be empty although others follow.
+      properties:
+        images:
+          description: The images, by repository.
+          items:
+            $ref: '#/components/schemas/OpBrokenImage'
+          type: array
+        next:
+          description: Cursor of the next page; absent after the last one.
+          type:
+          - string
+          - 'null'
+      required:
+      - images
+      type: object
     OpCacheStatus:
       description: The state of the pull-through cache.
       properties:
@@ -3699,6 +3734,32 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for accounts.
+  /operations/ListBrokenImages:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opListBrokenImages
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                cursor:
+                  default: ''
+                  description: '`next` of the page before; empty for the first.'
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpBrokenImages'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for a page of the images that need a suspect blob.
   /operations/ListDeletedRepositories:
     post:
       description: Needs a login, and access to a repository.

@@ -10,6 +10,7 @@ use super::addresses::{Addresses, GetAddresses};
 use super::adoption::{
     AcceptAdoption, Adoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption,
 };
+use super::certificate::RetryCertificate;
 use super::keeping::{
     self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
 };
@@ -22,6 +23,7 @@ use super::operations::{Need, Operation, Subject as _};
 use super::replication::{self, GetReplication, ListDifferences, Replication, SteerReplication, SteerSite};
 use super::repositories::{self, GetChart, GetDescription, SetDescription, TagImage};
 use super::running::{ForgetSource, ListSources, Source};
+use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
     Undeleted, Upgrade, Verification, Verify, Why, Workers,
@@ -183,6 +185,11 @@ asks! {
     SteerSite => replication::Site, changes, [Admin];
     ListDifferences => Vec<replication::Item>, reads, [Audit];
     GetChart => repositories::Chart, reads, [Pull(image)];
+    RetryCertificate => Decided, changes, [Cluster];
+    GetStores => stores::Stores, reads, [Cluster];
+    SwitchStore => stores::StoreChange, changes, [Cluster];
+    ReplaceStore => stores::StoreChange, changes, [Cluster];
+    ListBrokenImages => stores::BrokenImages, reads, [Audit];
 }
 
 impl Ask {

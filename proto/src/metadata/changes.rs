@@ -2,8 +2,8 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
-    NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL,
-    WEB_LEVEL,
+    NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL,
+    VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -214,4 +214,5 @@ changes! {
     SetDescription(NAMESPACES_LEVEL, Awaited, AnyNode) => Done;
     SetPairing(SITES_LEVEL, Awaited, AnyNode) => Done;
     ReleaseCopies(SITES_LEVEL, Later, AnyNode) => Done;
+    SteerStores(STORES_LEVEL, Later, AnyNode) => Done;
 }

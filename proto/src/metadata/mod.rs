@@ -78,7 +78,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      trust rules can name digests, keyless signers and unsupported systems; the policy can have rates; the search for a digest \
      uses an index; the policy can name admins, auditors and the owners of namespaces, who have documents and webhooks of their \
      own; repositories have descriptions, and their pulls are counted; a replica keeps what its home keeps and can take \
-     over, and a mirror does not fetch again what retention has removed",
+     over, and a mirror does not fetch again what retention has removed; `backup.store` gets a copy of the blob store, \
+     and `flotillactl store switch` moves to it",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -132,6 +133,10 @@ pub const ACCOUNTS_LEVEL: u32 = 5;
 pub const NAMESPACES_LEVEL: u32 = 5;
 /// Feature level from which clusters know the home of a replicated repository, and remember removals.
 pub const SITES_LEVEL: u32 = 5;
+/// Feature level from which a cluster can have a second blob store, and switch to it.
+pub const STORES_LEVEL: u32 = 5;
+/// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
+pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.
 pub const DOCUMENTS_MAX: u64 = 5_000;
 /// Maximum number of webhooks of one namespace.

@@ -259,6 +259,9 @@ fn commands() -> Vec<(&'static str, Command)> {
             cursor: 4,
             deliveries: webhook().deliveries,
         }),
+        Command::SteerStores(wire::SteerStores { step: Some(wire::steer_stores::Step::Report(second_store())) }),
+        Command::SteerStores(wire::SteerStores { step: Some(wire::steer_stores::Step::AskSwitch(2)) }),
+        Command::SteerStores(wire::SteerStores { step: Some(wire::steer_stores::Step::Switched(2)) }),
         Command::SetPairing(wire::SetPairing {
             pairing: Some(wire::Pairing {
                 id: "west@0123abcd".to_owned(),
@@ -360,6 +363,11 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::NoteDeliveries(_) => "note_deliveries",
             Command::SetPairing(_) => "set_pairing",
             Command::ReleaseCopies(_) => "release_copies",
+            Command::SteerStores(steer) => match steer.step {
+                Some(wire::steer_stores::Step::AskSwitch(_)) => "steer_stores_ask_switch",
+                Some(wire::steer_stores::Step::Switched(_)) => "steer_stores_switched",
+                _ => "steer_stores_report",
+            },
             Command::SetDescription(_) => "set_description",
             Command::SteerAdoption(_) => "steer_adoption",
             Command::HearScanner(_) => "hear_scanner",

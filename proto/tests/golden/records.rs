@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn records_keep_their_bytes() {
     let (cluster_id, incarnation, token) = ("c".to_owned(), "i".to_owned(), "t".to_owned());
-    let store = wire::Store { cluster_id, incarnation, token, marked: true, earlier: vec![] };
+    let store = wire::Store { cluster_id, incarnation, token, marked: true, ..Default::default() };
     let cluster = wire::Cluster {
         mono: 1,
         wall: 2,
@@ -39,6 +39,11 @@ fn records_keep_their_bytes() {
     check_record("cluster_with_access", wire::Cluster { access, ..cluster.clone() });
     let adoption = Some(wire::Adoption { wanted: 2, done: 1, deletes: true, committed_mono: Some(3), owns_tree: true });
     check_record("adopting_cluster", wire::Cluster { adoption, ..cluster.clone() });
+    let switched = cluster.store.clone().map(|store| wire::Store { generation: 2, ..store });
+    check_record(
+        "cluster_with_second_store",
+        wire::Cluster { store: switched, second_store: Some(second_store()), ..cluster.clone() },
+    );
     check_record("policy", policy());
     check_record("robot", robot());
     check_record("login", login());

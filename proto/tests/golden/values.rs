@@ -331,3 +331,7 @@ pub fn webhook() -> wire::Webhook {
     let delivery = wire::Delivery { at_wall: 5, event: "push".to_owned(), accepted: true, result: "200".to_owned() };
     wire::Webhook { target: Some(target), cursor: 4, deliveries: vec![delivery] }
 }
+
+pub fn second_store() -> wire::SecondStore {
+    wire::SecondStore { id: 7, is_whole: true, copied_bytes: 300, switch_until_mono: 4 }
+}

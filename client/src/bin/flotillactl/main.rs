@@ -9,6 +9,8 @@ mod adopt;
 mod air_gap;
 mod audit;
 mod backup;
+mod broken;
+mod certificate;
 mod cluster;
 mod connection;
 mod copy;
@@ -136,6 +138,7 @@ enum Command {
     #[command(subcommand)]
     Gc(gc::Gc),
     Verify(verify::Arguments),
+    Broken(broken::Arguments),
     /// Show and change the members of the cluster
     #[command(subcommand, alias = "nodes")]
     Node(node::Members),
@@ -145,10 +148,13 @@ enum Command {
     /// Create and renew the certificates of the cluster port
     #[command(subcommand)]
     Pki(pki::Pki),
+    /// Manage the certificate from Let's Encrypt
+    #[command(subcommand)]
+    Certificate(certificate::Certificate),
     /// Manage the archive of the metadata in the blob store
     #[command(subcommand)]
     Backup(backup::Backup),
-    /// Decide who owns the blob store
+    /// Show, move and replace the blob store, and decide who owns it
     #[command(subcommand)]
     Store(store::Store),
     /// Finish taking over the data of registry:2
@@ -227,6 +233,8 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::CredentialProvider(_) => kubelet::run()?,
         Command::Gc(command) => return gc::run(node, command).await,
         Command::Verify(command) => return Ok(verify::run(node, command).await),
+        Command::Broken(_) => return Ok(broken::run(node).await),
+        Command::Certificate(command) => certificate::run(node, command).await?,
         Command::Node(command) => node::members(node, command).await?,
         Command::Cluster(command) => cluster::run(node, command).await?,
         Command::Pki(command) => pki::run(command)?,

@@ -76,7 +76,9 @@ fn verification(seen: &Verification) -> anyhow::Result<()> {
         line(&format!("{} got new checksums", count(seen.new_checksums, "blob")))?;
     }
     if seen.suspects > 0 {
-        line("the content of suspect blobs is missing or damaged: push the images again")?;
+        line(
+            "the content of suspect blobs is missing or damaged: `flotillactl broken` lists the images to push again",
+        )?;
     }
     line(&format!(
         "{} differences; {} blobs ({} suspect), {} read, {} objects in the store",

@@ -59,7 +59,13 @@ fn vacant(dir: &tempfile::TempDir) -> (Config, Vacant) {
 }
 
 fn owner() -> Marker {
-    Marker { cluster_id: "c1".to_owned(), incarnation: "i1".to_owned(), token: "t".to_owned(), kind: None }
+    Marker {
+        cluster_id: "c1".to_owned(),
+        incarnation: "i1".to_owned(),
+        token: "t".to_owned(),
+        kind: None,
+        role: Default::default(),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

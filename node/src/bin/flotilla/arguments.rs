@@ -72,7 +72,8 @@ pub(crate) enum Command {
     /// With --drill, exits with 0 if nothing is missing, 1 if something is, and 2 if the drill could not be completed.
     #[command(after_help = "flotilla restore --list /etc/flotilla/config.yml\n\
         flotilla restore --drill --hash /etc/flotilla/config.yml\n\
-        flotilla restore --at 2h /etc/flotilla/config.yml")]
+        flotilla restore --at 2h /etc/flotilla/config.yml\n\
+        flotilla restore --second /etc/flotilla/config.yml")]
     Restore {
         /// Moment to restore: a log index, an age like 2h, or a time in UTC like 2026-01-31 or 2026-01-31T12:00 [default: the last one]
         #[arg(long, value_name = "TIME|INDEX")]
@@ -89,6 +90,12 @@ pub(crate) enum Command {
         /// Also read all blobs and compare them with their digests
         #[arg(long, requires = "drill")]
         hash: bool,
+        /// Read from the second store (backup.store); a restore copies the blobs from there to the store in `storage`
+        #[arg(long)]
+        second: bool,
+        /// Restore a moment although some of its images lack blobs; pushing them again heals them
+        #[arg(long, conflicts_with_all = ["list", "drill"])]
+        accept_loss: bool,
         /// Move the metadata in the data directory into a folder of it, and keep it there
         #[arg(long, conflicts_with_all = ["list", "drill"])]
         set_aside: bool,

@@ -59,17 +59,20 @@ pub(crate) fn main() -> ExitCode {
                 ))
             })
         }
-        Command::Restore { list: true, config, .. } => {
-            offline(config.as_deref(), |config| runtime.block_on(command::list(config)))
-        }
-        Command::Restore { at, cluster, drill, hash, set_aside, force, config, .. } => {
+        Command::Restore { at, cluster, list, drill, hash, second, accept_loss, set_aside, force, config } => {
+            let mut options = command::Options::default();
+            options.second = second;
+            options.accept_loss = accept_loss;
             let allowed = command::Allowed { force, set_aside };
             let wanted = command::Wanted { at, cluster };
             match drill {
-                true => runtime.block_on(rehearse(config.as_deref(), &wanted, hash)),
-                false => {
-                    offline(config.as_deref(), |config| runtime.block_on(command::restore(config, &wanted, allowed)))
+                true => runtime.block_on(rehearse(config.as_deref(), &wanted, hash, options)),
+                false if list => {
+                    offline(config.as_deref(), |config| runtime.block_on(command::list_with(config, options)))
                 }
+                false => offline(config.as_deref(), |config| {
+                    runtime.block_on(command::restore_with(config, &wanted, allowed, options))
+                }),
             }
         }
         Command::Config(Config::Check { config }) => check(config.as_deref()),
@@ -125,12 +128,12 @@ fn offline(file: Option<&Path>, run: impl FnOnce(&config::Config) -> anyhow::Res
 }
 
 /// Runs a drill. The exit codes are those of `flotillactl verify`.
-async fn rehearse(file: Option<&Path>, wanted: &command::Wanted, hash: bool) -> ExitCode {
+async fn rehearse(file: Option<&Path>, wanted: &command::Wanted, hash: bool, options: command::Options) -> ExitCode {
     let config = match config::load(file, env()) {
         Ok(loaded) => loaded.config,
         Err(mistakes) => return refused(&mistakes),
     };
-    match command::rehearse(&config, wanted, hash).await {
+    match command::rehearse_with(&config, wanted, hash, options).await {
         Ok(command::Drilled { page, is_complete }) => {
             let printed = print(&page);
             if is_complete { printed } else { ExitCode::FAILURE }

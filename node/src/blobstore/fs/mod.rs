@@ -55,15 +55,29 @@ struct Shared {
 impl Filesystem {
     /// Opens the store in `root`. Creates the directory if it does not exist.
     pub async fn open(root: PathBuf, lifecycle: Lifecycle, metrics: Metrics) -> Result<Self, Error> {
-        let shared = blocking(move || {
-            let root = std::path::absolute(&root).map_err(|source| failed(&root, source))?;
-            let folders = durable::Folders::new(root.clone());
-            folders.create(&root).and_then(|()| folders.sync(&root)).map_err(|source| failed(&root, source))?;
-            let (held, marked) = (AtomicUsize::new(0), AtomicBool::new(root.join(MARKER).exists()));
-            let (direct, pieces) = (direct::Pool::new(), super::pieces::Pieces::default());
-            Ok(Shared { root, folders, lifecycle, metrics, direct, pieces, held, marked })
-        });
-        Ok(Self(Arc::new(shared.await?)))
+        let store = Self::at(&root, lifecycle, metrics)?;
+        blocking(move || {
+            let Shared { root, folders, marked, .. } = &*store.0;
+            folders.create(root).and_then(|()| folders.sync(root)).map_err(|source| failed(root, source))?;
+            marked.store(root.join(MARKER).exists(), Ordering::Relaxed);
+            Ok(store)
+        })
+        .await
+    }
+
+    /// The store in `root`, without any access to it yet.
+    pub(super) fn at(root: &Path, lifecycle: Lifecycle, metrics: Metrics) -> Result<Self, Error> {
+        let root = std::path::absolute(root).map_err(|source| failed(root, source))?;
+        Ok(Self(Arc::new(Shared {
+            folders: durable::Folders::new(root.clone()),
+            root,
+            lifecycle,
+            metrics,
+            direct: direct::Pool::new(),
+            pieces: super::pieces::Pieces::default(),
+            held: AtomicUsize::new(0),
+            marked: AtomicBool::new(false),
+        })))
     }
 }
 

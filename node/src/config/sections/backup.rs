@@ -1,7 +1,8 @@
 //! Section `backup`.
 
+use super::storage::GENERAL_KEYS;
 use crate::config::{
-    Gc,
+    ByteCount, Driver, Gc,
     key::{Key, keys},
     load::Loader,
     value,
@@ -17,6 +18,18 @@ pub struct Backup {
     pub sync: bool,
 }
 
+/// The keys of section `backup` for a second store.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SecondStore {
+    /// `backup.store`
+    pub driver: Driver,
+    /// `backup.deletedelay`; `None` for `never`
+    pub delete_delay: Option<Duration>,
+    /// `backup.rate`
+    pub rate: u64,
+}
+
 pub(in crate::config) const KEYS: &[Key] = keys! {
     /// archive the metadata in the blob store, so that the store alone is enough to restore the registry; see
     /// [backup.md](backup.md)
@@ -27,6 +40,14 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// answer clients that push or delete only when the archive has the change. By default, this is on for a single node that
     /// stores blobs in a bucket, if `cluster.datadir` is not set: its disk may be lost with its container
     key("backup.sync");
+    /// a [second store](second-store.md), which gets a copy of the blobs and the archive: one of the drivers of `storage` with its
+    /// keys, like `{s3: {bucket: copy, region: eu-west-1}}`. Its bucket or directory must exist
+    key("backup.store");
+    /// time for which the second store keeps what was deleted, and each moment can be restored from it. With `never`, its
+    /// credentials need no right to delete
+    key("backup.deletedelay", "30d");
+    /// bytes per second for the first copy to the second store. New pushes are copied without a limit
+    key("backup.rate", "64MiB");
 };
 
 impl Loader {
@@ -54,5 +75,54 @@ impl Loader {
             gc.delete_delay = window;
         }
         Some(Backup { window, sync })
+    }
+
+    /// `first` is the driver of `storage`.
+    pub(super) fn second_store(&self, first: &Driver, has_archive: bool) -> Option<SecondStore> {
+        let delay: String = self.read("backup.deletedelay");
+        let delete_delay = value::with_days(&delay).filter(|delay| !delay.is_zero());
+        if delete_delay.is_none() && delay != "never" {
+            self.mistake(
+                "backup.deletedelay",
+                "expected a duration",
+                "write it with units, like `30d`, or write `never`",
+            );
+        }
+        let ByteCount(rate) = self.read("backup.rate");
+        if rate == 0 {
+            self.mistake("backup.rate", "nothing would be copied", "write a size, like `64MiB`");
+        }
+        let Some(driver) = self.read_as("backup.store", "storage", Self::second_driver) else {
+            for path in ["backup.deletedelay", "backup.rate"] {
+                if self.is_written(path) {
+                    self.warn(path, "is ignored: there is no `backup.store`, so nothing is copied");
+                }
+                self.has_no_effect(path);
+            }
+            if self.get("backup.store").is_some() {
+                self.warn("backup.store", "is empty, so nothing is copied");
+            }
+            return None;
+        };
+        if !has_archive {
+            self.mistake("backup.enabled", "a second store needs the archive", "remove this key, or `backup.store`");
+        }
+        if driver.overlaps(first) && !self.has_mistake("backup.store") {
+            let problem = "this is the store in `storage`, or one of the two lies within the other";
+            self.mistake("backup.store", problem, "use another bucket or directory");
+        }
+        Some(SecondStore { driver, delete_delay, rate })
+    }
+
+    /// Reads the content of `backup.store`, which this loader has as `storage`.
+    fn second_driver(&self) -> Driver {
+        for path in GENERAL_KEYS.map(|key| format!("storage.{key}")).iter().filter(|path| self.get(path).is_some()) {
+            self.mistake(path, "only a driver belongs here", "move this key to the top-level section storage");
+        }
+        let driver = self.driver();
+        if self.get("storage.filesystem").is_some() && !self.is_written("storage.filesystem.rootdirectory") {
+            self.mistake("storage.filesystem.rootdirectory", "this key is missing", "name an existing directory");
+        }
+        driver
     }
 }

@@ -116,6 +116,7 @@ impl Config {
         let is_alone = cluster.as_ref().is_none_or(|cluster| cluster.peers.is_empty());
         let keeps_disk = !is_alone || !storage.driver.is_bucket() || loader.is_written("cluster.datadir");
         let backup = loader.backup(&mut gc, keeps_disk);
+        let second_store = loader.second_store(&storage.driver, backup.is_some());
         let data_dir = match (&cluster, &storage.driver) {
             (Some(_), _) => loader.read("cluster.datadir"),
             (None, Driver::Filesystem(filesystem)) => filesystem.root_directory.join("flotilla"),
@@ -128,6 +129,7 @@ impl Config {
             limits: loader.limits(),
             gc,
             backup,
+            second_store,
             storage,
             adopt: loader.read("adopt.enabled"),
             blob_cache: blob_cache::BlobCache::read(loader),

@@ -80,6 +80,27 @@ impl Driver {
         }
     }
 
+    /// True if both name the same place, or one a folder of the other. Only the marker can tell other names of one store.
+    pub(super) fn overlaps(&self, other: &Self) -> bool {
+        let [(service, root), (other_service, other_root)] = [self, other].map(Self::place);
+        service == other_service && (root.starts_with(&other_root) || other_root.starts_with(&root))
+    }
+
+    /// The driver with its bucket, and the root in it.
+    fn place(&self) -> (String, PathBuf) {
+        let folder = |root: &str| PathBuf::from(root.trim_matches('/'));
+        let (bucket, root) = match self {
+            Self::Filesystem(it) => (String::new(), std::path::absolute(&it.root_directory).unwrap_or_default()),
+            Self::S3(it) => (format!("{:?} {}", it.region_endpoint, it.bucket), folder(&it.root_directory)),
+            Self::Azure(it) => (
+                format!("{} {}", it.service_url, it.container),
+                folder(it.root_directory.as_deref().unwrap_or_default()),
+            ),
+            Self::Gcs(it) => (it.bucket.clone(), folder(&it.root_directory)),
+        };
+        (format!("{} {bucket}", self.name()), root)
+    }
+
     /// Name of the driver in distribution's metrics.
     pub const fn metrics_name(&self) -> &'static str {
         match self {
@@ -198,7 +219,7 @@ impl Loader {
         storage
     }
 
-    fn driver(&self) -> Driver {
+    pub(super) fn driver(&self) -> Driver {
         let none = Map::new();
         let section = self.get("storage").and_then(Value::as_object).unwrap_or(&none);
         let drivers: Vec<&str> = section.keys().map(String::as_str).filter(|key| !GENERAL_KEYS.contains(key)).collect();

@@ -2,7 +2,20 @@
 
 use super::{Blob, Error, Table, View, get, key, keys, prefix_end, text};
 use crate::metadata::state::records::{damaged, decode};
-use flotilla_proto::{oci::Digest, wire::metadata as wire};
+use bytes::Bytes;
+use flotilla_proto::{metadata::SEGMENTS_MAX, oci::Digest, wire::metadata as wire};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Number of blobs that are read at a time.
+const BLOBS_PAGE: usize = 1_000;
+
+/// An object that the store should have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LiveObject {
+    /// Id of its segment list.
+    pub(crate) list: Bytes,
+    pub(crate) segment: wire::Segment,
+}
 
 impl View {
     /// Places of the objects in the store: the first two parts of their keys, cluster id and incarnation. The present place is the
@@ -37,6 +50,37 @@ impl View {
             Ok((name, decode(&entry, value)?))
         });
         parsed.collect()
+    }
+
+    /// Those of the `recorded` objects that are not being deleted, in byte order. Each segment list is read once.
+    pub(crate) fn live_objects(&self, recorded: Vec<(String, wire::Object)>) -> Result<Vec<LiveObject>, Error> {
+        let mut of_list: BTreeMap<Bytes, BTreeSet<String>> = BTreeMap::new();
+        for (key, object) in recorded {
+            if let Some(wire::object::State::Live(list)) = object.state {
+                of_list.entry(list).or_default().insert(key);
+            }
+        }
+        let mut live = Vec::new();
+        for (list, keys) in of_list {
+            let segments =
+                self.segments(&list, SEGMENTS_MAX)?.into_iter().filter(|segment| keys.contains(&segment.key));
+            live.extend(segments.map(|segment| LiveObject { list: list.clone(), segment }));
+        }
+        live.sort_unstable_by(|one, other| one.segment.key.cmp(&other.segment.key));
+        Ok(live)
+    }
+
+    /// The blobs with one of these segment lists that are not suspect yet. Reads all blobs of the state.
+    pub(crate) fn blobs_with_lists(&self, lists: &BTreeSet<Bytes>) -> Result<Vec<(Digest, Bytes)>, Error> {
+        let mut found = Vec::new();
+        let mut after = None;
+        loop {
+            let page = self.blobs(after.as_ref(), BLOBS_PAGE)?;
+            let Some((last, _)) = page.last() else { return Ok(found) };
+            after = Some(*last);
+            let wanted = page.into_iter().filter(|(_, blob)| !blob.suspect && lists.contains(&blob.segment_list));
+            found.extend(wanted.map(|(digest, blob)| (digest, blob.segment_list)));
+        }
     }
 
     /// At most `limit` blobs after `after`, in digest order.

@@ -130,6 +130,7 @@ impl Machine<'_> {
             Command::Tick(command) => self.tick(command),
             Command::CreateStore(command) => self.create_store(command),
             Command::MarkStore(command) => self.mark_store(command),
+            Command::SteerStores(command) => self.steer_stores(command),
             Command::RaiseFeatureLevel(command) => self.raise_feature_level(command),
             Command::SetVoters(command) => self.set_voters(command),
             Command::OpenSession(command) => self.open_session(command),

@@ -49,6 +49,7 @@ mod sessions;
 mod signatures;
 pub(crate) mod sites;
 mod stored_logins;
+mod stores;
 pub mod tables;
 mod tags;
 mod token_keys;

@@ -34,11 +34,13 @@ pub(crate) fn hand_over(tables: &mut dyn TablesMut, index: u64, mut store: wire:
         if cluster.origin.is_empty() && cluster.feature_level >= SITES_LEVEL {
             cluster.origin.clone_from(&old.cluster_id);
         }
+        store.generation = old.generation;
         let place = wire::StorePlace { cluster_id: old.cluster_id, incarnation: old.incarnation };
         store.earlier = old.earlier.into_iter().chain([place]).chain(store.earlier).collect();
     }
     add_recovery_event(tables, &mut cluster, &store.token)?;
     cluster.store = Some(store);
+    cluster.second_store = None;
     // Older versions would lose `earlier`.
     cluster.feature_level = cluster.feature_level.max(VOTERS_LEVEL);
     if let Some(access) = &mut cluster.access {

@@ -62,11 +62,19 @@ impl Outage {
     pub(super) fn serve_proofs(&self, store: &Store) {
         let store = store.clone();
         let wants_proof = self.wants_proof.clone();
+        let stores = self.stores.clone();
         self.raft.serve_proofs(Arc::new(move |id| {
             let wants_proof = wants_proof.clone();
             let store = store.clone();
+            let stores = stores.clone();
             async move {
-                let is_found = store.blobs.length(&store.proof_key(id)?).await?.is_some();
+                let key = store.proof_key(id)?;
+                let mut is_found = store.blobs.length(&key).await?.is_some();
+                if !is_found && stores.pair().is_some() {
+                    // The other node may be the first to know of a switch.
+                    stores.refresh().await;
+                    is_found = store.blobs.length(&key).await?.is_some();
+                }
                 if !is_found {
                     wants_proof.store(true, Ordering::Relaxed);
                     // An unmounted directory says nothing about the store of another node.

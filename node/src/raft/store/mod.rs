@@ -143,6 +143,7 @@ impl RaftStore {
             admission: Default::default(),
             rewriting: Default::default(),
             store_state: Default::default(),
+            second_store: Default::default(),
             early_agreement: Default::default(),
             opened: Default::default(),
             damage: Default::default(),

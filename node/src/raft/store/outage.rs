@@ -152,6 +152,11 @@ impl RaftStore {
         self.host.store_state.store(Some(Arc::new((checked, state))));
     }
 
+    /// Sets the id of the copy that this node sees in its second store.
+    pub(crate) fn report_second_store(&self, id: u64) {
+        self.host.second_store.store(id, Ordering::Relaxed);
+    }
+
     /// While this is true, the node hands over leadership, and no leader hands over to it.
     pub(crate) fn set_lacks_store(&self, lacks: bool) {
         if let Some(parts) = self.host.parts() {

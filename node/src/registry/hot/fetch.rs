@@ -14,7 +14,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use std::{
     collections::VecDeque,
     ops::Range,
@@ -117,7 +117,11 @@ impl Fetch {
         }
         self.check_wanted()?;
         let (mut check, mut rest) = Check::new(&self.segment, self.range.clone());
-        let mut stream = store.read(&self.segment.key.parse().map_err(|_| Failure::Other)?, rest.clone()).await?;
+        let key = self.segment.key.parse().map_err(|_| Failure::Other)?;
+        let object_length = self.segment.length;
+        // The next attempt reads from the second store, if there is one.
+        let damaged = || store.use_copy(&key, object_length).map(|_| Err(Failure::Other));
+        let mut stream = store.read(&key, rest.clone()).await?;
         let mut buffer = Vec::new();
         let mut frame = Bytes::new();
         for mut room in std::mem::take(&mut self.rooms) {
@@ -125,12 +129,15 @@ impl Fetch {
             buffer.reserve_exact(length);
             while buffer.len() < length {
                 if frame.is_empty() {
-                    frame = stream.try_next().await?.ok_or(Failure::Other)?;
+                    let Some(next) = stream.try_next().await? else { return damaged().await };
+                    frame = next;
                 }
                 self.check_wanted()?;
                 buffer.extend_from_slice(&frame.split_to(frame.len().min(length - buffer.len())));
             }
-            check.update(&buffer).map_err(|_| Failure::Other)?;
+            if check.update(&buffer).is_err() {
+                return damaged().await;
+            }
             if let Room::Passing(_) = room {
                 // The blocks before this one may have evicted others in the meantime.
                 let id = Id::of(&self.segment, rest.start / BLOCK);

@@ -22,7 +22,7 @@ mod tests;
 pub mod verify;
 
 pub use metrics::Metrics;
-pub(crate) use pace::Pace;
+pub(crate) use pace::{Pace, Rate};
 pub use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;
@@ -112,7 +112,7 @@ fn ok_or_keep<T>(result: anyhow::Result<T>, first: &mut Option<anyhow::Error>) -
 
 /// True if collection is on, so that blobs that clients could read may be deleted. Otherwise workers propose no such change:
 /// apply would refuse it.
-fn collects(view: &View) -> anyhow::Result<bool> {
+pub(crate) fn collects(view: &View) -> anyhow::Result<bool> {
     Ok(view.gc()?.1.mode() == wire::GcMode::On)
 }
 

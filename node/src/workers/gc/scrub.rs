@@ -17,7 +17,7 @@ use crate::{
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
-use flotilla_proto::{metadata::OLD_TREE, oci::Digest, wire::metadata as wire};
+use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -33,8 +33,6 @@ const PAGES: usize = 4;
 const LOOKS: usize = 100;
 /// Time between the two checks of a missing object.
 const APART: Duration = Duration::from_secs(60);
-/// Maximum number of segments in a list.
-const SEGMENTS_MAX: u32 = 10_000;
 /// Maximum number of remembered objects that were missing once.
 const MISSED_MAX: usize = 1_000;
 
@@ -62,23 +60,10 @@ fn select(expected: &[Expected], listed: &BTreeMap<String, u64>) -> Vec<Expected
     expected.iter().filter(|object| listed.get(&object.key) != Some(&object.length)).cloned().collect()
 }
 
-/// Expected objects for the recorded keys. Objects that no client can read any more are left out. Each segment list is read once
-/// for all its objects.
+/// Expected objects for the recorded keys. Objects that no client can read any more are left out.
 fn expect_all(view: &View, recorded: Vec<(String, wire::Object)>) -> anyhow::Result<Vec<Expected>> {
-    let mut of_list: BTreeMap<Bytes, Vec<String>> = BTreeMap::new();
-    for (key, object) in recorded {
-        if let Some(State::Live(list)) = object.state {
-            of_list.entry(list).or_default().push(key);
-        }
-    }
-    let mut expected = Vec::new();
-    for (list, keys) in of_list {
-        let segments = view.segments(&list, SEGMENTS_MAX)?.into_iter();
-        let asked = segments.filter(|segment| keys.binary_search(&segment.key).is_ok());
-        expected.extend(asked.map(|segment| Expected { key: segment.key, length: segment.length }));
-    }
-    expected.sort_unstable_by(|a, b| a.key.cmp(&b.key));
-    Ok(expected)
+    let live = view.live_objects(recorded)?.into_iter().map(|object| object.segment);
+    Ok(live.map(|segment| Expected { key: segment.key, length: segment.length }).collect())
 }
 
 /// Random start key, so that restarts do not always begin with the same objects. The next round reaches the keys before it.
@@ -241,7 +226,7 @@ impl Scrub {
         self.setup.ensure_ours().await?;
         let view = self.setup.metadata.view()?;
         // This is rare, so a scan over all blobs of the state is acceptable. It sends no requests to the store.
-        let blobs = tokio::task::spawn_blocking(move || blobs_of(&view, &lists)).await??;
+        let blobs = tokio::task::spawn_blocking(move || view.blobs_with_lists(&lists)).await??;
         let mut marked = 0;
         for (digest, segment_list) in blobs {
             warn!(oci.digest = %digest, "a blob has missing objects: it counts as absent until it is pushed again");
@@ -251,24 +236,6 @@ impl Scrub {
         }
         self.setup.metrics.suspects.inc_by(marked);
         Ok(marked)
-    }
-}
-
-/// Blobs with one of these segment lists that are not suspect yet.
-fn blobs_of(view: &View, lists: &BTreeSet<Bytes>) -> anyhow::Result<Vec<(Digest, Bytes)>> {
-    let (mut found, mut after) = (Vec::new(), None);
-    loop {
-        let page = view.blobs(after.as_ref(), STEP)?;
-        let whole = page.len() == STEP;
-        for (digest, blob) in page {
-            if lists.contains(&blob.segment_list) && !blob.suspect {
-                found.push((digest, blob.segment_list));
-            }
-            after = Some(digest);
-        }
-        if !whole {
-            return Ok(found);
-        }
     }
 }
 

@@ -410,7 +410,7 @@ async fn nothing_is_deleted_while_the_store_belongs_to_another_cluster() {
 /// Hands the state and the store over to the cluster `id`, as a recovery does.
 async fn recover(world: &World, id: &str) {
     let (cluster_id, incarnation, token) = (id.to_owned(), "i".to_owned(), id.to_owned());
-    let store = wire::Store { cluster_id, incarnation, token, marked: true, earlier: Vec::new() };
+    let store = wire::Store { cluster_id, incarnation, token, marked: true, ..Default::default() };
     world.log.store.corrupt(|tables| hand_over(tables, 1, store).unwrap());
     let marker = format!(r#"{{"cluster_id":"{id}","incarnation":"i","token":"{id}"}}"#);
     world.store.memory.write_marker(marker.into()).await.unwrap();

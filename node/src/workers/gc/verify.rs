@@ -2,7 +2,7 @@
 //! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
 //! reported.
 
-use super::reading::Pass;
+use super::{Rate, reading::Pass};
 use crate::{
     blobstore::{BlobStore, Key},
     lifecycle::Lifecycle,
@@ -25,8 +25,8 @@ use flotilla_proto::{
 };
 use futures_util::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
-use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep, sleep_until};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
@@ -55,12 +55,17 @@ struct Run {
     seen: Mutex<Verification>,
     /// True if no cluster uses the metadata. The store may then have further objects.
     is_copy: bool,
+    /// The blobs that differ in such a copy.
+    lost: Mutex<BTreeSet<Digest>>,
 }
 
 impl Verifier {
     /// Verifier for this metadata and store.
     pub fn new(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, lifecycle: Lifecycle) -> Self {
-        Self { run: Arc::new(Run { metadata, store, seen: Mutex::default(), is_copy: false }), lifecycle }
+        Self {
+            run: Arc::new(Run { metadata, store, seen: Mutex::default(), is_copy: false, lost: Mutex::default() }),
+            lifecycle,
+        }
     }
 
     /// The blob store.
@@ -89,7 +94,7 @@ impl Verifier {
         drop(seen);
         let (run, draining) = (self.run.clone(), self.lifecycle.draining().clone());
         self.lifecycle.spawn(async move {
-            let rate = verify.hash.then(|| Rate { per_second: verify.rate, next: Mutex::new(Instant::now()) });
+            let rate = verify.hash.then(|| Rate::new(verify.rate));
             let ended = draining.run_until_cancelled(run.all(rate.as_ref(), &draining)).await;
             let error = match ended {
                 Some(Ok(())) => None,
@@ -109,10 +114,20 @@ pub async fn verify_copy(
     hash: bool,
     progress: &Progress,
 ) -> Verification {
+    find_lost_blobs(metadata, store, hash, progress).await.0
+}
+
+/// Like [`verify_copy`]. Also returns the blobs that differ.
+pub(crate) async fn find_lost_blobs(
+    metadata: Arc<dyn MetadataStore>,
+    store: Arc<dyn BlobStore>,
+    hash: bool,
+    progress: &Progress,
+) -> (Verification, BTreeSet<Digest>) {
     let seen = Mutex::new(Verification { hash, ..Verification::default() });
-    let run = Run { metadata, store, seen, is_copy: true };
-    let (rate, stop) =
-        (hash.then(|| Rate { per_second: None, next: Mutex::new(Instant::now()) }), CancellationToken::new());
+    let run = Run { metadata, store, seen, is_copy: true, lost: Mutex::default() };
+    let rate = hash.then(|| Rate::new(None));
+    let stop = CancellationToken::new();
     let show = async {
         loop {
             let seen = run.seen().clone();
@@ -125,27 +140,7 @@ pub async fn verify_copy(
         never = show => never,
     };
     run.end(result.err().map(|error| format!("{error:#}")));
-    run.seen.into_inner()
-}
-
-/// Limit for the read rate of all parallel checks together.
-struct Rate {
-    per_second: Option<u64>,
-    next: Mutex<Instant>,
-}
-
-impl Rate {
-    /// Waits until the rate allows the next read after one of `bytes`.
-    async fn pay(&self, bytes: u64) {
-        let Some(per_second) = self.per_second else { return };
-        let takes = Duration::from_secs_f64(bytes as f64 / per_second.max(1) as f64);
-        let until = {
-            let mut next = self.next.lock();
-            *next = (*next).max(Instant::now()) + takes;
-            *next
-        };
-        sleep_until(until).await;
-    }
+    (run.seen.into_inner(), run.lost.into_inner())
 }
 
 /// Tables that fail once the node drains: a scan on a blocking thread cannot be cancelled in any other way.
@@ -271,7 +266,9 @@ impl Run {
                 Ok(None) => {}
                 Ok(Some(difference)) => {
                     self.differs(difference);
-                    if !self.is_copy {
+                    if self.is_copy {
+                        self.lost.lock().insert(*digest);
+                    } else {
                         self.mark(digest, blob).await?;
                     }
                 }

@@ -35,7 +35,7 @@ const USERS: [(&str, &str); 9] = [
 
 const OF_THE_CLUSTER: &str = "GetStatus Collect GetCollection SetCollection Verify GetVerification RemoveNode ReplaceNode PromoteNode \
     TransferLeader SetVoters UpgradeCluster GetBackup TakeStore YieldStore GetAdoption RunAdoption CommitAdoption ReviewAdoption \
-    ResolveAdoption AcceptAdoption GetWorkers GetLoad GetAddresses";
+    ResolveAdoption AcceptAdoption GetWorkers GetLoad GetAddresses GetStores SwitchStore ReplaceStore RetryCertificate";
 
 /// Each other operation: what a caller needs, with `|` between alternatives, and a request that changes nothing. Admins need nothing.
 const PUBLIC: &str = r#"
@@ -97,6 +97,7 @@ TagImage: [push, {from: "pay/api:v1", to: "pay/api:v1"}]
 GetDescription: [pull | audit, {repository: pay/api}]
 SetDescription: [push, {repository: pay/api, text: a, replaces: 99}]
 GetChart: [pull | audit, {image: "pay/api:v1"}]
+ListBrokenImages: [audit, {}]
 "#;
 
 async fn operate(node: &Node, authorization: &str, operation: &str, request: &Value) -> Response {

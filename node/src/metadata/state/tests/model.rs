@@ -363,6 +363,7 @@ impl Model {
             | Command::SetDescription(_)
             | Command::SetPairing(_)
             | Command::ReleaseCopies(_)
+            | Command::SteerStores(_)
             | Command::ForgetLogins(_)
             | Command::SaveReplication(_)
             | Command::SteerReplication(_)

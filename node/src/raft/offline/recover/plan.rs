@@ -66,7 +66,7 @@ impl Plan {
         let Self { cluster_id, incarnation, token, replaced, .. } = self.clone();
         let place = |(cluster_id, incarnation)| meta::StorePlace { cluster_id, incarnation };
         let earlier = replaced.into_iter().map(place).collect();
-        meta::Store { cluster_id, incarnation, token, marked: true, earlier }
+        meta::Store { cluster_id, incarnation, token, marked: true, earlier, generation: 0 }
     }
 }
 

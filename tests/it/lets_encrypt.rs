@@ -1,5 +1,7 @@
 //! Certificates from pebble, the test authority of Let's Encrypt, for three nodes behind a TCP balancer.
 
+mod rules;
+
 use flotilla_tests::{
     authority::Authority,
     cluster::Cluster,

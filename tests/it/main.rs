@@ -24,6 +24,7 @@ mod crowds;
 mod deploy;
 mod dev;
 mod differential;
+mod disaster;
 mod elastic;
 mod events;
 mod everyday;

@@ -76,6 +76,14 @@ impl Story {
         self.site.operate("gc resume").await.unwrap();
     }
 
+    /// The second store becomes the first one. The files of the nodes stay as they are, also for later restores.
+    pub async fn switch_stores(&mut self) {
+        self.tell("the stores change roles");
+        self.site.operate("store status --wait").await.unwrap();
+        self.site.operate("store switch").await.unwrap();
+        self.observe().await;
+    }
+
     /// Waits until the archive has all that the story has seen.
     async fn wait_for_archive(&self) {
         let mut applied = 0;

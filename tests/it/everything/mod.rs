@@ -70,6 +70,7 @@ async fn the_promises_hold_with_everything_on() {
             story.exercise_remaining_promises().await;
             story.commit_adoption().await;
         }
+        story.switch_stores().await;
     }
     let standby = story.play_with_standby().await;
     story.come_to_rest().await;

@@ -25,6 +25,10 @@ impl Story {
         if let Err(differences) = self.site.operate("verify --hash").await {
             self.violation("verify finds differences", differences);
         }
+        let (code, page) = self.site.next_node().command("restore", &["--second", "--drill", "--hash"]).await;
+        if code != 0 {
+            self.violation("the second store is not whole", page);
+        }
         self.site.cluster.wait_equal_hash().await;
     }
 

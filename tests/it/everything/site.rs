@@ -10,7 +10,7 @@ use flotilla_tests::{
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 use std::{cell::Cell, fs, time::Duration};
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 /// `gc.grace`, and `gc.deleteuntagged`.
 pub const GRACE: Duration = Duration::from_secs(6);
@@ -30,6 +30,7 @@ pub struct Site {
     pub killed: Option<usize>,
     turn: Cell<usize>,
     pub passwords: NamedTempFile,
+    _second_store: TempDir,
 }
 
 impl Site {
@@ -40,7 +41,9 @@ impl Site {
         let hash = bcrypt::hash(PASSWORD, 4).unwrap();
         fs::write(&passwords, USERS.map(|user| format!("{user}:{hash}\n")).concat()).unwrap();
         let upstream_url = format!("http://{}", upstream.nodes[0].http);
+        let second_store = TempDir::new().unwrap();
         let sections = json!({
+            "backup": {"store": {"filesystem": {"rootdirectory": second_store.path()}}, "deletedelay": seconds(GRACE * 4)},
             "auth": {"htpasswd": {"realm": "story", "path": passwords.path()}},
             "adopt": {"enabled": true},
             "audit": {"enabled": true},
@@ -57,7 +60,7 @@ impl Site {
         });
         let cluster = Cluster::builder().sections(&serde_yaml_ng::to_string(&sections).unwrap()).prepare().unwrap();
         let key = KeyPair::generate().unwrap();
-        Self { cluster, upstream, key, killed: None, turn: Cell::new(0), passwords }
+        Self { cluster, upstream, key, killed: None, turn: Cell::new(0), passwords, _second_store: second_store }
     }
 
     /// Starts all nodes, and waits until the cluster can lose one.

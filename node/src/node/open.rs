@@ -85,9 +85,9 @@ impl Opened {
         let tls = match config.http.tls.clone() {
             Some(tls) => {
                 let metrics = tls::Metrics::new(registry, "flotilla_http_tls");
+                metrics.register_lifetime(registry);
                 let served = Arc::<Served>::default();
                 if let ServerCertificate::Ordered(wanted) = &tls.certificate {
-                    metrics.register_lifetime(registry);
                     ordered =
                         Some(Ordered { wanted: wanted.clone(), served: served.clone(), metrics: metrics.clone() });
                 }

@@ -1,7 +1,7 @@
 //! Finds the caller of a request and the policy in force.
 
 use super::{
-    Caller, People, Person, Policy, Realm, Steward, StoredLogins, Users, Workload, Workloads,
+    Caller, People, Person, Policy, Realm, Steward, StoredLogins, Tickets, Users, Workload, Workloads,
     people::{Freshness, accounts::Asked},
     records::{Records, Stored},
     robots::{self, Robots},
@@ -21,6 +21,11 @@ const CREDENTIALS_MAX: usize = 16 << 10;
 /// Realm of the challenge if there is no password file.
 const REALM: &str = "registry";
 
+/// After a login with a refresh token, docker's file has an empty password. Tools like OpenTofu send that one.
+const NO_PASSWORD: NotVerified = NotVerified::Ended(
+    "the password is empty; if docker's config.json has an `identitytoken` for this registry, use that as the password",
+);
+
 /// Path of the cluster's own token service.
 pub const TOKEN_PATH: &str = "/auth/token";
 
@@ -33,6 +38,7 @@ pub struct Access {
     workloads: Workloads,
     people: People,
     own: OnceLock<Own>,
+    tickets: OnceLock<Tickets>,
     replicated: Option<Replicated>,
 }
 
@@ -96,7 +102,7 @@ pub enum NotVerified {
     /// The token is not valid.
     #[error("the token is not valid")]
     Token(#[source] TokenError),
-    /// The credentials were right once. The text says why they have ended.
+    /// The credentials were right once, or are incomplete. The text says which.
     #[error("{0}")]
     Ended(&'static str),
     /// Too many other attempts are waiting.
@@ -110,6 +116,15 @@ pub enum NotVerified {
     Unavailable,
 }
 
+impl NotVerified {
+    pub(super) fn of_token(error: TokenError) -> Self {
+        match error {
+            TokenError::Unavailable => Self::Unavailable,
+            error => Self::Token(error),
+        }
+    }
+}
+
 impl Access {
     /// Access by `policy`, with the given authentication methods.
     pub fn new(policy: Policy, passwords: Option<Passwords>, tokens: Option<Tokens>) -> Self {
@@ -120,6 +135,7 @@ impl Access {
             workloads: Workloads::default(),
             people: People::default(),
             own: OnceLock::new(),
+            tickets: OnceLock::new(),
             replicated: None,
         }
     }
@@ -155,6 +171,14 @@ impl Access {
     /// The cluster's own token service, if it is enabled. It stays when the policy stops to need it, for pushes that have begun.
     pub fn issuer(&self) -> Option<&Issuer> {
         self.own().map(|own| &*own.issuer)
+    }
+
+    pub(crate) fn add_tickets(&self, tickets: Tickets) {
+        self.tickets.get_or_init(|| tickets);
+    }
+
+    pub(crate) fn tickets(&self) -> Option<&Tickets> {
+        self.tickets.get()
     }
 
     fn own(&self) -> Option<&Own> {
@@ -293,7 +317,6 @@ impl Access {
         }
     }
 
-    /// The form of the password decides whose it is, so a robot and a user may have the same name.
     pub(crate) async fn basic(
         &self,
         authorization: &str,
@@ -301,19 +324,31 @@ impl Access {
         freshness: Freshness,
     ) -> Result<Caller, NotVerified> {
         let (user, password) = basic(authorization).ok_or(NotVerified::Wrong)?;
+        let explain = |error| if error == NotVerified::Wrong && password.is_empty() { NO_PASSWORD } else { error };
+        self.verify_password(&user, &password, client, freshness).await.map_err(explain)
+    }
+
+    /// The form of the password decides whose it is, so a robot and a user may have the same name.
+    async fn verify_password(
+        &self,
+        user: &str,
+        password: &str,
+        client: Option<IpAddr>,
+        freshness: Freshness,
+    ) -> Result<Caller, NotVerified> {
         if let Some(robots) = self.robots().filter(|_| robots::is_secret(password.trim())) {
-            return robots.verify(&user, password.trim()).await;
+            return robots.verify(user, password.trim()).await;
         }
         if let Some(logins) = self.logins().filter(|_| StoredLogins::is_secret(password.trim())) {
             return logins.verify(password.trim()).await;
         }
-        if let Some(verified) = self.workloads.verify(&password).await {
+        if let Some(verified) = self.workloads.verify(password).await {
             return Ok(Caller::Workload(Arc::new(verified?)));
         }
-        if let Some(person) = self.person(&user, &password, client, freshness).await {
+        if let Some(person) = self.person(user, password, client, freshness).await {
             return person.map(Caller::Person);
         }
-        self.known_users().ok_or(NotVerified::Wrong)?.verify(&user, &password, client).await?;
+        self.known_users().ok_or(NotVerified::Wrong)?.verify(user, password, client).await?;
         self.admit_user(user.into())
     }
 
@@ -388,10 +423,7 @@ impl Access {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(NotVerified::Token(TokenError::Malformed));
         }
-        let claims = tokens.verifier.verify(token).await.map_err(|error| match error {
-            TokenError::Unavailable => NotVerified::Unavailable,
-            error => NotVerified::Token(error),
-        })?;
+        let claims = tokens.verifier.verify(token).await.map_err(NotVerified::of_token)?;
         if tokens.signer == Signer::External {
             return Ok(Caller::Guest(Arc::new(claims)));
         }
@@ -400,7 +432,7 @@ impl Access {
     }
 
     /// The caller that got a token of the cluster. It may have been removed since.
-    async fn subject(&self, claims: &Claims) -> Result<Caller, NotVerified> {
+    pub(super) async fn subject(&self, claims: &Claims) -> Result<Caller, NotVerified> {
         let Some(name) = &claims.subject else { return Ok(Caller::Anonymous) };
         let replicated = || self.replicated.as_ref().ok_or(NotVerified::Wrong);
         let admit = |person: Person| {

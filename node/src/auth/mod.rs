@@ -23,6 +23,7 @@ mod steward;
 mod stored_logins;
 #[cfg(test)]
 mod tests;
+mod tickets;
 pub mod token;
 mod users;
 mod workloads;
@@ -43,6 +44,7 @@ pub use policy::{Denied, Policy, Rule, Who};
 pub use records::Error;
 pub use steward::Steward;
 pub use stored_logins::{Begun, StoredLogins};
+pub(crate) use tickets::Tickets;
 pub use token::Resource;
 pub use users::Users;
 pub use workloads::{Workload, Workloads};

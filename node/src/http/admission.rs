@@ -37,7 +37,10 @@ impl Front {
     pub(super) fn pass(&self, head: &Parts, route: &Route) -> Arc<Pass> {
         let class = match route {
             _ if !is_read(&head.method) => Class::Push,
-            Route::Endpoint(Endpoint::Tags(_) | Endpoint::Catalog, _) | Route::Ui(_) | Route::Api(_) => Class::List,
+            Route::Endpoint(Endpoint::Tags(_) | Endpoint::Catalog, _)
+            | Route::Search
+            | Route::Ui(_)
+            | Route::Api(_) => Class::List,
             _ => Class::Pull,
         };
         Pass::new(self.admission(), class, head.extensions.get::<SentAhead>().map_or(0, |bytes| bytes.0.into()))

@@ -4,6 +4,7 @@
 use super::{
     connection::client::Connection,
     forwarded::{self, Said},
+    ollama,
 };
 use crate::config::{self, Host, Network, address, authority};
 use http::{HeaderMap, Uri, header};
@@ -140,9 +141,13 @@ impl Origin<'_> {
     }
 
     /// Value of `Location` for a path. By default it is a URL for clients without a proxy, because scripts pass it to `curl` as it
-    /// is.
+    /// is, and for ollama, which cannot use a path.
     pub fn location(&self, path: &str) -> String {
-        if self.absolute.unwrap_or_else(|| self.is_direct()) { self.url(path) } else { self.path(path) }
+        match self.absolute {
+            None if ollama::is_client(self.headers) => self.realm_host() + &self.path(path),
+            absolute if absolute.unwrap_or_else(|| self.is_direct()) => self.url(path),
+            _ => self.path(path),
+        }
     }
 
     /// True if no proxy has left a trace. Without TLS, a silent proxy may have terminated it, and a URL would have the wrong scheme.

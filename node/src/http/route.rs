@@ -13,6 +13,7 @@ pub(super) enum Route {
     Probe(&'static str),
     Token,
     Site,
+    Search,
     /// With the path after `/ui/`.
     Ui(String),
     /// With the path after `/api/v1/`.
@@ -31,6 +32,7 @@ impl Route {
             Self::Probe(_) => "probe",
             Self::Token => "token",
             Self::Site => "site",
+            Self::Search => "search",
             Self::Ui(_) => "ui",
             Self::Api(_) => "api",
             Self::Endpoint(endpoint, _) => endpoint.label(),
@@ -43,7 +45,7 @@ impl Route {
             Self::Endpoint(_, Some(_)) => "GET, HEAD",
             Self::Endpoint(endpoint, None) => endpoint.methods(),
             Self::Site | Self::Ui(_) | Self::Api(_) => "GET, HEAD, POST",
-            Self::Root | Self::Probe(_) | Self::Token | Self::Moved(_) | Self::Nothing(_) => "GET, HEAD",
+            Self::Root | Self::Probe(_) | Self::Search | Self::Token | Self::Moved(_) | Self::Nothing(_) => "GET, HEAD",
         }
     }
 
@@ -53,6 +55,7 @@ impl Route {
             Self::Root
             | Self::Probe(_)
             | Self::Site
+            | Self::Search
             | Self::Token
             | Self::Ui(_)
             | Self::Api(_)
@@ -100,6 +103,7 @@ fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
         "/readyz" => Route::Probe("/readyz"),
         TOKEN_PATH if inner.is_some() && front.access().issuer().is_some() => Route::Token,
         crate::registry::sites::PATH if inner.is_some() => Route::Site,
+        super::search::PATH if inner.is_some() => Route::Search,
         path if inner.is_some() => match Endpoint::parse(path) {
             Ok(endpoint) => owned(endpoint, head, front),
             // For a read, an invalid tag is a manifest that does not exist.

@@ -12,7 +12,7 @@ use super::{
     headers,
     limits::{self, Overloaded},
     metrics::Answered,
-    ops,
+    ollama, ops,
     origin::Origin,
     query::Query,
     request_info::RequestId,
@@ -229,6 +229,7 @@ impl Front {
             Route::Ui(path) => Box::pin(async { web::ui::answer(&call()?, path).await }).await,
             Route::Api(path) => Box::pin(async { web::api::answer(&call()?, path).await }).await,
             Route::Site => Box::pin(super::site::answer(self, head, body, origin, who)).await,
+            Route::Search => Box::pin(super::search::answer(self, head, origin, who)).await,
             Route::Moved(path) => Ok(moved(head, origin, path)),
         }
     }
@@ -247,7 +248,10 @@ impl Front {
         who: &Who,
     ) -> Result<Response<Body>, Error> {
         let access = self.access();
-        let caller = self.caller(head, who).await;
+        let caller = match ollama::ticket_holder(self, head, endpoint, who).await {
+            Some(holder) => holder,
+            None => self.caller(head, who).await,
+        };
         let result = match &caller {
             Ok(caller) => v2::answer(self, head, (endpoint, image), body, caller, origin).await,
             Err(error) => Err((*error).into()),

@@ -4,6 +4,7 @@ mod clients;
 mod issuers;
 mod nodes;
 pub mod people;
+mod tools;
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_tests::{

@@ -191,7 +191,8 @@ impl Tenants {
         {
             for login in ["", "Authorization: Bearer x", &nobody] {
                 for method in ["GET", "POST", "HEAD"] {
-                    let may = login == nobody && (path.starts_with("/v2/_catalog") || path.contains("_oci"));
+                    let may = login == nobody
+                        && (path.starts_with("/v2/_catalog") || path.contains("_oci") || path == "/v1/search");
                     let slashes = path.contains("//") || path.ends_with('/');
                     let moved = if method == "POST" { 308 } else { 301 };
                     let more = [may.then_some(200), slashes.then_some(moved)].into_iter().flatten();

@@ -122,7 +122,7 @@ pub async fn paths(run: &Run) {
 
 /// Paths beside all endpoints.
 fn endpoints(cases: &mut Vec<(Request, Want)>, config: &str) {
-    for path in "/LIVEZ /v1/ /v1/_ping /v1/search?q=a /v3/ /V2/ /V2/team/app/manifests/v1 /v2/team/app/Manifests/v1
+    for path in "/LIVEZ /v1/ /v1/_ping /v1/users /v3/ /V2/ /V2/team/app/manifests/v1 /v2/team/app/Manifests/v1
         /v2/team/app/TAGS/list /v2x /v2.0/ /%76%32/ /v2%2F /v2/;x //evil.example/v2/ /%2f%2fevil.example /.evil
         /v2//evil.example/ /.. /v2/. /v2/./ /v2/.. /v2/../v2/ /v2/../metrics /../../etc/passwd
         /v2/team/app/blobs/sha256:../../x /metrics /debug/pprof/ /debug/vars /index.html /v2/_Catalog

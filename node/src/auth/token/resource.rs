@@ -79,7 +79,9 @@ pub fn granted(asked: &[Resource], policy: &Policy, caller: &Caller) -> Vec<Reso
             Ok(_) | Err(_) if resource.is_catalog() && policy.listing(caller).is_some() => vec!["*"],
             Ok(_) | Err(_) => continue,
         };
-        let actions = permitted.into_iter().filter(|action| resource.permits(action)).map(str::to_owned);
+        // docker asks for `registry:catalog:search` before a search.
+        let is_asked = |action: &&str| resource.permits(action) || resource.is_catalog() && resource.permits("search");
+        let actions = permitted.into_iter().filter(is_asked).map(str::to_owned);
         let known = granted.iter_mut().find(|other| other.kind == resource.kind && other.name == resource.name);
         match known {
             Some(known) => {
@@ -124,6 +126,7 @@ mod tests {
             (&ann, "repository:TEAM/a:pull repository:team/../a:pull repository:host:5000/team/a:pull", ""),
             (&ann, "thing:team/a:pull registry:team/a:pull", ""),
             (&ann, "registry:catalog:*", "registry:catalog:*"),
+            (&ann, "registry:catalog:search", "registry:catalog:*"),
             (&ann, "registry:catalog:pull registry:other:*", ""),
             (&ann, "repository:catalog:*", ""),
             (&nobody, "repository:team/a:pull,push repository:public/x:pull,push", "repository:public/x:pull"),

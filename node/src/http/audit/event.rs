@@ -150,6 +150,7 @@ fn event(head: &Parts, route: &Route, who: &Who, status: StatusCode) -> Option<&
             };
         }
         Route::Endpoint(endpoint, _) => endpoint,
+        Route::Search => &Endpoint::Catalog,
         Route::Root
         | Route::Probe(_)
         | Route::Site

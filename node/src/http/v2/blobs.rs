@@ -9,6 +9,7 @@ use crate::http::{
     error::Error,
     headers,
     multipart::Multipart,
+    ollama,
     range::{self, Wanted},
 };
 use crate::proxy::{self, Arriving, Image, Kind, Proxy};
@@ -150,7 +151,7 @@ async fn respond(
         let client = request.head.extensions.get::<Client>().map(|client| client.0);
         // The address of a proxy says nothing about the network of its client.
         let client = client.filter(|client| !request.front.setup().origins.trusts(*client));
-        send(source, size, range::wanted(range, size), client).await?
+        send(source, size, range::wanted(range, size), client, !ollama::asks_for_location(fields)).await?
     } else {
         content(StatusCode::OK, size, headers::OCTET_STREAM)
     };
@@ -160,12 +161,18 @@ async fn respond(
 }
 
 /// Response with the wanted part of a blob.
-async fn send(source: Source, size: u64, wanted: Wanted, client: Option<IpAddr>) -> Result<Response<Body>, Error> {
+async fn send(
+    source: Source,
+    size: u64,
+    wanted: Wanted,
+    client: Option<IpAddr>,
+    may_redirect: bool,
+) -> Result<Response<Body>, Error> {
     if let Wanted::Parts(parts) = wanted {
         // No redirect: object stores return only one range per request.
         return several(source, size, parts).await;
     }
-    if let Some(url) = source.url(client).await? {
+    if may_redirect && let Some(url) = source.url(client).await? {
         // Only for a GET: the store signs its URL for one method, and a HEAD needs no data from the store.
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
         response.headers_mut().insert(header::LOCATION, headers::value(url));

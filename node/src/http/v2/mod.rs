@@ -14,6 +14,7 @@ use super::body::{Body, RequestBody};
 use super::error::{Error, refused_write};
 use super::front::Front;
 use super::headers;
+use super::ollama;
 use super::origin::Origin;
 use super::request_info;
 use crate::auth::{Caller, Grant, Kind, Listing, Pull};
@@ -76,7 +77,11 @@ pub async fn answer(
         (Endpoint::Manifest(name, reference), &Method::DELETE) => manifests::delete(&request, name, reference).await,
 
         (Endpoint::Blob(name, digest), &Method::GET | &Method::HEAD) => {
-            blobs::get(&request, name, *digest, is_head).await
+            let mut response = blobs::get(&request, name, *digest, is_head).await?;
+            if !is_head && ollama::asks_for_location(&head.headers) {
+                Box::pin(ollama::add_location(front, origin, caller, (name, *digest), &mut response)).await?;
+            }
+            Ok(response)
         }
         (Endpoint::Blob(name, digest), &Method::DELETE) => blobs::delete(&request, name, *digest).await,
 

@@ -7,6 +7,7 @@ mod garbage_collect;
 pub(crate) mod recover;
 mod repair;
 mod restore;
+mod running;
 
 pub use adopt::check_adoption;
 pub use check::{Checked, check};
@@ -15,3 +16,4 @@ pub use garbage_collect::{Output, garbage_collect};
 pub use recover::{Choices, recover};
 pub use repair::repair;
 pub use restore::{Allowed, Drilled, Options, Wanted, list, list_with, rehearse, rehearse_with, restore, restore_with};
+pub use running::check_running;

@@ -26,6 +26,8 @@ pub struct Ops {
     metrics: Arc<Registry>,
     /// Returns the metrics of the parts that can be replaced.
     more_metrics: Arc<dyn Fn() -> Vec<Arc<Registry>> + Send + Sync>,
+    /// Returns the id of this node's cluster, once it has a store.
+    cluster_id: Arc<dyn Fn() -> Option<String> + Send + Sync>,
     /// Path of the metrics; `None` if they are not served.
     metrics_path: Option<Arc<str>>,
 }
@@ -43,12 +45,17 @@ impl Ops {
             health,
             metrics,
             more_metrics: Arc::new(Vec::new),
+            cluster_id: Arc::new(|| None),
             metrics_path: metrics_path.map(|path| plain(path).into()),
         }
     }
 
     pub(crate) fn with_more_metrics(self, more: impl Fn() -> Vec<Arc<Registry>> + Send + Sync + 'static) -> Self {
         Self { more_metrics: Arc::new(more), ..self }
+    }
+
+    pub(crate) fn with_cluster_id(self, cluster_id: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
+        Self { cluster_id: Arc::new(cluster_id), ..self }
     }
 
     /// Answers one request.
@@ -63,7 +70,7 @@ impl Ops {
         }
         match plain(path).as_str() {
             "/debug/health" => self.checks(),
-            "/debug/vars" => json(StatusCode::OK, &serde_json::json!({ "registry": { "version": VERSION } })),
+            "/debug/vars" => self.variables(),
             path if path.starts_with("/debug/pprof") => text(StatusCode::NOT_FOUND, NO_PROFILES),
             path if self.metrics_path.as_deref() == Some(path) => self.metrics(&request),
             path => probe(path, &self.readiness, &self.health)
@@ -88,6 +95,14 @@ impl Ops {
                 text(StatusCode::INTERNAL_SERVER_ERROR, "cannot encode the metrics")
             }
         }
+    }
+
+    fn variables(&self) -> Response<Body> {
+        let mut variables = serde_json::json!({ "registry": { "version": VERSION } });
+        if let Some(cluster_id) = (self.cluster_id)() {
+            variables["registry"]["cluster_id"] = cluster_id.into();
+        }
+        json(StatusCode::OK, &variables)
     }
 
     /// Health page as in registry:2: every failing check with its error.

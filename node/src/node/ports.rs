@@ -40,8 +40,10 @@ impl Node {
         if let Some(ops) = ops {
             let path = self.config.http.metrics_path.as_deref();
             let remotes = self.remotes.clone();
+            let raft = Arc::downgrade(&self.raft);
             let pages = http::Ops::new(self.readiness.subscribe(), self.health.clone(), metrics, path)
-                .with_more_metrics(move || remotes.read().metrics());
+                .with_more_metrics(move || remotes.read().metrics())
+                .with_cluster_id(move || Some(raft.upgrade()?.store_record().filter(|store| store.marked)?.cluster_id));
             let listener = listen::listen(ops)?;
             // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
             let serve = move |request| pages.clone().handle(request);

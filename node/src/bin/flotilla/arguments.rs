@@ -126,8 +126,12 @@ pub(crate) enum Command {
 #[derive(Subcommand)]
 pub(crate) enum Config {
     /// Print each setting that a node would use and where it comes from; if there are mistakes, print only these
-    #[command(after_help = "flotilla config check /etc/flotilla/config.yml")]
+    #[command(after_help = "flotilla config check /etc/flotilla/config.yml\n\
+        flotilla config check --running node-1.example:5001 new-config.yml")]
     Check {
+        /// Also read the stores, and fail unless they are those of the cluster that has this ops address (http.debug.addr)
+        #[arg(long, value_name = "HOST:PORT")]
+        running: Option<String>,
         /// Configuration file [default: as for serve]
         config: Option<PathBuf>,
     },

@@ -75,7 +75,12 @@ pub(crate) fn main() -> ExitCode {
                 }),
             }
         }
-        Command::Config(Config::Check { config }) => check(config.as_deref()),
+        Command::Config(Config::Check { config, running }) => match (check(config.as_deref()), running) {
+            (code, Some(ops)) if code == ExitCode::SUCCESS => {
+                offline(config.as_deref(), |config| runtime.block_on(command::check_running(config, &ops)))
+            }
+            (code, _) => code,
+        },
         Command::Adopt(arguments::Adopt::Check { config }) => {
             offline(config.as_deref(), |config| runtime.block_on(command::check_adoption(config)))
         }

@@ -3,6 +3,19 @@
 # data directory and the certificates of the cluster port.
 config: {}
 
+# For the `condition` of a parent chart; this chart does not read it.
+enabled: true
+# Objects are named RELEASE-flotilla. These replace `flotilla`, or the whole name. Set them before the installation.
+nameOverride: ""
+fullnameOverride: ""
+# For all objects and pods.
+commonLabels: {}
+# As in other charts: imageRegistry replaces the host of all images, and imagePullSecrets are added to image.pullSecrets.
+global: {}
+
+# Before an upgrade, check that the new values lead to the store of the running cluster. Turn it off if that store is lost.
+checkStore: true
+
 # 3 with a bucket, and else 1. The number of voters follows by itself.
 replicas: null
 
@@ -18,18 +31,32 @@ envSecrets: []
 fileSecrets: []
 # Further variables, as a map.
 env: {}
+# Further volumes of the nodes and their Jobs, like a ConfigMap with a CA, in the form of Kubernetes.
+extraVolumes: []
+extraVolumeMounts: []
 
 # Secret with tls.crt, tls.key and ca.crt for the cluster port. Without it, the chart makes one and keeps it.
 clusterSecret: ""
 
+# The volume of each pod. A claim named data-POD is used if it exists.
 volume:
   size: 10Gi
   storageClass: ""
+  subPath: "" # `metadata` for a release that was installed without a bucket, and has one now
+
+# Without a bucket: a claim for the blobs, for example that of registry:2 with config.adopt.enabled.
+blobs:
+  existingClaim: ""
+  subPath: ""
+  shared: false # true if all pods can write to it (ReadWriteMany); then there can be several replicas
 
 service:
   type: ClusterIP
   port: null # 5000, or 443 with Let's Encrypt
   nodePort: null
+  externalTrafficPolicy: "" # Local keeps the addresses of the clients
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
   annotations: {}
 
 ingress:
@@ -52,14 +79,21 @@ monitoring:
 
 # Whether the pods get different machines: preferred, required or none.
 antiAffinity: preferred
+# Is merged over that.
+affinity: {}
+# By default the pods prefer different zones. A constraint without labelSelector gets that of the nodes; [] turns it off.
+topologySpreadConstraints: null
 resources:
   requests: {cpu: 100m, memory: 256Mi}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# For the nodes and their Jobs.
 podLabels: {}
 podAnnotations: {}
 podSecurityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
+# Leaves the user and the groups to OpenShift.
+openshift: false
 serviceAccountName: ""
 
 # Scans images with Trivy (docs/trust.md).
@@ -82,7 +116,14 @@ reporter:
   resources:
     requests: {cpu: 10m, memory: 64Mi}
 
-# Stops all nodes, and runs `flotilla recover` on the volume of this pod (docs/runbooks/kubernetes-quorum.md).
+# Runs `flotilla restore --drill` regularly (docs/backup.md). A failed Job means that a restore would fail.
+drill:
+  schedule: "" # like "0 3 * * *"; set it to get a CronJob
+  arguments: [] # like --second and --hash
+
+# Stops all nodes, and runs `flotilla recover` or `flotilla restore` on the volume of this pod (docs/runbooks/kubernetes-quorum.md,
+# docs/runbooks/kubernetes-restore.md).
 recover:
   pod: ""
+  command: recover
   arguments: []

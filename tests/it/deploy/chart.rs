@@ -58,6 +58,13 @@ config:
         (BUCKET, 6, "bootstrapexpect: 3", 660),
         ("config: {storage: {azure: {accountname: a, container: images}}}", 6, "bootstrapexpect: 3", 660),
         ("config: {storage: {gcs: {bucket: images}}}", 6, "bootstrapexpect: 3", 660),
+        (
+            "blobs: {existingClaim: registry}\nconfig: {adopt: {enabled: true}}",
+            4,
+            "rootdirectory: /var/lib/registry",
+            660,
+        ),
+        ("blobs: {existingClaim: files, shared: true}\nreplicas: 3", 6, "bootstrapexpect: 3", 660),
         (ordered, 5, "a.example", 660),
         (&everything, 11, "disable: true", 3_660),
     ] {
@@ -100,6 +107,7 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
         ("reporter: {secret: robot, source: Prod}", "source"),
         ("reporter: {secret: robot, source: a}\nconfig: {http: {tls: {key: k}}}", "set reporter.registry"),
         ("recover: {pod: other-0}", "must name a pod"),
+        ("drill: {schedule: '@daily'}", "cannot read the volume"),
     ] {
         let refused = render(&helm, dir.path(), values).await.unwrap_err().to_string();
         assert!(refused.contains(reason), "{refused}");
@@ -127,4 +135,41 @@ async fn the_reporter_may_only_list_and_gets_only_its_own_secret() {
     assert_eq!(spec["volumes"], json!([{"name": "login", "secret": {"secretName": "robot"}}]));
     let arguments = json!(["http://images-flotilla.tools.svc:5000", "--source=prod", "--interval=1m"]);
     assert_eq!(spec["containers"][0]["args"], arguments);
+}
+
+#[tokio::test]
+#[ignore = "needs kubernetes"]
+async fn the_usual_values_reach_all_pods_and_jobs_have_the_identity_of_the_nodes() {
+    let helm = tool("kubernetes").join("helm");
+    let dir = tempfile::tempdir().unwrap();
+    let values = format!(
+        "{BUCKET}\nenabled: true\nfullnameOverride: registry\ncommonLabels: {{cost-center: 7}}\nopenshift: true
+global: {{imageRegistry: mirror.example, imagePullSecrets: [mirror]}}\nserviceAccountName: nodes\npodLabels: {{identity: true}}
+extraVolumes: [{{name: ca, configMap: {{name: ca}}}}]\nextraVolumeMounts: [{{name: ca, mountPath: /ca}}]
+scanner: {{secret: robot}}\ndrill: {{schedule: '@daily'}}\nrecover: {{pod: registry-0}}"
+    );
+    let objects = render(&helm, dir.path(), &values).await.unwrap();
+    let mut pods = 0;
+    for object in &objects {
+        assert!(object["metadata"]["name"].as_str().unwrap().starts_with("registry"), "{object}");
+        assert_eq!(object["metadata"]["labels"]["cost-center"], "7", "{object}");
+        let Some(pod) = object.pointer("/spec/template").or(object.pointer("/spec/jobTemplate/spec/template")) else {
+            continue;
+        };
+        pods += 1;
+        let spec = &pod["spec"];
+        assert_eq!(pod["metadata"]["labels"]["cost-center"], "7");
+        assert_eq!(spec["imagePullSecrets"], json!([{"name": "mirror"}]));
+        assert_eq!(spec["containers"][0]["image"], format!("mirror.example/flotilla-registry/flotilla:{VERSION}"));
+        assert!(spec["securityContext"]["runAsUser"].is_null() && spec["securityContext"]["runAsNonRoot"] == true);
+        let is_scanner = object["kind"] == "Deployment";
+        assert_eq!(pod["metadata"]["labels"]["identity"] == "true", !is_scanner, "{object}");
+        assert_eq!(spec["serviceAccountName"] == "nodes", !is_scanner, "{object}");
+        assert_eq!(spec["volumes"].as_array().unwrap().iter().any(|volume| volume["name"] == "ca"), !is_scanner);
+    }
+    assert_eq!(pods, 4);
+
+    let spread = &pod(&objects)["spec"]["topologySpreadConstraints"][0];
+    assert_eq!(spread["topologyKey"], "topology.kubernetes.io/zone");
+    assert_eq!(spread["labelSelector"]["matchLabels"]["app.kubernetes.io/instance"], "images");
 }

@@ -8,6 +8,9 @@ use std::fs;
 
 const UPGRADE: &str = "helm upgrade flotilla deploy/helm/flotilla --reuse-values";
 const ROLLOUT: &str = "kubectl rollout status statefulset/flotilla --timeout=400s";
+const S3: &str = r#"{"bucket": "images", "regionendpoint": "http://10.88.0.1:9000"}"#;
+/// Replaces all pods at once.
+const RESTART: &str = "kubectl delete pod --selector app.kubernetes.io/name=flotilla --grace-period=5";
 const MANIFEST: &str =
     "-H accept:application/vnd.docker.distribution.manifest.v2+json http://$REGISTRY/v2/team/app/manifests";
 
@@ -20,11 +23,14 @@ struct Release {
 
 impl Release {
     async fn install(has_bucket: bool) -> Self {
-        let kube = Kube::start().await;
+        Self::install_chart(Kube::start().await, "deploy/helm/flotilla", has_bucket).await
+    }
+
+    async fn install_chart(kube: Kube, chart: &str, has_bucket: bool) -> Self {
         let bucket = "--set 'envSecrets={keys}',config.storage.s3.bucket=images,config.storage.s3.regionendpoint=http://10.88.0.1:9000";
         kube.sh(&format!(
             "kubectl create secret generic keys --from-literal AWS_ACCESS_KEY_ID=testkey --from-literal AWS_SECRET_ACCESS_KEY=testsecret123
-            helm install flotilla deploy/helm/flotilla --values $WORK/values.yml {}
+            helm install flotilla {chart} --values $WORK/values.yml {}
             {ROLLOUT}",
             if has_bucket { bucket } else { "" }
         ))
@@ -105,8 +111,26 @@ impl Release {
         fs::remove_file(file).unwrap();
     }
 
+    /// Fails unless an upgrade with these arguments is refused, and helm or the check names the `reason`.
+    async fn refuses(&self, arguments: &str, reason: &str) {
+        let refusal = format!("{:#}", self.kube.attempt(&format!("{UPGRADE} {arguments}")).await.unwrap_err());
+        let log = self.kube.attempt("kubectl logs job/flotilla-check").await.unwrap_or_default();
+        assert!(refusal.contains(reason) || log.contains(reason), "{arguments}: {refusal}\n{log}");
+    }
+
+    /// The status of a request to the Service.
+    async fn status_of(&self, arguments: &str) -> String {
+        let address = &self.address;
+        self.kube.until(&format!("REGISTRY={address}; curl -s -m 5 -o /dev/null -w '%{{http_code}}' {arguments}")).await
+    }
+
     /// Runs the commands of a runbook.
     async fn follow(&self, runbook: &str) {
+        self.follow_with("", runbook).await;
+    }
+
+    /// The same, after the commands `before` have set variables.
+    async fn follow_with(&self, before: &str, runbook: &str) {
         for step in page::steps(runbook) {
             if step.is_question() {
                 wait_for(&step.command, LIMIT, || async {
@@ -114,7 +138,7 @@ impl Release {
                 })
                 .await;
             } else {
-                let printed = self.kube.sh(&step.command).await;
+                let printed = self.kube.sh(&format!("{before}\n{}", step.command)).await;
                 assert_eq!(step.missing(&printed), None, "{}\n{printed}", step.command);
             }
         }
@@ -207,5 +231,110 @@ async fn whole_single_node_keeps_its_images_on_its_volume() {
     let release = Release::install(false).await;
     release.evict(0).await;
     release.is_healthy(1).await;
+    release.runs_a_pod().await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
+async fn whole_upgrades_that_cannot_work_leave_a_working_registry() {
+    let release = Release::install(true).await;
+    release.is_healthy(3).await;
+    let other_root = "--set config.storage.s3.rootdirectory=/registry";
+    let work = async {
+        release.refuses(other_root, "is not the store of the running cluster").await;
+        release.refuses("--set config.storage.s3.bucket=missing", "cannot read s3 bucket missing").await;
+        release.refuses(&format!("{other_root},volume.size=20Gi"), "--cascade=orphan").await;
+        release.refuses("--set fullnameOverride=images", "set fullnameOverride=flotilla").await;
+        release.refuses("--set volume.subPath=metadata", "would not find their metadata").await;
+    };
+    release.under_load(true, work).await;
+    release.kube.sh(RESTART).await;
+    release.is_healthy(3).await;
+
+    // Without the check, the first pod gets the wrong store. The others keep their file, also when their programs start again.
+    release.kube.sh(&format!("{UPGRADE} {other_root},checkStore=false,volume.size=10240Mi")).await;
+    release.kube.until("kubectl logs flotilla-2 | grep 'has no marker'").await;
+    assert_eq!(release.kube.sh("kubectl get secrets -o name | grep -c flotilla-config-").await.trim(), "2");
+    release.kube.sh("for pod in flotilla-{0,1}; do kubectl exec $pod -- sh -c 'kill 1' || true; done").await;
+    let is_back = ".items | all(.status.containerStatuses[0] | .restartCount > 0 and .ready)";
+    release.kube.until(&format!("kubectl get pod flotilla-{{0,1}} -o json | jq -e '{is_back}'")).await;
+    release.kube.until("kubectl exec flotilla-0 -- flotillactl verify").await;
+    release.runs_a_pod().await;
+    release.kube.sh("helm rollback flotilla 1").await;
+    release.is_healthy(3).await;
+
+    // The steps that the refusal of a larger volume names.
+    release
+        .kube
+        .sh(&format!("kubectl delete statefulset flotilla --cascade=orphan; {UPGRADE} --set volume.size=20Gi"))
+        .await;
+    release.is_healthy(3).await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
+async fn whole_trial_moves_to_three_pods_on_a_bucket_and_is_never_open() {
+    let release = Release::install(false).await;
+    let policy = "rules: [{repositories: [team/**], users: [$all], rights: [pull]}]";
+    release
+        .kube
+        .sh(&format!(
+            "echo '{policy}' | kubectl exec -i flotilla-0 -- sh -c 'cat >/tmp/p; flotillactl policy apply /tmp/p'"
+        ))
+        .await;
+    let bucket = format!("--set 'envSecrets={{keys}}' --set-json 'config.storage.s3={S3}'");
+    release.refuses(&bucket, "kubernetes-bucket.md").await;
+    release.refuses(&format!("{bucket} --set volume.subPath=metadata"), "with replicas=1 first").await;
+    release
+        .refuses(
+            &format!("{bucket} --set volume.subPath=metadata,replicas=1"),
+            "is not the store of the running cluster",
+        )
+        .await;
+
+    let upload = "-X POST http://$REGISTRY/v2/team/app/blobs/uploads/";
+    let address = &release.address;
+    let ask = format!("curl -s -m 2 -o /dev/null -w '%{{http_code}}\\n' {upload}");
+    let _stranger =
+        release.kube.spawn("stranger", &format!("REGISTRY={address}; while sleep 0.2; do {ask} || true; done"));
+    release.follow_with(&format!("S3='{S3}'"), "kubernetes-bucket").await;
+    release.is_healthy(3).await;
+    release.kube.sh(RESTART).await;
+    release.is_healthy(3).await;
+    release.runs_a_pod().await;
+    release.kube.sh("kubectl exec flotilla-2 -- flotillactl verify --hash").await;
+    assert_eq!(release.status_of(upload).await, "401");
+    let codes = fs::read_to_string(release.kube.dir.path().join("stranger.log")).unwrap();
+    assert!(codes.contains("401") && !codes.contains("202"), "{codes}");
+    release
+        .refuses(
+            "--set config.storage.s3=null,replicas=1 --reset-then-reuse-values --reuse-values=false",
+            "the images are in a bucket",
+        )
+        .await;
+}
+
+#[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
+async fn whole_release_of_the_last_chart_is_upgraded_drilled_and_restored() {
+    let kube = Kube::start().await;
+    kube.sh("git archive 3461b62 deploy | tar -x -C $WORK").await;
+    let release = Release::install_chart(kube, "$WORK/deploy/helm/flotilla", true).await;
+    let kube = &release.kube;
+    let secret = "kubectl get secret flotilla-cluster -o jsonpath={.data}";
+    let certificates = kube.sh(secret).await;
+    let work = async {
+        kube.sh(&format!("{UPGRADE} --set drill.schedule=@yearly")).await;
+        release.is_healthy(3).await;
+    };
+    release.under_load(true, work).await;
+    assert_eq!(kube.sh(secret).await, certificates);
+    kube.sh("kubectl create job drill --from cronjob/flotilla-drill; kubectl wait job/drill --for=condition=Complete --timeout=120s").await;
+
+    let index = kube.sh("kubectl exec flotilla-0 -- flotillactl backup status --json | jq '.spans[0].to.index'").await;
+    kube.sh("kubectl exec flotilla-0 -- flotillactl repository delete team/app --purge --yes").await;
+    assert_eq!(release.status_of(&format!("{MANIFEST}/v1")).await, "404");
+    release.follow_with(&format!("MOMENT={}", index.trim()), "kubernetes-restore").await;
+    release.is_healthy(3).await;
     release.runs_a_pod().await;
 }

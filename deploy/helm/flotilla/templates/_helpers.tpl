@@ -1,6 +1,7 @@
 {{/* Valid for a Service, and short enough for the labels of pods and for the name of the Job. */}}
 {{- define "flotilla.name" -}}
-{{- $name := ternary .Release.Name (print .Release.Name "-flotilla") (contains "flotilla" .Release.Name) -}}
+{{- $chart := .Values.nameOverride | default "flotilla" -}}
+{{- $name := .Values.fullnameOverride | default (ternary .Release.Name (print .Release.Name "-" $chart) (contains $chart .Release.Name)) -}}
 {{ regexReplaceAll "^[0-9]" $name "r${0}" | replace "." "-" | trunc 45 | trimSuffix "-" }}
 {{- end }}
 
@@ -10,9 +11,43 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{- define "flotilla.labels" -}}
-{{ include "flotilla.selector" . }}
-app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
-app.kubernetes.io/managed-by: {{ .Release.Service }}
+{{- $own := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service }}
+{{- include "flotilla.texts" (merge (fromYaml (include "flotilla.selector" .)) $own (.Values.commonLabels | default dict)) | fromJson | toYaml }}
+{{- end }}
+
+{{/* The labels of a pod, for a list of the context and maps of labels. The first value of a name counts. */}}
+{{- define "flotilla.podLabels" -}}
+{{- $labels := dict }}
+{{- range append (rest .) (first .).Values.commonLabels }}{{ $labels = merge $labels (. | default dict) }}{{ end }}
+{{- include "flotilla.texts" $labels }}
+{{- end }}
+
+{{/* For a list of the context and the name of an image. `global.imageRegistry` replaces its host. */}}
+{{- define "flotilla.mirrored" -}}
+{{- $image := last . }}
+{{- with ((first .).Values.global).imageRegistry }}
+{{- $image = print (trimSuffix "/" .) "/" (regexReplaceAll "^([^/]*[.:][^/]*|localhost)/" $image "") }}
+{{- end }}
+{{- quote $image }}
+{{- end }}
+
+{{- define "flotilla.image" -}}
+{{ include "flotilla.mirrored" (list . (print .Values.image.repository ":" (.Values.image.tag | default .Chart.AppVersion))) }}
+{{- end }}
+
+{{/* What all pods of the chart have in common. */}}
+{{- define "flotilla.anyPod" -}}
+{{- $security := deepCopy (.Values.podSecurityContext | default dict) }}
+{{- if .Values.openshift }}{{ $security = omit $security "runAsUser" "runAsGroup" "fsGroup" }}{{ end }}
+{{- $secrets := list }}
+{{- range concat (.Values.image.pullSecrets | default list) ((.Values.global).imagePullSecrets | default list) }}
+{{- $secrets = append $secrets (kindIs "string" . | ternary (dict "name" .) .) }}
+{{- end -}}
+enableServiceLinks: false
+securityContext: {{ merge $security (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toJson }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+imagePullSecrets: {{ uniq $secrets | toJson }}
 {{- end }}
 
 {{/* A map of labels or annotations, whose values must be texts. */}}
@@ -39,10 +74,20 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{- define "flotilla.replicas" -}}
 {{- $replicas := int (.Values.replicas | default (ternary 1 3 (empty (include "flotilla.bucket" .)))) }}
-{{- if and (gt $replicas 1) (not (include "flotilla.bucket" .)) }}
-{{- fail "more than one replica needs a bucket: set s3.bucket, azure.container or gcs.bucket in config.storage" }}
+{{- if and (gt $replicas 1) (not (include "flotilla.isCluster" .)) }}
+{{- fail "more than one replica needs a bucket, or a shared claim in `blobs`: set s3.bucket, azure.container or gcs.bucket in config.storage" }}
 {{- end }}
 {{- $replicas }}
+{{- end }}
+
+{{/* The existing claim with the blobs. Empty without one, and with a bucket. */}}
+{{- define "flotilla.claim" -}}
+{{- if not (include "flotilla.bucket" .) }}{{ (.Values.blobs).existingClaim | default "" }}{{ end }}
+{{- end }}
+
+{{/* Empty for a single node whose blobs no other pod can read. */}}
+{{- define "flotilla.isCluster" -}}
+{{- if or (include "flotilla.bucket" .) (and (include "flotilla.claim" .) (.Values.blobs).shared) }}true{{ end }}
 {{- end }}
 
 {{/* The name that has the addresses of all pods. */}}
@@ -55,16 +100,19 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $own := deepCopy .Values.config }}
 {{- $defaults := fromYaml "{version: 0.1, log: {formatter: json}, storage: {}, cluster: {}}" }}
 {{- $fixed := fromYaml "{http: {addr: ':5000', debug: {addr: ':5001'}}, cluster: {datadir: /var/lib/flotilla, addr: '127.0.0.1:5100'}}" }}
-{{- if include "flotilla.bucket" . }}
+{{- if include "flotilla.isCluster" . }}
   {{- $_ := set $defaults "cluster" (dict "voters" "auto" "forgetafter" "2m") }}
   {{- $_ = set $fixed.cluster "addr" ":5100" }}
   {{- $_ = set $fixed.cluster "peers" (print (include "flotilla.peers" .) ":5100") }}
   {{- $_ = set $fixed.cluster "bootstrapexpect" (int (include "flotilla.replicas" .)) }}
   {{- $_ = set $fixed.cluster "tls" (dict "certificate" "/etc/flotilla/cluster/tls.crt" "key" "/etc/flotilla/cluster/tls.key" "ca" "/etc/flotilla/cluster/ca.crt") }}
-  {{- /* Clients cannot follow a redirect to a name of this Kubernetes. */}}
-  {{- if regexMatch "^(https?://)?[^./:]+(\\.[^./:]+\\.svc(\\.[^/:]*)?)?(:[0-9]+)?/?$" (dig "storage" "s3" "regionendpoint" "" $own) }}
-    {{- $_ = set $defaults.storage "redirect" (dict "disable" true) }}
-  {{- end }}
+{{- end }}
+{{- /* Clients cannot follow a redirect to a name of this Kubernetes. The second store of a trial is about to be the first. */}}
+{{- $endpoint := ternary ((($own.backup).store).s3).regionendpoint (($own.storage).s3).regionendpoint (empty (include "flotilla.bucket" .)) }}
+{{- if regexMatch "^(https?://)?[^./:]+(\\.[^./:]+\\.svc(\\.[^/:]*)?)?(:[0-9]+)?/?$" ($endpoint | default "") }}
+  {{- $_ := set $defaults.storage "redirect" (dict "disable" true) }}
+{{- end }}
+{{- if include "flotilla.bucket" . }}
 {{- else if dig "storage" "s3" nil $own }}
   {{- fail "config.storage.s3 needs a bucket" }}
 {{- else if dig "storage" "azure" nil $own }}
@@ -87,6 +135,11 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- $config := fromYaml (include "flotilla.config" .) }}
 {{- $_ := unset $config.cluster "bootstrapexpect" }}
 {{- toYaml $config | sha256sum }}
+{{- end }}
+
+{{/* Each configuration has a Secret of its own, so a pod that an upgrade has not reached keeps its file. */}}
+{{- define "flotilla.configSuffix" -}}
+config-{{ include "flotilla.checksum" . | trunc 10 }}
 {{- end }}
 
 {{/* A minute more than `http.draintimeout`. */}}
@@ -112,36 +165,63 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- define "flotilla.files" -}}
 {{- $name := include "flotilla.name" (first .) -}}
 - {name: config, secret: {secretName: {{ $name }}-{{ index . 1 }}}}
-{{- if include "flotilla.bucket" (first .) }}
+{{- if include "flotilla.isCluster" (first .) }}
 - {name: cluster, secret: {secretName: {{ (first .).Values.clusterSecret | default (print $name "-" (index . 2)) | quote }}}}
 {{- end }}
 {{- end }}
 
 {{/* What the pods of the nodes and of the Jobs have in common. It ends with `volumes`, to which the caller adds `flotilla.files`. */}}
 {{- define "flotilla.pod" -}}
-enableServiceLinks: false
+{{ include "flotilla.anyPod" . }}
 automountServiceAccountToken: {{ toJson (.Values.config | default dict).auth | contains "/var/run/secrets/kubernetes.io/" }}
 serviceAccountName: {{ .Values.serviceAccountName | default "default" | quote }}
-securityContext: {{ merge (deepCopy (.Values.podSecurityContext | default dict)) (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toJson }}
 priorityClassName: {{ quote .Values.priorityClassName }}
-nodeSelector: {{ toJson .Values.nodeSelector }}
-tolerations: {{ toJson .Values.tolerations }}
-imagePullSecrets:
-  {{- range .Values.image.pullSecrets }}
-  - name: {{ quote . }}
-  {{- else }} []
-  {{- end }}
 volumes:
   - {name: tmp, emptyDir: {}}
   {{- range $number, $name := .Values.fileSecrets }}
   - {name: secret-{{ $number }}, secret: {secretName: {{ quote $name }}}}
   {{- end }}
+  {{- range .Values.extraVolumes }}
+  - {{ toJson . }}
+  {{- end }}
 {{- end }}
 
-{{/* The same for their container. It ends with `env`, to which the caller adds the variable POD and then `flotilla.advertise`. */}}
+{{/* The same for the pod of a Job. */}}
+{{- define "flotilla.job" -}}
+restartPolicy: Never
+affinity: {{ pick (.Values.affinity | default dict) "nodeAffinity" | toJson }}
+{{ include "flotilla.pod" . }}
+{{- end }}
+
+{{/* Its metadata, for a list of the context and the Job's purpose. Clouds give an identity by labels and annotations. */}}
+{{- define "flotilla.jobMetadata" -}}
+{{- $root := first . }}
+{{- $name := dict "app.kubernetes.io/name" (print (include "flotilla.name" $root) "-" (last .)) -}}
+labels: {{ include "flotilla.podLabels" (list $root $name $root.Values.podLabels) }}
+annotations: {{ include "flotilla.texts" $root.Values.podAnnotations }}
+{{- end }}
+
+{{/* The volume of `blobs.existingClaim`. */}}
+{{- define "flotilla.blobs" -}}
+{{- with include "flotilla.claim" . -}}
+- {name: blobs, persistentVolumeClaim: {claimName: {{ quote . }}}}
+{{- end }}
+{{- end }}
+
+{{/* The volumes for a Job that runs beside the nodes, and so cannot have what only one pod may mount. */}}
+{{- define "flotilla.withoutData" -}}
+- {name: data, emptyDir: {}}
+{{- if include "flotilla.isCluster" . }}
+{{ include "flotilla.blobs" . }}
+{{- else if include "flotilla.claim" . }}
+- {name: blobs, emptyDir: {}}
+{{- end }}
+{{- end }}
+
+{{/* What their containers have in common. It ends with `env`, to which the caller adds the variable POD and then `flotilla.advertise`. */}}
 {{- define "flotilla.container" -}}
 name: flotilla
-image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+image: {{ include "flotilla.image" . }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 resources: {{ toJson .Values.resources }}
 securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
@@ -149,12 +229,21 @@ terminationMessagePolicy: FallbackToLogsOnError
 volumeMounts:
   - {name: tmp, mountPath: /tmp}
   - {name: config, mountPath: /etc/flotilla/config, readOnly: true}
-  {{- if include "flotilla.bucket" . }}
-  - {name: data, mountPath: /var/lib/flotilla}
+  {{- if include "flotilla.isCluster" . }}
   - {name: cluster, mountPath: /etc/flotilla/cluster, readOnly: true}
+  {{- end }}
+  {{- if and (include "flotilla.bucket" .) (not .Values.volume.subPath) }}
+  - {name: data, mountPath: /var/lib/flotilla}
   {{- else }}
   - {name: data, mountPath: /var/lib/flotilla, subPath: metadata}
+  {{- end }}
+  {{- if include "flotilla.claim" . }}
+  - {name: blobs, mountPath: /var/lib/registry, subPath: {{ .Values.blobs.subPath | default "" | quote }}}
+  {{- else if not (include "flotilla.bucket" .) }}
   - {name: data, mountPath: /var/lib/registry, subPath: blobs}
+  {{- end }}
+  {{- range .Values.extraVolumeMounts }}
+  - {{ toJson . }}
   {{- end }}
   {{- range $number, $name := .Values.fileSecrets }}
   - {name: secret-{{ $number }}, mountPath: /secrets/{{ $name }}, readOnly: true}
@@ -172,7 +261,7 @@ env:
 {{- end }}
 
 {{- define "flotilla.advertise" -}}
-{{- if include "flotilla.bucket" . -}}
+{{- if include "flotilla.isCluster" . -}}
 - {name: REGISTRY_CLUSTER_ADVERTISE, value: "$(POD).{{ include "flotilla.peers" . }}:5100"}
 {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-# All pods read the same configuration at their start, also those that an upgrade has not reached. So a mistake must stop it first.
+# Stops an upgrade before anything has changed, if a pod could not start with the new configuration.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -11,14 +11,15 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 data:
   config.yml: {{ include "flotilla.config" . | b64enc }}
-  {{- if and (include "flotilla.bucket" .) (not .Values.clusterSecret) }}
+  {{- if and (include "flotilla.isCluster" .) (not .Values.clusterSecret) }}
   {{- include "flotilla.certificates" . | nindent 2 }}
   {{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ include "flotilla.name" . }}-check
+  {{- /* A Job cannot be changed. helm deletes the old one, but `kubectl apply` needs a new name. */}}
+  name: {{ include "flotilla.name" . }}-check{{ if not .Release.IsUpgrade }}-{{ toJson (list .Values .Chart) | sha256sum | trunc 8 }}{{ end }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
   annotations:
@@ -27,14 +28,25 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  ttlSecondsAfterFinished: 86400
   template:
+    metadata: {{- include "flotilla.jobMetadata" (list . "check") | nindent 6 }}
     spec:
-      restartPolicy: Never
-      {{- include "flotilla.pod" . | nindent 6 }}
+      {{- include "flotilla.job" . | nindent 6 }}
         {{- include "flotilla.files" (list . "check" "check") | nindent 8 }}
-        - {name: data, emptyDir: {}}
+        {{- include "flotilla.withoutData" . | nindent 8 }}
       containers:
+        {{- if and (include "flotilla.isCluster" .) (ne (toString .Values.checkStore) "false") }}
+        # The image of version 0.2.0 lacks the option.
+        - command:
+            - sh
+            - -c
+            - flotilla config check --help | grep -q -e --running || set --; exec flotilla config check "$@"
+            - sh
+          args: [--running, "{{ include "flotilla.peers" . }}:5001"]
+        {{- else }}
         - command: [flotilla, config, check]
+        {{- end }}
           {{- include "flotilla.container" . | nindent 10 }}
             - {name: POD, value: {{ include "flotilla.name" . }}-0}
             {{- include "flotilla.advertise" . | nindent 12 }}

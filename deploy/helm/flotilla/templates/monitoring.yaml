@@ -7,8 +7,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ include "flotilla.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "flotilla.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  labels: {{ include "flotilla.texts" (merge (dict) (.Values.monitoring.labels | default dict) (fromYaml (include "flotilla.labels" .))) }}
 spec:
   selector:
     matchLabels:
@@ -24,8 +23,7 @@ kind: PrometheusRule
 metadata:
   name: {{ include "flotilla.name" . }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "flotilla.labels" . | nindent 4 }}
-    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  labels: {{ include "flotilla.texts" (merge (dict) (.Values.monitoring.labels | default dict) (fromYaml (include "flotilla.labels" .))) }}
 {{- /* Each rule only counts for the series of this release's ServiceMonitor. */}}
 {{- $own := printf `label_replace(label_replace(vector(1), "namespace", %q, "", ""), "job", "%s-peers", "", "")` .Release.Namespace (include "flotilla.name" .) }}
 {{- $alerts := .Files.Get "files/alerts.yml" | fromYaml }}

@@ -13,7 +13,8 @@ spec:
     - ports: [{port: 5000}]
       from: {{ toJson .Values.networkPolicy.clients }}
     - ports: [{port: 5001}]
-      from: {{ .Values.networkPolicy.monitoring | default (list (dict "podSelector" dict)) | toJson }}
+      {{- $check := dict "podSelector" (dict "matchLabels" (dict "app.kubernetes.io/name" (print (include "flotilla.name" .) "-check"))) }}
+      from: {{ append (.Values.networkPolicy.monitoring | default (list (dict "podSelector" dict))) $check | toJson }}
     - ports: [{port: 5100}]
       from:
         - podSelector:

@@ -12,19 +12,18 @@ metadata:
 spec:
   backoffLimit: 0
   template:
-    metadata:
-      labels: {app.kubernetes.io/name: {{ include "flotilla.name" . }}-recover}
+    metadata: {{- include "flotilla.jobMetadata" (list . "recover") | nindent 6 }}
     spec:
-      restartPolicy: Never
-      {{- include "flotilla.pod" . | nindent 6 }}
-        {{- include "flotilla.files" (list . "config" "cluster") | nindent 8 }}
+      {{- include "flotilla.job" . | nindent 6 }}
+        {{- include "flotilla.files" (list . (include "flotilla.configSuffix" .) "cluster") | nindent 8 }}
+        {{- include "flotilla.blobs" . | nindent 8 }}
         - {name: data, persistentVolumeClaim: {claimName: data-{{ .Values.recover.pod }}}}
       containers:
-        # Without arguments, the command changes nothing.
+        # Without arguments, `recover` changes nothing.
         - command:
             - sh
             - -c
-            - while flotilla recover 2>&1 | grep -q 'in use by another process'; do sleep 1; done; exec flotilla recover "$@"
+            - while flotilla recover 2>&1 | grep -q 'in use by another process'; do sleep 1; done; exec flotilla {{ .Values.recover.command | default "recover" }} "$@"
             - sh
           args: {{ toJson .Values.recover.arguments }}
           {{- include "flotilla.container" . | nindent 10 }}

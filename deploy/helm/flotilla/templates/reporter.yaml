@@ -44,25 +44,17 @@ spec:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}}
+      labels: {{ include "flotilla.podLabels" (list . (dict "app.kubernetes.io/name" $name)) }}
     spec:
-      enableServiceLinks: false
+      {{- include "flotilla.anyPod" . | nindent 6 }}
       serviceAccountName: {{ $name }}
       automountServiceAccountToken: true
-      securityContext: {{ merge (deepCopy (.Values.podSecurityContext | default dict)) (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toJson }}
       priorityClassName: {{ quote .Values.priorityClassName }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      imagePullSecrets:
-        {{- range .Values.image.pullSecrets }}
-        - name: {{ quote . }}
-        {{- else }} []
-        {{- end }}
       volumes:
         - {name: login, secret: {secretName: {{ quote .Values.reporter.secret }}}}
       containers:
         - name: reporter
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "flotilla.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [flotillactl, running, report, --follow, --username=$(ROBOT), --password-file=/login/password]
           args:

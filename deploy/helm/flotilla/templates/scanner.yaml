@@ -16,32 +16,24 @@ spec:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: {{ $name }}}
+      labels: {{ include "flotilla.podLabels" (list . (dict "app.kubernetes.io/name" $name)) }}
     # It unpacks whatever was pushed, so it gets none of the secrets of the nodes.
     spec:
-      enableServiceLinks: false
+      {{- include "flotilla.anyPod" . | nindent 6 }}
       automountServiceAccountToken: false
-      securityContext: {{ merge (deepCopy (.Values.podSecurityContext | default dict)) (dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault")) | toJson }}
-      nodeSelector: {{ toJson .Values.nodeSelector }}
-      tolerations: {{ toJson .Values.tolerations }}
-      imagePullSecrets:
-        {{- range .Values.image.pullSecrets }}
-        - name: {{ quote . }}
-        {{- else }} []
-        {{- end }}
       volumes:
         - {name: tmp, emptyDir: {}}
         - {name: login, secret: {secretName: {{ quote .Values.scanner.secret }}}}
       initContainers:
         - name: trivy
-          image: {{ quote .Values.scanner.image }}
+          image: {{ include "flotilla.mirrored" (list . .Values.scanner.image) }}
           command: [cp, /usr/local/bin/trivy, /tmp/trivy]
           resources: {{ toJson .Values.scanner.resources }}
           securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           volumeMounts: [{name: tmp, mountPath: /tmp}]
       containers:
         - name: scanner
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+          image: {{ include "flotilla.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [flotillactl, scan, --follow, --trivy=/tmp/trivy, --username=$(ROBOT), --password-file=/login/password]
           args: [{{ .Values.scanner.registry | default $service | quote }}]

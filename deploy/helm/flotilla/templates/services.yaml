@@ -7,6 +7,11 @@ metadata:
   annotations: {{ include "flotilla.texts" .Values.service.annotations }}
 spec:
   type: {{ .Values.service.type }}
+  {{- range $key, $value := pick .Values.service "externalTrafficPolicy" "loadBalancerClass" "loadBalancerSourceRanges" }}
+  {{- if $value }}
+  {{ $key }}: {{ toJson $value }}
+  {{- end }}
+  {{- end }}
   selector: {{- include "flotilla.selector" . | nindent 4 }}
   ports:
     - name: registry
@@ -22,8 +27,7 @@ kind: Service
 metadata:
   name: {{ include "flotilla.name" . }}-peers
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "flotilla.labels" . | nindent 4 }}
-    app.kubernetes.io/component: peers
+  labels: {{ set (fromYaml (include "flotilla.labels" .)) "app.kubernetes.io/component" "peers" | toJson }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true

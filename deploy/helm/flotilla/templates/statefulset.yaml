@@ -1,8 +1,5 @@
-{{- $replicas := int (include "flotilla.replicas" .) }}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "flotilla.name" .) }}
-{{- if and (eq $replicas 1) (gt (int (dig "spec" "replicas" 0 $running)) 1) }}
-{{- fail "one replica would have no majority: keep at least 3" }}
-{{- end }}
+{{- define "flotilla.statefulSet" -}}
+{{- $selector := fromYaml (include "flotilla.selector" .) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,7 +7,7 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
 spec:
-  replicas: {{ ternary $replicas 0 (empty .Values.recover.pod) }}
+  replicas: {{ ternary (int (include "flotilla.replicas" .)) 0 (empty .Values.recover.pod) }}
   serviceName: {{ include "flotilla.name" . }}-peers
   # No node of a new cluster is ready before a majority runs. In an outage, any pod must be able to start alone.
   podManagementPolicy: Parallel
@@ -28,18 +25,30 @@ spec:
         {{- end }}
   template:
     metadata:
-      labels: {{ include "flotilla.texts" (merge (fromYaml (include "flotilla.selector" .)) .Values.podLabels) }}
+      labels: {{ include "flotilla.podLabels" (list . $selector .Values.podLabels) }}
       annotations: {{ include "flotilla.texts" (merge (dict "checksum/config" (include "flotilla.checksum" .)) .Values.podAnnotations) }}
     spec:
       {{- include "flotilla.pod" . | nindent 6 }}
-        {{- include "flotilla.files" (list . "config" "cluster") | nindent 8 }}
+        {{- include "flotilla.files" (list . (include "flotilla.configSuffix" .) "cluster") | nindent 8 }}
+        {{- include "flotilla.blobs" . | nindent 8 }}
       terminationGracePeriodSeconds: {{ include "flotilla.grace" . }}
-      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml (include "flotilla.selector" .))) }}
+      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
+      {{- $apart := dict }}
       {{- if eq .Values.antiAffinity "required" }}
-      affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]}}
+      {{- $apart = dict "podAntiAffinity" (dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term)) }}
       {{- else if eq .Values.antiAffinity "preferred" }}
-      affinity: {podAntiAffinity: {preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ toJson $term }}}]}}
+      {{- $apart = dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term))) }}
       {{- end }}
+      affinity: {{ merge (deepCopy (.Values.affinity | default dict)) $apart | toJson }}
+      {{- $spread := .Values.topologySpreadConstraints }}
+      {{- if kindIs "invalid" $spread }}
+      {{- $spread = list (dict "maxSkew" 1 "topologyKey" "topology.kubernetes.io/zone" "whenUnsatisfiable" "ScheduleAnyway") }}
+      {{- end }}
+      topologySpreadConstraints:
+        {{- range $spread }}
+        - {{ set (deepCopy .) "labelSelector" (.labelSelector | default (dict "matchLabels" $selector)) | toJson }}
+        {{- else }} []
+        {{- end }}
       containers:
         - command: [flotilla, serve]
           {{- include "flotilla.container" . | nindent 10 }}
@@ -56,3 +65,7 @@ spec:
           readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
           # Services and ingresses need a moment to notice that a pod stops.
           lifecycle: {preStop: {exec: {command: [sleep, "3"]}}}
+{{- end }}
+{{- $statefulSet := include "flotilla.statefulSet" . }}
+{{- include "flotilla.guards" (list . (fromYaml $statefulSet)) }}
+{{ $statefulSet }}

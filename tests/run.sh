@@ -39,7 +39,7 @@ stages=(nextest fmt clippy build unit integration)
 # The value of nextest's --run-ignored. A test that needs root or a foreign program is marked as ignored.
 ignored=default
 # Integration tests that need a machine for themselves or move gigabytes. Only `deep` runs them, and `it` and `stress` by name.
-long_tests='test(/^(deploy::(kubernetes|compose)::|crowds::a_crowd|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
+long_tests='test(/^(deploy::(kubernetes|compose)::|crowds::a_crowd|disaster::moves::a_directory|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
 
 case ${1:-} in
 -h | --help | help)

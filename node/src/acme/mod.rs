@@ -1,6 +1,6 @@
 //! Certificates from Let's Encrypt or another ACME authority, for `http.tls.letsencrypt`. The state has the account, the running
-//! order and the certificate. The leader orders (`order`), when `plan` or the authority (`renewal`) says so. Every node presents the certificate (`served`) and
-//! answers the challenges of the authority (`challenges`).
+//! order and the certificate. The leader orders (`order`), when `plan` or the authority (`renewal`) says so. Every node presents the
+//! certificate (`served`) and answers the challenges of the authority (`challenges`).
 
 mod challenges;
 mod order;

@@ -13,8 +13,8 @@
 //! deleted later (`second_store::expiry`).
 //!
 //! The content of the others is a line with the version, then protobuf messages, each preceded by its length: `cluster.Entry` as in
-//! the log, `cluster.SnapshotChunk` as sent to other nodes, or `metadata.DeletesDone`. Secrets are overwritten with zeros. A name is never written twice, so
-//! its last field is random.
+//! the log, `cluster.SnapshotChunk` as sent to other nodes, or `metadata.DeletesDone`. Secrets are overwritten with zeros.
+//! A name is never written twice, so its last field is random.
 
 use crate::blobstore::{Key, KeyError, Listed};
 use bytes::Bytes;

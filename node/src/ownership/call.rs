@@ -105,8 +105,8 @@ impl Line<'_> {
         Ok(false)
     }
 
-    /// Answers calls unless the node `is_relieved`, and tells `called` who has made them, and `failed` why the last look has failed. Never returns. In a directory, or
-    /// with `always_lists`, each look is a listing.
+    /// Answers calls unless the node `is_relieved`, and tells `called` who has made them, and `failed` why the last look has
+    /// failed. Never returns. In a directory, or with `always_lists`, each look is a listing.
     pub(super) async fn answer(
         &self,
         always_lists: bool,

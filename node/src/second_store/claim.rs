@@ -45,7 +45,7 @@ impl Claim {
     }
 }
 
-/// What the marker of a second store says about it.
+/// Relation of a second store to this cluster, according to its marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Standing {
     /// The copy of this cluster, with its id.

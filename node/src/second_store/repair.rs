@@ -83,7 +83,7 @@ impl Losses {
     }
 }
 
-/// What has become of an object that was to be copied.
+/// Outcome for an object that was to be copied.
 enum Fate {
     InBoth,
     /// The state no longer records it.

@@ -41,7 +41,10 @@ const PAGE: usize = 10_000;
 const AGAIN: Duration = Duration::from_secs(60);
 
 /// Runs the futures, a limited number at a time, until one fails.
-async fn run_all<T>(limit: usize, futures: Vec<impl Future<Output = anyhow::Result<T>>>) -> anyhow::Result<Vec<T>> {
+pub(super) async fn run_all<T>(
+    limit: usize,
+    futures: Vec<impl Future<Output = anyhow::Result<T>>>,
+) -> anyhow::Result<Vec<T>> {
     stream::iter(futures).buffer_unordered(limit).try_collect().await
 }
 

@@ -1,16 +1,23 @@
 //! Compares the second store with the state: for the first copy, for each new leader, and then regularly.
 
-use super::{Keeper, Task, claim::Claim, compare::Comparison, expiry, repair::Losses};
+use super::{
+    Keeper, POLL, Task,
+    claim::Claim,
+    compare::Comparison,
+    expiry,
+    repair::{Losses, run_all},
+    transfer,
+};
 use crate::{
     backup::{format::Place, lineage::Lineage},
     config,
-    metadata::MetadataStore as _,
+    metadata::{MetadataStore as _, query::LiveObject},
     stores::Pair,
     workers::gc::Rate,
 };
 use std::{convert::Infallible, time::Duration};
-use tokio::time::sleep;
-use tracing::warn;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
 
 /// Limits of the time between two comparisons, and between two snapshots.
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -29,13 +36,19 @@ struct Pass {
     losses: Losses,
     /// True if it writes down the objects that are no longer needed.
     notes_unneeded: bool,
+    /// True if the follower of the log runs beside it.
+    has_follower: bool,
     /// Number of objects that the second store lacked.
     missing: usize,
 }
 
 impl Pass {
-    fn new(comparison: Comparison, notes_unneeded: bool) -> Self {
-        Self { comparison, losses: Losses::default(), notes_unneeded, missing: 0 }
+    fn for_first_copy(comparison: Comparison) -> Self {
+        Self { comparison, losses: Losses::default(), notes_unneeded: false, has_follower: false, missing: 0 }
+    }
+
+    fn for_upkeep(comparison: Comparison, notes_unneeded: bool) -> Self {
+        Self { notes_unneeded, has_follower: true, ..Self::for_first_copy(comparison) }
     }
 }
 
@@ -43,7 +56,7 @@ impl Keeper {
     /// Copies the objects that the second store lacks, and reports the progress. After an interruption, it passes those that are
     /// there at the speed of a listing.
     pub(super) async fn fill(&self, pair: &Pair, claim: &Claim, settings: &config::SecondStore) -> anyhow::Result<()> {
-        let mut pass = Pass::new(Comparison::new(&self.raft.view()?, &[])?, false);
+        let mut pass = Pass::for_first_copy(Comparison::new(&self.raft.view()?, &[])?);
         let rate = Rate::new(Some(settings.rate));
         // The bytes before the present page, and what the rate had counted at its start.
         let page_start = parking_lot::Mutex::new((0, 0));
@@ -84,12 +97,10 @@ impl Keeper {
         loop {
             let earlier = persist!(self, Task::Upkeep, self.earlier_places(pair));
             let notes_unneeded = persist!(self, Task::Upkeep, self.are_notes_due(pair, settings, &earlier));
-            let mut pass = Pass::new(Comparison::new(&self.raft.view()?, &earlier)?, notes_unneeded);
+            let mut pass = Pass::for_upkeep(Comparison::new(&self.raft.view()?, &earlier)?, notes_unneeded);
             if must_compare || notes_unneeded {
                 while persist!(self, Task::Upkeep, self.compare_page(pair, claim, &mut pass, &rate)) {}
-            }
-            if pass.missing > 0 {
-                tracing::info!("a comparison has found {} objects that the second store lacked", pass.missing);
+                info!("compared all objects with the second store: it lacked {}", pass.missing);
             }
             if let Some(delay) = settings.delete_delay {
                 persist!(self, Task::Upkeep, self.expire(pair, claim, delay, &earlier));
@@ -114,10 +125,13 @@ impl Keeper {
     /// Copies what the next page lacks. Returns false at the end.
     async fn compare_page(&self, pair: &Pair, claim: &Claim, pass: &mut Pass, rate: &Rate) -> anyhow::Result<bool> {
         claim.ensure_holds(&*pair.second).await?;
-        let Some(page) = pass.comparison.page(self.raft.view()?, &*pair.second).await? else {
+        let Some(mut page) = pass.comparison.page(self.raft.view()?, &*pair.second).await? else {
             pass.losses.record(self).await?;
             return Ok(false);
         };
+        if pass.has_follower && !page.missing.is_empty() {
+            page.missing = self.still_missing(pair, page.missing).await?;
+        }
         let missing = page.missing.iter().map(|object| object.segment.clone()).collect();
         self.copy_all(pair, missing, rate, &mut pass.losses).await?;
         pass.losses.record_if_many(self).await?;
@@ -127,5 +141,20 @@ impl Keeper {
         pass.missing += page.missing.len();
         pass.comparison.pass(page);
         Ok(true)
+    }
+
+    /// Waits until the follower has caught up, and returns the objects that it has not brought. Two copies of one object at the
+    /// same time would double the traffic after an outage, and abort each other's uploads.
+    async fn still_missing(&self, pair: &Pair, objects: Vec<LiveObject>) -> anyhow::Result<Vec<LiveObject>> {
+        let listed_at = Instant::now();
+        while self.seen.lock().complete_at.is_none_or(|at| at < listed_at) {
+            sleep(POLL).await;
+        }
+        let check = |object: LiveObject| async move {
+            let length = pair.second.length(&transfer::key_of(&object.segment)?).await?;
+            anyhow::Ok((length != Some(object.segment.length)).then_some(object))
+        };
+        let checked = run_all(transfer::COPIES, objects.into_iter().map(check).collect()).await?;
+        Ok(checked.into_iter().flatten().collect())
     }
 }

@@ -128,6 +128,9 @@ async fn a_dead_second_store_delays_no_push_and_an_idle_cluster_leaves_it_alone(
     node.wait_healthy().await;
     let (code, page) = node.command("restore", &["--second", "--drill", "--hash"]).await;
     assert!(code == 0 && page.contains("0 differences; 4 blobs"), "{page}");
+    // A new leader compares all objects once. It leaves those to the follower that the log still names.
+    let compared = node.wait_log("compared all objects with the second store").await;
+    assert!(compared.contains("it lacked 0"), "{compared}");
     assert!(
         !bucket.server.seen().iter().any(|asked| asked.method() == Method::DELETE && asked.uri().query().is_none())
     );

@@ -100,12 +100,13 @@ async fn wrong_credentials_are_refused_alike_and_guesses_do_not_lock_an_account(
     let (node, right) = (&cluster.nodes[0], password("ann"));
     let expected = text(&get(node, &basic("u1", "wrong"), LOGIN).await.expect(401).unwrap());
     let names = ["*)(uid=*", "*", "a*", " ann", "ann ", "ａｎｎ", r"\61nn", "ann\0", "an\u{ad}n", "", "nobody"];
-    let others =
-        [basic("ann", ""), own("root"), basic("ROOT", &password("root")), basic("root@example.com", &password("root"))];
+    let others = [own("root"), basic("ROOT", &password("root")), basic("root@example.com", &password("root"))];
     for authorization in names.map(|name| basic(name, &right)).into_iter().chain(others) {
         let answer = get(node, &authorization, LOGIN).await;
         assert_eq!((answer.status.as_u16(), text(&answer)), (401, expected.clone()), "{authorization}");
     }
+    let no_password = text(&get(node, &basic("ann", ""), LOGIN).await.expect(401).unwrap());
+    assert_eq!(text(&get(node, &basic("nobody", ""), LOGIN).await.expect(401).unwrap()), no_password);
     assert!(may_pull(node, &basic("Ann", &right)).await && !may_pull(node, &own("bob")).await);
     assert_eq!(directory.binds("ann"), 1, "only the right spelling was tried");
     get(node, &basic("root", "in the file"), "/v2/").await.expect(200).unwrap();

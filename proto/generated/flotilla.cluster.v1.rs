@@ -328,6 +328,9 @@ pub struct CompareResponse {
     /// ID in the marker of this node's second store; 0 if it has none, or has not read it.
     #[prost(fixed64, tag = "28")]
     pub second_store: u64,
+    /// `cluster.zone`; empty if it is not set.
+    #[prost(string, tag = "29")]
+    pub zone: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {

@@ -47,6 +47,38 @@ async fn a_declared_number_of_voters_replaces_that_of_the_first_nodes() {
 }
 
 #[tokio::test]
+async fn a_node_in_a_third_zone_gets_a_seat_and_the_cluster_then_outlasts_a_zone() {
+    let mut cluster = Cluster::builder().prepare().unwrap();
+    for (node, zone) in cluster.nodes.iter_mut().zip(["east", "east", "west"]) {
+        node.environment.push(("FLOTILLA_ZONE".to_owned(), zone.to_owned()));
+        node.start().unwrap();
+    }
+    cluster.wait_ready().await;
+    let status = async |cluster: &Cluster| cluster.nodes[2].ask(&["status"]).await;
+    let crowded = "note: zone east has 2 of 3 voters";
+    wait_for(crowded, LIMIT, || async { status(&cluster).await.contains(crowded).then_some(()) }).await;
+
+    let number = cluster.add().unwrap();
+    cluster.nodes[number].environment.push(("REGISTRY_CLUSTER_ZONE".to_owned(), "north".to_owned()));
+    cluster.restart(number).await.unwrap();
+    wait_for("voters in three zones", LIMIT, || async {
+        let members = cluster.nodes[2].status().await.ok()?.members;
+        let voters = members.iter().filter(|member| member["voter"] == true);
+        let mut zones: Vec<_> = voters.filter_map(|member| member["zone"].as_str()).collect();
+        zones.sort_unstable();
+        (zones == ["east", "north", "west"]).then_some(())
+    })
+    .await;
+    let page = status(&cluster).await;
+    assert!(page.contains("ZONE") && !page.contains(crowded), "{page}");
+
+    cluster.nodes[0].kill();
+    cluster.nodes[1].kill();
+    wait_for("a push", LIMIT, || async { cluster.nodes[2].client().push_image("team/app", "v1", "first").await.ok() })
+        .await;
+}
+
+#[tokio::test]
 async fn an_empty_node_says_that_the_cluster_has_no_majority() {
     let mut cluster = Cluster::builder().start().await.unwrap();
     for number in [1, 2] {

@@ -87,7 +87,20 @@ pub(super) fn apply(tree: &mut Value, env: impl IntoIterator<Item = (String, Str
     }
     scalar_sections(tree);
     applied.origins.extend(aws_endpoint(tree, &others));
+    applied.origins.extend(zone(tree, &others));
     applied
+}
+
+/// Sets a missing `cluster.zone` from `FLOTILLA_ZONE`. Returns its origin. Unlike `REGISTRY_CLUSTER_ZONE`, this variable does not
+/// stop versions that lack the key, so the chart can set it for any image.
+fn zone(tree: &mut Value, env: &[(String, String)]) -> Option<(String, String, String)> {
+    let (name, zone) = env.iter().find(|(name, text)| name == "FLOTILLA_ZONE" && !text.is_empty())?;
+    let slot = tree.get_mut("cluster")?.as_object_mut()?.entry("zone").or_insert(Value::Null);
+    if !slot.is_null() && *slot != "" {
+        return None;
+    }
+    *slot = Value::String(zone.clone());
+    Some(("cluster.zone".to_owned(), name.clone(), zone.clone()))
 }
 
 /// Sets a missing `storage.s3.regionendpoint` from the variables that the tools of AWS use. Returns its origin.

@@ -55,7 +55,29 @@ pub(super) fn notes(status: &Status, wall_ms: u64) -> Vec<String> {
         let time = clock::rfc3339(wall_ms);
         notes.push(format!("a clock was ahead, or all are behind: until {time}, pushes are shown with this time"));
     }
+    notes.extend(zones(status));
     notes
+}
+
+/// Zones whose loss would leave no majority, and voters without a zone. Nothing if no member has a zone, or there is one voter.
+fn zones(status: &Status) -> Vec<String> {
+    let voters: Vec<&Member> = status.members.iter().filter(|member| member.voter).collect();
+    let zones: BTreeSet<&String> = status.members.iter().filter_map(|member| member.zone.as_ref()).collect();
+    if zones.is_empty() || voters.len() < 2 {
+        return Vec::new();
+    }
+    let crowded = zones.iter().filter_map(|zone| {
+        let (count, all) = (voters.iter().filter(|voter| voter.zone.as_ref() == Some(zone)).count(), voters.len());
+        (count * 2 >= all).then(|| {
+            format!(
+                "zone {zone} has {count} of {all} voters, so its loss would stop all pushes: run nodes in three zones"
+            )
+        })
+    });
+    let without = voters.iter().filter(|voter| voter.zone.is_none() && !is_silent(voter));
+    let without =
+        without.map(|Member { id, address, .. }| format!("node {id} ({address}) has no zone: set cluster.zone"));
+    crowded.chain(without).collect()
 }
 
 /// Names each reported problem once, with all nodes that have it. Within a severity, those of this node come first.
@@ -221,6 +243,22 @@ mod tests {
     /// Adds node 4, a learner.
     fn add(status: &mut Status) {
         status.members.push(Member { id: 4, address: "n4:1".to_owned(), voter: false, ..status.members[0].clone() });
+    }
+
+    #[test]
+    fn a_zone_with_a_majority_is_a_note() {
+        let notes_for = |zones: [&str; 4]| {
+            let mut status = healthy();
+            add(&mut status);
+            for (member, zone) in status.members.iter_mut().zip(zones) {
+                member.zone = Some(zone.to_owned()).filter(|zone| !zone.is_empty());
+            }
+            assert_eq!(problem(&status, None, None), None);
+            notes(&status, 0).join("\n")
+        };
+        assert_eq!([["", "", "", ""], ["a", "b", "c", "a"]].map(notes_for), ["", ""]);
+        assert!(notes_for(["a", "b", "b", "c"]).starts_with("zone b has 2 of 3 voters"));
+        assert_eq!(notes_for(["a", "", "c", ""]), "node 2 (n2:1) has no zone: set cluster.zone");
     }
 
     #[test]

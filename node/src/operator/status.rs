@@ -189,6 +189,7 @@ fn member(
             .filter(|_| answers)
             .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
         clock_ahead_ms: measured.clock_ahead_ms,
+        zone: Some(answer.zone).filter(|zone| !zone.is_empty()),
         version: Some(answer.version).filter(|_| is_new),
     }
 }

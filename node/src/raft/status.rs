@@ -147,6 +147,7 @@ pub async fn answer(
         settings: Some(settings(host, request.settings)),
         store: Some(host.store_state()),
         second_store: host.second_store.load(Ordering::Relaxed),
+        zone: host.cluster.as_ref().map(|cluster| cluster.zone.clone()).unwrap_or_default(),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),

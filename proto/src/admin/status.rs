@@ -111,6 +111,9 @@ pub struct Member {
     /// Milliseconds by which its clock is ahead of the cluster's time; negative if it is behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub clock_ahead_ms: Option<i64>,
+    /// Its `cluster.zone`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
 }
 
 /// Members of the cluster after a change.

@@ -79,12 +79,14 @@ fn status(status: &Status) -> anyhow::Result<()> {
 
 /// Prints the members of the cluster as a table.
 pub(crate) fn members(members: &[Member]) -> anyhow::Result<()> {
-    let row = |[id, role, address, answered, lag, version, level, free, certificate]: [&str; 9]| {
+    let zone_width = members.iter().filter_map(|member| Some(member.zone.as_ref()?.chars().count().max(4))).max();
+    let row = |[id, role, address, answered, lag, version, level, free, zone, certificate]: [&str; 10]| {
         let node = format!("{id:>8}  {role:<9}  {address:<24}  {answered:<14}  {lag:>6}");
-        line(format!("{node}  {version:<7}  {level:>5}  {free:>4}  {certificate}").trim_end())
+        let zone = zone_width.map(|width| format!("{zone:<width$}  ")).unwrap_or_default();
+        line(format!("{node}  {version:<7}  {level:>5}  {free:>4}  {zone}{certificate}").trim_end())
     };
     let certificate = if members.iter().any(|member| member.certificate_expiry.is_some()) { "CERTIFICATE" } else { "" };
-    row(["ID", "ROLE", "ADDRESS", "ANSWERED", "LAG", "VERSION", "LEVEL", "FREE", certificate])?;
+    row(["ID", "ROLE", "ADDRESS", "ANSWERED", "LAG", "VERSION", "LEVEL", "FREE", "ZONE", certificate])?;
     for member in members {
         let seat = if member.voter { "voter" } else { "learner" };
         let answered = match member.silent_ms {
@@ -104,6 +106,7 @@ pub(crate) fn members(members: &[Member]) -> anyhow::Result<()> {
             member.version.as_deref().unwrap_or("-"),
             &member.feature_level.map_or_else(|| "-".to_owned(), |level| level.to_string()),
             &free,
+            member.zone.as_deref().unwrap_or("-"),
             &member.certificate_expiry.map(expires).unwrap_or_default(),
         ])?;
     }

@@ -32,6 +32,9 @@ section! {
         /// [number of voters](members.md#number-of-voters): `1`, `3`, `5`, `7`, or `auto` to follow the number of nodes. By default,
         /// `flotillactl cluster voters` sets it
         voters: Option<Voters> = "cluster.voters";
+        /// the availability zone, room or rack of this node; the cluster prefers [voters in different zones](members.md#zones). By
+        /// default the variable `FLOTILLA_ZONE`
+        zone: String = "cluster.zone";
         /// a learner that has not answered for this time is removed, and a removed node joins again as a new one; at least `5s`
         forget_after: Option<Duration> = "cluster.forgetafter", "off";
         /// after an update, use the features of the new version as soon as all nodes run it. By default,
@@ -79,6 +82,9 @@ impl Kind for Option<Voters> {
 /// Minimum of `cluster.deadafter` and `cluster.forgetafter`.
 const DEAD_AFTER_MIN: Duration = Duration::from_secs(5);
 
+/// Maximum length of `cluster.zone` in bytes: that of a label of Kubernetes.
+const ZONE_BYTES_MAX: usize = 63;
+
 /// Section `cluster.tls`: mutual TLS of the cluster port.
 #[derive(Clone, Debug)]
 pub struct ClusterTls {
@@ -106,6 +112,10 @@ impl Loader {
         }
         if cluster.bootstrap_expect > 7 {
             self.mistake("cluster.bootstrapexpect", "expected a number from 1 to 7", "write 3 or 5");
+        }
+        if cluster.zone.len() > ZONE_BYTES_MAX || cluster.zone.contains(|c: char| c.is_control() || c.is_whitespace()) {
+            let problem = format!("expected a name of at most {ZONE_BYTES_MAX} bytes, without spaces");
+            self.mistake("cluster.zone", problem, "write a name like `eu-central-1a`");
         }
         for (path, time) in [("cluster.deadafter", cluster.dead_after), ("cluster.forgetafter", cluster.forget_after)] {
             if time.is_some_and(|time| time < DEAD_AFTER_MIN) {

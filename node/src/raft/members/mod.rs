@@ -276,6 +276,10 @@ impl Task {
         let leaving =
             heard.iter().filter(|(_, last)| is_elastic && last.as_ref().is_some_and(|(_, answer)| answer.is_leaving));
 
+        let zones = heard.iter().filter_map(|(id, last)| Some((*id, last.as_ref()?.1.zone.clone())));
+        let own_zone = self.cluster.as_ref().map(|cluster| (me, cluster.zone.clone()));
+        let zones = zones.chain(own_zone).filter(|(_, zone)| !zone.is_empty()).collect();
+
         let last = metrics.last_log_index.unwrap_or(0);
         let matching = |id: u64| {
             let matching = metrics.replication.as_ref().and_then(|all| all.get(&id).cloned().flatten());
@@ -310,6 +314,7 @@ impl Task {
             leaving: leaving.map(|(id, _)| *id).collect(),
             voters,
             addresses,
+            zones,
         };
         facts.wanted = match self.declared() {
             Some(Voters::Fixed(count)) => count,

@@ -2,7 +2,8 @@
 //!
 //! A new disk takes the seat of the silent voter that had its address. Any other learner that has caught up takes a free seat, or
 //! that of a voter that has been silent for `cluster.deadafter`, which then stays as a learner. At most one seat changes at a time,
-//! and only if a majority of the voters answers, before and after the change.
+//! and only if a majority of the voters answers, before and after the change. Wherever there is a choice, the voters are spread
+//! over zones.
 
 use super::NodeChange;
 use crate::raft::{quorum, replica::compare::LATELY};
@@ -27,6 +28,8 @@ pub struct Facts {
     pub is_settled: bool,
     /// Addresses of all members.
     pub addresses: BTreeMap<u64, String>,
+    /// Zones of the members that have told one.
+    pub zones: BTreeMap<u64, String>,
     /// Id of this node.
     pub me: u64,
     /// Number of voters that the cluster should have.
@@ -65,16 +68,43 @@ impl Facts {
         learners.filter(|id| self.caught_up.contains(id) && self.is_fit(*id)).collect()
     }
 
+    /// The learner for the seat of `loses`, or for a free one: the first of those whose zone would have the fewest voters.
+    fn best_learner(&self, loses: Option<u64>) -> Option<u64> {
+        let staying = self.after(None, loses);
+        self.ready().into_iter().min_by_key(|id| (self.count_in_zone_of(*id, &staying), !self.zones.contains_key(id)))
+    }
+
+    /// Number of `voters` in the zone of a member; 0 if it has none.
+    fn count_in_zone_of(&self, member: u64, voters: &BTreeSet<u64>) -> usize {
+        let Some(zone) = self.zones.get(&member) else { return 0 };
+        voters.iter().filter(|id| self.zones.get(id) == Some(zone)).count()
+    }
+
+    /// A learner, and a voter whose zone has at least two voters more than that of the learner. Each such swap makes the zones more
+    /// even, so swaps end. They wait until all voters work, and all zones are known.
+    fn swap_for_zones(&self) -> Option<(u64, u64)> {
+        if !self.voters.iter().all(|id| self.is_fit(*id) && self.zones.contains_key(id)) {
+            return None;
+        }
+        let count = |id: &u64| self.count_in_zone_of(*id, &self.voters);
+        let new = self.ready().into_iter().filter(|id| self.zones.contains_key(id)).min_by_key(count)?;
+        let old = self.weakest()?;
+        (count(&old) >= count(&new) + 2).then_some((new, old))
+    }
+
     /// True if the member answers and its disk works. Only such nodes get a seat or the leadership.
     pub fn is_fit(&self, id: u64) -> bool {
         !self.silent.contains_key(&id) && !self.unfit.contains(&id)
     }
 
     /// The other voter that is leaving, or else has been silent for the longest time. If all answer, one whose disk fails,
-    /// or that with the highest id.
+    /// or that with the highest id in the zone with the most voters.
     fn weakest(&self) -> Option<u64> {
         let others = self.voters.iter().copied().filter(|id| *id != self.me);
-        others.max_by_key(|id| (self.leaving.contains(id), self.silent.get(id).copied(), self.unfit.contains(id), *id))
+        others.max_by_key(|id| {
+            let failure = (self.leaving.contains(id), self.silent.get(id).copied(), self.unfit.contains(id));
+            (failure, self.count_in_zone_of(*id, &self.voters), *id)
+        })
     }
 
     fn is_dead(&self, id: u64) -> bool {
@@ -148,11 +178,13 @@ pub fn next_step(facts: &Facts) -> Option<Step> {
     let ready = facts.ready();
     let successor = |old: u64| ready.iter().copied().find(|new| replaces(*new, old));
     let lost = voters.iter().find_map(|old| successor(*old).map(|new| (new, *old)));
-    let next = ready.first().copied();
     let (gains, loses) = match (lost, voters.len().cmp(&facts.wanted)) {
         (Some((new, old)), _) => (Some(new), Some(old)),
-        (None, Ordering::Less) => (Some(next?), None),
-        (None, Ordering::Equal) => (Some(next?), Some(facts.weakest().filter(|id| facts.is_dead(*id))?)),
+        (None, Ordering::Less) => (Some(facts.best_learner(None)?), None),
+        (None, Ordering::Equal) => match facts.weakest().filter(|id| facts.is_dead(*id)) {
+            Some(dead) => (Some(facts.best_learner(Some(dead))?), Some(dead)),
+            None => facts.swap_for_zones().map(|(new, old)| (Some(new), Some(old)))?,
+        },
         (None, Ordering::Greater) => (None, Some(facts.weakest()?)),
     };
     let after = facts.after(gains, loses);
@@ -185,10 +217,10 @@ pub fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, Strin
             return Ok(Some(Step::Remove(node)));
         }
         NodeChange::Remove(node) => {
-            (ready.first().copied().filter(|_| voters.len() <= facts.wanted), Some(node), false)
+            (facts.best_learner(Some(node)).filter(|_| voters.len() <= facts.wanted), Some(node), false)
         }
         NodeChange::Replace { node, by } => {
-            let new = ready.iter().copied().find(|id| by.is_none_or(|by| by == *id));
+            let new = by.or_else(|| facts.best_learner(Some(node))).filter(|id| ready.contains(id));
             let reason = || match by {
                 Some(by) => no_learner(by),
                 None => {
@@ -199,7 +231,9 @@ pub fn step_for(facts: &Facts, change: NodeChange) -> Result<Option<Step>, Strin
         }
         NodeChange::Resign(node) if !voters.contains(&node) => return Ok(None),
         NodeChange::Resign(node) if facts.is_elastic && voters.len() > ELASTIC_MIN => (None, Some(node), true),
-        NodeChange::Resign(node) => (Some(*ready.first().ok_or("no learner has caught up")?), Some(node), true),
+        NodeChange::Resign(node) => {
+            (Some(facts.best_learner(Some(node)).ok_or("no learner has caught up")?), Some(node), true)
+        }
         NodeChange::Promote(node) if voters.contains(&node) => return Ok(None),
         NodeChange::Promote(node) if !ready.contains(&node) => return Err(no_learner(node)),
         NodeChange::Promote(node) if voters.len() < facts.wanted => (Some(node), None, true),
@@ -354,6 +388,35 @@ mod tests {
         assert_eq!(next_step(&Facts { wanted: 1, me: 3, ..facts(&[], &[]) }), vote([1, 3], true));
     }
 
+    /// Gives node N the zone that the Nth letter names; a space for none.
+    fn in_zones(letters: &str, facts: Facts) -> Facts {
+        let zones = (1..).zip(letters.chars()).filter(|(_, zone)| *zone != ' ');
+        Facts { zones: zones.map(|(id, zone)| (id, zone.to_string())).collect(), ..facts }
+    }
+
+    #[test]
+    fn voters_spread_over_zones() {
+        let spare = || facts(&[4, 5], &[]);
+        for (zones, facts, expected) in [
+            ("aabbc", spare(), vote([1, 3, 5], true)),
+            ("aabab", spare(), None),
+            ("abcde", spare(), None),
+            ("aab  ", spare(), None),
+            ("aa bc", spare(), None),
+            ("aabbc", facts(&[4, 5], &[(3, SECOND)]), None),
+            ("aabbc", Facts { unfit: [5].into(), ..spare() }, None),
+            ("abcac", facts(&[4, 5], &[(3, 10 * MINUTE)]), vote([1, 2, 5], true)),
+            ("abc c", facts(&[4, 5], &[(3, 10 * MINUTE)]), vote([1, 2, 5], true)),
+            ("abcad", Facts { wanted: 5, ..spare() }, vote([1, 2, 3, 5], true)),
+            ("aabcd", Facts { voters: (1..=4).collect(), ..spare() }, vote([1, 3, 4], true)),
+        ] {
+            assert_eq!(next_step(&in_zones(zones, facts)), expected, "{zones}");
+        }
+        let facts = in_zones("abcac", spare());
+        assert_eq!(step_for(&facts, NodeChange::Resign(3)), Ok(vote([1, 2, 5], true)));
+        assert_eq!(step_for(&facts, NodeChange::Remove(3)), Ok(vote([1, 2, 5], false)));
+    }
+
     #[test]
     fn an_interrupted_change_is_finished_and_removes_nobody() {
         let joint = Facts { is_joint: true, ..facts(&[4], &[(2, MINUTE), (3, MINUTE)]) };
@@ -466,7 +529,26 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 2_000, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn a_majority_answers_before_and_after_each_change(facts in any_facts(), node in 1..10_u64, by in 1..10_u64) {
+        fn swaps_end_when_no_zone_with_a_learner_has_two_voters_less_than_another(zones in "[a-d]{9}", wanted in 3..8_usize) {
+            let mut facts = in_zones(&zones, Facts { wanted, ..facts(&[4, 5, 6, 7, 8, 9], &[]) });
+            for _ in 0..9 {
+                if let Some(Step::Vote { voters, .. }) = next_step(&facts) {
+                    facts.voters = voters;
+                }
+            }
+            prop_assert_eq!((next_step(&facts), facts.voters.len()), (None, wanted));
+            let count = |id: &u64| facts.count_in_zone_of(*id, &facts.voters);
+            prop_assert!(facts.voters.iter().map(count).max() <= facts.ready().iter().map(|id| count(id) + 1).min());
+        }
+
+        #[test]
+        fn a_majority_answers_before_and_after_each_change(
+            facts in any_facts(),
+            zones in "[a-c ]{9}",
+            node in 1..10_u64,
+            by in 1..10_u64,
+        ) {
+            let facts = in_zones(&zones, facts);
             let changes = [
                 NodeChange::Remove(node),
                 NodeChange::Replace { node, by: None },

@@ -87,6 +87,7 @@ impl Cluster {
             strict_tags: false,
             voters: None,
             forget_after: None,
+            zone: String::new(),
             name: "test".into(),
             addr: self.addresses[node].clone(),
             advertise: self.addresses[node].clone(),

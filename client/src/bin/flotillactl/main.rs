@@ -30,6 +30,7 @@ mod namespace;
 mod node;
 mod output;
 mod pki;
+mod pod;
 mod policy;
 mod proxy;
 mod replication;
@@ -237,7 +238,7 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Certificate(command) => certificate::run(node, command).await?,
         Command::Node(command) => node::members(node, command).await?,
         Command::Cluster(command) => cluster::run(node, command).await?,
-        Command::Pki(command) => pki::run(command)?,
+        Command::Pki(command) => pki::run(command).await?,
         Command::Backup(command) => backup::run(node, command).await?,
         Command::Store(command) => store::run(node, command).await?,
         Command::Adopt(command) => adopt::run(node, command).await?,

@@ -1,15 +1,19 @@
-//! The command `pki`, which creates the certificates of the cluster port: a CA, and certificates for nodes and operators. It works
-//! on files and needs no node.
+//! The command `pki`, which creates the certificates of the cluster port: a CA, and certificates for nodes and operators. It needs
+//! no node.
 
-use crate::output::{self, Usage};
+use crate::{
+    output::{self, Usage},
+    pod,
+};
 use anyhow::{Context, bail, ensure};
 use clap::Subcommand;
 use flotilla_client::text;
 use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
-    SerialNumber,
+    BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, SerialNumber,
 };
 use rustls::pki_types::{CertificateDer, ServerName, pem::PemObject};
+use serde_json::json;
 use std::{
     fs::{self, OpenOptions},
     io::{ErrorKind, Write},
@@ -56,9 +60,21 @@ pub(crate) enum Pki {
         #[arg(long, conflicts_with = "host")]
         operator: bool,
     },
+    /// In a pod of Kubernetes, create a Secret with one certificate for all nodes, unless it exists
+    ///
+    /// The chart runs this when helm cannot see the cluster. The Secret has tls.crt, tls.key and ca.crt, which are valid for ten
+    /// years. The key of the CA is not kept.
+    #[command(after_help = "flotillactl pki secret flotilla-cluster --host flotilla-peers.default.svc")]
+    Secret {
+        /// Name of the Secret, in the namespace of the pod
+        name: String,
+        /// A host name of the nodes; repeat it for each
+        #[arg(long, value_name = "HOST", required = true)]
+        host: Vec<String>,
+    },
 }
 
-pub(crate) fn run(command: Pki) -> anyhow::Result<()> {
+pub(crate) async fn run(command: Pki) -> anyhow::Result<()> {
     match command {
         Pki::Init { dir, renew: true, .. } => renew(&dir),
         Pki::Init { dir, retire: true, .. } => retire(&dir),
@@ -73,6 +89,7 @@ pub(crate) fn run(command: Pki) -> anyhow::Result<()> {
             ensure!(operator || !host.is_empty(), "add --host with the names of the node, or --operator");
             issue(&dir, &name, host)
         }
+        Pki::Secret { name, host } => secret(&name, host).await,
     }
 }
 
@@ -126,10 +143,7 @@ fn retire(dir: &Path) -> anyhow::Result<()> {
 
 fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
     check_name(name)?;
-    for host in &hosts {
-        let is_valid = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_ok();
-        ensure!(is_valid, "{host:?} is not a host name or IP address: write it without a port");
-    }
+    check_hosts(&hosts)?;
     let own = |extension: &str| dir.join(format!("{name}.{extension}"));
     let (ca_file, key_file, file) = (dir.join("ca.pem"), own("key"), own("pem"));
     let issuer = read_key(&dir.join("ca.key"))?;
@@ -142,16 +156,7 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
         key
     };
     let is_operator = hosts.is_empty();
-    let mut parameters = valid_for(DAYS, CertificateParams::new(hosts)?);
-    parameters.distinguished_name.push(DnType::CommonName, name);
-    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-    if !is_operator {
-        parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-    }
-    parameters.use_authority_key_identifier_extension = true;
-    let certificate = parameters.signed_by(&key, &Issuer::new(authority(&issuer), issuer))?;
-    replace(&file, &certificate.pem())?;
+    replace(&file, &sign(issuer, &key, name, hosts, DAYS)?.pem())?;
     let (file, key_file, ca_file) = (file.display(), key_file.display(), ca_file.display());
     let use_it = match is_operator {
         true => {
@@ -164,6 +169,48 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
         ),
     };
     output::page(&format!("created {file}, valid for {DAYS} days\n{use_it}"))
+}
+
+async fn secret(name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
+    check_hosts(&hosts)?;
+    let url = pod::api_url().context("this command only works in a pod: elsewhere, use `pki init` and `pki issue`")?;
+    let (issuer, key) = (KeyPair::generate()?, KeyPair::generate()?);
+    let ca = authority(&issuer).self_signed(&issuer)?;
+    let certificate = sign(issuer, &key, "node", hosts, CA_DAYS)?;
+    let secret = json!({
+        "apiVersion": "v1",
+        "kind": "Secret",
+        "metadata": {"name": name},
+        "type": "kubernetes.io/tls",
+        "stringData": {"ca.crt": ca.pem(), "tls.crt": certificate.pem(), "tls.key": key.serialize_pem()},
+    });
+    let created = pod::Api::open(&url)?.create_secret(&secret).await;
+    match created.with_context(|| format!("cannot create the Secret {name}"))? {
+        true => output::line(&format!("created the Secret {name}, valid for {CA_DAYS} days")),
+        false => output::line(&format!("the Secret {name} exists, and stays as it is")),
+    }
+}
+
+/// The certificate of a node, or without `hosts` that of an operator.
+fn sign(issuer: KeyPair, key: &KeyPair, name: &str, hosts: Vec<String>, days: u32) -> anyhow::Result<Certificate> {
+    let is_node = !hosts.is_empty();
+    let mut parameters = valid_for(days, CertificateParams::new(hosts)?);
+    parameters.distinguished_name.push(DnType::CommonName, name);
+    parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    if is_node {
+        parameters.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+    }
+    parameters.use_authority_key_identifier_extension = true;
+    Ok(parameters.signed_by(key, &Issuer::new(authority(&issuer), issuer))?)
+}
+
+fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {
+    for host in hosts {
+        let is_valid = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_ok();
+        ensure!(is_valid, "{host:?} is not a host name or IP address: write it without a port");
+    }
+    Ok(())
 }
 
 /// Fails if the files of the CA, or files in another folder, could have this name.

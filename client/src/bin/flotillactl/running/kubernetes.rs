@@ -1,15 +1,11 @@
 //! Lists the pods and workloads of a Kubernetes cluster.
 
 use super::workloads::Object;
+use crate::pod;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use flotilla_client::{
-    http::{Body, Client, Settings},
-    text,
-};
-use http::{Request, header};
+use flotilla_client::text;
 use serde::Deserialize;
-use serde_json::Value;
 use std::{collections::BTreeSet, env, path::Path, process::Stdio, time::Duration};
 use tokio::{process::Command, time::timeout};
 use url::form_urlencoded;
@@ -25,14 +21,10 @@ const RESOURCES: [(&str, &str); 8] = [
     ("api", "replicationcontrollers"),
     ("api", "pods"),
 ];
-/// Folder with the token of a pod's service account, and the CA of the API server.
-const ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Number of objects on a page.
 const PAGE_ITEMS: usize = 250;
 /// Maximum number of pages of one resource.
 const PAGES_MAX: usize = 10_000;
-/// Largest page that a pod reads, in bytes.
-const PAGE_BYTES_MAX: usize = 128 << 20;
 /// Longest wait for a page.
 const PAGE_LIMIT: Duration = Duration::from_secs(60);
 
@@ -67,10 +59,8 @@ impl Kubernetes {
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
         let has_default = variable("HOME").is_some_and(|home| Path::new(&home).join(".kube/config").exists());
         let has_kubeconfig = has_default || variable("KUBECONFIG").is_some();
-        if !has_kubeconfig && let Some(host) = variable("KUBERNETES_SERVICE_HOST") {
-            let host = if host.contains(':') { format!("[{host}]") } else { host };
-            let port = variable("KUBERNETES_SERVICE_PORT").unwrap_or_else(|| "443".to_owned());
-            return Ok(Self::Pod { url: format!("https://{host}:{port}") });
+        if !has_kubeconfig && let Some(url) = pod::api_url() {
+            return Ok(Self::Pod { url });
         }
         let current = kubectl(&["config", "current-context"]).await;
         let current = current.context("found no Kubernetes cluster (for a list of images, pass --file)")?;
@@ -84,10 +74,8 @@ impl Kubernetes {
                 list_all(async |path| kubectl(&["--context", context, "get", "--raw", path]).await).await
             }
             Self::Pod { url } => {
-                let authorities = Some(account_file("ca.crt")?.into_bytes());
-                // A proxy of the environment is meant for the registry.
-                let client = Client::new(Settings { authorities, proxies: None, ..Settings::default() })?;
-                list_all(async |path| get_as_pod(&client, &format!("{url}{path}")).await).await
+                let api = pod::Api::open(url)?;
+                list_all(async |path| api.get(path).await).await
             }
         }
     }
@@ -116,23 +104,6 @@ async fn list(get: &impl AsyncFn(&str) -> anyhow::Result<Bytes>, path: &str) -> 
         next = form_urlencoded::byte_serialize(page.metadata.next.as_bytes()).collect();
     }
     bail!("the list has more than {PAGES_MAX} pages")
-}
-
-async fn get_as_pod(client: &Client, url: &str) -> anyhow::Result<Bytes> {
-    // The kubelet replaces the token before it expires.
-    let bearer = format!("Bearer {}", account_file("token")?.trim());
-    let request = Request::get(url).header(header::AUTHORIZATION, bearer).header(header::ACCEPT, "application/json");
-    let answer = client.send(request.body(Body::empty())?).await?.read(PAGE_BYTES_MAX).await?;
-    if !answer.status.is_success() {
-        let failure: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-        bail!("status {}: {}", answer.status, failure["message"].as_str().unwrap_or("no reason was given"));
-    }
-    Ok(answer.body)
-}
-
-fn account_file(name: &str) -> anyhow::Result<String> {
-    text::read(&Path::new(ACCOUNT).join(name), text::FILE_BYTES_MAX)
-        .with_context(|| format!("cannot read {ACCOUNT}/{name} (the pod needs automountServiceAccountToken)"))
 }
 
 async fn kubectl(arguments: &[&str]) -> anyhow::Result<Bytes> {

@@ -3,9 +3,15 @@
 # data directory and the certificates of the cluster port.
 config: {}
 
+# The text of the policy (docs/policy.md): write `policy: |`, or pass `--set-file policy=policy.yml`. Each installation and upgrade
+# applies it. Until the first one is in force, nobody gets in.
+policy: ""
+policyArguments: [] # for `flotillactl policy apply`, like --remove=120
+
 # For the `condition` of a parent chart; this chart does not read it.
 enabled: true
-# Objects are named RELEASE-flotilla. These replace `flotilla`, or the whole name. Set them before the installation.
+# Objects are named RELEASE-flotilla, cut to 45 characters. These replace `flotilla`, or the whole name. Set them before the
+# installation. If a parent chart has this one twice, each needs a nameOverride of its own.
 nameOverride: ""
 fullnameOverride: ""
 # For all objects and pods.
@@ -41,7 +47,7 @@ clusterSecret: ""
 # The volume of each pod. A claim named data-POD is used if it exists.
 volume:
   size: 10Gi
-  storageClass: ""
+  storageClass: "" # the default class; "-" for none
   subPath: "" # `metadata` for a release that was installed without a bucket, and has one now
 
 # Without a bucket: a claim for the blobs, for example that of registry:2 with config.adopt.enabled.
@@ -65,7 +71,7 @@ ingress:
   tlsSecret: ""
   annotations: {}
 
-# Only the nodes reach the cluster port.
+# Only the nodes and the Job for the policy reach the cluster port.
 networkPolicy:
   enabled: false
   clients: [] # peers that may use the registry; by default everybody
@@ -91,6 +97,9 @@ priorityClassName: ""
 # For the nodes and their Jobs.
 podLabels: {}
 podAnnotations: {}
+# Only for the pods of Jobs, for example to turn off a sidecar that would keep them from ending.
+jobLabels: {}
+jobAnnotations: {}
 podSecurityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
 # Leaves the user and the groups to OpenShift.
 openshift: false
@@ -99,7 +108,7 @@ serviceAccountName: ""
 # Scans images with Trivy (docs/trust.md).
 scanner:
   secret: "" # with the keys username and password of a robot; set it to get a scanner
-  registry: "" # by default the Service, without TLS; needed if the nodes have TLS
+  registry: "" # by default the Service, without TLS; needed if the nodes have TLS or http.prefix
   replicas: 1
   image: aquasec/trivy:0.70.0 # only its program is taken
   env: {} # like TRIVY_DB_REPOSITORY
@@ -110,7 +119,7 @@ scanner:
 reporter:
   secret: "" # with the keys username and password of a robot; set it to get a reporter
   source: "" # a name for this Kubernetes cluster; each needs its own
-  registry: "" # by default the Service, without TLS; needed if the nodes have TLS
+  registry: "" # by default the Service, without TLS; needed if the nodes have TLS or http.prefix
   interval: 1m
   env: {} # like SSL_CERT_FILE; the keys of the Secret are files in /login
   resources:

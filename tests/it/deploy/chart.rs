@@ -3,7 +3,11 @@
 use super::{DEPLOY, VERSION};
 use anyhow::Result;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use flotilla_tests::{cluster::server, process::run, tool};
+use flotilla_tests::{
+    process::run,
+    programs::{operator, server},
+    tool,
+};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use std::{fs, path::Path, process::Command, time::Duration};
@@ -39,6 +43,14 @@ async fn config_check_accepts_what_the_chart_renders() {
     let dir = tempfile::tempdir().unwrap();
     let root = dir.path().display();
     fs::write(dir.path().join("htpasswd"), "").unwrap();
+    // The files of the Secret that a Job creates.
+    let peers = "*.images-flotilla-peers.tools.svc";
+    for arguments in [&["init", "."][..], &["issue", ".", "tls", "--host", peers, &peers[2..]]] {
+        run(Command::new(operator()).arg("pki").args(arguments).current_dir(&dir), LIMIT).await.unwrap();
+    }
+    for name in ["ca", "tls"] {
+        fs::rename(format!("{root}/{name}.pem"), format!("{root}/{name}.crt")).unwrap();
+    }
     let everything = format!(
         "replicas: 5\nantiAffinity: required\nfileSecrets: [users]\nenvSecrets: [keys]\nenv: {{A: 1000000, B: 'a: b'}}
 ingress: {{host: images.example, tlsSecret: web}}\nnetworkPolicy: {{enabled: true}}
@@ -52,21 +64,23 @@ config:
     );
     let ordered = "replicas: 1\nconfig: {storage: {s3: {bucket: b, region: r}}, http: {tls: {letsencrypt: {hosts: [a.example]}}}}";
     let cache = "config: {proxy: {remoteurl: 'https://upstream.example'}, log: {level: warn}}";
+    let closed = "policy: 'rules: []'";
     for (values, kinds, line, grace) in [
         ("{}", 4, "rootdirectory: /var/lib/registry", 660),
         (cache, 4, "level: warn", 660),
-        (BUCKET, 6, "bootstrapexpect: 3", 660),
-        ("config: {storage: {azure: {accountname: a, container: images}}}", 6, "bootstrapexpect: 3", 660),
-        ("config: {storage: {gcs: {bucket: images}}}", 6, "bootstrapexpect: 3", 660),
+        (closed, 8, "rules: []", 660),
+        (BUCKET, 9, "bootstrapexpect: 3", 660),
+        ("config: {storage: {azure: {accountname: a, container: images}}}", 9, "bootstrapexpect: 3", 660),
+        ("config: {storage: {gcs: {bucket: images}}}", 9, "bootstrapexpect: 3", 660),
         (
             "blobs: {existingClaim: registry}\nconfig: {adopt: {enabled: true}}",
             4,
             "rootdirectory: /var/lib/registry",
             660,
         ),
-        ("blobs: {existingClaim: files, shared: true}\nreplicas: 3", 6, "bootstrapexpect: 3", 660),
-        (ordered, 5, "a.example", 660),
-        (&everything, 11, "disable: true", 3_660),
+        ("blobs: {existingClaim: files, shared: true}\nreplicas: 3", 9, "bootstrapexpect: 3", 660),
+        (ordered, 8, "a.example", 660),
+        (&everything, 14, "disable: true", 3_660),
     ] {
         let objects = render(&helm, dir.path(), values).await.unwrap();
         assert_eq!(objects.len(), kinds, "{values}");
@@ -108,6 +122,8 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
         ("reporter: {secret: robot, source: a}\nconfig: {http: {tls: {key: k}}}", "set reporter.registry"),
         ("recover: {pod: other-0}", "must name a pod"),
         ("drill: {schedule: '@daily'}", "cannot read the volume"),
+        ("policy: {rules: []}", "want string"),
+        (&format!("policy: {}", "x".repeat(200_001)), "more than 200 kB"),
     ] {
         let refused = render(&helm, dir.path(), values).await.unwrap_err().to_string();
         assert!(refused.contains(reason), "{refused}");
@@ -117,6 +133,22 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
         pods.push(pod(&render(&helm, dir.path(), &values).await.unwrap()).clone());
     }
     assert!(pods[0] == pods[1] && pods[0] != pods[2]);
+    let other = render(&helm, dir.path(), &format!("{BUCKET}\nnameOverride: other")).await.unwrap();
+    assert_ne!(pod(&other)["metadata"]["labels"], pods[0]["metadata"]["labels"], "a Service would select both");
+}
+
+#[tokio::test]
+#[ignore = "needs kubernetes"]
+async fn the_lasting_objects_are_the_same_in_each_run_and_for_each_policy() {
+    let helm = tool("kubernetes").join("helm");
+    let dir = tempfile::tempdir().unwrap();
+    let mut runs = Vec::new();
+    for policy in ["rules: []", "rules: []", "admins: [ann]"] {
+        runs.push(render(&helm, dir.path(), &format!("{BUCKET}\npolicy: '{policy}'")).await.unwrap());
+    }
+    assert!(runs[0] == runs[1] && runs[0] == runs[2]);
+    let role = runs[0].iter().find(|object| object["kind"] == "Role").unwrap();
+    assert_eq!(role["rules"], json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["create"]}]));
 }
 
 #[tokio::test]
@@ -144,7 +176,8 @@ async fn the_usual_values_reach_all_pods_and_jobs_have_the_identity_of_the_nodes
     let dir = tempfile::tempdir().unwrap();
     let values = format!(
         "{BUCKET}\nenabled: true\nfullnameOverride: registry\ncommonLabels: {{cost-center: 7}}\nopenshift: true
-global: {{imageRegistry: mirror.example, imagePullSecrets: [mirror]}}\nserviceAccountName: nodes\npodLabels: {{identity: true}}
+global: {{imageRegistry: mirror.example, imagePullSecrets: [mirror]}}\nserviceAccountName: nodes\npodLabels: {{identity: true, mesh: true}}
+jobLabels: {{mesh: false}}
 extraVolumes: [{{name: ca, configMap: {{name: ca}}}}]\nextraVolumeMounts: [{{name: ca, mountPath: /ca}}]
 scanner: {{secret: robot}}\ndrill: {{schedule: '@daily'}}\nrecover: {{pod: registry-0}}"
     );
@@ -164,10 +197,14 @@ scanner: {{secret: robot}}\ndrill: {{schedule: '@daily'}}\nrecover: {{pod: regis
         assert!(spec["securityContext"]["runAsUser"].is_null() && spec["securityContext"]["runAsNonRoot"] == true);
         let is_scanner = object["kind"] == "Deployment";
         assert_eq!(pod["metadata"]["labels"]["identity"] == "true", !is_scanner, "{object}");
-        assert_eq!(spec["serviceAccountName"] == "nodes", !is_scanner, "{object}");
-        assert_eq!(spec["volumes"].as_array().unwrap().iter().any(|volume| volume["name"] == "ca"), !is_scanner);
+        if !is_scanner {
+            assert_eq!(pod["metadata"]["labels"]["mesh"], (object["kind"] == "StatefulSet").to_string(), "{object}");
+        }
+        let uses_store = !is_scanner && spec["serviceAccountName"] != "registry-pki";
+        assert_eq!(spec["serviceAccountName"] == "nodes", uses_store, "{object}");
+        assert_eq!(spec["volumes"].as_array().into_iter().flatten().any(|volume| volume["name"] == "ca"), uses_store);
     }
-    assert_eq!(pods, 4);
+    assert_eq!(pods, 5);
 
     let spread = &pod(&objects)["spec"]["topologySpreadConstraints"][0];
     assert_eq!(spread["topologyKey"], "topology.kubernetes.io/zone");

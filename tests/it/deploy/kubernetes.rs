@@ -3,7 +3,7 @@
 
 use super::kube::{Kube, LIMIT};
 use crate::runbooks::page;
-use flotilla_tests::wait_for;
+use flotilla_tests::{old_tree::OldTree, wait_for};
 use std::fs;
 
 const UPGRADE: &str = "helm upgrade flotilla deploy/helm/flotilla --reuse-values";
@@ -11,6 +11,10 @@ const ROLLOUT: &str = "kubectl rollout status statefulset/flotilla --timeout=400
 const S3: &str = r#"{"bucket": "images", "regionendpoint": "http://10.88.0.1:9000"}"#;
 /// Replaces all pods at once.
 const RESTART: &str = "kubectl delete pod --selector app.kubernetes.io/name=flotilla --grace-period=5";
+const KEYS: &str = "kubectl create secret generic keys --from-literal AWS_ACCESS_KEY_ID=testkey --from-literal AWS_SECRET_ACCESS_KEY=testsecret123";
+const BUCKET: &str =
+    "--set 'envSecrets={keys}',config.storage.s3.bucket=images,config.storage.s3.regionendpoint=http://10.88.0.1:9000";
+const CERTIFICATES: &str = "kubectl get secret flotilla-cluster -o jsonpath={.data}";
 const MANIFEST: &str =
     "-H accept:application/vnd.docker.distribution.manifest.v2+json http://$REGISTRY/v2/team/app/manifests";
 
@@ -27,19 +31,27 @@ impl Release {
     }
 
     async fn install_chart(kube: Kube, chart: &str, has_bucket: bool) -> Self {
-        let bucket = "--set 'envSecrets={keys}',config.storage.s3.bucket=images,config.storage.s3.regionendpoint=http://10.88.0.1:9000";
-        kube.sh(&format!(
-            "kubectl create secret generic keys --from-literal AWS_ACCESS_KEY_ID=testkey --from-literal AWS_SECRET_ACCESS_KEY=testsecret123
-            helm install flotilla {chart} --values $WORK/values.yml {}
-            {ROLLOUT}",
-            if has_bucket { bucket } else { "" }
-        ))
-        .await;
+        let bucket = if has_bucket { BUCKET } else { "" };
+        kube.sh(&format!("{KEYS}; helm install flotilla {chart} --values $WORK/values.yml {bucket}; {ROLLOUT}")).await;
+        let release = Self::find(kube).await;
+        release.kube.until(&format!("curl -sf -m 5 http://{}/v2/", release.address)).await;
+        release.push().await;
+        release
+    }
+
+    async fn find(kube: Kube) -> Self {
         let address = kube.sh("kubectl get service flotilla -o jsonpath={.spec.clusterIP}:5000").await;
-        kube.until(&format!("curl -sf -m 5 http://{address}/v2/")).await;
-        let image = kube.image.display();
-        kube.sh(&format!("skopeo --insecure-policy copy --dest-tls-verify=false docker-archive:{image} docker://{address}/team/app:v1")).await;
         Self { kube, address }
+    }
+
+    async fn push(&self) {
+        let (image, address) = (self.kube.image.display(), &self.address);
+        self.kube.sh(&format!("skopeo --insecure-policy copy --dest-tls-verify=false docker-archive:{image} docker://{address}/team/app:v1")).await;
+    }
+
+    /// Waits until the policy in force has this text.
+    async fn has_policy(&self, text: &str) {
+        self.kube.until(&format!("kubectl exec flotilla-0 -- flotillactl policy get | grep -F '{text}'")).await;
     }
 
     /// Runs a pod from the pushed image.
@@ -164,8 +176,7 @@ async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
 #[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
 async fn whole_upgrades_and_evictions_fail_no_request() {
     let release = Release::install(true).await;
-    let secret = "kubectl get secret flotilla-cluster -o jsonpath={.data}";
-    let certificates = release.kube.sh(secret).await;
+    let certificates = release.kube.sh(CERTIFICATES).await;
     for writes in [false, true] {
         let work = async {
             release.kube.sh(&format!("{UPGRADE} --set config.log.fields.writes={writes}; {ROLLOUT}")).await;
@@ -176,7 +187,7 @@ async fn whole_upgrades_and_evictions_fail_no_request() {
         };
         release.under_load(writes, work).await;
     }
-    assert_eq!(release.kube.sh(secret).await, certificates);
+    assert_eq!(release.kube.sh(CERTIFICATES).await, certificates);
 }
 
 #[tokio::test]
@@ -245,6 +256,7 @@ async fn whole_upgrades_that_cannot_work_leave_a_working_registry() {
         release.refuses("--set config.storage.s3.bucket=missing", "cannot read s3 bucket missing").await;
         release.refuses(&format!("{other_root},volume.size=20Gi"), "--cascade=orphan").await;
         release.refuses("--set fullnameOverride=images", "set fullnameOverride=flotilla").await;
+        release.refuses("--set nameOverride=images", "set nameOverride=flotilla").await;
         release.refuses("--set volume.subPath=metadata", "would not find their metadata").await;
     };
     release.under_load(true, work).await;
@@ -321,14 +333,13 @@ async fn whole_release_of_the_last_chart_is_upgraded_drilled_and_restored() {
     kube.sh("git archive 3461b62 deploy | tar -x -C $WORK").await;
     let release = Release::install_chart(kube, "$WORK/deploy/helm/flotilla", true).await;
     let kube = &release.kube;
-    let secret = "kubectl get secret flotilla-cluster -o jsonpath={.data}";
-    let certificates = kube.sh(secret).await;
+    let certificates = kube.sh(CERTIFICATES).await;
     let work = async {
         kube.sh(&format!("{UPGRADE} --set drill.schedule=@yearly")).await;
         release.is_healthy(3).await;
     };
     release.under_load(true, work).await;
-    assert_eq!(kube.sh(secret).await, certificates);
+    assert_eq!(kube.sh(CERTIFICATES).await, certificates);
     kube.sh("kubectl create job drill --from cronjob/flotilla-drill; kubectl wait job/drill --for=condition=Complete --timeout=120s").await;
 
     let index = kube.sh("kubectl exec flotilla-0 -- flotillactl backup status --json | jq '.spans[0].to.index'").await;
@@ -337,4 +348,86 @@ async fn whole_release_of_the_last_chart_is_upgraded_drilled_and_restored() {
     release.follow_with(&format!("MOMENT={}", index.trim()), "kubernetes-restore").await;
     release.is_healthy(3).await;
     release.runs_a_pod().await;
+}
+
+/// A command that writes `$WORK/policy.yml`, which gives everybody these rights in `team/**`.
+fn write_policy(rights: &str) -> String {
+    format!("echo 'rules: [{{repositories: [team/**], users: [$all], rights: [{rights}]}}]' >$WORK/policy.yml")
+}
+
+#[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
+async fn whole_rendered_objects_can_be_applied_again_and_are_never_open() {
+    let kube = Kube::start_with("--node-labels=topology.kubernetes.io/zone=east").await;
+    let apply = |rights: &str, arguments: &str| {
+        let values = format!("--values $WORK/values.yml {BUCKET} --set-file policy=$WORK/policy.yml {arguments}");
+        format!("{}; helm template flotilla deploy/helm/flotilla {values} | kubectl apply -f -", write_policy(rights))
+    };
+    kube.sh(&format!("{KEYS}; {}", apply("push", ""))).await;
+    let release = Release::find(kube).await;
+    let kube = &release.kube;
+    let ask = format!(
+        "curl -s -m 2 -o /dev/null -w '%{{http_code}}\\n' -X POST http://{}/v2/other/blobs/uploads/",
+        release.address
+    );
+    let _stranger = kube.spawn("stranger", &format!("while sleep 0.2; do {ask} || true; done"));
+    release.is_healthy(3).await;
+    release.has_policy("[push]").await;
+    release.push().await;
+    kube.until("kubectl exec flotilla-0 -- flotillactl status | grep 'zone east has 3 of 3 voters'").await;
+
+    let certificates = kube.sh(CERTIFICATES).await;
+    let work = async {
+        // The last policy is the first one again. Other resources restart the pods, and need other Jobs.
+        for (rights, arguments) in [("pull", ""), ("push", ""), ("push", "--set resources.requests.cpu=11m")] {
+            kube.sh(&apply(rights, arguments)).await;
+            release.has_policy(&format!("[{rights}]")).await;
+        }
+        release.is_healthy(3).await;
+    };
+    release.under_load(false, work).await;
+    kube.sh("kubectl wait job --all --for=condition=Complete --timeout=120s").await;
+    assert_eq!(kube.sh(CERTIFICATES).await, certificates);
+    let codes = fs::read_to_string(kube.dir.path().join("stranger.log")).unwrap();
+    assert!(codes.contains("401") && !codes.contains("202"), "{codes}");
+}
+
+#[tokio::test]
+#[ignore = "needs root, busybox, containerd, curl, htpasswd, iptables, kubernetes, minio, nc, skopeo"]
+async fn whole_single_pod_adopts_a_claim_and_gets_its_policy_from_a_value() {
+    let kube = Kube::start().await;
+    let tree = OldTree(kube.dir.path().join("tree"));
+    tree.image("team/old", "v1", "old");
+    kube.sh(r#"chown -R 1000680000:0 $WORK/tree
+        kubectl create -f - <<END
+---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: old},
+  spec: {storageClassName: old, capacity: {storage: 1Gi}, accessModes: [ReadWriteOnce], hostPath: {path: $WORK/tree}}}
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: registry},
+  spec: {storageClassName: old, resources: {requests: {storage: 1Gi}}, accessModes: [ReadWriteOnce]}}
+END"#)
+        .await;
+    // A user that the image does not know, as OpenShift chooses one.
+    let values = "--set blobs.existingClaim=registry,config.adopt.enabled=true \
+        --set podSecurityContext.runAsUser=1000680000,podSecurityContext.runAsGroup=0,podSecurityContext.fsGroup=1000680000";
+    kube.sh(&format!("helm install flotilla deploy/helm/flotilla --values $WORK/values.yml {values}; {ROLLOUT}")).await;
+    let release = Release::find(kube).await;
+    let (kube, tags) = (&release.kube, "http://$REGISTRY/v2/team/old/tags/list");
+    assert_eq!(release.status_of(tags).await, "200");
+
+    let with_policy = format!("{UPGRADE} --set-file policy=$WORK/policy.yml --wait");
+    kube.sh(&format!("{}; {with_policy}", write_policy("pull"))).await;
+    let upload = "-X POST http://$REGISTRY/v2/team/old/blobs/uploads/";
+    assert_eq!([release.status_of(tags).await, release.status_of(upload).await], ["200", "401"]);
+
+    let pod = "kubectl get statefulset flotilla -o jsonpath={.spec.template}";
+    let before = kube.sh(pod).await;
+    kube.attempt(&format!("{}; {with_policy} --set config.log.level=warn", write_policy("psuh"))).await.unwrap_err();
+    assert!(kube.sh("kubectl logs job/flotilla-pre-policy").await.contains("psuh"));
+    assert_eq!(kube.sh(pod).await, before);
+
+    // Without the value, the last policy stays in force.
+    kube.sh(&format!("{UPGRADE} --set policy= --wait")).await;
+    assert_eq!([release.status_of(tags).await, release.status_of(upload).await], ["200", "401"]);
 }

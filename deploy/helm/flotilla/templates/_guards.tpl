@@ -25,7 +25,14 @@ so `helm template` makes none of them. */}}
 {{- $root := first . }}
 {{- $new := last . }}
 {{- range (lookup "apps/v1" "StatefulSet" $root.Release.Namespace "").items }}
-{{- if deepEqual .spec.selector $new.spec.selector }}
+{{- /* A parent chart can have this one several times, under aliases. The chart of 3461b62 did not write its alias down. */}}
+{{- $labels := .spec.selector.matchLabels | default dict }}
+{{- $alias := get (.metadata.annotations | default dict) "flotilla/chart" }}
+{{- $isOurs := ternary (eq (get $labels "app.kubernetes.io/name") "flotilla") (eq $alias $root.Chart.Name) (empty $alias) }}
+{{- if and $isOurs (eq (get $labels "app.kubernetes.io/instance") $root.Release.Name) }}
+  {{- if not (deepEqual .spec.selector $new.spec.selector) }}
+    {{- fail (print "Kubernetes cannot change the selector of a StatefulSet: set nameOverride=" (get $labels "app.kubernetes.io/name")) }}
+  {{- end }}
   {{- if ne .metadata.name $new.metadata.name }}
     {{- fail (print "under a new name, the pods would get empty volumes: set fullnameOverride=" .metadata.name) }}
   {{- end }}

@@ -6,7 +6,7 @@
 {{- end }}
 
 {{- define "flotilla.selector" -}}
-app.kubernetes.io/name: flotilla
+app.kubernetes.io/name: {{ .Values.nameOverride | default "flotilla" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
@@ -18,7 +18,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* The labels of a pod, for a list of the context and maps of labels. The first value of a name counts. */}}
 {{- define "flotilla.podLabels" -}}
 {{- $labels := dict }}
-{{- range append (rest .) (first .).Values.commonLabels }}{{ $labels = merge $labels (. | default dict) }}{{ end }}
+{{- range append (rest .) (first .).Values.commonLabels }}{{ $labels = merge $labels (fromJson (include "flotilla.texts" .)) }}{{ end }}
 {{- include "flotilla.texts" $labels }}
 {{- end }}
 
@@ -90,6 +90,22 @@ imagePullSecrets: {{ uniq $secrets | toJson }}
 {{- if or (include "flotilla.bucket" .) (and (include "flotilla.claim" .) (.Values.blobs).shared) }}true{{ end }}
 {{- end }}
 
+{{/* Empty if the cluster port stays on loopback: in a single pod that needs no Job for its policy. */}}
+{{- define "flotilla.hasPort" -}}
+{{- if or (include "flotilla.isCluster" .) .Values.policy }}true{{ end }}
+{{- end }}
+
+{{/* Empty in `helm template` and Argo CD, where `lookup` finds nothing. Otherwise even an empty list has a kind. */}}
+{{- define "flotilla.seesCluster" -}}
+{{- if lookup "apps/v1" "StatefulSet" .Release.Namespace "" }}true{{ end }}
+{{- end }}
+
+{{/* The name of a Job that runs for each change, for a list of the context and its purpose. helm deletes the last one first.
+`kubectl apply` does not, and would not run a Job again. */}}
+{{- define "flotilla.hookName" -}}
+{{ include "flotilla.name" (first .) }}-{{ last . }}{{ if not (include "flotilla.seesCluster" (first .)) }}-{{ randAlpha 5 | lower }}{{ end }}
+{{- end }}
+
 {{/* The name that has the addresses of all pods. */}}
 {{- define "flotilla.peers" -}}
 {{ include "flotilla.name" . }}-peers.{{ .Release.Namespace }}.svc
@@ -102,10 +118,17 @@ imagePullSecrets: {{ uniq $secrets | toJson }}
 {{- $fixed := fromYaml "{http: {addr: ':5000', debug: {addr: ':5001'}}, cluster: {datadir: /var/lib/flotilla, addr: '127.0.0.1:5100'}}" }}
 {{- if include "flotilla.isCluster" . }}
   {{- $_ := set $defaults "cluster" (dict "voters" "auto" "forgetafter" "2m") }}
-  {{- $_ = set $fixed.cluster "addr" ":5100" }}
   {{- $_ = set $fixed.cluster "peers" (print (include "flotilla.peers" .) ":5100") }}
   {{- $_ = set $fixed.cluster "bootstrapexpect" (int (include "flotilla.replicas" .)) }}
+{{- end }}
+{{- if include "flotilla.hasPort" . }}
+  {{- $_ := set $fixed.cluster "addr" ":5100" }}
   {{- $_ = set $fixed.cluster "tls" (dict "certificate" "/etc/flotilla/cluster/tls.crt" "key" "/etc/flotilla/cluster/tls.key" "ca" "/etc/flotilla/cluster/ca.crt") }}
+{{- end }}
+{{- /* Nobody gets in before the Job has applied the first policy. With only a token server, that server decides. */}}
+{{- $methods := kindIs "map" $own.auth | ternary $own.auth dict }}
+{{- if and .Values.policy (or (not $methods.token) $methods.htpasswd $methods.ldap $methods.oidc) }}
+  {{- $_ := set $defaults "access" (dict "rules" list) }}
 {{- end }}
 {{- /* Clients cannot follow a redirect to a name of this Kubernetes. The second store of a trial is about to be the first. */}}
 {{- $endpoint := ternary ((($own.backup).store).s3).regionendpoint (($own.storage).s3).regionendpoint (empty (include "flotilla.bucket" .)) }}
@@ -165,7 +188,7 @@ config-{{ include "flotilla.checksum" . | trunc 10 }}
 {{- define "flotilla.files" -}}
 {{- $name := include "flotilla.name" (first .) -}}
 - {name: config, secret: {secretName: {{ $name }}-{{ index . 1 }}}}
-{{- if include "flotilla.isCluster" (first .) }}
+{{- if include "flotilla.hasPort" (first .) }}
 - {name: cluster, secret: {secretName: {{ (first .).Values.clusterSecret | default (print $name "-" (index . 2)) | quote }}}}
 {{- end }}
 {{- end }}
@@ -197,8 +220,8 @@ affinity: {{ pick (.Values.affinity | default dict) "nodeAffinity" | toJson }}
 {{- define "flotilla.jobMetadata" -}}
 {{- $root := first . }}
 {{- $name := dict "app.kubernetes.io/name" (print (include "flotilla.name" $root) "-" (last .)) -}}
-labels: {{ include "flotilla.podLabels" (list $root $name $root.Values.podLabels) }}
-annotations: {{ include "flotilla.texts" $root.Values.podAnnotations }}
+labels: {{ include "flotilla.podLabels" (list $root $name $root.Values.jobLabels $root.Values.podLabels) }}
+annotations: {{ include "flotilla.texts" (merge (fromJson (include "flotilla.texts" $root.Values.jobAnnotations)) ($root.Values.podAnnotations | default dict)) }}
 {{- end }}
 
 {{/* The volume of `blobs.existingClaim`. */}}
@@ -218,18 +241,24 @@ annotations: {{ include "flotilla.texts" $root.Values.podAnnotations }}
 {{- end }}
 {{- end }}
 
-{{/* What their containers have in common. It ends with `env`, to which the caller adds the variable POD and then `flotilla.advertise`. */}}
-{{- define "flotilla.container" -}}
+{{/* What the containers of the nodes and of the Jobs have in common. */}}
+{{- define "flotilla.anyContainer" -}}
 name: flotilla
 image: {{ include "flotilla.image" . }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 resources: {{ toJson .Values.resources }}
 securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* A container with the server's configuration. It ends with `env`, to which the caller adds the variable POD and then
+`flotilla.advertise`. */}}
+{{- define "flotilla.container" -}}
+{{ include "flotilla.anyContainer" . }}
 volumeMounts:
   - {name: tmp, mountPath: /tmp}
   - {name: config, mountPath: /etc/flotilla/config, readOnly: true}
-  {{- if include "flotilla.isCluster" . }}
+  {{- if include "flotilla.hasPort" . }}
   - {name: cluster, mountPath: /etc/flotilla/cluster, readOnly: true}
   {{- end }}
   {{- if and (include "flotilla.bucket" .) (not .Values.volume.subPath) }}
@@ -261,7 +290,7 @@ env:
 {{- end }}
 
 {{- define "flotilla.advertise" -}}
-{{- if include "flotilla.isCluster" . -}}
+{{- if include "flotilla.hasPort" . -}}
 - {name: REGISTRY_CLUSTER_ADVERTISE, value: "$(POD).{{ include "flotilla.peers" . }}:5100"}
 {{- end }}
 {{- end }}

@@ -11,15 +11,14 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 data:
   config.yml: {{ include "flotilla.config" . | b64enc }}
-  {{- if and (include "flotilla.isCluster" .) (not .Values.clusterSecret) }}
+  {{- if and (include "flotilla.hasPort" .) (not .Values.clusterSecret) }}
   {{- include "flotilla.certificates" . | nindent 2 }}
   {{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- /* A Job cannot be changed. helm deletes the old one, but `kubectl apply` needs a new name. */}}
-  name: {{ include "flotilla.name" . }}-check{{ if not .Release.IsUpgrade }}-{{ toJson (list .Values .Chart) | sha256sum | trunc 8 }}{{ end }}
+  name: {{ include "flotilla.hookName" (list . "check") }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
   annotations:
@@ -28,6 +27,8 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
+  # A pod that lacks a Secret would wait for ever.
+  activeDeadlineSeconds: 900
   ttlSecondsAfterFinished: 86400
   template:
     metadata: {{- include "flotilla.jobMetadata" (list . "check") | nindent 6 }}

@@ -19,4 +19,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {{- include "flotilla.selector" . | nindent 14 }}
+        {{- /* Also without a policy: its first Job runs before an upgrade changes this object. */}}
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: {{ include "flotilla.name" . }}-policy}
 {{- end }}

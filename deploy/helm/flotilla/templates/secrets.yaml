@@ -24,14 +24,3 @@ metadata:
   annotations: {argocd.argoproj.io/sync-options: Prune=false, argocd.argoproj.io/compare-options: IgnoreExtraneous}
 data: {{ toJson $data }}
 {{- end }}
-{{- if and (include "flotilla.isCluster" .) (not .Values.clusterSecret) }}
----
-apiVersion: v1
-kind: Secret
-metadata:
-  name: {{ $name }}-cluster
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "flotilla.labels" . | nindent 4 }}
-type: kubernetes.io/tls
-data: {{- include "flotilla.certificates" . | nindent 2 }}
-{{- end }}

@@ -6,6 +6,7 @@ metadata:
   name: {{ include "flotilla.name" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
+  annotations: {flotilla/chart: {{ quote .Chart.Name }}}
 spec:
   replicas: {{ ternary (int (include "flotilla.replicas" .)) 0 (empty .Values.recover.pod) }}
   serviceName: {{ include "flotilla.name" . }}-peers
@@ -21,7 +22,7 @@ spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: {{ quote .Values.volume.size }}}}
         {{- with .Values.volume.storageClass }}
-        storageClassName: {{ quote . }}
+        storageClassName: {{ ternary "" . (eq . "-") | quote }}
         {{- end }}
   template:
     metadata:
@@ -54,6 +55,8 @@ spec:
           {{- include "flotilla.container" . | nindent 10 }}
             - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             {{- include "flotilla.advertise" . | nindent 12 }}
+            # Since version 1.35, Kubernetes copies this label from the machine.
+            - {name: FLOTILLA_ZONE, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
           ports:
             - {name: registry, containerPort: 5000}
             - {name: ops, containerPort: 5001}

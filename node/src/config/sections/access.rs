@@ -187,7 +187,7 @@ impl Loader {
         let written = self.set(RULES).or_else(|| self.get(RULES).map(|_| &none))?;
         if *written == none {
             self.uses(RULES, none.clone(), Some(RULES));
-            self.warn(RULES, "has no rule, so everything is denied; remove the key to give every user full access");
+            self.warn(RULES, "has no rule, so everything is denied until a policy is applied; remove the key to give every user full access");
         }
         let Some(items) = written.as_array().filter(|items| items.len() <= RULES_MAX) else {
             self.mistake(RULES, format!("expected a list of at most {RULES_MAX} rules"), form);

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use flotilla_tests::{
     cluster::Cluster,
-    http::{Client, Response, empty},
+    http::{Client, Response, digest_of, empty, full},
     images::Layout,
     ports,
     process::{Process, output, run},
@@ -66,6 +66,32 @@ async fn a_token_is_good_for_what_it_says_and_nothing_else() {
             assert!(challenge.ends_with("error=\"insufficient_scope\""), "{challenge}");
         }
     }
+}
+
+#[tokio::test]
+async fn ollama_gets_a_ticket_for_one_blob_that_its_token_opens() {
+    let server = TokenServer::start(Signed::Es256, Named::Libtrust, users()).await.unwrap();
+    let cluster = registry(&server).await;
+    let client = cluster.client();
+    let bearer = |scope: &str| format!("Bearer {}", server.token("ann", &[scope]).unwrap());
+    let writer = bearer("repository:team/app:pull,push");
+    let mut blobs = Vec::new();
+    for content in ["weights", "license"] {
+        let digest = digest_of(content.as_bytes());
+        let (path, fields) = (format!("{UPLOADS}?digest={digest}"), [("authorization", writer.as_str())]);
+        client.send_body(Method::POST, &path, &fields, full(content.into())).await.unwrap().expect(201).unwrap();
+        blobs.push(format!("/v2/team/app/blobs/{digest}"));
+    }
+    let ask = async |authorization: &str| {
+        let fields = [("user-agent", "ollama/0.24.0"), ("authorization", authorization)];
+        client.send_body(Method::GET, &blobs[0], &fields, empty()).await.unwrap()
+    };
+    assert_eq!(ask(&bearer("repository:team/other:pull")).await.expect(401).unwrap().header("location"), "");
+    let location = ask(&writer).await.expect(200).unwrap().header("location").to_owned();
+    assert_eq!(client.send(Method::GET, &location).await.unwrap().body, "weights");
+    let ticket = location.split_once("?ticket=").unwrap().1;
+    assert_eq!(client.send(Method::GET, &location.replace(&blobs[0], &blobs[1])).await.unwrap().status, 401);
+    assert_eq!(with_token(&client, Method::GET, TAGS, ticket).await.status, 401);
 }
 
 #[tokio::test]

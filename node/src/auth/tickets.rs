@@ -67,3 +67,22 @@ impl Tickets {
         Ok(Caller::Bearer(Arc::new(claims), Box::new(caller)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::local::LocalStore;
+
+    #[tokio::test]
+    async fn a_ticket_ends_after_an_hour() {
+        let metadata = Arc::new(LocalStore::new());
+        let (tickets, access) = (Tickets::new(metadata.clone(), "cluster"), Access::open());
+        let digest: Digest = format!("sha256:{}", "a".repeat(64)).parse().unwrap();
+        let ticket = tickets.issue(&access, &Caller::Anonymous, &"ml/model".parse().unwrap(), digest).await.unwrap();
+        metadata.advance(Duration::from_secs(59 * 60)).unwrap();
+        assert!(tickets.holder(&access, &ticket, digest).await.is_ok());
+        metadata.advance(Duration::from_secs(2 * 60)).unwrap();
+        let refusal = tickets.holder(&access, &ticket, digest).await.err();
+        assert!(matches!(refusal, Some(NotVerified::Token(TokenError::Expired))), "{refusal:?}");
+    }
+}

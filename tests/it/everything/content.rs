@@ -30,7 +30,7 @@ impl Piece {
     }
 
     /// The configuration that all images share.
-    fn config() -> Self {
+    pub fn config() -> Self {
         Self::new(CONFIG, json!({"os": "linux", "architecture": "amd64"}).to_string())
     }
 

@@ -1,6 +1,7 @@
 //! The promise that a blocked person stays out, while the robot of their team works on within its rights.
 
-use super::{Story, guards::UNSIGNED, policy::APP, registry::LEAVER, site::PASSWORD};
+use super::{Story, content::Piece, guards::UNSIGNED, policy::APP, registry::LEAVER, site::PASSWORD};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -13,6 +14,12 @@ impl Story {
             .await
             .expect(200)
             .unwrap();
+        let authorization = format!("Basic {}", STANDARD.encode(&credentials));
+        let as_ollama = [("authorization", authorization.as_str()), ("user-agent", "ollama/0.24.0")];
+        let blob = format!("/v2/{UNSIGNED}/blobs/{}", Piece::config().digest);
+        self.leavers_ticket =
+            self.site.send_with(&as_ollama, Method::GET, &blob, "").await.header("location").to_owned();
+        self.site.send_with(&[], Method::GET, &self.leavers_ticket, "").await.expect(200).unwrap();
         self.site.operate(&format!("account block {LEAVER} --secrets")).await.unwrap();
         let rotated: Value =
             serde_json::from_str(&self.site.operate("robot rotate prod/ci --json").await.unwrap()).unwrap();
@@ -20,6 +27,16 @@ impl Story {
     }
 
     pub async fn check_leaver(&mut self) {
+        if let Err(error) = self.site.send_with(&[], Method::GET, &self.leavers_ticket, "").await.expect(401) {
+            self.violation("the ticket of the leaver still opens its blob", error.to_string());
+        }
+        let found = self.site.send(&self.team_robot, Method::GET, "/v1/search?q=/", "text/plain", "").await;
+        let found: Value = serde_json::from_slice(&found.body).unwrap();
+        let names: Vec<_> =
+            found["results"].as_array().into_iter().flatten().filter_map(|it| it["name"].as_str()).collect();
+        if !names.contains(&UNSIGNED) || names.contains(&APP) {
+            self.violation("a search does not follow the rights of the team's robot", found.to_string());
+        }
         let tags = format!("/v2/{UNSIGNED}/tags/list");
         for (credentials, path, status) in [
             (format!("{LEAVER}:{PASSWORD}"), &tags, 401),

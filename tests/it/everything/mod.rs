@@ -52,6 +52,8 @@ struct Story {
     now: Duration,
     /// Credentials of the robot that reports running images, unless the server has refused to create it.
     reporter: Option<String>,
+    /// The URL that the leaver has got for ollama.
+    leavers_ticket: String,
     /// Credentials of the robot that the leaver has created.
     team_robot: String,
     /// True while the story itself keeps the breaker tripped.
@@ -97,6 +99,7 @@ impl Story {
             now: Duration::ZERO,
             reporter: None,
             team_robot: String::new(),
+            leavers_ticket: String::new(),
             expects_breaker: false,
             verdict: Verdict::default(),
         };

@@ -33,15 +33,17 @@ pub const USERS: [&str; 6] = [BUILDER, DEPLOYER, ADMIN, OBSERVER, LEAVER, MEMBER
 impl Site {
     /// Sends a request with credentials like `user:password`. Repeats it only while the node has no leader.
     pub async fn send(&self, credentials: &str, method: Method, path: &str, media_type: &str, body: &str) -> Response {
+        let authorization = format!("Basic {}", STANDARD.encode(credentials));
+        self.send_with(&[("authorization", &authorization), ("content-type", media_type)], method, path, body).await
+    }
+
+    /// The same with any header fields.
+    pub async fn send_with(&self, fields: &[(&str, &str)], method: Method, path: &str, body: &str) -> Response {
         wait_for(&format!("an answer to {method} {path}"), PATIENCE, || async {
             let address = &self.next_node().http;
-            let request = Request::builder()
-                .method(&method)
-                .uri(path)
-                .header("host", address)
-                .header("authorization", format!("Basic {}", STANDARD.encode(credentials)))
-                .header("content-type", media_type)
-                .body(full(body.to_owned().into()));
+            let request = Request::builder().method(&method).uri(path).header("host", address);
+            let request = fields.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+            let request = request.body(full(body.to_owned().into()));
             let answer = tokio::time::timeout(PATIENCE, exchange(address, request.unwrap())).await;
             let response = answer.expect(path).expect(path);
             if response.status == 503 || response.headers.contains_key("flotilla-degraded-read") {

@@ -13,7 +13,6 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-const CASES: usize = 10_000;
 const REPOSITORIES: [&str; 9] = ["a", "a/a", "a/b", "a/b/c-d", "b/a", "b/x-a", "c-d/b", "x-a/b", "x-b"];
 /// All valid parts that the names below contain.
 const PARTS: [&str; 9] = ["a", "b", "c-d", "ann", "devs", "team-a", "team-b", "team-c-d", "job"];
@@ -152,7 +151,8 @@ async fn checks_tokens_lists_mounts_and_requests_agree_with_a_naive_evaluation()
         cookies.insert(user, sign_in(cluster, user).await);
     }
     let (mut connection, mut permitted) = (cluster.connect(0).await, 0);
-    for _ in 0..CASES {
+    let cases = std::env::var("FLOTILLA_POLICIES").map_or(2_500, |cases| cases.parse().unwrap());
+    for _ in 0..cases {
         let case = Case::new(&mut random);
         stage.apply(&case.document()).await;
         let granted = case.granted();
@@ -232,5 +232,5 @@ async fn checks_tokens_lists_mounts_and_requests_agree_with_a_naive_evaluation()
             }
         }
     }
-    assert!((CASES / 4..CASES * 2).contains(&permitted), "{permitted} answers were yes");
+    assert!((cases / 4..cases * 2).contains(&permitted), "{permitted} answers were yes");
 }

@@ -29,6 +29,7 @@ refuse() {
     exit 2
 }
 
+[ "${1:-}" != deep ] || ENGINE_SUITE=${ENGINE_SUITE:-sid}
 source tests/lib/install.sh
 source tests/lib/stages.sh
 
@@ -38,8 +39,9 @@ export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 stages=(nextest fmt clippy build unit integration)
 # The value of nextest's --run-ignored. A test that needs root or a foreign program is marked as ignored.
 ignored=default
-# Integration tests that need a machine for themselves or move gigabytes. Only `deep` runs them, and `it` and `stress` by name.
-long_tests='test(/^(deploy::(kubernetes|compose)::|crowds::a_crowd|disaster::moves::a_directory|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
+# Integration tests that need a machine for themselves, move gigabytes, or need a program without a lasting version. Only `deep` runs
+# them, and `it` and `stress` by name.
+long_tests='test(/^(deploy::(kubernetes|compose)::|client_matrix::notation|crowds::a_crowd|disaster::moves::a_directory|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
 
 case ${1:-} in
 -h | --help | help)
@@ -65,7 +67,7 @@ deep)
     export FLOTILLA_WRITES=${FLOTILLA_WRITES:-10000} FLOTILLA_SIM_SEEDS=${FLOTILLA_SIM_SEEDS:-500}
     export FLOTILLA_STORY_CHAPTERS=${FLOTILLA_STORY_CHAPTERS:-20} FLOTILLA_HISTORY_ROUNDS=${FLOTILLA_HISTORY_ROUNDS:-12}
     export FLOTILLA_CHURN_REST_MS=${FLOTILLA_CHURN_REST_MS:-0} FLOTILLA_CACHE_ON_S3=${FLOTILLA_CACHE_ON_S3:-1}
-    export FLOTILLA_DISASTERS=${FLOTILLA_DISASTERS:-20}
+    export FLOTILLA_DISASTERS=${FLOTILLA_DISASTERS:-20} FLOTILLA_POLICIES=${FLOTILLA_POLICIES:-10000}
     ;;
 quick)
     shift

@@ -14,6 +14,10 @@ SEAWEEDFS_VERSION=4.18
 KUBERNETES_VERSION=1.34.3
 COSIGN_VERSION=3.0.4
 TRIVY_VERSION=0.70.0
+CRANE_VERSION=0.21.6
+OLLAMA_VERSION=0.24.0
+# A suite of Debian whose docker has the image store of containerd. `deep` takes sid, whose versions change.
+ENGINE_SUITE=${ENGINE_SUITE:-trixie}
 DEBIAN_PACKAGES=(docker.io containerd skopeo podman buildah umoci haproxy debootstrap docker-registry apache2-utils wrk iproute2
     iptables jq openssl curl procps libfaketime libeatmydata1 python3-minimal python3-venv rsyslog chromium chromium-driver nginx
     fonts-liberation bindfs binutils busybox ca-certificates containernetworking-plugins docker-compose netcat-openbsd
@@ -27,6 +31,10 @@ export FLOTILLA_SEAWEEDFS=${FLOTILLA_SEAWEEDFS:-$FLOTILLA_CACHE/seaweedfs-$SEAWE
 export FLOTILLA_KUBERNETES=${FLOTILLA_KUBERNETES:-$FLOTILLA_CACHE/kubernetes-$KUBERNETES_VERSION/bin}
 export FLOTILLA_COSIGN=${FLOTILLA_COSIGN:-$FLOTILLA_CACHE/cosign-$COSIGN_VERSION/bin/cosign}
 export FLOTILLA_TRIVY=${FLOTILLA_TRIVY:-$FLOTILLA_CACHE/trivy-$TRIVY_VERSION/bin/trivy}
+export FLOTILLA_CLIENTS=${FLOTILLA_CLIENTS:-$FLOTILLA_CACHE/crane-$CRANE_VERSION/bin}
+export FLOTILLA_OLLAMA=${FLOTILLA_OLLAMA:-$FLOTILLA_CACHE/ollama-$OLLAMA_VERSION/bin}
+export FLOTILLA_ENGINE=${FLOTILLA_ENGINE:-$FLOTILLA_CACHE/docker.io-$ENGINE_SUITE}
+export FLOTILLA_NOTATION=${FLOTILLA_NOTATION:-$FLOTILLA_CACHE/notation-sid/usr/bin}
 export FLOTILLA_ORAS=${FLOTILLA_ORAS:-$FLOTILLA_CACHE/oras-$ORAS_VERSION/bin/python}
 export FLOTILLA_AXE=${FLOTILLA_AXE:-$FLOTILLA_CACHE/axe-core-$AXE_VERSION/package/axe.min.js}
 export FLOTILLA_OIDC_PROVIDER=${FLOTILLA_OIDC_PROVIDER:-$FLOTILLA_CACHE/oidc-provider-$OIDC_PROVIDER_VERSION}
@@ -88,6 +96,20 @@ npm_install() {
     [ -d "$root/node_modules/$1" ] || npm install --silent --ignore-scripts --no-audit --no-fund --prefix "$root" "$1@$2"
 }
 
+# debian_unpack SUITE PACKAGE...: the files of packages from another suite of Debian, in the cache. The machine keeps its own.
+debian_unpack() (
+    root=$FLOTILLA_CACHE/$2-$1 work=$scratch/debian-$1
+    [ -d "$root" ] && return 0
+    echo "unpacking ${*:2} of Debian $1 into $root"
+    mkdir -p "$work/lists/partial" "$work/$2" && cd "$work/$2" || return 1
+    echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $1 main" >"$work/sources"
+    apt=(apt-get -qq -o "Dir::Etc::SourceList=$work/sources" -o Dir::Etc::SourceParts=- -o "Dir::State::Lists=$work/lists"
+        -o "Dir::Cache=$work" -o Dir::State::status=/dev/null -o Acquire::Languages=none -o APT::Sandbox::User=root)
+    "${apt[@]}" update && "${apt[@]}" download "${@:2}" || return 1
+    for package in *.deb; do dpkg -x "$package" "$root.part" || return 1; done
+    mv "$root.part" "$root"
+)
+
 install_debian_packages() (
     missing=()
     for package in "${DEBIAN_PACKAGES[@]}"; do
@@ -138,6 +160,10 @@ stage_install() {
     fi
     provide cosign "$FLOTILLA_COSIGN" conda_install cosign "$COSIGN_VERSION"
     provide trivy "$FLOTILLA_TRIVY" conda_install trivy "$TRIVY_VERSION"
+    provide clients "$FLOTILLA_CLIENTS" conda_install crane "$CRANE_VERSION" oras==1.2.3 docker-cli==29.5.2 docker-buildx==0.34.1
+    provide ollama "$FLOTILLA_OLLAMA" conda_install ollama "$OLLAMA_VERSION" 'ollama=*=cpu*'
+    provide engine "$FLOTILLA_ENGINE" debian_unpack "$ENGINE_SUITE" docker.io containerd
+    if [ "$ENGINE_SUITE" = sid ]; then provide notation "$FLOTILLA_NOTATION" debian_unpack sid notation; fi
     provide oras "$FLOTILLA_ORAS" pip_install oras "$ORAS_VERSION"
     provide axe-core "$FLOTILLA_AXE" npm_unpack axe-core "$AXE_VERSION"
     provide oidc-provider "$FLOTILLA_OIDC_PROVIDER" npm_install oidc-provider "$OIDC_PROVIDER_VERSION"

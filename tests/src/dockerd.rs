@@ -61,6 +61,19 @@ impl Dockerd {
         anyhow::bail!("dockerd does not start on this machine")
     }
 
+    /// Starts the engine of Debian's packages that are unpacked in `root`, with the image store of containerd.
+    pub async fn start_with_containerd_store(root: &Path) -> Result<Self> {
+        let file = tempfile::NamedTempFile::new()?;
+        std::fs::write(&file, r#"{"features": {"containerd-snapshotter": true}}"#)?;
+        let arguments = ["--config-file", file.path().to_str().context("the path is no text")?];
+        let runner = ["env".to_owned(), format!("PATH={0}/usr/sbin:{0}/usr/bin:/usr/sbin:/usr/bin", root.display())];
+        let dockerd = root.join("usr/sbin/dockerd");
+        match Self::start_driver(&runner, &dockerd, "overlayfs", &arguments).await {
+            Ok(engine) => Ok(engine),
+            Err(_) => Self::start_driver(&runner, &dockerd, "native", &arguments).await,
+        }
+    }
+
     async fn start_driver(runner: &[String], dockerd: &Path, driver: &str, arguments: &[&str]) -> Result<Self> {
         let dir = TempDir::new()?;
         let path = |name: &str| dir.path().join(name).display().to_string();

@@ -1,17 +1,16 @@
-use crate::{
-    auth::token::TokenError,
-    config::SigningAlgorithm,
-    files::certificate::{BIT_STRING, Der, INTEGER, OBJECT_IDENTIFIER, SEQUENCE},
-};
+use crate::{auth::token::TokenError, config::SigningAlgorithm};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use jsonwebtoken::{DecodingKey, crypto};
 use sha2::{Digest, Sha256};
+use x509_parser::{
+    oid_registry::{
+        OID_EC_P256, OID_KEY_TYPE_EC_PUBLIC_KEY, OID_NIST_EC_P384, OID_PKCS1_RSAENCRYPTION, OID_SIG_ED25519,
+    },
+    prelude::FromDer as _,
+    public_key::RSAPublicKey,
+    x509::SubjectPublicKeyInfo,
+};
 
-const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
-const EC: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
-const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
-const P384: &[u8] = &[0x2b, 0x81, 4, 0, 0x22];
-const ED25519: &[u8] = &[0x2b, 0x65, 0x70];
 /// Supported lengths of an RSA modulus in bytes.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 
@@ -33,24 +32,24 @@ pub(super) enum PublicKey {
 impl PublicKey {
     /// Reads a DER SubjectPublicKeyInfo (RFC 5280 §4.1.2.7); `None` for unsupported kinds.
     pub(super) fn from_spki(spki: &[u8]) -> Option<Self> {
-        let mut fields = Der(Der(spki).next(SEQUENCE)?);
-        let mut algorithm = Der(fields.next(SEQUENCE)?);
-        let bits = fields.next(BIT_STRING)?.strip_prefix(&[0])?;
-        match algorithm.next(OBJECT_IDENTIFIER)? {
-            RSA => {
-                let mut numbers = Der(Der(bits).next(SEQUENCE)?);
-                Self::rsa(numbers.next(INTEGER)?, numbers.next(INTEGER)?)
-            }
-            EC => {
-                let point = bits.strip_prefix(&[4])?; // uncompressed point
-                let (x, y) = point.split_at(point.len() / 2);
-                match algorithm.next(OBJECT_IDENTIFIER)? {
-                    P256 => Self::p256(x, y),
-                    P384 => Self::p384(x, y),
-                    _ => None,
-                }
-            }
-            ED25519 => Self::ed25519(bits),
+        let (_, info) = SubjectPublicKeyInfo::from_der(spki).ok()?;
+        let bits: &[u8] = &info.subject_public_key.data;
+        let algorithm = &info.algorithm.algorithm;
+        if *algorithm == OID_PKCS1_RSAENCRYPTION {
+            let (_, key) = RSAPublicKey::from_der(bits).ok()?;
+            return Self::rsa(key.modulus, key.exponent);
+        }
+        if *algorithm == OID_SIG_ED25519 {
+            return Self::ed25519(bits);
+        }
+        if *algorithm != OID_KEY_TYPE_EC_PUBLIC_KEY {
+            return None;
+        }
+        let point = bits.strip_prefix(&[4])?; // uncompressed point
+        let (x, y) = point.split_at(point.len() / 2);
+        match info.algorithm.parameters.as_ref()?.as_oid().ok()? {
+            curve if curve == OID_EC_P256 => Self::p256(x, y),
+            curve if curve == OID_NIST_EC_P384 => Self::p384(x, y),
             _ => None,
         }
     }

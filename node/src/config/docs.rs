@@ -2,13 +2,13 @@
 
 use super::{
     key::{self, MAPPED, Rule},
-    load::{DEFAULT_FILES, OURS},
+    load::{DEFAULT_FILES, LENIENT, our_sections},
 };
-use std::fmt::Write;
+use std::{collections::BTreeSet, fmt::Write};
 
 /// The text of `docs/config.md`.
 pub fn manual() -> String {
-    let ours = OURS.map(|section| format!("`{section}`")).join(", ");
+    let ours = Vec::from_iter(our_sections().iter().map(|section| format!("`{section}`"))).join(", ");
     let mut page = format!(
         "# Configuration\n\n\
          Generated from the rows in `node/src/config/sections`; regenerate with `FLOTILLA_WRITE_DOCS=1 cargo test -p flotilla-node manual`.\n\n\
@@ -35,7 +35,7 @@ pub fn manual() -> String {
          rules for users who do not exist, and keys with the same port. Exit codes: 0 if `flotilla serve` can start with this \
          configuration, 1 if a file or a port prevents it, and 2 if the configuration has mistakes. Then only these are \
          printed, all at once.\n\n\
-         ## Slips\n\n\
+         ## Common mistakes\n\n\
          | written | effect |\n|---|---|\n\
          | `access.rules` without a rule | everything is denied, with a warning |\n\
          | a misspelt or wrongly indented `access` or `rules` | the node does not start; a warning if other rules are in force |\n\
@@ -67,10 +67,14 @@ pub fn manual() -> String {
         files = DEFAULT_FILES.map(|file| format!("`{file}`")).join(", "),
     );
     // Writing to a string cannot fail.
-    page.push_str("\n## Supported keys\n\n| key | default | effect |\n|---|---|---|\n");
-    for key in key::all().filter(|key| matches!(key.rule, Rule::Honoured)) {
-        let default = if key.default.is_empty() { String::new() } else { format!("`{}`", key.default) };
-        let _ = writeln!(page, "| `{}` | {default} | {}. |", key.path, key.text.trim_start());
+    page.push_str("\n## Supported keys\n");
+    let supported = || key::all().filter(|key| matches!(key.rule, Rule::Honoured));
+    for section in BTreeSet::from_iter(supported().map(|key| key::first(key.path))) {
+        let _ = write!(page, "\n### {section}\n\n| key | default | effect |\n|---|---|---|\n");
+        for key in supported().filter(|key| key::first(key.path) == section) {
+            let default = if key.default.is_empty() { String::new() } else { format!("`{}`", key.default) };
+            let _ = writeln!(page, "| `{}` | {default} | {}. |", key.path, key.text.trim_start());
+        }
     }
     let mut section = |title: &str, about: &str, wanted: fn(&Rule) -> bool| {
         let _ = write!(page, "\n## {title}\n\n{about}\n\n| key | reason |\n|---|---|\n");
@@ -88,7 +92,7 @@ pub fn manual() -> String {
         "Ignored keys",
         &format!(
             "These keys have no effect, and cause one notice each. The same applies to unknown keys, except in the sections that \
-             registry:2 does not have ({ours}): there, an unknown key is a mistake."
+             registry:2 does not have ({ours}): there, an unknown key is a mistake, or in `{LENIENT}` a warning."
         ),
         |rule| matches!(rule, Rule::Ignored),
     );

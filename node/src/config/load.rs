@@ -20,9 +20,33 @@ use std::{
 /// Configuration files that are tried if none is given. If none exists, only defaults and variables are used.
 pub const DEFAULT_FILES: [&str; 2] = ["/etc/docker/registry/config.yml", "/etc/distribution/config.yml"];
 
+/// The top-level keys of registry:2. It starts with unknown keys below them, and so do we.
+const OF_REGISTRY_2: [&str; 17] = [
+    "auth",
+    "catalog",
+    "compatibility",
+    "health",
+    "http",
+    "log",
+    "loglevel",
+    "middleware",
+    "notifications",
+    "policy",
+    "proxy",
+    "redis",
+    "reporting",
+    "storage",
+    "tags",
+    "validation",
+    "version",
+];
+/// A release has started with unknown keys in this section of ours, so they only get a warning.
+pub(super) const LENIENT: &str = "blobcache";
+
 /// Sections that registry:2 does not have. An unknown key in them is a mistake.
-pub(super) const OURS: [&str; 11] =
-    ["access", "adopt", "api", "audit", "backup", "cluster", "events", "gc", "limits", "replication", "ui"];
+pub(super) fn our_sections() -> BTreeSet<&'static str> {
+    key::all().map(|key| key::first(key.path)).filter(|section| !OF_REGISTRY_2.contains(section)).collect()
+}
 
 /// A configuration, and notices for the operator.
 #[derive(Clone, Debug)]
@@ -237,7 +261,11 @@ impl Loader {
                     self.mistake(path, "this setting is a single value without subkeys", "correct the key")
                 }
             },
-            None if OURS.contains(&key::first(path)) && (!path.contains('.') || !section) => {
+            None if key::first(path) == LENIENT && !section => {
+                let notice = Notice::ignored(path, format!("{}{}", Notice::UNKNOWN, self.origin(path)));
+                self.notices.borrow_mut().push(notice.warning());
+            }
+            None if our_sections().contains(key::first(path)) && (!path.contains('.') || !section) => {
                 let problem = "unknown key in this section";
                 self.mistake(path, problem, "correct or remove it; see docs/config.md");
             }

@@ -80,7 +80,8 @@ fn documented(source: &Path, lines: &mut Lines) {
     let (config, metrics) = (read("config.md"), read("metrics.md"));
     let cells = |line: &str| line.split('|').skip(1).map(|cell| cell.trim().replace('`', "")).collect::<Vec<_>>();
     let supported = config.lines().skip_while(|line| !["## Supported keys", "## Honoured"].contains(line));
-    let supported = supported.skip_while(|line| !line.starts_with("| `")).take_while(|line| line.starts_with('|'));
+    let supported =
+        supported.skip(1).take_while(|line| !line.starts_with("## ")).filter(|line| line.starts_with("| `"));
     lines.extend(supported.map(|line| format!("key {}", cells(line)[0])));
     for line in metrics.lines().filter(|line| line.starts_with("| `")) {
         let cells = cells(line);

@@ -159,6 +159,16 @@ fn a_text_beyond_the_limits_is_refused() {
     }
 }
 
+#[test]
+fn an_unknown_key_in_a_section_of_ours_is_a_mistake_or_in_blobcache_a_warning() {
+    for section in crate::config::load::our_sections() {
+        match from_yaml(&format!("{{storage: filesystem, {section}: {{dsik: off}}}}"), []) {
+            Ok(loaded) => assert!(section == "blobcache" && loaded.notices[0].is_warning, "{section}"),
+            Err(mistakes) => assert!(section != "blobcache" && mistakes.to_string().contains("dsik"), "{mistakes}"),
+        }
+    }
+}
+
 fn pages(dir: &Path) -> Vec<PathBuf> {
     let all = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     all.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] }).collect()

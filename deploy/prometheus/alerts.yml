@@ -119,14 +119,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A rule of replication has not copied a change for 20 minutes, or waits for an operator.
+          summary: A replication rule has not copied a change for 20 minutes, or waits for an operator.
           runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/replication.md#watch-it
       - alert: FlotillaScannerIsAbsent
         expr: max by (namespace, job) (flotilla_trust_scanner_silence_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Rules of trust need a scanner, but none has asked for work for 20 minutes.
+          summary: Trust rules need a scanner, but none has asked for work for 20 minutes.
           runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/trust.md#watch-it
       - alert: FlotillaLoginSourceFailing
         expr: max by (namespace, job, source) (flotilla_login_source_failing) == 1

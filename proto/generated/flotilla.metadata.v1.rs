@@ -1597,7 +1597,7 @@ pub struct Policy {
     /// see `Keeping.confirmed`
     #[prost(bool, tag = "9")]
     pub confirmed: bool,
-    /// the rules of retention are unchanged since this version
+    /// the retention rules are unchanged since this version
     #[prost(uint64, tag = "10")]
     pub retention_version: u64,
     /// longest life of a new secret of a robot; 0: unlimited
@@ -2298,7 +2298,7 @@ pub struct Run {
     pub untagged: u64,
     #[prost(uint64, tag = "10")]
     pub restored_untagged: u64,
-    /// set if the document of this namespace had rules of retention
+    /// set if the document of this namespace had retention rules
     #[prost(string, tag = "11")]
     pub namespace: ::prost::alloc::string::String,
     #[prost(uint64, tag = "12")]
@@ -2366,7 +2366,7 @@ pub struct Cursor {
     #[prost(uint64, repeated, tag = "2")]
     pub also: ::prost::alloc::vec::Vec<u64>,
 }
-/// A rule of replication, key (name).
+/// A replication rule, key (name).
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Replication {
     #[prost(uint64, tag = "1")]

@@ -1,4 +1,4 @@
-//! Today's clients on three nodes behind HAProxy, with rights, a quota, retention and a rule of trust in force. `docs/clients.md`
+//! Today's clients on three nodes behind HAProxy, with rights, a quota, retention and a trust rule in force. `docs/clients.md`
 //! lists them.
 
 use flotilla_tests::{

@@ -1,4 +1,4 @@
-//! The confirmation of rules of retention. A risky removal that would begin at once needs it. Without it, the breaker counts what
+//! The confirmation of retention rules. A risky removal that would begin at once needs it. Without it, the breaker counts what
 //! goes later.
 
 use super::records::Error;

@@ -67,7 +67,7 @@ pub(super) fn line(wire::PolicyRule { repositories, users, rights, tags, except 
     format!("{{repositories: {}, users: {}, rights: [{rights}]{tags}}}", list(repositories), list(users))
 }
 
-/// The rules of trust in a document; `None` if it has mistakes.
+/// The trust rules in a document; `None` if it has mistakes.
 pub fn trust_rules(text: &str) -> Option<wire::TrustRules> {
     Some(Document::read(text).ok()?.trust)
 }

@@ -80,7 +80,7 @@ impl<K: Kind> Grant<K> {
         }
     }
 
-    /// Only for the rule of replication with this name. It is bound by the configuration and the policy as a client is.
+    /// Only for the replication rule with this name. It is bound by the configuration and the policy as a client is.
     pub(crate) fn of_rule(repository: RepositoryName, rule: &str) -> Self {
         let actor = Some(Actor { kind: ActorKind::User.into(), name: format!("replication:{rule}") });
         Self::new(repository, None).for_request(RequestInfo { actor, ..RequestInfo::default() })

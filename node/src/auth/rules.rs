@@ -61,7 +61,7 @@ pub(super) struct Rules {
     pub(super) secret_life_ms: Option<u64>,
     /// `ignorepulls`
     ignored: Vec<Subject>,
-    /// `exempt` of all rules of trust
+    /// `exempt` of all trust rules
     exempt: Vec<Subject>,
     /// `None` is no limit.
     rates: Vec<(Vec<Subject>, Option<Rate>)>,

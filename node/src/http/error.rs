@@ -88,7 +88,7 @@ pub enum Error {
     /// The policy denies the request.
     #[error(transparent)]
     Denied(#[from] auth::Denied),
-    /// A rule of trust blocks the image, as this sentence says.
+    /// A trust rule blocks the image, as this sentence says.
     #[error("{0}")]
     Untrusted(String),
     /// The node is short of a resource, or the caller is over its rate.

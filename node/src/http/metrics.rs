@@ -51,11 +51,7 @@ impl Metrics {
         for result in ["blocked", "exempt", "warned"] {
             drop(metrics.objections.get_or_create(&[("result", result)]));
         }
-        registry.register(
-            "flotilla_trust_pulls",
-            "Pulls of images that fail a rule of trust",
-            metrics.objections.clone(),
-        );
+        registry.register("flotilla_trust_pulls", "Pulls of images that fail a trust rule", metrics.objections.clone());
         registry.register_collector(Box::new(metrics.requests.clone()));
         registry.register_collector(Box::new(distribution::Names(metrics.requests.clone())));
         let http = registry.sub_registry_with_prefix("flotilla_http");

@@ -1,4 +1,4 @@
-//! The rules of trust for every request that gets the body of a manifest.
+//! The trust rules for every request that gets the body of a manifest.
 
 use super::{Front, Origin, error::Error, headers};
 use crate::{

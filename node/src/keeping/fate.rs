@@ -15,7 +15,7 @@ use wire::manifest::Waits;
 /// Number of tags or manifests that are read at a time.
 const PAGE: usize = 1_000;
 
-/// A tag that rules of retention name and that is not immutable, or an untagged image that they name.
+/// A tag that retention rules name and that is not immutable, or an untagged image that they name.
 #[derive(Clone, Debug)]
 pub struct Fate {
     /// The tag, as a command names it. For an untagged image, the name is empty.

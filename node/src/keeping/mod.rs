@@ -25,7 +25,7 @@ pub struct Rules {
     version: u64,
     /// Replicated time from which they are in force.
     applied_mono: u64,
-    /// The rules of retention are the same since this version.
+    /// The retention rules are the same since this version.
     retention_version: u64,
     immutable: Vec<wire::TagSet>,
     retention: Vec<wire::RetentionRule>,
@@ -176,7 +176,7 @@ impl Rules {
         sets.peek().is_some() && sets.all(|set| matches_any(&set.except, tag))
     }
 
-    /// True if a tag was restored, and the rules of retention have not changed since. If the `rule` that decides is one
+    /// True if a tag was restored, and the retention rules have not changed since. If the `rule` that decides is one
     /// of a document, changes of the policy do not count.
     fn spares(&self, tag: &wire::Tag, rule: usize) -> bool {
         (tag.spared_version >= self.retention_version || self.retention_origin(rule).namespace.is_some())
@@ -188,7 +188,7 @@ impl Rules {
         (0..self.retention.len()).any(|rule| self.spares(tag, rule))
     }
 
-    /// True if the policy or any document has rules of retention.
+    /// True if the policy or any document has retention rules.
     pub(crate) fn has_any_retention(&self, cluster: &wire::Cluster) -> bool {
         !self.retention.is_empty() || cluster.namespaces.is_some_and(|all| all.retention_rules > 0)
     }
@@ -222,18 +222,18 @@ impl Rules {
         paths(repository).filter_map(quota).collect()
     }
 
-    /// Number of rules of retention.
+    /// Number of retention rules.
     pub fn retention_rules(&self) -> usize {
         self.retention.len()
     }
 
-    /// The rules of retention for a repository, each with its number and its tags.
+    /// The retention rules for a repository, each with its number and its tags.
     fn retention_of(&self, repository: &str) -> Vec<(usize, &wire::RetentionRule, &wire::TagSet)> {
         let all = (1..).zip(&self.retention).filter_map(|(number, rule)| Some((number, rule, rule.set.as_ref()?)));
         all.filter(|(.., set)| matches_any(&set.repositories, repository)).collect()
     }
 
-    /// True if a rule of retention names the repository.
+    /// True if a retention rule names the repository.
     pub fn has_retention(&self, repository: &str) -> bool {
         !self.retention_of(repository).is_empty()
     }

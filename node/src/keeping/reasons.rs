@@ -44,7 +44,7 @@ impl Fate {
         let by_time = format!("retention {own} keeps it for another {}", duration(left));
         let reason = match (&self.hold, self.among_last.map(|rank| (rules.retention_origin(rank.rule), rank))) {
             (Some(hold), _) => explain(hold, mono),
-            _ if self.is_spared => "it was restored, and stays until the rules of retention change".to_owned(),
+            _ if self.is_spared => "it was restored, and stays until the retention rules change".to_owned(),
             (_, Some((rule, Rank { last, is_doubtful: true, .. }))) => {
                 format!(
                     "its push time is doubtful, so retention {rule} keeps it while it may be among the last {}",

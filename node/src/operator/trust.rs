@@ -1,4 +1,4 @@
-//! The rules of trust for operators: in the plan of a policy, and as metrics.
+//! The trust rules for operators: in the plan of a policy, and as metrics.
 
 use super::Desk;
 use crate::{
@@ -25,7 +25,7 @@ const FALLBACK: &str = "but containerd goes to the upstream when a mirror refuse
 pub struct ScannerMetrics(pub Registry);
 
 impl Desk {
-    /// Adds what the rules of trust in a document do to the present images. Without a namespace, it is the policy.
+    /// Adds what the trust rules in a document do to the present images. Without a namespace, it is the policy.
     pub(crate) async fn with_trust(
         &self,
         mut plan: Plan,

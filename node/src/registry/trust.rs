@@ -57,7 +57,7 @@ enum DigestRule {
 }
 
 impl Registry {
-    /// The rules of trust that are in force for a repository. For an empty name, these are only those of the policy.
+    /// The trust rules that are in force for a repository. For an empty name, these are only those of the policy.
     pub(crate) fn trust_rules(&self, view: &View, repository: &str) -> Result<Arc<InForce>, metadata::Error> {
         let cluster = view.cluster()?;
         let version = cluster.access.map_or(0, |access| access.policy_version);

@@ -115,8 +115,8 @@ pub async fn steer(
     if meant.is_empty() {
         let known: Vec<&str> = others.iter().map(|rule| rule.name.as_str()).collect();
         bail!(Refused(match known.as_slice() {
-            [] => "no rule of replication has run here: use the site that has the rule, or see replication.rules"
-                .to_owned(),
+            [] =>
+                "no replication rule has run here: use the site that has the rule, or see replication.rules".to_owned(),
             known => format!("there is no such rule; there are: {}", known.join(", ")),
         }));
     }

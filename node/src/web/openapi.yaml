@@ -430,7 +430,7 @@ components:
         runs: {$ref: '#/components/schemas/Runs'}
         kept: {oneOf: [{$ref: '#/components/schemas/Kept'}, {type: 'null'}], description: 'Null unless a rule of the policy names the tag, or retention or collection would remove the untagged image.'}
         history: {type: array, items: {$ref: '#/components/schemas/Former'}, description: 'Up to 10 earlier targets of the tag, newest first.'}
-        trust: {oneOf: [{$ref: '#/components/schemas/Trust'}, {type: 'null'}], description: 'Of the chosen platform; null without a rule of trust and without a scan.'}
+        trust: {oneOf: [{$ref: '#/components/schemas/Trust'}, {type: 'null'}], description: 'Of the chosen platform; null without a trust rule and without a scan.'}
         state: {$ref: '#/components/schemas/State'}
     Kept:
       description: What the policy says about a tag or an untagged image.
@@ -498,7 +498,7 @@ components:
         findings: {type: array, items: {$ref: '#/components/schemas/Finding'}, description: 'Those that pass the filters.'}
         unlisted: {type: integer, description: 'Number of findings that are left out, because the whole report is missing or cannot be read.'}
     Trust:
-      description: The verdicts of the rules of trust, and the last scan.
+      description: The verdicts of the trust rules, and the last scan.
       type: object
       required: [rules, scan, failure]
       properties:
@@ -746,7 +746,7 @@ components:
         heard: {type: [string, 'null'], format: date-time, description: 'For a rule of the other site, its last recorded visit.'}
         problem: {type: [string, 'null']}
     ReplicationRule:
-      description: The state of a rule of replication.
+      description: The state of a replication rule.
       type: object
       required: [name, direction, url, paused, waiting, failing, held, stopped_deletes, reported, oldest, compared, problem, items]
       properties:

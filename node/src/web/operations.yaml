@@ -1540,7 +1540,7 @@ components:
           anyOf:
           - $ref: '#/components/schemas/OpBlocks'
           - type: 'null'
-          description: Images that its rules of trust block anew; `None` if these rules do not change.
+          description: Images that its trust rules block anew; `None` if these rules do not change.
         changes:
           description: Rules and members of groups that come (`+ …`) and go (`- …`).
           items:
@@ -1558,7 +1558,7 @@ components:
           anyOf:
           - $ref: '#/components/schemas/OpRemovals'
           - type: 'null'
-          description: Tags that its rules of retention remove; `None` if it has no such rules.
+          description: Tags that its retention rules remove; `None` if it has no such rules.
         version:
           description: The version in force.
           format: uint64
@@ -1690,7 +1690,7 @@ components:
           description: Name of its repository.
           type: string
         rule:
-          description: Number of the rule of retention that names it, from 1. Of several, the one that has kept it longest.
+          description: Number of the retention rule that names it, from 1. Of several, the one that has kept it longest.
           format: uint
           minimum: 0
           type: integer
@@ -1704,7 +1704,7 @@ components:
       - rule
       type: object
     OpRemovals:
-      description: Effect of rules of retention on the present content.
+      description: Effect of retention rules on the present content.
       properties:
         all_tags:
           default: 0

@@ -1,4 +1,4 @@
-//! Removes the tags and untagged images that no rule of retention keeps.
+//! Removes the tags and untagged images that no retention rule keeps.
 //!
 //! It reads the tags of a repository after a push to it, and when the next of them expires. After reading N records, it leaves
 //! them alone for N milliseconds. So it does nothing while nothing changes, and otherwise little, however many tags there are.

@@ -72,9 +72,9 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// Reasons why it cannot be applied.
     pub mistakes: Vec<Mistake>,
-    /// Tags that its rules of retention remove; `None` if it has no such rules.
+    /// Tags that its retention rules remove; `None` if it has no such rules.
     pub removals: Option<Removals>,
-    /// Images that its rules of trust block anew; `None` if these rules do not change.
+    /// Images that its trust rules block anew; `None` if these rules do not change.
     pub blocks: Option<crate::trust::Blocks>,
 }
 

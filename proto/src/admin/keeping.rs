@@ -3,7 +3,7 @@
 use crate::browse::Time;
 use serde::{Deserialize, Serialize};
 
-/// Effect of rules of retention on the present content.
+/// Effect of retention rules on the present content.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -55,7 +55,7 @@ pub struct Removal {
     pub tag: String,
     /// Digest of its image.
     pub digest: String,
-    /// Number of the rule of retention that names it, from 1. Of several, the one that has kept it longest.
+    /// Number of the retention rule that names it, from 1. Of several, the one that has kept it longest.
     pub rule: usize,
     /// The namespace whose document has the rule; `None` for the policy.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -69,7 +69,7 @@ pub const IMPROVEMENTS: &[&str] = &[
      `flotillactl policy` and `robot` work, and docker keeps a login for the token of a CI job; the policy can have \
      immutable tags, retention and quotas, and the history of tags and the last pull of images are recorded; \
      the data of registry:2 can be adopted; users of LDAP and OpenID Connect get logins; rules of \
-     replication run; images can be scanned, and the policy can have rules of trust",
+     replication run; images can be scanned, and the policy can have trust rules",
     "whatever is removed goes to the trash for `undo`, also untagged images and repositories, and the breaker counts it \
      there; reported images that run are kept; retention can remove untagged images; images that are kept only for a rollback \
      do not count for a quota; a name of registry:2 can be adopted again; people have accounts that keep their names, and \
@@ -112,7 +112,7 @@ pub const KEEPING_LEVEL: u32 = 4;
 /// Feature level from which `Adopt` and `SteerAdoption` may be proposed.
 pub const ADOPTION_LEVEL: u32 = 4;
 
-/// Feature level from which rules of replication run, and copies keep their time.
+/// Feature level from which replication rules run, and copies keep their time.
 pub const REPLICATION_LEVEL: u32 = 4;
 
 /// Feature level from which `HearScanner` and `RecordScan` may be proposed.

@@ -1,4 +1,4 @@
-//! Rules of trust with the real Trivy and cosign, and the examples of `docs/trust.md`.
+//! Trust rules with the real Trivy and cosign, and the examples of `docs/trust.md`.
 
 mod engines;
 mod events;

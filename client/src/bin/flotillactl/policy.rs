@@ -24,7 +24,7 @@ pub(crate) enum Policy {
     Get,
     /// Show what a file would change
     ///
-    /// It lists the tags that its rules of retention would remove now and later, with their last pulls, and the images that its rules of trust would block. Exits with 1 if the file cannot be applied.
+    /// It lists the tags that its retention rules would remove now and later, with their last pulls, and the images that its trust rules would block. Exits with 1 if the file cannot be applied.
     #[command(after_help = "flotillactl policy plan policy.yml")]
     Plan {
         /// The policy as YAML; `-` for standard input

@@ -129,7 +129,7 @@ async fn take_over(node: &Node, rule: String, force: bool) -> anyhow::Result<Exi
 
 fn status(all: &replication::Replication) -> anyhow::Result<()> {
     if all.rules.is_empty() && all.sites.is_empty() {
-        return line("no rule of replication has run: see replication.rules, and flotillactl status");
+        return line("no replication rule has run: see replication.rules, and flotillactl status");
     }
     for rule in &all.rules {
         line(&format!("{}, {} {}: {}", rule.name, rule.direction, rule.url, rule.state()))?;

@@ -15,7 +15,7 @@ pub(crate) enum Retention {
     Status,
     /// Bring back the tags, images and signatures that a run has removed
     ///
-    /// The tags stay until the rules of retention change. Exits with 1 if some cannot be restored.
+    /// The tags stay until the retention rules change. Exits with 1 if some cannot be restored.
     #[command(after_help = "flotillactl retention undo 7")]
     Undo {
         /// Number of the run
@@ -30,7 +30,7 @@ pub(crate) async fn run(node: &Node, command: Retention) -> anyhow::Result<ExitC
     };
     let undone = node.open()?.ask(UndoRun { run }).await?;
     node.show(&undone, |Undone { tags, untagged, goes_on, .. }| {
-        line(&format!("restored {} of run {run}; they stay until the rules of retention change", count(*tags, "tag")))?;
+        line(&format!("restored {} of run {run}; they stay until the retention rules change", count(*tags, "tag")))?;
         if *untagged > 0 {
             line(&format!("restored {}; their time begins anew", count(*untagged, "untagged image")))?;
         }
@@ -52,7 +52,7 @@ pub(crate) async fn run(node: &Node, command: Retention) -> anyhow::Result<ExitC
 
 fn status(keeping::Retention { rules, waits, runs }: &keeping::Retention) -> anyhow::Result<()> {
     line(&match (rules, waits) {
-        (0, _) => "the policy has no rules of retention".to_owned(),
+        (0, _) => "the policy has no retention rules".to_owned(),
         (_, Some(reason)) => reason.clone(),
         (rules, None) => format!("retention is on, with {}", count(*rules as u64, "rule")),
     })?;

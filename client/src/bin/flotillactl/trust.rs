@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 #[derive(Subcommand)]
 pub(crate) enum Trust {
-    /// Show what each rule of trust says about an image, and its findings
+    /// Show what each trust rule says about an image, and its findings
     ///
     /// Exits with 1 if the image, or one of its platforms, is blocked.
     #[command(after_help = "flotillactl trust why prod/api:v1")]
@@ -71,7 +71,7 @@ async fn why(node: &Node, image: String) -> anyhow::Result<ExitCode> {
 fn describe(Platform { platform, digest, trust }: &Platform) -> anyhow::Result<()> {
     let name = format!("{} {}", short(digest), platform.as_deref().unwrap_or_default());
     let Some(trust) = trust else {
-        return line(&format!("{}: no rule of trust applies, and there is no scan", name.trim_end()));
+        return line(&format!("{}: no trust rule applies, and there is no scan", name.trim_end()));
     };
     line(&format!("{}: {}", name.trim_end(), if trust.is_blocked() { "blocked" } else { "can be pulled" }))?;
     for ruling in &trust.rules {

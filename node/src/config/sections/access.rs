@@ -76,7 +76,7 @@ pub enum Right {
     Delete,
     /// Create robots. Only the cluster's policy gives this right.
     Manage,
-    /// Post the results of scans, and pull whatever the rules of trust say. Only the cluster's policy and robots have it.
+    /// Post the results of scans, and pull whatever the trust rules say. Only the cluster's policy and robots have it.
     Scan,
     /// Report the images that run. Only the cluster's policy and robots have it.
     Report,

@@ -1,4 +1,4 @@
-//! Scans and the rules of trust, with control over time. `tests/it/trust` has the real Trivy and cosign.
+//! Scans and the trust rules, with control over time. `tests/it/trust` has the real Trivy and cosign.
 
 mod documents;
 mod reports;

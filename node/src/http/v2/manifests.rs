@@ -112,7 +112,7 @@ async fn get_cached(
     Ok(response)
 }
 
-/// Gives the response its body, if the rules of trust allow that.
+/// Gives the response its body, if the trust rules allow that.
 async fn admit(
     request: &Context<'_>,
     grant: &Grant<Pull>,

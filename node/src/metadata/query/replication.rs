@@ -1,4 +1,4 @@
-//! Queries of the rules of replication.
+//! Queries of the replication rules.
 
 use super::{Error, Table, View, decode, get, key, scan, state::sites};
 use flotilla_proto::oci::Reference;

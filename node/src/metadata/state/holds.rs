@@ -114,7 +114,7 @@ impl<'a> Holds<'a> {
         self.cluster.gc.as_ref().and_then(|gc| gc.delays).unwrap_or(GC_DELAYS)
     }
 
-    /// Number of the rule of retention that removes untagged images here, in place of `gc.deleteuntagged`.
+    /// Number of the retention rule that removes untagged images here, in place of `gc.deleteuntagged`.
     pub(crate) fn untagged_rule(&self) -> Option<usize> {
         self.untagged.map(|(_, number)| number)
     }

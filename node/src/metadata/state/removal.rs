@@ -24,7 +24,7 @@ pub(super) struct Removal {
     pub(super) is_admitted: bool,
 }
 
-/// Rules of retention, and the time from which they are in force.
+/// Retention rules, and the time from which they are in force.
 #[derive(Clone, Default)]
 pub(super) struct Retention {
     pub(super) rules: Vec<wire::RetentionRule>,
@@ -61,7 +61,7 @@ impl Machine<'_> {
         }
     }
 
-    /// The rules of retention in the policy.
+    /// The retention rules in the policy.
     pub(super) fn retention_rules(&self) -> Result<Retention, TablesError> {
         let policy: Option<wire::Policy> = self.get(&key(Table::Policy, &[]))?;
         let applied_mono = self.cluster.keeping.as_ref().map_or(0, |keeping| keeping.applied_mono);

@@ -1,4 +1,4 @@
-//! The progress and the tasks of the rules of replication. The leader decides their content; apply keeps a former leader from
+//! The progress and the tasks of the replication rules. The leader decides their content; apply keeps a former leader from
 //! overwriting them.
 
 use super::apply::{Applied, Machine, UNSUPPORTED};

@@ -1,4 +1,4 @@
-//! Removal of the tags and untagged images that the rules of retention do not keep, and its undoing. The proposer selects them.
+//! Removal of the tags and untagged images that the retention rules do not keep, and its undoing. The proposer selects them.
 
 use super::apply::{Applied, Machine, UNSUPPORTED, is_digest};
 use super::cached::is_cached;

@@ -101,7 +101,7 @@ impl Registry {
                     |reference: &String| wire::RunningImage { repository: name.clone(), reference: reference.clone() };
                 survey.used.extend(runs.iter().map(image));
                 pulled.extend(pulls.difference(&runs).map(image).take(IMAGES_MAX - pulled.len()));
-                // New rules of retention end the protection of restored tags.
+                // New retention rules end the protection of restored tags.
                 let rules = self.rules(view, &name)?;
                 let mut hash = Sha256::new_with_prefix(&survey.cluster_id).chain_update(id);
                 for number in [

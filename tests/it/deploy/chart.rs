@@ -68,7 +68,7 @@ config:
     for (values, kinds, line, grace) in [
         ("{}", 4, "rootdirectory: /var/lib/registry", 660),
         (cache, 4, "level: warn", 660),
-        (closed, 8, "rules: []", 660),
+        (closed, 9, "rules: []", 660),
         (BUCKET, 9, "bootstrapexpect: 3", 660),
         ("config: {storage: {azure: {accountname: a, container: images}}}", 9, "bootstrapexpect: 3", 660),
         ("config: {storage: {gcs: {bucket: images}}}", 9, "bootstrapexpect: 3", 660),
@@ -84,7 +84,8 @@ config:
     ] {
         let objects = render(&helm, dir.path(), values).await.unwrap();
         assert_eq!(objects.len(), kinds, "{values}");
-        for (name, text) in objects.iter().filter_map(|object| object["data"].as_object()).flatten() {
+        let secrets = objects.iter().filter(|object| object["kind"] == "Secret");
+        for (name, text) in secrets.filter_map(|object| object["data"].as_object()).flatten() {
             let text = String::from_utf8(BASE64_STANDARD.decode(text.as_str().unwrap()).unwrap()).unwrap();
             fs::write(dir.path().join(name), text.replace("/etc/flotilla/cluster", &root.to_string())).unwrap();
         }
@@ -139,14 +140,14 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
 
 #[tokio::test]
 #[ignore = "needs kubernetes"]
-async fn the_lasting_objects_are_the_same_in_each_run_and_for_each_policy() {
+async fn the_lasting_objects_are_the_same_in_each_run_and_another_policy_restarts_no_pod() {
     let helm = tool("kubernetes").join("helm");
     let dir = tempfile::tempdir().unwrap();
     let mut runs = Vec::new();
     for policy in ["rules: []", "rules: []", "admins: [ann]"] {
         runs.push(render(&helm, dir.path(), &format!("{BUCKET}\npolicy: '{policy}'")).await.unwrap());
     }
-    assert!(runs[0] == runs[1] && runs[0] == runs[2]);
+    assert!(runs[0] == runs[1] && pod(&runs[0]) == pod(&runs[2]));
     let role = runs[0].iter().find(|object| object["kind"] == "Role").unwrap();
     assert_eq!(role["rules"], json!([{"apiGroups": [""], "resources": ["secrets"], "verbs": ["create"]}]));
 }

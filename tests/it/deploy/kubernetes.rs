@@ -388,6 +388,16 @@ async fn whole_rendered_objects_can_be_applied_again_and_are_never_open() {
     release.under_load(false, work).await;
     kube.sh("kubectl wait job --all --for=condition=Complete --timeout=120s").await;
     assert_eq!(kube.sh(CERTIFICATES).await, certificates);
+
+    // Several policies arrive while no pod is ready, and only the last one may count.
+    kube.sh("kubectl scale statefulset/flotilla --replicas=0; kubectl wait pod/flotilla-{0,1,2} --for=delete --timeout=120s").await;
+    for rights in ["delete", "pull"] {
+        kube.sh(&apply(rights, "--show-only templates/policy.yaml")).await;
+    }
+    kube.until("kubectl get jobs -o json | jq -e '[.items[] | select(.status.succeeded != 1)] | length == 2'").await;
+    kube.sh("kubectl scale statefulset/flotilla --replicas=3; kubectl wait job --all --for=condition=Complete --timeout=300s").await;
+    release.has_policy("[pull]").await;
+    kube.sh("kubectl logs --tail=-1 -l app.kubernetes.io/name=flotilla-policy | grep 'another policy has replaced this one'").await;
     let codes = fs::read_to_string(kube.dir.path().join("stranger.log")).unwrap();
     assert!(codes.contains("401") && !codes.contains("202"), "{codes}");
 }
@@ -426,6 +436,15 @@ END"#)
     kube.attempt(&format!("{}; {with_policy} --set config.log.level=warn", write_policy("psuh"))).await.unwrap_err();
     assert!(kube.sh("kubectl logs job/flotilla-pre-policy").await.contains("psuh"));
     assert_eq!(kube.sh(pod).await, before);
+
+    // The upgrade that ends a recovery fails, so helm remembers the values of the recovery.
+    kube.sh(&format!(
+        "{UPGRADE} --set recover.pod=flotilla-0; kubectl wait pod/flotilla-0 --for=delete --timeout=120s"
+    ))
+    .await;
+    kube.attempt(&format!("{with_policy} --set recover.pod=")).await.unwrap_err();
+    release.refuses("", "repeat its recovery").await;
+    kube.sh(&format!("{}; {with_policy} --set recover.pod=", write_policy("pull"))).await;
 
     // Without the value, the last policy stays in force.
     kube.sh(&format!("{UPGRADE} --set policy= --wait")).await;

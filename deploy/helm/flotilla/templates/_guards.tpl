@@ -37,6 +37,15 @@ so `helm template` makes none of them. */}}
     {{- fail (print "under a new name, the pods would get empty volumes: set fullnameOverride=" .metadata.name) }}
   {{- end }}
 
+  {{- /* `--reuse-values` takes the values of the last upgrade that succeeded. */}}
+  {{- $revision := get (.metadata.annotations | default dict) "flotilla/recover-revision" }}
+  {{- if and $root.Values.recover.pod $revision (gt (int .spec.replicas) 0) }}
+    {{- $release := lookup "v1" "Secret" $root.Release.Namespace (printf "sh.helm.release.v1.%s.v%s" $root.Release.Name $revision) }}
+    {{- if eq (dig "metadata" "labels" "status" "" $release) "deployed" }}
+      {{- fail (printf "no upgrade has succeeded since revision %s, so this one would stop all pods and repeat its recovery: add `--set recover.pod=`" $revision) }}
+    {{- end }}
+  {{- end }}
+
   {{- $before := fromJson (include "flotilla.places" .spec.template.spec) }}
   {{- $after := fromJson (include "flotilla.places" $new.spec.template.spec) }}
   {{- if and (ne $before.blobs $after.blobs) (or (ne $after.blobs "a bucket") (ne $before.metadata $after.metadata)) }}

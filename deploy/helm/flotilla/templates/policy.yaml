@@ -5,10 +5,13 @@ unless a pod is ready. The second one waits for that. */}}
 {{- fail "policy has more than 200 kB, which Kubernetes cannot pass to a Job: use `flotillactl policy apply`" }}
 {{- end }}
 {{- $name := include "flotilla.name" . }}
-{{- $addresses := list }}
-{{- range until (int (include "flotilla.replicas" .)) }}
-{{- $addresses = append $addresses (printf "%s-%d.%s:5100" $name . (include "flotilla.peers" $)) }}
-{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-policy
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+data: {sha256: {{ sha256sum .Values.policy | quote }}}
 {{- range $job, $hooks := dict "pre-policy" "pre-upgrade" "policy" "post-install,post-upgrade" }}
 {{- $waits := eq $job "policy" }}
 ---
@@ -24,7 +27,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   # The pod that it has found may be about to restart.
-  backoffLimit: 1
+  backoffLimit: {{ ternary 2 1 $waits }}
   activeDeadlineSeconds: 3600
   ttlSecondsAfterFinished: 86400
   template:
@@ -35,30 +38,48 @@ spec:
       {{- include "flotilla.job" $ | nindent 6 }}
         - {name: policy, downwardAPI: {items: [{path: policy.yml, fieldRef: {fieldPath: "metadata.annotations['flotilla/policy']"}}]}}
         - {name: cluster, secret: {secretName: {{ $.Values.clusterSecret | default (print $name "-cluster") | quote }}, optional: {{ not $waits }}}}
+      {{- if $waits }}
+      initContainers:
+        - {{- include "flotilla.policyContainer" (list $ "wait" "exit 0" "sleep 2") | nindent 10 }}
+      {{- end }}
       containers:
-        - {{- include "flotilla.anyContainer" $ | nindent 10 }}
-          command:
-            - sh
-            - -c
-            - |
-              while :; do
-                for FLOTILLA_ADDRESS in {{ join " " $addresses }}; do
-                  export FLOTILLA_ADDRESS
-                  if timeout 10 flotillactl status --json 2>/dev/null | grep -q '"readiness": *"ready"'; then
-                    exec flotillactl policy apply /policy/policy.yml "$@"
-                  fi
-                done
-                echo "no pod is ready"
-                {{ ternary "sleep 2" "exit 0" $waits }}
-              done
-            - sh
-          args: {{ $.Values.policyArguments | default list | toJson }}
-          env:
-            - {name: FLOTILLA_CA, value: /cluster/ca.crt}
-            - {name: FLOTILLA_CERT, value: /cluster/tls.crt}
-            - {name: FLOTILLA_KEY, value: /cluster/tls.key}
-          volumeMounts:
-            - {name: policy, mountPath: /policy, readOnly: true}
-            - {name: cluster, mountPath: /cluster, readOnly: true}
+        {{- $apply := `flotillactl policy plan /policy/policy.yml && flotillactl policy apply /policy/policy.yml "$@"; exit` }}
+        {{- if $waits }}
+        {{- /* Of several Jobs that have waited, only that of the newest policy may apply it. */}}
+        {{- $apply = printf `[ "$NEWEST" = %s ] || { echo "another policy has replaced this one"; exit 0; }; %s` (sha256sum $.Values.policy) $apply }}
+        {{- end }}
+        - {{- include "flotilla.policyContainer" (list $ "apply" $apply (ternary "exit 1" "exit 0" $waits)) | nindent 10 }}
 {{- end }}
+{{- end }}
+
+{{/* For a list of the context, the container's name, its commands if a pod is ready, and those if none is. */}}
+{{- define "flotilla.policyContainer" -}}
+{{- $root := first . }}
+{{- $name := include "flotilla.name" $root }}
+{{- set (fromYaml (include "flotilla.anyContainer" $root)) "name" (index . 1) | toYaml }}
+command:
+  - sh
+  - -c
+  - |
+    while :; do
+      for number in {{ until (int (include "flotilla.replicas" $root)) | join " " }}; do
+        export FLOTILLA_ADDRESS={{ $name }}-$number.{{ include "flotilla.peers" $root }}:5100
+        if timeout 10 flotillactl status --json 2>/dev/null | grep -q '"readiness": *"ready"'; then
+          {{ index . 2 }}
+        fi
+      done
+      echo "no pod is ready"
+      {{ index . 3 }}
+    done
+  - sh
+args: {{ $root.Values.policyArguments | default list | toJson }}
+env:
+  - {name: FLOTILLA_CA, value: /cluster/ca.crt}
+  - {name: FLOTILLA_CERT, value: /cluster/tls.crt}
+  - {name: FLOTILLA_KEY, value: /cluster/tls.key}
+  # Kubernetes reads it when the container starts.
+  - {name: NEWEST, valueFrom: {configMapKeyRef: {name: {{ $name }}-policy, key: sha256, optional: true}}}
+volumeMounts:
+  - {name: policy, mountPath: /policy, readOnly: true}
+  - {name: cluster, mountPath: /cluster, readOnly: true}
 {{- end }}

@@ -6,7 +6,12 @@ metadata:
   name: {{ include "flotilla.name" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "flotilla.labels" . | nindent 4 }}
-  annotations: {flotilla/chart: {{ quote .Chart.Name }}}
+  annotations:
+    flotilla/chart: {{ quote .Chart.Name }}
+    {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "flotilla.name" .) }}
+    {{- with ternary (dig "metadata" "annotations" "flotilla/recover-revision" "" $running) .Release.Revision (empty .Values.recover.pod) }}
+    flotilla/recover-revision: {{ quote . }}
+    {{- end }}
 spec:
   replicas: {{ ternary (int (include "flotilla.replicas" .)) 0 (empty .Values.recover.pod) }}
   serviceName: {{ include "flotilla.name" . }}-peers

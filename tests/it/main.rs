@@ -47,6 +47,7 @@ mod lifecycle;
 mod linearizable;
 mod load;
 mod logins;
+mod manual;
 mod membership;
 mod memory;
 mod mirrors;

@@ -27,9 +27,14 @@ impl Minio {
     /// Starts a server with an empty bucket.
     pub async fn start() -> Result<Self> {
         let mut minio = Self { port: ports::free(), process: None, dir: TempDir::new()? };
-        std::fs::create_dir_all(minio.dir.path().join("data").join(BUCKET))?;
+        minio.create_bucket(BUCKET)?;
         minio.restart().await?;
         Ok(minio)
+    }
+
+    /// Adds an empty bucket.
+    pub fn create_bucket(&self, name: &str) -> Result<()> {
+        Ok(std::fs::create_dir_all(self.dir.path().join("data").join(name))?)
     }
 
     /// `host:port` it listens on.

@@ -17,20 +17,25 @@ pub struct Step {
 pub fn steps(page: &str) -> Vec<Step> {
     let text = std::fs::read_to_string(format!("{FOLDER}/{page}.md")).unwrap();
     assert!(text.lines().count() <= LINES_MAX, "{page}.md has more than {LINES_MAX} lines");
+    let blocks = text.split("\n```").skip(1).step_by(2);
+    let blocks = blocks.map(|block| block.strip_prefix("console\n").expect("all blocks of a runbook are commands"));
+    let steps: Vec<Step> = blocks.flat_map(steps_of_block).collect();
+    assert!(!steps.is_empty(), "{page}.md has no commands");
+    steps
+}
+
+/// The commands of one block. The prompt `$` names no machine.
+pub fn steps_of_block(block: &str) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::new();
-    for block in text.split("\n```").skip(1).step_by(2) {
-        let lines = block.strip_prefix("console\n").expect("all blocks of a runbook are commands");
-        for line in lines.lines() {
-            match line.split_once("# ") {
-                Some((machine, command)) if is_machine(machine) => {
-                    let (machine, command) = (machine.to_owned(), command.to_owned());
-                    steps.push(Step { machine, command, output: Vec::new() });
-                }
-                _ => steps.last_mut().expect("a command comes first").output.push(line.to_owned()),
+    for line in block.lines() {
+        let on_machine = line.split_once("# ").filter(|(machine, _)| is_machine(machine));
+        match on_machine.or_else(|| Some(("", line.strip_prefix("$ ")?))) {
+            Some((machine, command)) => {
+                steps.push(Step { machine: machine.to_owned(), command: command.to_owned(), output: Vec::new() });
             }
+            None => steps.last_mut().expect("a command comes first").output.push(line.to_owned()),
         }
     }
-    assert!(!steps.is_empty(), "{page}.md has no commands");
     steps
 }
 
@@ -56,12 +61,13 @@ impl Step {
     }
 }
 
-/// Words of a line, without what differs in each cluster: numbers (except 0) and times, and which voter leads.
+/// Words of a line, without what differs in each cluster: numbers (except 0), times, short digests, and which voter leads.
 fn words(line: &str) -> Vec<&str> {
     let words = line.split_whitespace().map(|word| match word {
         "leader" | "follower" => "voter",
         "0" => "0",
         number if number.starts_with(|first: char| first.is_ascii_digit()) => "1",
+        digest if digest.get(..12).is_some_and(|start| start.bytes().all(|byte| byte.is_ascii_hexdigit())) => "1",
         word => word,
     });
     words.collect()

@@ -73,15 +73,20 @@ mod tests {
     use super::*;
     use crate::metadata::local::LocalStore;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_ticket_ends_after_an_hour() {
         let metadata = Arc::new(LocalStore::new());
         let (tickets, access) = (Tickets::new(metadata.clone(), "cluster"), Access::open());
         let digest: Digest = format!("sha256:{}", "a".repeat(64)).parse().unwrap();
         let ticket = tickets.issue(&access, &Caller::Anonymous, &"ml/model".parse().unwrap(), digest).await.unwrap();
-        metadata.advance(Duration::from_secs(59 * 60)).unwrap();
+        let pass = async |minutes: u64| {
+            let time = Duration::from_secs(minutes * 60);
+            metadata.advance(time).unwrap();
+            tokio::time::advance(time).await;
+        };
+        pass(59).await;
         assert!(tickets.holder(&access, &ticket, digest).await.is_ok());
-        metadata.advance(Duration::from_secs(2 * 60)).unwrap();
+        pass(2).await;
         let refusal = tickets.holder(&access, &ticket, digest).await.err();
         assert!(matches!(refusal, Some(NotVerified::Token(TokenError::Expired))), "{refusal:?}");
     }

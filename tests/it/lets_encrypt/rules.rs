@@ -113,9 +113,13 @@ async fn the_authority_sets_the_pace_and_an_operator_can_end_a_pause() {
     node.environment.push(("SSL_CERT_FILE".to_owned(), trusted.display().to_string()));
     node.start().unwrap();
 
+    // The log has the failure before the state has it.
     node.wait_log("the next attempt is at").await;
-    let log = node.log_text();
-    let next = log.split("the next attempt is at ").nth(1).unwrap().split(": ").next().unwrap();
+    let status = wait_for("the failure in the status", LIMIT, || async {
+        Some(node.ask(&["status"]).await).filter(|status| status.contains("the next attempt is at"))
+    })
+    .await;
+    let next = status.split("the next attempt is at ").nth(1).unwrap().split(": ").next().unwrap();
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs();
     let wait = flotilla_proto::time::parse(next).unwrap() / 1_000 - now;
     assert!((7_100..=7_200).contains(&wait), "{wait} s");

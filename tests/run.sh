@@ -41,7 +41,7 @@ stages=(nextest fmt clippy build unit integration)
 ignored=default
 # Integration tests that need a machine for themselves, move gigabytes, or need a program without a lasting version. Only `deep` runs
 # them, and `it` and `stress` by name.
-long_tests='test(/^(deploy::(kubernetes|compose)::|client_matrix::notation|crowds::a_crowd|disaster::moves::a_directory|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
+long_tests='test(/^(deploy::(kubernetes|compose)::|churn::nothing_promised_is_lost_on_a_store|client_matrix::notation|conformance::three_nodes_behind_haproxy|crowds::a_crowd|disaster::moves::a_directory|memory::eight_large|hostile::memory::|pull_through::speed::)/)'
 
 case ${1:-} in
 -h | --help | help)

@@ -71,7 +71,8 @@ fn every_link_resolves_and_the_contents_name_every_page() {
 #[test]
 fn every_message_in_troubleshooting_is_in_the_source() {
     let sources = ["node/src", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
-    let sources = sources.filter(|path| !path.ends_with("tests.rs") && !path.iter().any(|part| part == "tests"));
+    let is_test = |path: &Path| path.strip_prefix(ROOT).unwrap().with_extension("").iter().any(|part| part == "tests");
+    let sources = sources.filter(|path| !is_test(path));
     let texts = sources.map(|path| read(path).split("#[cfg(test)]\nmod tests").next().unwrap().to_owned());
     let code: Vec<String> = texts.collect();
     let code: Vec<&str> =

@@ -44,6 +44,7 @@ fn edit_policy(place: &Place, old: &str, new: &str) {
 async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
     place.sh(&book.block("pki").replace("$node.example", "127.0.0.1")).await.unwrap();
     place.sh(book.block("users")).await.unwrap();
+    place.sh("htpasswd -iB /etc/flotilla/htpasswd eve < password").await.unwrap();
     let variables = book.block("environment").lines().map(|line| line.strip_suffix("=…").unwrap());
     let variables = variables.map(|name| (name, if name.contains("SECRET") { "testsecret123" } else { "testkey" }));
     let variables: Vec<_> = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -118,7 +119,6 @@ async fn the_way_to_production_works() {
 }
 
 async fn usual_tasks(book: &Book, place: &Place) {
-    place.sh("htpasswd -iB /etc/flotilla/htpasswd eve < password").await.unwrap();
     edit_policy(place, "[bob]", "[bob, eve]");
     follow(place, book.block("join")).await;
 
@@ -127,6 +127,11 @@ async fn usual_tasks(book: &Book, place: &Place) {
     place.sh(&format!("for n in 1 2 3; do {push}; done")).await.unwrap();
     edit_policy(place, "last: 10, pushed: 14d, pulled: 30d", "last: 1");
     follow(place, book.block("retention")).await;
+    wait_for("the tags in the trash", LIMIT, || async {
+        let trash = place.sh("flotillactl trash pay/api").await.unwrap();
+        (trash.contains("pr-1") && trash.contains("pr-2")).then_some(())
+    })
+    .await;
 
     place.sh(&format!("cp password old-secret; {}", book.block("harbor-robot"))).await.unwrap();
     edit_policy(

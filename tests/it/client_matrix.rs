@@ -61,9 +61,14 @@ impl Registry {
         run(&mut self.command(script), LIMIT).await.unwrap()
     }
 
+    /// What a script prints that must fail.
+    async fn refusal(&self, script: &str) -> String {
+        self.sh(&format!("if ({script}) 2>&1; then exit 1; fi")).await
+    }
+
     /// Fails unless the script fails, and shows the `reason` to its user.
     async fn refuses(&self, script: &str, reason: &str) {
-        let printed = self.sh(&format!("if ({script}) 2>&1; then exit 1; fi")).await;
+        let printed = self.refusal(script).await;
         assert!(printed.contains(reason), "{script}: {printed}");
     }
 
@@ -114,7 +119,9 @@ async fn buildx_and_docker_with_the_image_store_of_containerd() {
     // An engine that has the manifests would not ask for them again.
     let engine = Dockerd::start_with_containerd_store(&tool("engine")).await.unwrap();
     registry.sh(&format!("docker -H {} login $R -u deploy --password-stdin <deploy", engine.host())).await;
-    registry.refuses(&format!("docker -H {} pull $R/team/app:v1", engine.host()), "403").await;
+    let refusal = registry.refusal(&format!("docker -H {} pull $R/team/app:v1", engine.host())).await;
+    // docker 28 shows the reason, and docker 26 only the status.
+    assert!(refusal.contains("blocks this image") || refusal.contains("403 Forbidden"), "{refusal}");
     engine.stop().await.unwrap();
 }
 

@@ -106,7 +106,8 @@ async fn the_way_to_production_works() {
     place.set("DOCKER_HOST", engine.host());
     place.sh("head -c 3600000 /dev/urandom >data; tar -c data | docker import - alpine").await.unwrap();
     place.sh(book.block("push")).await.unwrap();
-    assert!(place.sh(&format!("curl -fsS https://{REGISTRY}/v2/pay/api/tags/list")).await.is_err());
+    let anonymous = format!("curl -sS -o /dev/null -w '%{{http_code}}' https://{REGISTRY}/v2/pay/api/tags/list");
+    assert_eq!(place.sh(&anonymous).await.unwrap(), "401");
 
     fs::copy(format!("{ROOT}/deploy/prometheus/alerts.yml"), place.path("alerts.yml")).unwrap();
     fs::write(place.path("prometheus.yml"), book.block("prometheus")).unwrap();

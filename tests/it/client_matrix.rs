@@ -35,7 +35,8 @@ impl Registry {
     /// Starts it, with the robots `ci`, which can push to `team/**`, and `deploy`, which can pull there.
     async fn start(path: &[PathBuf]) -> Self {
         let cluster = Cluster::builder().start().await.unwrap();
-        let (node, file) = (&cluster.nodes[0], cluster.dir().join("policy.yml"));
+        let node = &cluster.nodes[0];
+        let file = cluster.dir().join("policy.yml");
         fs::write(&file, POLICY).unwrap();
         node.ask(&["policy", "apply", file.to_str().unwrap()]).await;
         for (name, rights) in [("ci", "team/**:push"), ("deploy", "team/**:pull")] {
@@ -61,7 +62,7 @@ impl Registry {
         run(&mut self.command(script), LIMIT).await.unwrap()
     }
 
-    /// What a script prints that must fail.
+    /// The output of a script that must fail.
     async fn refusal(&self, script: &str) -> String {
         self.sh(&format!("if ({script}) 2>&1; then exit 1; fi")).await
     }

@@ -78,7 +78,8 @@ async fn ollama_gets_a_ticket_for_one_blob_that_its_token_opens() {
     let mut blobs = Vec::new();
     for content in ["weights", "license"] {
         let digest = digest_of(content.as_bytes());
-        let (path, fields) = (format!("{UPLOADS}?digest={digest}"), [("authorization", writer.as_str())]);
+        let path = format!("{UPLOADS}?digest={digest}");
+        let fields = [("authorization", writer.as_str())];
         client.send_body(Method::POST, &path, &fields, full(content.into())).await.unwrap().expect(201).unwrap();
         blobs.push(format!("/v2/team/app/blobs/{digest}"));
     }

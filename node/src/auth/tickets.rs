@@ -76,7 +76,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_ticket_ends_after_an_hour() {
         let metadata = Arc::new(LocalStore::new());
-        let (tickets, access) = (Tickets::new(metadata.clone(), "cluster"), Access::open());
+        let tickets = Tickets::new(metadata.clone(), "cluster");
+        let access = Access::open();
         let digest: Digest = format!("sha256:{}", "a".repeat(64)).parse().unwrap();
         let ticket = tickets.issue(&access, &Caller::Anonymous, &"ml/model".parse().unwrap(), digest).await.unwrap();
         let pass = async |minutes: u64| {

@@ -67,7 +67,8 @@ fn zones(status: &Status) -> Vec<String> {
         return Vec::new();
     }
     let crowded = zones.iter().filter_map(|zone| {
-        let (count, all) = (voters.iter().filter(|voter| voter.zone.as_ref() == Some(zone)).count(), voters.len());
+        let count = voters.iter().filter(|voter| voter.zone.as_ref() == Some(zone)).count();
+        let all = voters.len();
         (count * 2 >= all).then(|| {
             format!(
                 "zone {zone} has {count} of {all} voters, so its loss would stop all pushes: run nodes in three zones"

@@ -45,7 +45,8 @@ impl Release {
     }
 
     async fn push(&self) {
-        let (image, address) = (self.kube.image.display(), &self.address);
+        let image = self.kube.image.display();
+        let address = &self.address;
         self.kube.sh(&format!("skopeo --insecure-policy copy --dest-tls-verify=false docker-archive:{image} docker://{address}/team/app:v1")).await;
     }
 
@@ -423,7 +424,8 @@ END"#)
         --set podSecurityContext.runAsUser=1000680000,podSecurityContext.runAsGroup=0,podSecurityContext.fsGroup=1000680000";
     kube.sh(&format!("helm install flotilla deploy/helm/flotilla --values $WORK/values.yml {values}; {ROLLOUT}")).await;
     let release = Release::find(kube).await;
-    let (kube, tags) = (&release.kube, "http://$REGISTRY/v2/team/old/tags/list");
+    let kube = &release.kube;
+    let tags = "http://$REGISTRY/v2/team/old/tags/list";
     assert_eq!(release.status_of(tags).await, "200");
 
     let with_policy = format!("{UPGRADE} --set-file policy=$WORK/policy.yml --wait");

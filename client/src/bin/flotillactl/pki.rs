@@ -174,7 +174,8 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
 async fn secret(name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
     check_hosts(&hosts)?;
     let url = pod::api_url().context("this command only works in a pod: elsewhere, use `pki init` and `pki issue`")?;
-    let (issuer, key) = (KeyPair::generate()?, KeyPair::generate()?);
+    let issuer = KeyPair::generate()?;
+    let key = KeyPair::generate()?;
     let ca = authority(&issuer).self_signed(&issuer)?;
     let certificate = sign(issuer, &key, "node", hosts, CA_DAYS)?;
     let secret = json!({

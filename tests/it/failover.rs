@@ -138,7 +138,10 @@ async fn writes_resume_within_two_seconds_of_losing_the_leader() {
     for kill in 0..number("FLOTILLA_FAILOVERS").unwrap_or(5) {
         let leader = cluster.leader().await;
         cluster.nodes[leader].kill();
-        times.push(first_write(&cluster.nodes[(leader + 1) % 3], &format!("v{kill}")).await);
+        let survivor = &cluster.nodes[(leader + 1) % 3];
+        times.push(first_write(survivor, &format!("v{kill}")).await);
+        let members = survivor.status().await.unwrap().members;
+        assert!(members.iter().filter(|member| member["role"] == "leader").count() <= 1, "{members:#?}");
         cluster.restart(leader).await.unwrap();
     }
     let leader = cluster.leader().await;

@@ -14,7 +14,7 @@ use flotilla_proto::{
     admin::{Member, Problem, Severity, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
 /// Source of the status of a node.
@@ -63,6 +63,7 @@ pub(crate) async fn status(
     }
     let settings = raft.nodes.iter().filter_map(|node| settings_of(store, node, answers.get(&node.id)?));
     let differences = settings::compare(&settings.collect::<Vec<_>>());
+    forget_former_leaders(&mut answers);
     let members = raft.nodes.into_iter().map(|node| {
         let answer = answers.remove(&node.id);
         member(store.measured(node.id), node, answer, committed)
@@ -124,6 +125,17 @@ pub(crate) async fn status(
     let notes = texts.chain(unshown).chain(differences.notes).chain(retention).chain(uncommitted);
     status.notes = notes.chain(advice::notes(&status, cluster.wall)).collect();
     Ok(status)
+}
+
+/// Removes the role from the last answer of a leader that has a successor. A node counts as silent only some time after it has died.
+fn forget_former_leaders(answers: &mut BTreeMap<u64, (Duration, CompareResponse)>) {
+    let term = |answer: &CompareResponse| answer.vote.map_or(0, |vote| vote.term);
+    let leaders = answers.values_mut().map(|(_, answer)| answer).filter(|answer| answer.role == "leader");
+    let mut leaders: Vec<&mut CompareResponse> = leaders.collect();
+    leaders.sort_by_key(|answer| term(answer));
+    for former in leaders.into_iter().rev().skip(1) {
+        former.role.clear();
+    }
 }
 
 /// The settings of a member, unless it is silent or has an older version.

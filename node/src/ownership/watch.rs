@@ -208,7 +208,7 @@ fn asks(who: &str) -> String {
 }
 
 fn away(cause: &str) -> String {
-    format!("cannot read the marker flotilla.json of the blob store, so blobs may not be pushed or pulled: {cause}")
+    format!("cannot read the marker flotilla.json of the blob store, so pushes and pulls of blobs can fail: {cause}")
 }
 
 /// Result of `read`. If it takes long, a second read begins, and the first result counts: after a failure of the network, a

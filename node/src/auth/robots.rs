@@ -1,13 +1,16 @@
 //! Robots: accounts for machines, each with its own list of rights. The state has only the hashes of their secrets.
 //!
-//! This file verifies them. `manager` decides which robots a user may have, `changes` creates them, and `problems` watches their secrets.
+//! This file verifies them. `manager` decides which robots a user may have, `changes` creates them, `problems` watches their
+//! secrets, and `revived` ends those of leavers after a restore.
 
 mod changes;
 mod manager;
 mod problems;
+mod revived;
 
 pub use manager::Manager;
 pub(super) use manager::first_missing;
+pub(crate) use revived::{Ended, WorkingSecrets};
 
 use super::{
     Caller, NotVerified, Right,

@@ -138,7 +138,7 @@ pub async fn restore_with(
         false => Some(Unchecked::Loss),
     };
     let later = match &wanted.at {
-        Some(_) => Some(Later::read(&archived_in, archive_owner.as_ref(), &source).await),
+        Some(_) => Some(Later::read(config, &archived_in, archive_owner.as_ref(), &source).await),
         None => None,
     };
     let kind = ownership::kind_of(config);

@@ -64,11 +64,15 @@ fn has_lost_all_rights(rules: &Rules, record: &wire::Robot) -> bool {
 }
 
 fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
-    let left = record.secret.as_ref()?.until_mono?.saturating_sub(mono);
+    let until = record.secret.as_ref()?.until_mono?;
+    let left = until.saturating_sub(mono);
     if !is_in_use(record) || left > WARNING_MS_MAX.min(record.life_ms / 4) {
         return None;
     }
     Some(match left {
+        0 if until == 0 => {
+            format!("the robot {name} was in use, and its secret was ended because its receiver has left")
+        }
         0 => format!("the robot {name} was in use, and its secret has expired"),
         left => format!("the robot {name} is in use, and its secret expires in {}", duration(left)),
     })

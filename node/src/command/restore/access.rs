@@ -1,9 +1,17 @@
 //! Access after a restore. An earlier moment must not open the registry, or let in people who have left since.
 
 use super::{Arc, BlobStore, Config, Marker, Moment, Source, drill, lines};
-use crate::{metadata::View, raft::offline::Restored};
+use crate::{
+    auth::{
+        Htpasswd, Users as _,
+        robots::{Ended, WorkingSecrets},
+    },
+    metadata::View,
+    raft::offline::Restored,
+};
 use flotilla_client::progress::Done;
 use flotilla_proto::wire::metadata as wire;
+use std::collections::BTreeSet;
 
 /// Access at the end of the archive of the cluster that owns the store.
 #[derive(Default)]
@@ -13,18 +21,27 @@ pub(super) struct Later {
     is_closed: bool,
     policy: Option<wire::Policy>,
     accounts: Vec<(String, wire::Person)>,
+    secrets: WorkingSecrets,
+    /// The users of the password file.
+    users: BTreeSet<String>,
 }
 
 impl Later {
-    pub(super) async fn read(blobs: &Arc<dyn BlobStore>, owner: Option<&Marker>, shown: &Source) -> Self {
+    pub(super) async fn read(
+        config: &Config,
+        blobs: &Arc<dyn BlobStore>,
+        owner: Option<&Marker>,
+        shown: &Source,
+    ) -> Self {
         shown.progress.set("looking for later changes of access", Done::Unknown);
         let place = owner.map_or_else(|| shown.archive.place.clone(), Into::into);
         let Ok(Some(newest)) = Source::find(blobs, place, Moment::Newest).await else { return Self::default() };
         let read = |view: &View| {
             let accounts = if view.has_accounts()? { view.people("", "", usize::MAX)? } else { Vec::new() };
-            Ok(Self { is_known: true, is_closed: view.cluster()?.access.is_some(), policy: view.policy()?, accounts })
+            let (is_closed, secrets) = (view.cluster()?.access.is_some(), WorkingSecrets::of(view)?);
+            Ok(Self { is_known: true, is_closed, policy: view.policy()?, accounts, secrets, ..Self::default() })
         };
-        drill::peek(&newest, read).await.unwrap_or_default()
+        Self { users: users_of_file(config).await, ..drill::peek(&newest, read).await.unwrap_or_default() }
     }
 
     /// Changes the restored state. Returns warnings for the operator.
@@ -43,15 +60,34 @@ impl Later {
         }
         if !self.accounts.is_empty() && state.view()?.has_accounts()? {
             state.replace_accounts(&self.accounts)?;
-            return Ok(warnings);
+        } else {
+            for (key, person) in self.accounts.iter().filter(|(_, person)| person.block.is_some()) {
+                let name = if person.name.is_empty() { key } else { &person.name };
+                warnings.push(format!(
+                    "{name} is no longer blocked: run `flotillactl cluster upgrade`, then `account block` again"
+                ));
+            }
         }
-        for (key, person) in self.accounts.iter().filter(|(_, person)| person.block.is_some()) {
-            let name = if person.name.is_empty() { key } else { &person.name };
-            warnings.push(format!(
-                "{name} is no longer blocked: run `flotillactl cluster upgrade`, then `account block` again"
-            ));
+        if self.is_known {
+            let ended = self.secrets.end_revived(&state.view()?, &self.users)?;
+            for Ended { name, record, leavers } in ended {
+                state.replace_robot(&name, &record)?;
+                let leavers = Vec::from_iter(leavers).join(" and ");
+                warnings.push(format!(
+                    "the secret of the robot {name} that {leavers} received stays ended, because they have left; \
+                     `flotillactl robot rotate {name}` gives a new one"
+                ));
+            }
         }
         Ok(warnings)
+    }
+}
+
+/// A file that cannot be read has no users. That only ends secrets which did not work any more at the end of the archive.
+async fn users_of_file(config: &Config) -> BTreeSet<String> {
+    match config.htpasswd.as_ref().and_then(|file| Htpasswd::open(&file.path, 1).ok()) {
+        Some(users) => users.names().await.into_iter().collect(),
+        None => BTreeSet::new(),
     }
 }
 

@@ -27,6 +27,11 @@ pub(crate) fn keep_closed(
     change_cluster(tables, |cluster| enforce(cluster, policy.unwrap_or(&wire::Policy::default())))
 }
 
+/// Replaces the record of a robot in a restored state. Its secrets must keep their hashes, which an index has.
+pub(crate) fn replace_robot(tables: &mut dyn TablesMut, name: &str, robot: &wire::Robot) -> Result<(), TablesError> {
+    put(tables, &key(Table::Robot, &[name.as_bytes()]), robot)
+}
+
 /// Copies what apply needs of a policy into the record of the cluster.
 fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
     cluster.access.get_or_insert_default().policy_version = policy.version;

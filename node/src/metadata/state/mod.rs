@@ -56,7 +56,7 @@ mod token_keys;
 mod trash;
 mod usage;
 
-pub(crate) use access::keep_closed;
+pub(crate) use access::{keep_closed, replace_robot};
 pub(crate) use accounts::person_key;
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};

@@ -6,7 +6,7 @@ use crate::{
     config::Config,
     metadata::{
         View,
-        state::{TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed},
+        state::{TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed, replace_robot},
     },
     raft::{
         error::{Error, is_damage},
@@ -214,6 +214,11 @@ impl Restored {
     /// Gives the state the accounts of a later moment.
     pub(crate) fn replace_accounts(&self, later: &[(String, meta::Person)]) -> Result<(), Error> {
         self.change_tables(|tables| replace_accounts(tables, later))
+    }
+
+    /// Replaces the record of a robot by one whose secrets have the same hashes.
+    pub(crate) fn replace_robot(&self, name: &str, robot: &meta::Robot) -> Result<(), Error> {
+        self.change_tables(|tables| replace_robot(tables, name, robot))
     }
 
     fn change_tables(&self, write: impl FnOnce(&mut dyn TablesMut) -> Result<(), TablesError>) -> Result<(), Error> {

@@ -215,6 +215,51 @@ async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
 }
 
 #[tokio::test]
+async fn a_restore_of_an_earlier_moment_gives_no_secret_back_to_a_leaver() {
+    let (provider, dir) = (Provider::start().await, tempfile::tempdir().unwrap());
+    let (file, hash) = (dir.path().join("users"), bcrypt::hash("secret", 4).unwrap());
+    std::fs::write(&file, format!("carl:{hash}\ndora:{hash}\n")).unwrap();
+    let mut cluster = start(1, with(provider.auth(json!({})), &json!({"htpasswd": {"path": file}}))).await;
+    let node = &cluster.nodes[0];
+    apply(node, "rules: [{repositories: ['pay/**'], users: [$authenticated], rights: [push, manage]}]").await;
+    let mut people = vec![("carl", basic("carl", "secret")), ("dora", basic("dora", "secret"))];
+    for name in ["ann", "bob"] {
+        provider.set(name, name, &[]);
+        let (page, _) = provider.log_in(node, name).await;
+        people.push((name, secret_in(visit(node, &page, "/ui/-/logins", Some("for=api")).await, "x")));
+    }
+    let mut secrets = Vec::new();
+    for (name, person) in people {
+        let secret = secret_in(create_robot(node, &person, name).await, name);
+        assert!(may_pull(node, &secret).await);
+        secrets.push((name, secret));
+    }
+    let moment = archived(node).await;
+
+    // Three people leave, each in another way. Dora stays, and her robot is deleted by mistake.
+    node.ask(&["account", "block", "oidc:ann", "--secrets"]).await;
+    status_says(node, "the robot pay/ann was in use, and its secret was ended because its receiver has left").await;
+    node.ask(&["account", "block", "oidc:bob"]).await;
+    node.ask(&["robot", "rotate", "pay/bob", "--overlap", "0"]).await;
+    std::fs::write(&file, format!("dora:{hash}\n")).unwrap();
+    node.ask(&["robot", "delete", "pay/carl"]).await;
+    node.ask(&["robot", "delete", "pay/dora"]).await;
+    cluster.nodes[0].stop().await.unwrap();
+    let (code, said) = cluster.nodes[0].command("restore", &["--set-aside", "--at", &moment]).await;
+    assert!(code == 0 && said.contains("the robot pay/bob that oidc:bob received stays ended"), "{said}");
+    cluster.restart(0).await.unwrap();
+
+    let node = &cluster.nodes[0];
+    for (name, secret) in &secrets {
+        assert_eq!(may_pull(node, secret).await, *name == "dora", "{name}");
+    }
+    let rotated = ask_json(node, &["robot", "rotate", "pay/bob"]).await;
+    assert!(may_pull(node, &basic("pay/bob", rotated["secret"].as_str().unwrap())).await);
+    assert!(!may_pull(node, &secrets[3].1).await, "the overlap of a rotation revives nothing");
+    node.ask(&["verify"]).await;
+}
+
+#[tokio::test]
 async fn logins_whose_refresh_token_was_lost_are_a_problem() {
     let provider = Provider::start().await;
     let mut cluster = start(1, provider.auth(json!({"interval": "1s"}))).await;

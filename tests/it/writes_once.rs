@@ -16,10 +16,17 @@ fn marker_reads_max(began: Instant) -> u64 {
     6 * (began.elapsed().as_secs() / 3 + 1)
 }
 
+/// Largest number of small objects with which the three nodes have proven again that they share the store. A node that takes pushes
+/// writes and deletes one at most every 10 s after its start.
+fn proofs_max(started: Instant) -> u64 {
+    3 * (started.elapsed().as_secs() / 10)
+}
+
 #[tokio::test]
 #[ignore = "needs garage"]
 async fn a_large_push_is_one_multipart_upload_without_copy_or_read_back() {
     let store = garage().await;
+    let started = Instant::now();
     let cluster = on_garage(&store).await.sections(NO_ARCHIVE).start().await.unwrap();
     let mib = layer_mib();
     let noise = Noise::new(5, mib << 20);
@@ -32,7 +39,8 @@ async fn a_large_push_is_one_multipart_upload_without_copy_or_read_back() {
     println!("a push of {mib} MiB: {requests:?}");
     assert_eq!((requests.create, requests.complete), (1, 1), "{requests:?}");
     assert_eq!(requests.part, mib.div_ceil(16), "{requests:?}");
-    assert_eq!((requests.put, requests.copy, requests.delete), (0, 0, 0), "{requests:?}");
+    assert_eq!(requests.copy, 0, "{requests:?}");
+    assert!(requests.put.max(requests.delete) <= proofs_max(started), "{requests:?}");
     assert!(requests.get <= marker_reads_max(began), "{requests:?}");
 }
 

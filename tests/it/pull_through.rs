@@ -17,6 +17,7 @@ use flotilla_tests::{
     garage::Garage,
     haproxy::Haproxy,
     images::Layout,
+    is_timed,
     upstream::{Debian, Seen, Upstream},
 };
 use http::Method;
@@ -160,7 +161,7 @@ async fn fetched_once(store: Option<Garage>) {
     }
     let (seen, periods) = (upstream.seen(), began.elapsed().as_secs() / RECHECK.as_secs() + 2);
     println!("{} further pulls in {:?}: {} checks of the tag", pulls * 10, began.elapsed(), seen.len());
-    assert!(began.elapsed() < Duration::from_secs(60));
+    assert!(!is_timed() || began.elapsed() < Duration::from_secs(60));
     let is_check = |request: &Seen| request.method == Method::HEAD && request.path == "/v2/library/app/manifests/v1";
     assert!(seen.iter().all(is_check), "{seen:?}");
     assert!(seen.len() as u64 <= 3 * periods, "{} checks in {periods} periods", seen.len());

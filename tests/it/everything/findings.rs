@@ -7,13 +7,14 @@ use serde_json::json;
 const STAGED: &str = "scans/staged";
 pub const PROMOTED: &str = "scans/promoted";
 const TAG: Option<&str> = Some("candidate");
+const DATABASE: &str = "2025-01-01";
 const JSON: &str = "application/json";
 
 impl Story {
     pub async fn scan_and_promote(&self) {
         let image = Content::image(STAGED);
         let finding = |number| json!({"id": format!("CVE-2099-{number}"), "package": "zlib", "installed": "1", "severity": "high"});
-        let report = json!({"digest": image.digest(), "database": "2025-01-01", "findings": Vec::from_iter((100..=200).map(finding))});
+        let report = json!({"digest": image.digest(), "database": DATABASE, "findings": Vec::from_iter((100..=200).map(finding))});
         let path = format!("/api/v1/scans/{STAGED}@{}", image.digest());
         self.site.push(STAGED, TAG, &image).await.unwrap();
         self.site
@@ -23,6 +24,12 @@ impl Story {
             .unwrap();
         self.site.push(PROMOTED, TAG, &image).await.unwrap();
         self.site.operate(&format!("repository delete --yes --purge {STAGED}")).await.unwrap();
+    }
+
+    /// Asks for work as a scanner does. After a quarter of an hour without that, the status has a problem.
+    pub async fn ask_as_scanner(&self) {
+        let (admin, wanted) = (format!("{ADMIN}:{PASSWORD}"), json!({"database": DATABASE}).to_string());
+        self.site.send(&admin, Method::POST, "/api/v1/scans", JSON, &wanted).await.expect(200).unwrap();
     }
 
     pub async fn check_findings(&mut self) {

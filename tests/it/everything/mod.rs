@@ -120,6 +120,7 @@ impl Story {
         let mut incidents = incidents::ALL;
         incidents.shuffle(&mut self.random);
         for incident in incidents {
+            self.ask_as_scanner().await;
             self.play_for(CALM).await;
             self.suffer(incident).await;
             self.check_guards().await;

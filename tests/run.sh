@@ -66,7 +66,7 @@ real)
 deep)
     shift
     stages=(install fmt clippy doc shellcheck targets deny build unit stores integration)
-    stages+=(plain deployments releases fuzz timing compare gc costs)
+    stages+=(churn plain deployments releases fuzz timing compare gc costs)
     ignored=all
     long_tests=()
     DEBIAN_PACKAGES+=(samba-ad-dc samba-ad-provision)

@@ -168,7 +168,13 @@ stage_fuzz() {
 }
 
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).
-stage_integration() { run_without_long_tests --test=it --profile integration; }
+stage_integration() {
+    [ "$ignored" = all ] || { run_without_long_tests --test=it --profile integration; return; }
+    left_out='test(/^churn::/)' run_tests --test=it --profile integration
+}
+
+# In `deep`, the clients of the churn never rest and must reach a number of pushes. So each test needs the machine for itself.
+stage_churn() { run_tests --test=it --profile integration --test-threads 1 churn::nothing_promised; }
 
 stage_fast() { run_tests --lib --profile quick --status-level fail; }
 

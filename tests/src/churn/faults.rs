@@ -233,9 +233,26 @@ async fn renew(site: &mut Site, victim: usize, command: Option<&str>) -> Result<
         Some(disk) => disk.replace()?,
         None => site.cluster.wipe(victim)?,
     }
-    site.cluster.restart(victim).await?;
+    join(site, victim).await?;
     // The next disk may only be lost after this node, or another, has taken the seat.
     wait_gone(site, victim, &id, None).await;
+    Ok(())
+}
+
+/// Starts a node with an empty disk, and waits until it is ready. It replays the log, which grows with the run. So the limit of
+/// time is for each step of the replay.
+async fn join(site: &mut Site, victim: usize) -> Result<()> {
+    const APPLIED: &str = "flotilla_raft_applied_index";
+    const STEP: f64 = 1_000.0;
+    let nodes = &mut site.cluster.nodes;
+    let goal = nodes[(victim + 1) % nodes.len()].metric(APPLIED).await;
+    nodes[victim].start()?;
+    let mut step = 0.0;
+    while step < goal {
+        step = goal.min(step + STEP);
+        nodes[victim].wait_metric(APPLIED, |applied| applied >= step).await;
+    }
+    site.cluster.wait_ready().await;
     Ok(())
 }
 

@@ -28,7 +28,8 @@ impl Story {
 
     /// Asks for work as a scanner does. After a quarter of an hour without that, the status has a problem.
     pub async fn ask_as_scanner(&self) {
-        let (admin, wanted) = (format!("{ADMIN}:{PASSWORD}"), json!({"database": DATABASE}).to_string());
+        let admin = format!("{ADMIN}:{PASSWORD}");
+        let wanted = json!({"database": DATABASE}).to_string();
         self.site.send(&admin, Method::POST, "/api/v1/scans", JSON, &wanted).await.expect(200).unwrap();
     }
 

@@ -31,7 +31,8 @@ impl WorkingSecrets {
         let mono = restored.mono()?;
         let mut ended = Vec::new();
         for (name, before) in restored.robots()? {
-            let (mut record, mut leavers) = (before.clone(), BTreeSet::new());
+            let mut record = before.clone();
+            let mut leavers = BTreeSet::new();
             for secret in record.secret.iter_mut().chain(&mut record.former) {
                 let is_revived = !has_ended(secret, mono) && !self.0.contains(&secret.hash);
                 if is_revived && let Some(leaver) = leaver(restored, users, &before, secret)? {

@@ -38,7 +38,8 @@ impl Later {
         let Ok(Some(newest)) = Source::find(blobs, place, Moment::Newest).await else { return Self::default() };
         let read = |view: &View| {
             let accounts = if view.has_accounts()? { view.people("", "", usize::MAX)? } else { Vec::new() };
-            let (is_closed, secrets) = (view.cluster()?.access.is_some(), WorkingSecrets::of(view)?);
+            let is_closed = view.cluster()?.access.is_some();
+            let secrets = WorkingSecrets::of(view)?;
             Ok(Self { is_known: true, is_closed, policy: view.policy()?, accounts, secrets, ..Self::default() })
         };
         Self { users: users_of_file(config).await, ..drill::peek(&newest, read).await.unwrap_or_default() }

@@ -216,8 +216,10 @@ async fn a_restore_of_an_earlier_moment_keeps_blocks_and_names() {
 
 #[tokio::test]
 async fn a_restore_of_an_earlier_moment_gives_no_secret_back_to_a_leaver() {
-    let (provider, dir) = (Provider::start().await, tempfile::tempdir().unwrap());
-    let (file, hash) = (dir.path().join("users"), bcrypt::hash("secret", 4).unwrap());
+    let provider = Provider::start().await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("users");
+    let hash = bcrypt::hash("secret", 4).unwrap();
     std::fs::write(&file, format!("carl:{hash}\ndora:{hash}\n")).unwrap();
     let mut cluster = start(1, with(provider.auth(json!({})), &json!({"htpasswd": {"path": file}}))).await;
     let node = &cluster.nodes[0];

@@ -109,7 +109,8 @@ pub(super) fn describe(config: &Config, view: &View) -> anyhow::Result<String> {
     let advice = match robots.is_empty() {
         true => "There is no robot.",
         false => {
-            "These robots work with the secrets that they had then; delete or rotate again what you revoked since:"
+            "These robots work with the secrets that they had then, except where a warning says otherwise; delete or \
+             rotate again what you revoked since:"
         }
     };
     let mut text = format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots));

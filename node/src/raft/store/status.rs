@@ -105,7 +105,7 @@ impl RaftStore {
         if let Some((id, answer)) = answered.iter().find(|(_, answer)| answer.is_held) {
             return format!("node {id} does not vote: {}", answer.problem);
         }
-        let reason = no_leader(membership.membership(), answers);
+        let reason = no_leader(membership.membership(), answers, is_replaying(replica));
         let syncs = answered.iter().map(|(id, answer)| (Duration::from_millis(answer.sync_ms), *id));
         let sync = syncs.chain([(replica.log.sync_time(), replica.me.node_id)]).max().unwrap_or_default();
         let trips = answered.iter().filter_map(|(id, _)| Some((replica.agreement.measures.round_trip(*id)?, *id)));
@@ -248,12 +248,23 @@ fn is_catching_up(replica: &Replica, leader: u64) -> bool {
     (is_new || lag > replica.options.lag_max) && !replica.disk.is_full()
 }
 
-/// Reason why there is no leader. `answers` returns true for nodes that answer.
-fn no_leader(membership: &Membership, answers: impl Fn(u64) -> bool) -> String {
+/// True if the state is far behind this node's own log. openraft takes no messages while its queue for the state is full, so such
+/// a node may not hear a leader that is there.
+fn is_replaying(replica: &Replica) -> bool {
+    let last = replica.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+    last.saturating_sub(replica.state.applied_index()) > replica.options.lag_max
+}
+
+/// Reason why this node hears no leader. `answers` returns true for nodes that answer.
+fn no_leader(membership: &Membership, answers: impl Fn(u64) -> bool, is_replaying: bool) -> String {
     if membership.nodes().next().is_none() {
         return "waiting for the log of the cluster".to_owned();
     }
-    no_majority(membership, answers).unwrap_or_else(|| "an election is in progress".to_owned())
+    match no_majority(membership, answers) {
+        Some(missing) => missing,
+        None if is_replaying => "this node is still applying its log: wait for it".to_owned(),
+        None => "an election is in progress".to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -266,13 +277,15 @@ mod tests {
         let info = |id: u64| NodeInfo { name: String::new(), address: format!("n{id}:1"), disk_id: DiskId::default() };
         let nodes: BTreeMap<u64, NodeInfo> = (1..=4).map(|id| (id, info(id))).collect();
         let joint = Membership::new(vec![[1, 2, 3].into(), [1, 2, 4].into()], nodes).unwrap();
-        assert_eq!(no_leader(&joint, |id| id < 3), "an election is in progress");
+        assert_eq!(no_leader(&joint, |id| id < 3, false), "an election is in progress");
+        assert_eq!(no_leader(&joint, |id| id < 3, true), "this node is still applying its log: wait for it");
         let text = "no majority: node 2 (n2:1) and node 4 (n4:1) do not answer: start them; if their disks are lost, \
                     see flotilla recover";
-        assert_eq!(no_leader(&joint, |id| id == 1 || id == 3), text);
+        assert_eq!(no_leader(&joint, |id| id == 1 || id == 3, false), text);
+        assert_eq!(no_leader(&joint, |id| id == 1 || id == 3, true), text);
         let two = Membership::new(vec![[1, 2].into()], BTreeMap::from([(1, info(1)), (2, info(2))])).unwrap();
         let text = "no majority: node 2 (n2:1) does not answer: start it; if its disk is lost, see flotilla recover";
-        assert_eq!(no_leader(&two, |id| id == 1), text);
-        assert_eq!(no_leader(&Membership::default(), |_| true), "waiting for the log of the cluster");
+        assert_eq!(no_leader(&two, |id| id == 1, false), text);
+        assert_eq!(no_leader(&Membership::default(), |_| true, false), "waiting for the log of the cluster");
     }
 }

@@ -239,18 +239,28 @@ async fn renew(site: &mut Site, victim: usize, command: Option<&str>) -> Result<
     Ok(())
 }
 
-/// Starts a node with an empty disk, and waits until it is ready. It replays the log, which grows with the run. So the limit of
-/// time is for each step of the replay.
+/// Starts a node with an empty disk, and waits until it is ready. It replays the log, and then what the others have written
+/// meanwhile. That takes longer as the run goes on, so the limit of time is for each step. It must be ready before the log has
+/// doubled.
 async fn join(site: &mut Site, victim: usize) -> Result<()> {
     const APPLIED: &str = "flotilla_raft_applied_index";
     const STEP: f64 = 1_000.0;
     let nodes = &mut site.cluster.nodes;
-    let goal = nodes[(victim + 1) % nodes.len()].metric(APPLIED).await;
+    let length = nodes[(victim + 1) % nodes.len()].metric(APPLIED).await;
     nodes[victim].start()?;
-    let mut step = 0.0;
-    while step < goal {
-        step = goal.min(step + STEP);
-        nodes[victim].wait_metric(APPLIED, |applied| applied >= step).await;
+    let node = &nodes[victim];
+    node.wait_metric(APPLIED, |_| true).await;
+    let mut applied = 0.0;
+    while !node.is_ready().await {
+        ensure!(
+            applied <= 2.0 * length + STEP,
+            "node {victim} is not ready after {applied} entries; the log had {length}"
+        );
+        applied = wait_for("a step of the replay", LIMIT, || async {
+            let now = node.metric(APPLIED).await;
+            (now >= applied + STEP || node.is_ready().await).then_some(now)
+        })
+        .await;
     }
     site.cluster.wait_ready().await;
     Ok(())

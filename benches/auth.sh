@@ -6,6 +6,7 @@
 # Sides: open (no authentication), htpasswd (Basic, bcrypt with cost 10), tokens (a token from the node's own token service).
 # Prints the CPU time of the server per pull for every round, the medians, and their ratios to `open`.
 # --check  fails if htpasswd costs twice as much as open, or more.
+# Environment: BIN, a folder with the built binaries (default: build them with the profile dist).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,13 +17,13 @@ while [ $# -gt 0 ]; do
     --rate) rate=$2; shift ;;
     --rounds) rounds=$2; shift ;;
     --seconds) seconds=$2; shift ;;
-    *) sed -n '2,8s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,9s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   esac
   shift
 done
 
-target=${CARGO_TARGET_DIR:-target}/dist
-cargo build --profile dist --locked --workspace >&2
+target=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
 for tool in htpasswd jq curl; do
   command -v "$tool" >/dev/null || { echo "auth.sh: $tool is not installed; nothing measured" >&2; exit 3; }
 done

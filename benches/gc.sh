@@ -18,6 +18,9 @@
 # `seed` writes the live blobs through the state machine. Only their first 10,000 objects, in key order, exist in the store:
 # only the scrub reads objects of live blobs, and here its interval is longer than a run. A run in which the scrub finds a
 # missing object fails. The dead blobs of cost and theirs are pushed.
+#
+# `gc.rehash` is off, because it would find the seeded blobs damaged. The backup is off, because its window follows
+# `gc.deletedelay`: with the short delays here, it would write a snapshot of all metadata every few seconds.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,7 +34,7 @@ while [ $# -gt 0 ]; do
     --dead) dead=$2; shift ;;
     --live) lives=$2; shift ;;
     --pairs) pairs=$2; shift ;;
-    *) sed -n '2,22s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,23s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   esac
   shift
 done
@@ -89,7 +92,8 @@ version: 0.1
 log: {level: info, formatter: json}
 http: {addr: "127.0.0.1:$port", debug: {addr: "$ops"}}
 cluster: {name: bench, datadir: $data/node, addr: "127.0.0.1:$cluster", advertise: "127.0.0.1:$cluster", peers: ["127.0.0.1:$cluster"], bootstrapexpect: 1}
-gc: {scrub: 1, recount: off, $gc}
+gc: {scrub: 1, recount: off, rehash: off, $gc}
+backup: {enabled: false}
 YAML
     if [ -n "$s3" ]; then
       cat <<YAML

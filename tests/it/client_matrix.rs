@@ -101,8 +101,12 @@ async fn buildx_and_docker_with_the_image_store_of_containerd() {
         )))
         .await;
     let forget = "docker image prune --all --force; docker-buildx prune --all --force";
+    // An image has the time of its build, so only the cache gives the same digest again. buildx does not always print `CACHED`.
+    let digests = "for cpu in amd64 arm64; do crane digest --platform linux/$cpu $R/team/app:main; done";
+    let built = registry.sh(digests).await;
     let log = registry.sh(&with_engine(&format!("{forget}; {build} --cache-from {cache} context 2>&1"))).await;
-    assert!(log.contains("importing cache manifest") && log.contains("CACHED"), "{log}");
+    assert!(log.contains("importing cache manifest"), "{log}");
+    assert_eq!(registry.sh(digests).await, built, "{log}");
 
     let index = registry.sh(&with_engine("docker-buildx imagetools inspect $R/team/app:main")).await;
     assert!(["linux/amd64", "linux/arm64", "attestation-manifest"].iter().all(|word| index.contains(word)), "{index}");

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 /// Time between two checks if a round is due.
-pub const INTERVAL: Duration = Duration::from_millis(250);
+pub const INTERVAL: Duration = Round::PAUSE;
 
 /// Worker that reviews the accounts of `auth.ldap` and `auth.oidc`.
 pub struct People {

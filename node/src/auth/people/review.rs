@@ -90,6 +90,9 @@ struct Walk {
 }
 
 impl Round {
+    /// Time between two calls of [`Self::step`].
+    pub const PAUSE: Duration = Duration::from_millis(250);
+
     /// True while accounts are being reviewed.
     pub fn is_running(&self) -> bool {
         self.lanes.values().any(|lane| !lane.walk.is_empty())
@@ -132,8 +135,8 @@ impl Lane {
         }
         let has_work = !next.takes_failing || !next.results.lock().failing.is_empty();
         if has_work && self.walk.is_empty() && self.due <= Some(now) {
-            // A little early, so that the lookup and its write are within the interval.
-            self.due = Some(now + next.source.interval().mul_f64(0.9));
+            // A little early, so that the wait for the next step, the lookup and its write are within the interval.
+            self.due = Some(now + next.source.interval().mul_f64(0.9).saturating_sub(Round::PAUSE));
             self.walk.spawn(next.run());
         }
         finished

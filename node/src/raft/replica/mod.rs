@@ -181,6 +181,12 @@ impl Replica {
         self.log.stalled().max(self.state.stalled()).max(self.disk.stalled())
     }
 
+    /// Number of entries in this node's log that its state has not applied yet.
+    pub fn unapplied(&self) -> u64 {
+        let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        last.saturating_sub(self.state.applied_index())
+    }
+
     /// True if this node can lead: its disk responds and has free space.
     pub fn is_fit(&self) -> bool {
         self.stalled() < STALLED_MAX && !self.disk.is_full()

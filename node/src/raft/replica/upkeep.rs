@@ -99,13 +99,12 @@ pub(crate) async fn observe(replica: Arc<Replica>) {
             replica.hear();
         }
         looked = Instant::now();
-        let (term, leader, last_log) = {
+        let (term, leader) = {
             let metrics = replica.raft.metrics();
             let metrics = metrics.borrow_watched();
-            (metrics.current_term, metrics.current_leader, metrics.last_log_index.unwrap_or(0))
+            (metrics.current_term, metrics.current_leader)
         };
         replica.hear_quorum();
-        let applied = replica.state.applied_index();
         if leader != known {
             if let Some(leader) = leader {
                 replica.metrics.leader_changes.inc();
@@ -119,8 +118,8 @@ pub(crate) async fn observe(replica: Arc<Replica>) {
         replica.metrics.term.set(figure(term));
         replica.metrics.leader.set(figure(leader.unwrap_or(0)));
         replica.metrics.is_leader.set(i64::from(replica.is_leader()));
-        replica.metrics.applied_index.set(figure(applied));
-        replica.metrics.lag.set(figure(last_log.saturating_sub(applied)));
+        replica.metrics.applied_index.set(figure(replica.state.applied_index()));
+        replica.metrics.lag.set(figure(replica.unapplied()));
         replica.metrics.log_bytes.set(figure(replica.log.disk_bytes()));
         tokio::select! {
             _ = timer.tick() => {}

@@ -251,8 +251,7 @@ fn is_catching_up(replica: &Replica, leader: u64) -> bool {
 /// True if the state is far behind this node's own log. openraft takes no messages while its queue for the state is full, so such
 /// a node may not hear a leader that is there.
 fn is_replaying(replica: &Replica) -> bool {
-    let last = replica.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
-    last.saturating_sub(replica.state.applied_index()) > replica.options.lag_max
+    replica.unapplied() > replica.options.lag_max
 }
 
 /// Reason why this node hears no leader. `answers` returns true for nodes that answer.

@@ -147,7 +147,7 @@ impl Restored {
         make_dir(&folder).map_err(failed)?;
         let received = receive(&folder, chunks);
         let (staged, options) = received.map_err(|error| Error::of_store("the archived snapshot", error.into()))?;
-        let (state, _) = staged.install(&folder).map_err(failed)?;
+        let (state, _) = staged.install().map_err(failed)?;
         Ok(Self { folder, cluster_id: options.cluster_id, state: Arc::new(state), skip: options.skip })
     }
 

@@ -11,7 +11,7 @@ use crate::raft::{
 };
 use flotilla_proto::wire::cluster::{SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part};
 use sha2::{Digest as _, Sha256};
-use std::{collections::BTreeSet, io, path::Path, sync::Arc};
+use std::{collections::BTreeSet, io, sync::Arc};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
@@ -51,7 +51,7 @@ impl Staging {
         let database = Database::create(&path, &options.cluster_id, options.cache_bytes_max)?;
         database.doom();
         let txn = database.begin_write(false)?;
-        let staged = Staged { database, position, _turn: turn };
+        let staged = Staged { database, position, switch: files::Switch::new(&options.dir), _turn: turn };
         Ok(Self { txn, staged, last_key: Vec::new(), sum: Sha256::new(), pairs: 0 })
     }
 
@@ -103,6 +103,7 @@ impl Staging {
         }
         self.staged.position.save(&self.txn, &Position::default())?;
         self.txn.commit().map_err(io_error)?;
+        self.staged.prepare()?;
         Ok(self.staged)
     }
 }
@@ -111,6 +112,8 @@ impl Staging {
 pub struct Staged {
     database: Database,
     pub(in crate::raft) position: Position,
+    // Must be dropped before the turn, because the next switch uses the same file.
+    switch: files::Switch,
     _turn: OwnedMutexGuard<()>,
 }
 
@@ -134,12 +137,16 @@ impl Staged {
         position.save(&txn, &self.position)?;
         txn.commit().map_err(io_error)?;
         self.position = position.clone();
-        Ok(())
+        self.prepare()
     }
 
-    /// Makes it the current state file of `dir`.
-    pub(in crate::raft) fn install(mut self, dir: &Path) -> io::Result<(Database, Position)> {
-        let path = files::install(dir, &self.database.path, self.position.applied)?;
+    fn prepare(&self) -> io::Result<()> {
+        self.switch.prepare(&self.database.path, self.position.applied)
+    }
+
+    /// Makes it the current state file of its directory. This needs no disk space.
+    pub(in crate::raft) fn install(mut self) -> io::Result<(Database, Position)> {
+        let path = self.switch.finish(&self.database.path, self.position.applied)?;
         self.database.keep_at(path);
         Ok((self.database, self.position))
     }

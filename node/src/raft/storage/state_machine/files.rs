@@ -7,11 +7,13 @@ use crate::raft::{
 };
 use std::{
     fs::{self, File},
-    io,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
 const CURRENT: &str = "CURRENT";
+/// The next content of `CURRENT`. With this name, it is deleted after a crash like an unfinished state file.
+const NEXT: &str = "state.next";
 const DIVERGED: &str = "DIVERGED";
 const LOST: &str = "LOST";
 
@@ -61,7 +63,9 @@ pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize
     // Only a complete file gets the name of a state file.
     let staged = dir.join(file_name(None)).with_extension("tmp");
     let mut database = Database::create(&staged, cluster_id, cache_bytes_max)?;
-    database.keep_at(install(dir, &staged, None)?);
+    let switch = Switch::new(dir);
+    switch.prepare(&staged, None)?;
+    database.keep_at(switch.finish(&staged, None)?);
     Ok(database)
 }
 
@@ -85,13 +89,40 @@ pub(in crate::raft) fn has_lost(dir: &Path) -> bool {
     dir.join(LOST).exists()
 }
 
-/// Makes the complete, durable file at `staged` the current one, named after `log_id`. Returns its new path.
-pub(in crate::raft) fn install(dir: &Path, staged: &Path, log_id: Option<LogId>) -> io::Result<PathBuf> {
-    let name = file_name(log_id);
-    let path = dir.join(&name);
-    File::open(staged)?.sync_all()?;
-    fs::rename(staged, &path)?;
-    dir::sync_dir(dir)?;
-    dir::replace_file(dir, CURRENT, name.as_bytes())?;
-    Ok(path)
+/// The switch to another state file, in two steps. Only the first needs disk space, and its failure changes nothing. So a disk
+/// that fills up meanwhile does not stop the node. A directory can have one switch at a time.
+pub(in crate::raft) struct Switch {
+    dir: PathBuf,
+}
+
+impl Switch {
+    pub(in crate::raft) fn new(dir: &Path) -> Self {
+        Self { dir: dir.to_owned() }
+    }
+
+    /// Makes the complete file at `staged` durable, and also its future name. Call it again if the file or `log_id` changes.
+    pub(in crate::raft) fn prepare(&self, staged: &Path, log_id: Option<LogId>) -> io::Result<()> {
+        File::open(staged)?.sync_all()?;
+        let mut next = File::create(self.dir.join(NEXT))?;
+        next.write_all(file_name(log_id).as_bytes())?;
+        next.sync_all()
+    }
+
+    /// Makes the file that was prepared with these arguments the current one. Returns its new path.
+    pub(in crate::raft) fn finish(self, staged: &Path, log_id: Option<LogId>) -> io::Result<PathBuf> {
+        let path = self.dir.join(file_name(log_id));
+        fs::rename(staged, &path)?;
+        dir::sync_dir(&self.dir)?;
+        fs::rename(self.dir.join(NEXT), self.dir.join(CURRENT))?;
+        dir::sync_dir(&self.dir)?;
+        Ok(path)
+    }
+}
+
+impl Drop for Switch {
+    fn drop(&mut self) {
+        if let Err(error) = dir::if_exists(fs::remove_file(self.dir.join(NEXT))) {
+            tracing::debug!(%error, "cannot delete {NEXT} before the next start");
+        }
+    }
 }

@@ -370,13 +370,12 @@ async fn a_crash_while_installing_leaves_the_old_state_or_the_new_one() {
     let snapshot = receive(&handle, &header, &frames, &footer).unwrap();
 
     let staged = crash(to.path());
-    assert_eq!(state_files(staged.path()).len(), 3);
+    assert_eq!(state_files(staged.path()), ["CURRENT", "state.0-0-0.redb", "state.1-1-50.tmp", "state.next"]);
     let renamed = crash(to.path());
     let state = renamed.path().join("state");
     fs::rename(state.join("state.1-1-50.tmp"), state.join("state.1-1-50.redb")).unwrap();
-    fs::write(state.join("CURRENT.tmp"), "state.1-").unwrap();
     let pointed = crash(renamed.path());
-    fs::write(pointed.path().join("state").join("CURRENT"), "state.1-1-50.redb").unwrap();
+    fs::rename(pointed.path().join("state/state.next"), pointed.path().join("state/CURRENT")).unwrap();
     drop(snapshot);
 
     for (dir, expected, file) in
@@ -432,4 +431,35 @@ async fn a_rewrite_keeps_the_changes_beside_it_and_survives_a_crash_at_each_step
     apply(&mut machine, [tick(9)]).await.unwrap();
     assert_eq!(fs::read_dir(dir.path().join("state")).unwrap().count(), 2);
     survives().await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_disk_that_fills_up_beside_a_new_state_file_leaves_the_old_one_in_use() {
+    let dir = TempDir::new().unwrap();
+    state_with(dir.path(), 5, 100).await;
+    let (mut machine, handle) = open(dir.path());
+    let fill_disk = || {
+        let next = dir.path().join("state/state.next");
+        crate::raft::storage::dir::if_exists(fs::remove_file(&next)).unwrap();
+        std::os::unix::fs::symlink("/dev/full", next).unwrap();
+    };
+    let view = handle.ask(Task::BeginRewrite).await.unwrap();
+    let copy = || view.copy(&handle.shared.options, &handle.shared.staging).map(Box::new);
+
+    // A received snapshot takes the same steps. It must fail before openraft installs it.
+    fill_disk();
+    assert_eq!(copy().err().unwrap().kind(), io::ErrorKind::StorageFull);
+
+    let complete = copy().unwrap();
+    apply(&mut machine, [tick(6)]).await.unwrap();
+    fill_disk();
+    let error = handle.ask(|answer| Task::FinishRewrite(Ok(complete), answer)).await.unwrap_err();
+    assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+    apply(&mut machine, [tick(7)]).await.unwrap();
+    assert_eq!(state_files(dir.path()), ["CURRENT", "state.0-0-0.redb"]);
+
+    handle.rewrite(tokio_util::sync::CancellationToken::new()).await.unwrap();
+    drop(view);
+    assert_eq!(state_files(dir.path()), ["CURRENT", "state.1-1-7.redb"]);
 }

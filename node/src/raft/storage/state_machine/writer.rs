@@ -185,7 +185,7 @@ impl Writer {
 
     fn replace_file(&mut self, staged: Staged) -> io::Result<()> {
         self.changed_keys = None;
-        let (database, position) = staged.install(&self.shared.options.dir)?;
+        let (database, position) = staged.install()?;
         self.shared.replace_database(Arc::new(database));
         self.position = position;
         self.changed_bytes = None;

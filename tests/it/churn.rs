@@ -87,6 +87,12 @@ pub async fn churn(
     assert!(report.violations().is_empty(), "{:#?}", report.violations());
     checked.unwrap();
     site.cluster.wait_equal_hash().await;
+    // This comes last, so that even a run that did too little shows whether anything was lost.
+    assert_eq!(
+        report.of(faults::INCOMPLETE),
+        0,
+        "nothing was lost, but the run did too little; see \"still lacks\" above"
+    );
     ended
 }
 

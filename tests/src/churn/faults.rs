@@ -28,6 +28,8 @@ const LOSS: f64 = 0.15;
 
 /// Count of faults in the report.
 pub const HAPPENED: &str = "faults";
+/// Counted in the report if the run still lacked something at the end of its overtime. Such a run must not pass.
+pub const INCOMPLETE: &str = "runs that did too little";
 
 /// Something that happens to a node, or to the whole site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,7 +87,8 @@ impl Fault {
     ];
 }
 
-/// Disturbs the site as planned, and then until `lacks` returns nothing. All nodes are running and ready when it returns.
+/// Disturbs the site as planned, and then until `lacks` returns nothing or the overtime ends (see [`INCOMPLETE`]). All nodes are
+/// running and ready when it returns.
 pub async fn disturb(site: &mut Site, plan: &Plan, report: &Report, lacks: impl Fn() -> Option<String>) -> Result<()> {
     let mut random = StdRng::seed_from_u64(plan.seed);
     let possible: Vec<_> = plan.faults.iter().copied().filter(|fault| site.allows(*fault)).collect();
@@ -95,7 +98,11 @@ pub async fn disturb(site: &mut Site, plan: &Plan, report: &Report, lacks: impl 
         if begun.elapsed() >= plan.length && number >= plan.faults_min {
             let Some(lacking) = lacks() else { return Ok(()) };
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + OVERTIME_MAX);
-            ensure!(Instant::now() < deadline, "after {:?}, the run still lacks {lacking}\n{report}", begun.elapsed());
+            if Instant::now() >= deadline {
+                println!("after {:?}, the run still lacks {lacking}", begun.elapsed());
+                report.count(INCOMPLETE);
+                return Ok(());
+            }
         }
         // A fixed schedule; it does not wait for a condition.
         sleep(random.random_range(Duration::ZERO..=plan.pause_max)).await;

@@ -13,3 +13,5 @@ mod trait_objects;
 mod release_a41fc3e;
 #[rustfmt::skip]
 mod release_3461b62;
+#[rustfmt::skip]
+mod release_9f36b9c;

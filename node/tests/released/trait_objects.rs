@@ -14,3 +14,8 @@ fn release_3461b62<C: Change>() {
     _ = <dyn MetadataStore>::change::<C>;
     _ = <dyn MetadataStore>::change_with::<C>;
 }
+
+fn release_9f36b9c<C: Change>() {
+    _ = <dyn MetadataStore>::change::<C>;
+    _ = <dyn MetadataStore>::change_with::<C>;
+}

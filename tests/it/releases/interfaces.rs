@@ -54,6 +54,9 @@ pub(super) async fn of(source: &Path, bin: &Path, feature_level: u32) -> Lines {
     if feature_level >= features::LEVEL {
         lines.extend(features::interfaces::of(&bin.join("flotilla")).await);
     }
+    if feature_level >= features::level5::LEVEL {
+        lines.extend(features::level5::interfaces::of(&bin.join("flotilla")).await);
+    }
     lines
 }
 

@@ -22,10 +22,11 @@ use std::{
 };
 
 /// All releases, oldest first.
-const RELEASES: [Release; 3] = [
+const RELEASES: [Release; 4] = [
     Release { commit: "792525d", feature_level: 1 },
     Release { commit: "a41fc3e", feature_level: 3 },
     Release { commit: "3461b62", feature_level: 4 },
+    Release { commit: "9f36b9c", feature_level: 5 },
 ];
 const LIMIT: Duration = Duration::from_secs(60);
 

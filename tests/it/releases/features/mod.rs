@@ -6,9 +6,11 @@
 mod adoption;
 mod archive;
 pub(super) mod interfaces;
+pub(super) mod level5;
 mod logins;
 mod policy;
 mod provider;
+mod registry;
 mod replication;
 mod reports;
 mod retention;
@@ -21,9 +23,10 @@ use super::{LIMIT, RELEASES, Release, golden, load_files, store_files};
 use flotilla_proto::metadata::FEATURE_LEVEL;
 use flotilla_tests::{cluster::server, wait_for};
 use http::Method;
+use registry::{Registry, basic, json_of, text_of};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use site::{Site, basic, json_of, text_of};
+use site::Site;
 use std::{fs, path::Path};
 
 /// The first feature level with these features.

@@ -26,7 +26,7 @@ exceptions:
 "#;
 
 /// Writes a policy to a file, and returns its name for `flotillactl`.
-pub(super) fn write(site: &Site, text: &str) -> String {
+pub(super) fn write(site: &Registry, text: &str) -> String {
     let file = site.scratch_file("policy");
     fs::write(&file, text).unwrap();
     file.file_name().unwrap().display().to_string()

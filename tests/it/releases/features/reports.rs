@@ -36,7 +36,8 @@ pub(super) async fn check(site: &Site, reports: &Reports) {
         let mut present = site.ask(command).await;
         if command == "adopt status" {
             // Each start runs another pass, which has nothing to take over, and also lists what was changed here.
-            released.as_object_mut().unwrap().retain(|key, _| key != "wanted" && key != "done");
+            // `list` counts and hashes the findings, which are compared one by one.
+            released.as_object_mut().unwrap().retain(|key, _| !["wanted", "done", "list"].contains(&key.as_str()));
             released["report"]
                 .as_object_mut()
                 .unwrap()
@@ -48,7 +49,7 @@ pub(super) async fn check(site: &Site, reports: &Reports) {
 }
 
 /// Asserts that `current` has all values of `released`. Its objects may have further fields.
-fn assert_includes(current: &Value, released: &Value, path: &str) {
+pub(super) fn assert_includes(current: &Value, released: &Value, path: &str) {
     match (current, released) {
         (Value::Object(_), Value::Object(fields)) => {
             for (name, value) in fields {

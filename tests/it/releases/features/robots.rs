@@ -12,7 +12,7 @@ pub(super) struct Secrets {
 }
 
 /// Runs a command that prints a secret, and returns the value of the header `Authorization`.
-pub(super) async fn credentials(site: &Site, command: &str) -> String {
+pub(super) async fn credentials(site: &Registry, command: &str) -> String {
     let robot = site.ask(command).await;
     basic(robot["name"].as_str().unwrap(), robot["secret"].as_str().unwrap())
 }

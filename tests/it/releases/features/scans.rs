@@ -7,7 +7,7 @@ use flotilla_tests::{http::Response, identity::with};
 pub(super) const DATABASE: &str = "2025-01-01T00:00:00Z";
 
 /// Pushes an image, and posts the result of its scan.
-pub(super) async fn push_scanned(site: &Site, scanner: &str, repository: &str, result: &Value) -> Response {
+pub(super) async fn push_scanned(site: &Registry, scanner: &str, repository: &str, result: &Value) -> Response {
     let digest = site.push(repository, "v1", repository).await;
     let report = with(json!({"digest": digest, "database": DATABASE}), result);
     site.post(scanner, &format!("/api/v1/scans/{repository}@{digest}"), &report).await

@@ -21,7 +21,6 @@ mod imports;
 pub mod keeping;
 pub mod lifecycle;
 mod marker;
-pub mod metadata;
 pub mod node;
 pub mod operator;
 mod outage;
@@ -41,3 +40,6 @@ pub mod telemetry;
 pub mod trust;
 pub mod web;
 pub mod workers;
+
+#[doc(inline)]
+pub use flotilla_metadata as metadata;

@@ -152,14 +152,11 @@ mod methods {
     use crate::{
         auth::{Access, Caller, Htpasswd, NotVerified, Users, people::Freshness, token::own::Issuer},
         blobstore::ByteStream,
-        metadata::{self, MetadataStore, Terms},
         proxy::Proxy,
         registry,
     };
-    use flotilla_proto::{metadata::changes::Change, wire::metadata::RequestInfo};
     use futures_util::future::BoxFuture;
     use std::{net::IpAddr, ops::Range, sync::Arc};
-    use tokio::time::Instant;
 
     #[doc(hidden)]
     impl Access {
@@ -197,34 +194,6 @@ mod methods {
         /// Same as [`Users::knows`].
         pub fn knows<'a>(&'a self, user: &'a str) -> BoxFuture<'a, bool> {
             Users::knows(self, user)
-        }
-    }
-
-    #[doc(hidden)]
-    impl dyn MetadataStore {
-        /// Like `change`, with a deadline.
-        pub async fn change_by<C: Change>(&self, change: C, deadline: Instant) -> Result<C::Outcome, metadata::Error> {
-            self.change_for(None, change, deadline).await
-        }
-
-        /// Like `change_by`, for the request that leads to the change. It is only stored while events are on.
-        pub async fn change_for<C: Change>(
-            &self,
-            request: Option<&RequestInfo>,
-            change: C,
-            deadline: Instant,
-        ) -> Result<C::Outcome, metadata::Error> {
-            self.change_with(change, Terms { deadline, request, keeps_actor: false }).await
-        }
-
-        /// Like `change_for`, but the actor is also stored while events are off.
-        pub async fn change_as<C: Change>(
-            &self,
-            request: &RequestInfo,
-            change: C,
-            deadline: Instant,
-        ) -> Result<C::Outcome, metadata::Error> {
-            self.change_with(change, Terms { deadline, request: Some(request), keeps_actor: true }).await
         }
     }
 

@@ -120,7 +120,11 @@ def statements($scope; $name):
 def lines:
   reduce split(" ")[] as $word (["   "]; if (.[-1] + $word | length) < 120 then .[-1] += " " + $word else . + ["        " + $word] end) | .[];
 
-map(. as $crate | (.root | item($crate)) as $root | .name = $root.name | .exports = [$root | exports($crate; $root.name)])
+# The path by which programs reach the root of a crate.
+def public_root: if . == "flotilla_metadata" then "flotilla_node::metadata" else . end;
+
+map(. as $crate | (.root | item($crate)) as $root | ($root.name | public_root) as $path
+  | .name = ($path | split("::")[0]) | .exports = [$root | exports($crate; $path)])
 | ([.[] | .paths as $paths | .exports[] | {key: ($paths[.id | tostring].path // empty | join("::")), value: "\(.parent)::\(.name)"}]
     | reverse | from_entries) as $public
 | ([$exceptions | split("\n")[] | split(" ") | select(.[0] == $release) | {key: .[1], value: true}] | from_entries) as $exceptions

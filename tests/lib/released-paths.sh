@@ -25,13 +25,17 @@ if [[ -z $docs ]]; then
     )
 fi
 
+crates=("$docs"/flotilla_{proto,client,node,benches}.json)
+# Releases up to 9f36b9c have the metadata inside of the node.
+if git -C "$root" cat-file -e "$release:node/metadata" 2>/dev/null; then crates+=("$docs/flotilla_metadata.json"); fi
+
 # write PACKAGE CRATES: adds the program for CRATES to the folder of PACKAGE.
 write() {
     local folder=$root/$1/tests/released
     jq --raw-output --slurp --arg release "$release" --arg crates "$2" \
         --rawfile exceptions "$root/node/tests/released/exceptions.txt" \
         --from-file "$root/tests/lib/released-paths.jq" \
-        "$docs"/flotilla_{proto,client,node,benches}.json >"$scratch/program.rs"
+        "${crates[@]}" >"$scratch/program.rs"
     cp "$scratch/program.rs" "$folder/release_$release.rs"
     if ! grep -q "^mod release_$release;" "$folder/lib.rs"; then
         printf '#[rustfmt::skip]\nmod release_%s;\n' "$release" >>"$folder/lib.rs"

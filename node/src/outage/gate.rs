@@ -106,7 +106,7 @@ impl MetadataStore for Gate {
         let permit = (*outage.permit.read())?;
         let elapsed = permit.given.elapsed();
         let holds = elapsed < PERMIT_LIFE && permit.applied == outage.raft.applied_index() && !outage.has_leader();
-        holds.then(|| Degraded { age: permit.age + elapsed, serves_tags: !outage.has_strict_tags })
+        holds.then(|| Degraded::new(permit.age + elapsed, !outage.has_strict_tags))
     }
 
     fn fresh_age(&self) -> Option<Duration> {

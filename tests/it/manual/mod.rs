@@ -76,7 +76,8 @@ fn every_link_resolves_and_the_contents_name_every_page() {
 
 #[test]
 fn every_message_in_troubleshooting_is_in_the_source() {
-    let sources = ["node/src", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
+    let sources =
+        ["node/src", "node/metadata/src", "proto/src"].iter().flat_map(|folder| files(Path::new(folder), "rs"));
     let is_test = |path: &Path| path.strip_prefix(ROOT).unwrap().with_extension("").iter().any(|part| part == "tests");
     let sources = sources.filter(|path| !is_test(path));
     let texts = sources.map(|path| read(path).split("#[cfg(test)]\nmod tests").next().unwrap().to_owned());
@@ -99,7 +100,7 @@ fn the_files_of_each_feature_exist() {
     let rows: Vec<&str> = table.lines().filter(|line| line.starts_with("| ")).skip(1).collect();
     assert!(rows.len() > 10);
     for row in rows {
-        let folders = ["node/src/metadata/state", "node/src", "node/src", "tests/it"];
+        let folders = ["node/metadata/src/state", "node/src", "node/src", "tests/it"];
         for (cell, folder) in row.split('|').skip(2).zip(folders) {
             for name in cell.split('`').skip(1).step_by(2) {
                 let path = Path::new(ROOT).join(folder).join(name);

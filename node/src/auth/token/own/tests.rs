@@ -126,8 +126,7 @@ async fn a_degraded_node_ends_tokens_by_its_clock_and_refuses_unknown_keys() {
         key.signing().unwrap().sign(&Payload { exp: clock::wall_ms() / 1_000 - 301, flt_exp: u64::MAX, ..payload() });
     issuer(&store).verify(&old).await.unwrap();
 
-    let degraded =
-        Issuer::new(Arc::new(Alone(store, Some(metadata::Degraded { age: DAY, serves_tags: true }))), settings());
+    let degraded = Issuer::new(Arc::new(Alone(store, Some(metadata::Degraded::new(DAY, true)))), settings());
     degraded.verify(&fresh).await.unwrap();
     assert!(matches!(degraded.verify(&old).await, Err(TokenError::Expired)));
     let foreign = token_of(&issuer(&Arc::default())).await;

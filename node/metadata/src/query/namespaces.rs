@@ -1,0 +1,70 @@
+//! Queries of the documents, the activity and the webhooks of namespaces, and of what people say about a repository.
+
+use super::{Error, RepositoryId, Table, View, decode, get, key, prefix_end, scan};
+use crate::state::{activity, namespaces};
+use flotilla_proto::wire::metadata as wire;
+
+impl View {
+    /// The record of a repository's namespace. Its version is 0 if there is no document.
+    #[doc(hidden)]
+    pub fn namespace_of(&self, cluster: &wire::Cluster, repository: &str) -> Result<wire::Namespace, Error> {
+        Ok(namespaces::record_for(self.tables(), cluster, repository)?)
+    }
+
+    /// The namespaces that have a document, by name. Apply limits their number.
+    #[doc(hidden)]
+    pub fn namespaces(&self) -> Result<Vec<(String, wire::Namespace)>, Error> {
+        let all = scan(self.tables(), Table::Namespace, &[], usize::MAX)?.into_iter();
+        all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
+            .collect()
+    }
+
+    /// The document of a namespace. Before the first one, it is empty and has version 0.
+    #[doc(hidden)]
+    pub fn document(&self, namespace: &str) -> Result<wire::Policy, Error> {
+        Ok(get(self.tables(), &key(Table::Document, &[namespace.as_bytes()]))?.unwrap_or_default())
+    }
+
+    /// At most `limit` events with their numbers, from `newest` downwards.
+    #[doc(hidden)]
+    pub fn activity(&self, namespace: &str, newest: u64, limit: usize) -> Result<Vec<(u64, wire::Event)>, Error> {
+        let found = self.tables().scan(&activity::entry(namespace, newest), &activity::entry(namespace, 0), limit)?;
+        Ok(found.into_iter().map(activity::parse).collect::<Result<_, _>>()?)
+    }
+
+    /// Number of the newest event of a namespace.
+    #[doc(hidden)]
+    pub fn last_activity(&self, namespace: &str) -> Result<u64, Error> {
+        Ok(activity::last_number(self.tables(), namespace)?)
+    }
+
+    #[doc(hidden)]
+    pub fn webhook(&self, namespace: &str, name: &str) -> Result<Option<wire::Webhook>, Error> {
+        Ok(get(self.tables(), &namespaces::webhook_key(namespace, name))?)
+    }
+
+    /// The webhooks of one namespace or of all, each after its namespace and its name. Apply limits their number.
+    #[doc(hidden)]
+    pub fn webhooks(&self, namespace: Option<&str>) -> Result<Vec<(String, String, wire::Webhook)>, Error> {
+        let start = namespace.map_or_else(|| key(Table::Webhook, &[]), |name| namespaces::webhook_key(name, ""));
+        let mut all = Vec::new();
+        for (entry, value) in self.tables().scan(&start, &prefix_end(&start), usize::MAX)? {
+            let fields = String::from_utf8_lossy(&entry[1..]);
+            let (namespace, name) = fields.split_once('\0').unwrap_or_default();
+            all.push((namespace.to_owned(), name.to_owned(), decode(&entry, value)?));
+        }
+        Ok(all)
+    }
+
+    #[doc(hidden)]
+    pub fn description(&self, repository: RepositoryId) -> Result<wire::Description, Error> {
+        Ok(get(self.tables(), &key(Table::Description, &[&repository.0]))?.unwrap_or_default())
+    }
+
+    /// Number of the recorded pulls of a repository.
+    #[doc(hidden)]
+    pub fn pull_count(&self, repository: &str) -> Result<u64, Error> {
+        let record: Option<wire::Repository> = get(self.tables(), &key(Table::Repository, &[repository.as_bytes()]))?;
+        Ok(record.map_or(0, |record| record.pulls))
+    }
+}

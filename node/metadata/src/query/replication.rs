@@ -1,0 +1,70 @@
+//! Queries of the replication rules.
+
+use super::{Error, Table, View, decode, get, key, scan, state::sites};
+use flotilla_proto::oci::Reference;
+use flotilla_proto::wire::metadata as wire;
+use sha2::{Digest as _, Sha256};
+
+impl View {
+    /// The name of this cluster among sites. A restore does not change it.
+    #[doc(hidden)]
+    pub fn site_id(&self) -> Result<String, Error> {
+        let wire::Cluster { origin, store, .. } = self.cluster()?;
+        let first = if origin.is_empty() { store.unwrap_or_default().cluster_id } else { origin };
+        Ok(hex::encode(&Sha256::digest(first)[..6]))
+    }
+
+    #[doc(hidden)]
+    pub fn pairings(&self) -> Result<Vec<wire::Pairing>, Error> {
+        Ok(sites::pairings(self.tables())?)
+    }
+
+    #[doc(hidden)]
+    pub fn pairing(&self, id: &str) -> Result<Option<wire::Pairing>, Error> {
+        Ok(get(self.tables(), &key(Table::Pairing, &[id.as_bytes()]))?)
+    }
+
+    /// True if this site follows another one that it can take over from.
+    #[doc(hidden)]
+    pub fn is_standby(&self, repository: &str) -> Result<bool, Error> {
+        Ok(sites::homes_of(self.tables(), repository)?.iter().any(|home| home.failover))
+    }
+
+    /// The last removal of a tag or manifest, or of its whole repository.
+    #[doc(hidden)]
+    pub fn tombstone(&self, repository: &str, reference: &Reference) -> Result<Option<wire::Tombstone>, Error> {
+        let read = |item: &[u8]| get::<wire::Tombstone>(self.tables(), &sites::tombstone_key(repository, item));
+        let own = match reference {
+            Reference::Tag(tag) => read(tag.as_str().as_bytes())?,
+            Reference::Digest(digest) => read(&digest.to_bytes())?,
+        };
+        Ok(own.into_iter().chain(read(&[])?).max_by_key(|tombstone| tombstone.number))
+    }
+
+    /// The record of a rule.
+    pub fn replication(&self, rule: &str) -> Result<Option<wire::Replication>, Error> {
+        Ok(get(self.tables(), &key(Table::Replication, &[rule.as_bytes()]))?)
+    }
+
+    /// All rules that have a record, by name.
+    pub fn replications(&self) -> Result<Vec<(String, wire::Replication)>, Error> {
+        let all = scan(self.tables(), Table::Replication, &[], usize::MAX)?.into_iter();
+        all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
+            .collect()
+    }
+
+    /// All tasks of a rule, by repository and item. The leader limits their number.
+    pub fn tasks(&self, rule: &str) -> Result<Vec<wire::TaskChange>, Error> {
+        let mut tasks = Vec::new();
+        for (entry, value) in scan(self.tables(), Table::Task, &[rule.as_bytes(), b"\0"], usize::MAX)? {
+            let rest = String::from_utf8_lossy(&entry[rule.len() + 2..]);
+            let (repository, item) = rest.split_once('\0').unwrap_or_default();
+            tasks.push(wire::TaskChange {
+                repository: repository.to_owned(),
+                item: item.to_owned(),
+                task: Some(decode(&entry, value)?),
+            });
+        }
+        Ok(tasks)
+    }
+}

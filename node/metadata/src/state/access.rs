@@ -1,0 +1,117 @@
+//! The policy and robots. Proposers decide their content; apply keeps two of them from overwriting each other, and counts the
+//! records.
+
+use super::apply::{Applied, Machine, apply};
+use super::keys::{Table, key};
+use super::records::put;
+use super::recovery::change_cluster;
+use super::tables::{TablesError, TablesMut};
+use crate::{Command, Outcome};
+use bytes::Bytes;
+use flotilla_proto::{
+    admin::namespaces::namespace_of,
+    metadata::{ACCESS_LEVEL, NAMESPACES_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
+    wire::metadata as wire,
+};
+
+/// Closes a restored state without a policy, because a later moment was closed, and gives it the policy of that moment. `index` is
+/// the last applied entry.
+pub fn keep_closed(tables: &mut dyn TablesMut, index: u64, policy: Option<&wire::Policy>) -> Result<(), TablesError> {
+    let raise = Command::RaiseFeatureLevel(wire::RaiseFeatureLevel { level: ACCESS_LEVEL });
+    apply(tables, index, &batch_of(operation(Bytes::new(), 0, raise)))?;
+    policy.into_iter().try_for_each(|policy| put(tables, &key(Table::Policy, &[]), policy))?;
+    change_cluster(tables, |cluster| enforce(cluster, policy.unwrap_or(&wire::Policy::default())))
+}
+
+/// Replaces the record of a robot in a restored state. Its secrets must keep their hashes, which an index has.
+pub fn replace_robot(tables: &mut dyn TablesMut, name: &str, robot: &wire::Robot) -> Result<(), TablesError> {
+    put(tables, &key(Table::Robot, &[name.as_bytes()]), robot)
+}
+
+/// Copies what apply needs of a policy into the record of the cluster.
+fn enforce(cluster: &mut wire::Cluster, policy: &wire::Policy) {
+    cluster.access.get_or_insert_default().policy_version = policy.version;
+    let has_owners = policy.rules.iter().flat_map(|rule| &rule.rights).any(|right| right == "own");
+    if has_owners && cluster.feature_level >= NAMESPACES_LEVEL {
+        cluster.namespaces.get_or_insert_default();
+    }
+    let (Some(keeping), keep) = (&mut cluster.keeping, policy.keep.as_ref()) else { return };
+    let has_limits = keep.is_some_and(|keep| !keep.immutable.is_empty() || !keep.quotas.is_empty());
+    keeping.guarded_version = if has_limits { policy.version } else { 0 };
+    keeping.undo_ms = keep.map_or(0, |keep| keep.undo_ms);
+    (keeping.applied_mono, keeping.admitted) = (cluster.mono, policy.admitted);
+    keeping.confirmed = policy.confirmed;
+}
+
+/// Keys by which the robot of a team is found, whichever form of its name a client sends.
+pub(super) fn secret_keys(robot: &wire::Robot) -> Vec<Vec<u8>> {
+    if robot.team.is_none() {
+        return Vec::new();
+    }
+    robot.secret.iter().chain(&robot.former).map(|secret| key(Table::RobotSecret, &[&secret.hash])).collect()
+}
+
+pub(super) fn done(count: u64) -> Applied {
+    Ok(Outcome::Done(wire::Done { count }))
+}
+
+impl Machine<'_> {
+    pub(super) fn access(&self) -> wire::Access {
+        self.cluster.access.unwrap_or_default()
+    }
+
+    pub(super) fn set_policy(&mut self, command: &wire::SetPolicy) -> Applied {
+        let next = self.access().policy_version + 1;
+        let Some(policy) = command.policy.as_ref().filter(|policy| policy.version == next) else { return done(0) };
+        self.put(&key(Table::Policy, &[]), policy)?;
+        enforce(&mut self.cluster, policy);
+        done(1)
+    }
+
+    pub(super) fn set_robot(&mut self, command: &wire::SetRobot) -> Applied {
+        let record = key(Table::Robot, &[command.name.as_bytes()]);
+        let before: Option<wire::Robot> = self.get(&record)?;
+        let present = before.as_ref().and_then(|robot| robot.secret.as_ref()).map(|secret| secret.hash.clone());
+        let others = self.access().robots.saturating_sub(u64::from(before.is_some()));
+        if present.unwrap_or_default() != command.expected || others >= ROBOTS_MAX {
+            return done(0);
+        }
+        for entry in before.iter().flat_map(secret_keys) {
+            self.delete(&entry)?;
+        }
+        for entry in command.robot.iter().flat_map(secret_keys) {
+            self.tables.put(&entry, command.name.as_bytes())?;
+        }
+        let verb = match (&command.robot, &before) {
+            (None, _) => "deleted",
+            (Some(_), None) => "created",
+            (Some(_), Some(_)) => "changed the secret of",
+        };
+        match (&command.robot, before) {
+            (None, None) => return done(0),
+            (None, Some(_)) => self.delete(&record)?,
+            (Some(robot), before) => {
+                let used_day = before.map_or(0, |before| before.used_day);
+                self.put(&record, &wire::Robot { used_day, ..robot.clone() })?;
+            }
+        }
+        self.cluster.access =
+            Some(wire::Access { robots: others + u64::from(command.robot.is_some()), ..self.access() });
+        if let Some(namespace) = namespace_of(&command.name) {
+            self.note_settings(namespace, format!("{verb} the robot {}", command.name))?;
+        }
+        done(1)
+    }
+
+    pub(super) fn use_robots(&mut self, command: &wire::UseRobots) -> Applied {
+        let mut count = 0;
+        for name in command.names.iter().take(WORK_MAX) {
+            let record = key(Table::Robot, &[name.as_bytes()]);
+            if let Some(robot) = self.get::<wire::Robot>(&record)?.filter(|robot| robot.used_day < command.day) {
+                self.put(&record, &wire::Robot { used_day: command.day, ..robot })?;
+                count += 1;
+            }
+        }
+        done(count)
+    }
+}

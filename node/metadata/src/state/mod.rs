@@ -1,0 +1,82 @@
+//! The pure state machine: [`apply`] over an ordered key-value space. It uses no clock, randomness, I/O, async code, floats or
+//! randomly ordered maps: the proposer decides everything that varies and writes it into the command. A command changes at most
+//! about 10,000 records. The exception is a manifest with more than about 3,000 descriptors (at most 10,000): it changes three
+//! records for each.
+//!
+//! `keys` defines the tables and their keys. `apply` matches the commands; the other files implement them, grouped by subject.
+//! [`invariants`] checks that the records are consistent.
+
+mod access;
+#[doc(hidden)]
+pub mod accounts;
+mod acme;
+pub(crate) mod activity;
+mod adoption;
+mod apply;
+mod audit;
+mod blobs;
+mod cached;
+mod cluster;
+mod events;
+mod gc;
+mod guards;
+mod history;
+#[doc(hidden)]
+pub mod holds;
+mod hours;
+pub mod invariants;
+#[doc(hidden)]
+pub mod keys;
+mod links;
+mod locations;
+mod logins;
+mod manifests;
+mod memory;
+mod mutant;
+pub(crate) mod namespaces;
+mod objects;
+pub(crate) mod pushes;
+#[doc(hidden)]
+pub mod records;
+mod recovery;
+mod removal;
+mod replaced;
+mod replication;
+mod repositories;
+mod repository_trash;
+mod retention;
+mod review;
+mod roots;
+mod running;
+pub(crate) mod scans;
+mod sessions;
+mod signatures;
+#[doc(hidden)]
+pub mod sites;
+mod stored_logins;
+mod stores;
+pub mod tables;
+mod tags;
+mod token_keys;
+mod trash;
+mod usage;
+
+#[doc(hidden)]
+pub use access::{keep_closed, replace_robot};
+pub(crate) use accounts::person_key;
+pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
+pub(crate) use events::{RECOVERY_GAP, has_events};
+#[doc(hidden)]
+pub use recovery::{change_cluster, hand_over};
+pub(crate) use repository_trash::trashed_id;
+pub(crate) use retention::{last_pull, run_entry};
+pub(crate) use stored_logins::login_key;
+pub use tables::{MemoryTables, Tables, TablesError, TablesMut};
+pub use token_keys::TokenKeyId;
+pub(crate) use token_keys::token_keys;
+pub(crate) use usage::is_counted;
+#[doc(hidden)]
+pub use usage::paths;
+
+#[cfg(test)]
+mod tests;

@@ -29,6 +29,8 @@ pub mod ownership;
 #[path = "../../tests/src/ports.rs"]
 mod ports;
 mod problems;
+#[doc(hidden)]
+pub mod program;
 pub mod proxy;
 pub mod raft;
 pub mod registry;

@@ -1,8 +1,8 @@
 //! The command line of the server program.
 
+use crate::dev;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use flotilla_client::{flags, manners};
-use flotilla_node::dev;
 use std::path::{Path, PathBuf};
 
 /// A highly available OCI registry. The program flotillactl manages a running one.
@@ -148,9 +148,8 @@ pub(crate) enum Adopt {
 }
 
 /// Parses the arguments. If the program is called as `registry`, help and version show that name.
-pub(crate) fn parse() -> Command {
+pub(crate) fn parse(commit: &str) -> Command {
     let called = std::env::args_os().next().map(PathBuf::from);
-    let commit = git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = "");
     let mut command = Arguments::command().version(flags::version("", commit));
     if called.as_deref().and_then(Path::file_name).is_some_and(|name| name == "registry") {
         command = command.name("registry").bin_name("registry").version(flags::version("flotilla v", commit));

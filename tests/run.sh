@@ -33,7 +33,6 @@ refuse() {
 source tests/lib/install.sh
 source tests/lib/stages.sh
 
-export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/rustc.sh
 export AWS_EC2_METADATA_DISABLED=true
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 stages=(nextest fmt clippy build unit integration)

@@ -9,6 +9,10 @@ use std::{
 
 /// Limit of a wait for something that must happen. It only ends a test that would hang, and says nothing about speed.
 pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Pause after the first polls of a wait.
+const PAUSE_MIN: Duration = Duration::from_millis(25);
+/// Pause in a long wait. Many conditions start a program, which takes CPU time from the nodes and from other tests.
+const PAUSE_MAX: Duration = Duration::from_millis(250);
 /// Number of observations that a failed wait prints.
 const SEEN_MAX: usize = 6;
 /// Number of characters of each of them.
@@ -51,8 +55,13 @@ where
             return value;
         }
         assert!(start.elapsed() < limit, "waited {limit:?} for {what}; last seen:\n{}", Vec::from(seen).join("\n"));
-        tokio::time::sleep(Duration::from_millis(25)).await;
+        tokio::time::sleep(pause_after(start.elapsed())).await;
     }
+}
+
+/// The pause before the next poll. It makes a wait at most a quarter longer, but a measured time must be exact.
+fn pause_after(waited: Duration) -> Duration {
+    if is_timed() { PAUSE_MIN } else { (waited / 4).clamp(PAUSE_MIN, PAUSE_MAX) }
 }
 
 /// True if the test has the machine for itself, so that times mean something: the stage `timing` of `tests/run.sh deep`.

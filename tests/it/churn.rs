@@ -21,8 +21,8 @@ const SHARE_MAX: u64 = 5;
 const FAULTS: Duration = Duration::from_secs(90);
 /// Minimum number of pushes for each planned second. They leave about twice as much garbage as a run must collect.
 const PUSHES_A_SECOND: u64 = 5;
-/// Longest average time for a fault with the pause before it, in seconds.
-const FAULT_SECONDS_MAX: u64 = 30;
+/// A run with faults needs one for this number of planned seconds.
+const SECONDS_A_FAULT: u64 = 30;
 
 /// A number from the environment.
 pub fn number(variable: &str) -> Option<u64> {
@@ -131,6 +131,9 @@ fn lacks_activity(plan: &Plan, report: &Report) -> Option<String> {
     if report.of("pushes done") < PUSHES_A_SECOND * plan.length.as_secs() {
         return Some("pushes".to_owned());
     }
+    if !plan.faults.is_empty() && report.of(faults::HAPPENED) * SECONDS_A_FAULT < plan.length.as_secs() {
+        return Some("faults".to_owned());
+    }
     let steps = [
         "images pushed again",
         "indexes pushed",
@@ -173,9 +176,6 @@ fn is_churn(plan: &Plan, ended: &Ended) {
     assert!(silent * SHARE_MAX <= pulls, "{silent} reads had no answer, and only {pulls} pulls had");
     let (done, given_up) = (report.of("pushes done"), report.of(GIVEN_UP));
     assert!(given_up * SHARE_MAX <= done, "{given_up} things were given up, and only {done} pushes done");
-    let seconds = ended.length.as_secs();
-    let happened = report.of(faults::HAPPENED);
-    assert!(plan.faults.is_empty() || happened * FAULT_SECONDS_MAX >= seconds, "only {happened} faults in {seconds} s");
     let (blobs, objects) = (ended.collection.of("blobs_collected"), ended.collection.of("objects_deleted"));
     let planned = plan.length.as_secs();
     assert!(blobs >= planned && objects >= blobs, "only {blobs} blobs were collected and {objects} objects deleted");

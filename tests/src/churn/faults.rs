@@ -13,8 +13,8 @@ use std::{ops::Range, time::Duration};
 use tokio::time::{Instant, sleep};
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// Longest time that a run continues after its plan, because it has not done enough yet.
-const OVERTIME_MAX: Duration = Duration::from_secs(240);
+/// A run that has not done enough continues for its planned length again, or for this time if that is longer.
+const SHORT_OVERTIME: Duration = Duration::from_secs(240);
 /// Longest time until a node that is cut off is no longer ready.
 const NOTICED: Duration = Duration::from_secs(10);
 /// Duration of most faults, in milliseconds.
@@ -97,7 +97,7 @@ pub async fn disturb(site: &mut Site, plan: &Plan, report: &Report, lacks: impl 
     loop {
         if begun.elapsed() >= plan.length && number >= plan.faults_min {
             let Some(lacking) = lacks() else { return Ok(()) };
-            let deadline = *deadline.get_or_insert_with(|| Instant::now() + OVERTIME_MAX);
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + plan.length.max(SHORT_OVERTIME));
             if Instant::now() >= deadline {
                 println!("after {:?}, the run still lacks {lacking}", begun.elapsed());
                 report.count(INCOMPLETE);

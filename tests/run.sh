@@ -4,8 +4,9 @@
 #   tests/run.sh              format, lints, and all tests that need only our programs; needs no root
 #   tests/run.sh real         the other tests, with real clients, stores, a browser and Kubernetes;
 #                             needs root on Debian and micromamba, and installs these programs
-#   tests/run.sh deep         both in their long forms, the long tests, rustdoc, limits of time, upgrades and fuzzing; takes hours
-#   tests/run.sh [real | deep] STAGE...
+#   tests/run.sh all          both in one pool, as CI runs them
+#   tests/run.sh deep         both in their long forms, the long tests, limits of time, upgrades and fuzzing; takes hours
+#   tests/run.sh [real | all | deep] STAGE...
 #                             only some stages
 #
 #   tests/run.sh quick        format, lints, the fast unit tests, and one story on three nodes
@@ -32,22 +33,20 @@ refuse() {
 [ "${1:-}" != deep ] || ENGINE_SUITE=${ENGINE_SUITE:-sid}
 source tests/lib/install.sh
 source tests/lib/stages.sh
+source tests/lib/runner.sh
 
 export AWS_EC2_METADATA_DISABLED=true
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-stages=(nextest fmt clippy build unit integration)
+stages=(nextest fmt build features pool)
+# Stages that run beside the stage `pool`, in the CPU time that it leaves.
+lints=(clippy)
 # The value of nextest's --run-ignored. A test that needs root or a foreign program is marked as ignored.
 ignored=default
 # Beginnings of the names of the tests that only `deep` runs, and `test`, `it` and `stress` by name.
 long_tests=(
     # They need a machine for themselves, or move gigabytes.
-    deploy::kubernetes:: deploy::compose:: crowds::a_crowd disaster::moves::a_directory memory::eight_large hostile::memory::
+    deploy::compose:: crowds::a_crowd disaster::moves::a_directory memory::eight_large hostile::memory::
     pull_through::speed::
-    # Model checks that keep both cores busy for minutes.
-    metadata::state::tests::space::{links_,manifests_,objects_,what_was_deleted,a_deleted_repository,every_mutant}
-    outage::model::each_rule
-    # Variants of tests that CI runs.
-    churn::nothing_promised_is_lost_on_a_store conformance::one_node conformance::three_nodes_behind_haproxy
     # It needs a program without a lasting version.
     client_matrix::notation
 )
@@ -59,13 +58,21 @@ case ${1:-} in
     ;;
 real)
     shift
-    stages=(install shellcheck targets deny build unit stores integration)
+    stages=(install build stores pool)
+    lints=(shellcheck deny targets)
     ignored=only
+    ;;
+all)
+    shift
+    stages=(install fmt build features stores pool)
+    lints=(clippy doc shellcheck deny targets)
+    ignored=all
     ;;
 deep)
     shift
-    stages=(install fmt clippy doc shellcheck targets deny build unit stores integration)
+    stages=(install fmt clippy doc shellcheck targets deny build features unit stores integration)
     stages+=(churn plain deployments releases fuzz timing compare gc costs)
+    lints=()
     ignored=all
     long_tests=()
     DEBIAN_PACKAGES+=(samba-ad-dc samba-ad-provision)
@@ -82,85 +89,76 @@ deep)
 quick)
     shift
     stages=(nextest fmt clippy fast story)
+    lints=()
     use_quick_build
     ;;
 test | it | stress)
     [ $# = 2 ] || refuse "$1 takes one name"
     stages=(nextest "$1")
+    lints=()
     wanted=$2
     [ "$1" = stress ] || use_quick_build
     shift 2
     ;;
 esac
 export FLOTILLA_STORES=${FLOTILLA_STORES:-minio}
-[ $# = 0 ] || stages=("$@")
+if [ $# -gt 0 ]; then
+    stages=("$@")
+    lints=()
+fi
 for name in "${stages[@]}"; do
     declare -F "stage_$name" >/dev/null || refuse "there is no stage $name"
 done
 
 scratch=$(mktemp -d)
-touch "$scratch/skipped" "$scratch/tests"
-table=()
-failed=()
+touch "$scratch"/{skipped,tests,results}
 child=
+lints_child=
 
 on_exit() {
-    if [ -n "$child" ]; then kill -TERM -- "-$child" 2>/dev/null; wait "$child" 2>/dev/null; fi
+    local group
+    for group in $child $lints_child; do
+        kill -TERM -- "-$group" 2>/dev/null
+        wait "$group" 2>/dev/null
+    done
     rm -rf "$scratch"
 }
 trap on_exit EXIT
 trap 'exit 130' INT TERM
 
-# Runs a stage in the background, so that a signal reaches this shell at once; records its time and result.
-stage() {
-    local name=$1 start=$SECONDS result=ok
-    echo
-    echo "==> $name"
-    "stage_$name" </dev/null &
+# Stages run in the background, so that a signal reaches this shell at once.
+for name in "${stages[@]}"; do
+    if [ "$name" = pool ] && [ ${#lints[@]} -gt 0 ]; then
+        run_beside_tests "${lints[@]}" </dev/null &
+        lints_child=$!
+    fi
+
+    run_stage "$name" </dev/null &
     child=$!
     wait "$child"
-    case $? in
-    0) ;;
-    "$SKIPPED") result=skipped ;;
-    *) result=FAILED && failed+=("$name") ;;
-    esac
+    status=$?
     child=
-    table+=("$(printf '%-12s %6d s  %s' "$name" $((SECONDS - start)) "$result")")
-    echo "<== $name: $result in $((SECONDS - start)) s"
-    [ $result != FAILED ]
-}
 
-# The times of the slowest tests, from the lines `PASS [   1.234s] (1/2) binary name`.
-slowest() {
-    sed -nE 's/^ +[A-Z][A-Z0-9 /-]* \[ *([0-9.]+)s\] +(\([^)]*\) +)?/\1 /p' "$scratch/tests" | sort -u | sort -rn | head -n 10 |
-        while read -r seconds name; do printf '%8.1f s  %s\n' "$seconds" "$name"; done
-}
-
-for name in "${stages[@]}"; do
-    stage "$name" && continue
     # The later stages depend on these.
-    case $name in nextest | install | build) break ;; esac
+    if [ $status != 0 ] && [[ $name =~ ^(nextest|install|build)$ ]]; then break; fi
 done
 
-echo
-echo "stage          time    result"
-printf '%s\n' "${table[@]}"
-echo "all          $(printf '%6d' $SECONDS) s"
-if [ -s "$scratch/tests" ]; then
-    echo
-    echo "the slowest tests:"
-    slowest
-    echo
-    grep -E '^ +Summary' "$scratch/tests"
-    [ $ignored != default ] || echo "Skipped tests need real programs (tests/run.sh real) or a quiet machine (tests/run.sh deep)."
+if [ -n "$lints_child" ]; then
+    touch "$scratch/tests-ended"
+    wait "$lints_child"
+    lints_child=
 fi
-if [ -s "$scratch/skipped" ]; then
-    echo
-    echo "left out:"
-    sort -u "$scratch/skipped"
-fi
+
+print_summary
+[ "$ignored" != default ] || echo "Skipped tests need real programs (tests/run.sh real) or a quiet machine (tests/run.sh deep)."
+
+# A stage that was killed has no result, and has not passed.
+failed=()
+for name in "${stages[@]}" "${lints[@]}"; do
+    has_passed "$name" || failed+=("$name")
+done
 if [ ${#failed[@]} -gt 0 ]; then
     echo
-    echo "FAILED: ${failed[*]}"
+    echo "FAILED or not run: ${failed[*]}"
     exit 1
 fi

@@ -5,6 +5,10 @@
 # Exit code of a stage that did not run.
 SKIPPED=77
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# Cargo's flags for all tests. `--tests` would leave out the integration tests, which have `test = false`.
+ALL_TESTS=(--lib --bins --test '*')
+# The same for all that can be compiled. `--benches` stands for the unit tests of libraries and programs.
+ALL_TARGETS=(--lib --bins --examples --benches --test '*')
 
 # report_skip TEXT: says that something did not run, now and in the summary.
 report_skip() { echo "$1" | tee -a "$scratch/skipped"; }
@@ -21,16 +25,13 @@ use_quick_build() { export RUSTC_WORKSPACE_WRAPPER=$PWD/tests/lib/quick.sh CARGO
 
 stage_fmt() { cargo fmt --all --check && cargo fmt --manifest-path tests/fuzz/Cargo.toml --check; }
 
-# The profile is the one of all other stages, so that macros and build scripts are compiled once. `--test it` adds the
-# integration tests, which have `test = false`.
-stage_clippy() {
-    cargo clippy --locked --release --workspace --all-targets --keep-going -- -D warnings &&
-        cargo clippy --locked --release --workspace --test it -- -D warnings
-}
+# The profile is the one of all other stages, so that macros and build scripts are compiled once.
+stage_clippy() { cargo clippy --locked --release --workspace "${ALL_TARGETS[@]}" --keep-going -- -D warnings; }
 
 stage_shellcheck() {
     needs shellcheck
-    shellcheck --external-sources --check-sourced .ci/run tests/run.sh tests/lib/released-paths.sh benches/secure.sh
+    shellcheck --external-sources --check-sourced .ci/run .cargo/rustc.sh tests/run.sh tests/lib/released-paths.sh \
+        benches/secure.sh
 }
 
 # check_advisories CONFIG: fetches the advisory database, a git repository, and checks the dependencies against it.
@@ -70,8 +71,27 @@ stage_deny() {
 
 stage_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --release --workspace --no-deps --quiet; }
 
-stage_build() {
-    cargo build --locked --release --workspace --all-targets && cargo build --locked --release --workspace --test it
+stage_build() { cargo build --locked --release --workspace "${ALL_TARGETS[@]}"; }
+
+# libraries ARGUMENT...: builds, and prints the files of the libraries that this build uses. Their names have a hash of their
+# features and of those of their dependencies.
+libraries() {
+    cargo build --locked --release --quiet --message-format json "$@" | grep -oE '/deps/lib[^/"]+\.(rmeta|so)"' | tr -d '"' | sort -u
+}
+
+# The README's first command must compile nothing that the tests compile again.
+stage_features() {
+    local twice
+    libraries >"$scratch/of-programs" && libraries --workspace "${ALL_TARGETS[@]}" >"$scratch/of-tests" || return 1
+    twice=$(comm -23 "$scratch/of-programs" "$scratch/of-tests")
+    [ -n "$twice" ] || return 0
+
+    echo "The tests compile these libraries again:"
+    echo "$twice"
+    echo "Add the features that only the tests turn on, marked with >, to tests/features/Cargo.toml:"
+    local tree=(cargo tree --locked --prefix none --no-dedupe --format '{p} {f}')
+    diff <("${tree[@]}" --edges normal,build | sort -u) <("${tree[@]}" --workspace | sort -u) | grep -A 2 '^<'
+    return 1
 }
 
 # declared_needs ARGUMENT...: prints `TEST NEED...` for each test with `#[ignore = "needs ..."]` in these targets of cargo. Only
@@ -97,37 +117,43 @@ without_skipped() {
     done
 }
 
-# run_tests TARGETS ARGUMENT...: `cargo nextest run`, whose output is kept for the summary. TARGETS is one flag of cargo.
-# It leaves out the tests of the filter `left_out`.
+# run_tests TARGETS ARGUMENT...: `cargo nextest run`, whose output is kept for the summary. TARGETS is one flag of cargo,
+# or `all`. It leaves out the tests of the filter `left_out`.
 run_tests() {
-    local filter status
-    filter=$(without_skipped "$1") || return 1
+    local filter status targets=("$1")
+    [ "$1" != all ] || targets=("${ALL_TESTS[@]}")
+    shift
+    filter=$(without_skipped "${targets[@]}") || return 1
     cargo nextest run --config-file tests/nextest.toml --locked --release --workspace --run-ignored "$ignored" \
-        --filterset "$filter${left_out:+ - $left_out}" "$@" 2>&1 | tee -a "$scratch/tests"
+        --filterset "$filter${left_out:+ - $left_out}" "${targets[@]}" "$@" 2>&1 | tee -a "$scratch/tests"
     status=$?
     # 4 means that no test ran. That is no failure if FLOTILLA_MAY_SKIP has left out the whole stage.
     if [ $status = 4 ] && [ "$filter" != 'all()' ] && [ -z "${wanted:-}" ]; then return $SKIPPED; fi
     return $status
 }
 
-# run_without_long_tests TARGETS ARGUMENT...: the same without `long_tests`.
-run_without_long_tests() {
-    local left_out=''
+# run_usual_tests TARGETS ARGUMENT...: the same without `long_tests`, and without those of the stage `stores`.
+run_usual_tests() {
+    local left_out='test(::a_real_service_)'
     if [ ${#long_tests[@]} -gt 0 ]; then
-        left_out="test(/^($(IFS='|' && echo "${long_tests[*]}"))/)"
+        left_out+=" - test(/^($(IFS='|' && echo "${long_tests[*]}"))/)"
         report_skip "long tests, which tests/run.sh deep runs: ${long_tests[*]}" >/dev/null
     fi
     run_tests "$@"
 }
 
-# The tests of the S3 driver find their Garage in the environment.
-stage_unit() {
-    if [ "$ignored" != default ] && ! may_skip garage; then
-        trap 'sh tests/lib/garage.sh stop "$scratch/garage"' EXIT
-        eval "$(GARAGE=$FLOTILLA_GARAGE sh tests/lib/garage.sh start "$scratch/garage")"
-    fi
-    run_without_long_tests --tests
-}
+# The stages `unit` and `integration` at once, so that tests that wait overlap with those that compute.
+stage_pool() { run_usual_tests all --profile integration; }
+
+stage_unit() { run_usual_tests --tests; }
+
+# The tests of the S3 driver find their Garage in the environment, whose keys must not reach other tests.
+test_on_garage() (
+    needs garage
+    trap 'sh tests/lib/garage.sh stop "$scratch/garage"' EXIT
+    eval "$(GARAGE=$FLOTILLA_GARAGE sh tests/lib/garage.sh start "$scratch/garage")"
+    ignored=only run_tests --lib ::a_real_service_
+)
 
 # keeps_contract KIND: the contract of a blob store on MinIO or SeaweedFS, without and with versioning.
 keeps_contract() (
@@ -148,8 +174,8 @@ print(*(one.getsockname()[1] for one in held))')
 
 stage_stores() {
     local kind status=$SKIPPED
-    for kind in $FLOTILLA_STORES; do
-        keeps_contract "$kind"
+    for kind in garage $FLOTILLA_STORES; do
+        if [ "$kind" = garage ]; then test_on_garage; else keeps_contract "$kind"; fi
         case $? in 0) status=0 ;; "$SKIPPED") ;; *) return 1 ;; esac
     done
     return $status
@@ -169,7 +195,7 @@ stage_fuzz() {
 
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).
 stage_integration() {
-    [ "$ignored" = all ] || { run_without_long_tests --test=it --profile integration; return; }
+    [ ${#long_tests[@]} = 0 ] || { run_usual_tests --test=it --profile integration; return; }
     left_out='test(/^churn::/)' run_tests --test=it --profile integration
 }
 
@@ -203,7 +229,7 @@ stage_stress() {
 }
 
 # What a newcomer types: a debug build, and all tests of a crate in one process.
-stage_plain() { RUSTC_WORKSPACE_WRAPPER='' cargo test --locked; }
+stage_plain() { cargo test --locked; }
 
 stage_deployments() { FLOTILLA_WHOLE=1 ignored=all run_tests --test=it --profile deployments; }
 
@@ -216,7 +242,7 @@ stage_releases() {
         [ -x "$home/bin/flotillactl" ] && continue
         git cat-file -e "$release^{commit}" || { echo "the history lacks $release: fetch all of it"; return 1; }
         mkdir -p "$home/bin" && git archive "$release" | tar -x -C "$home" &&
-            (cd "$home" && CARGO_TARGET_DIR=$scratch/releases RUSTC_WORKSPACE_WRAPPER='' CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
+            (cd "$home" && CARGO_TARGET_DIR=$scratch/releases CARGO_PROFILE_RELEASE_OPT_LEVEL=1 \
                 CARGO_PROFILE_RELEASE_DEBUG=0 cargo build --locked --release -p flotilla-node -p flotilla-client --bins) &&
             cp "$scratch"/releases/release/{flotilla,flotillactl} "$home/bin" || return 1
     done
@@ -225,7 +251,7 @@ stage_releases() {
 
 # with_dist COMMAND...: runs a measurement with programs that are optimised like those of the packages.
 with_dist() {
-    RUSTC_WORKSPACE_WRAPPER='' cargo build --locked --profile dist --workspace &&
+    cargo build --locked --profile dist --workspace &&
         BIN=$target/dist FLOTILLA_BIN=$target/dist/flotilla ignored=all "$@"
 }
 

@@ -37,5 +37,5 @@ jobs:
             ~/.cache/flotilla
           key: ${{ runner.os }}-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'Cargo.toml', 'tests/lib/install.sh') }}
           restore-keys: ${{ runner.os }}-
-      - name: tests/run.sh, then tests/run.sh real
+      - name: tests/run.sh all
         run: bash .ci/run

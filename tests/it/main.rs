@@ -10,6 +10,7 @@ mod audit;
 mod auth_docs;
 mod backup;
 mod churn;
+mod ci;
 mod client_matrix;
 mod clients;
 mod clocks;

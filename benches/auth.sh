@@ -23,7 +23,7 @@ while [ $# -gt 0 ]; do
 done
 
 target=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
-[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace --exclude flotilla-features >&2
 for tool in htpasswd jq curl; do
   command -v "$tool" >/dev/null || { echo "auth.sh: $tool is not installed; nothing measured" >&2; exit 3; }
 done

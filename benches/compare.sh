@@ -34,7 +34,7 @@ while [ $# -gt 0 ]; do
 done
 
 target=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
-[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace --exclude flotilla-features >&2
 ours=${OURS:-$target/flotilla serve}
 theirs=${THEIRS:-docker-registry serve}
 if ! command -v "${theirs%% *}" >/dev/null; then

@@ -39,7 +39,7 @@ while [ $# -gt 0 ]; do
   shift
 done
 
-[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace --exclude flotilla-features >&2
 bin=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
 tools=${TOOLS:-$bin}
 for tool in jq curl python3; do

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 what=${1:-}
 [[ $what = tags || $what = blob ]] || { sed -n '2,8s/^# \{0,1\}//p' "$0" >&2; exit 2; }
 shift
-[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace >&2
+[ -n "${BIN:-}" ] || cargo build --profile dist --locked --workspace --exclude flotilla-features >&2
 bin=${BIN:-${CARGO_TARGET_DIR:-target}/dist}
 export AWS_EC2_METADATA_DISABLED=true
 

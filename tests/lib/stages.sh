@@ -251,7 +251,7 @@ stage_releases() {
 
 # with_dist COMMAND...: runs a measurement with programs that are optimised like those of the packages.
 with_dist() {
-    cargo build --locked --profile dist --workspace &&
+    cargo build --locked --profile dist --workspace --exclude flotilla-features &&
         BIN=$target/dist FLOTILLA_BIN=$target/dist/flotilla ignored=all "$@"
 }
 

@@ -56,6 +56,12 @@ async fn each_node_shrinks_its_state_beside_pushes_and_keeps_it_through_a_kill()
         let body = image(&format!("{number:08}").repeat(120_000));
         client.put_manifest("large", &format!("v{number}"), body.as_bytes()).await.unwrap();
     }
+    // redb cuts off a free end of its file by itself. These manifests stay at the end, so only a rewrite can shrink it.
+    push_layers(&client, "last").await;
+    for number in 40..43 {
+        let body = image(&format!("{number:08}").repeat(120_000));
+        client.put_manifest("last", &format!("v{number}"), body.as_bytes()).await.unwrap();
+    }
     push_tags(&client, "large", 0..2_000).await;
     push_tags(&client, "kept", 0..500).await;
     cluster.wait_equal_hash().await;

@@ -12,6 +12,7 @@ use crate::{
     wait_for,
 };
 use anyhow::{Context, Result};
+use futures_util::future::join_all;
 use std::{
     ffi::OsStr,
     path::{Path, PathBuf},
@@ -454,9 +455,11 @@ impl Cluster {
     /// Waits until all nodes report the same state hash at the same index, and returns it.
     pub async fn wait_equal_hash(&self) -> StateHash {
         wait_for("equal state hashes at one index", Duration::from_secs(60), || async {
+            // Ticks move the index on, and a large state takes seconds to hash. So all nodes must begin at the same moment.
+            let statuses = join_all(self.nodes.iter().map(Node::status)).await;
             let mut hashes = Vec::new();
-            for node in &self.nodes {
-                hashes.push(node.status().await.ok()?.state_hash?);
+            for status in statuses {
+                hashes.push(status.ok()?.state_hash?);
             }
             for hash in &hashes {
                 if hash.index == hashes[0].index {

@@ -150,7 +150,9 @@ if [ -n "$lints_child" ]; then
 fi
 
 print_summary
-[ "$ignored" != default ] || echo "Skipped tests need real programs (tests/run.sh real) or a quiet machine (tests/run.sh deep)."
+if [ "$ignored" = default ] && [ -s "$scratch/tests" ]; then
+    echo "Skipped tests need real programs (tests/run.sh real) or a quiet machine (tests/run.sh deep)."
+fi
 
 # A stage that was killed has no result, and has not passed.
 failed=()

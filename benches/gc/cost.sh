@@ -22,7 +22,7 @@ for live in $lives; do
     entries=$(($1 - 1)) cpu=$(awk "BEGIN {printf \"%.1f\", $5 - ${idle##* } * $took / $idle_ms}")
     say "$live live, round $round, polled every $look s: $dead dead, $entries entries, $2 deletes, $3 lists, $4 others," \
       "$cpu ms of CPU, $took ms in all, $deleting ms of deletes; idle: $idle in $idle_ms ms"
-    echo "$look $entries $2 $4 $cpu $deleting $took" >>"$work/rounds$live"
+    echo "$look $entries $2 $4 $cpu $deleting $took $(jq .ops_per_second "$work/push.json")" >>"$work/rounds$live"
   done
   # column N [LOOK]: prints the median of a column, over all rounds or over those that polled every LOOK seconds.
   column() { awk -v column="$1" -v look="${2:-}" 'look == "" || $1 == look {print $column}' "$work/rounds$live" | median; }
@@ -32,7 +32,7 @@ for live in $lives; do
   # shellcheck disable=SC2046
   set -- $(less "$before" "$(figures)")
   hours=$(($(metric flotilla_gc_hours_swept_total) - hours))
-  rows+=("$live $dead $(column 2) $(column 3) $(column 4) $(column 5 $seldom) $(column 6 $often) $(column 7 $often) $3 $hours")
+  rows+=("$live $dead $(column 2) $(column 3) $(column 4) $(column 5 $seldom) $(column 6 $often) $(column 7 $often) $3 $hours $(column 8)")
   gone
 done
 
@@ -46,7 +46,11 @@ printf '%s\n' "${rows[@]}" | awk -v check="$check" -v quick="$quick" -v director
   { last = $0
     if ($3 > 0.01 * $2) bad = bad sprintf("%g log entries for %d dead blobs\n", $3, $2)
     if ($4 > 0.01 * $2) bad = bad sprintf("%g delete requests for %d dead blobs\n", $4, $2)
-    if (directory && $2 * 1000 / $7 < (quick ? 1000 : 2000)) bad = bad sprintf("%d blobs per second\n", $2 * 1000 / $7) }
+    # The pushes of the dead blobs are the baseline: like a collection, they need both the CPU and the disk.
+    collected_per_second = $2 * 1000 / $7; pushed_per_second = $11
+    speed = collected_per_second / pushed_per_second
+    printf "\n%d live: blobs are collected %.1f times as fast as they were pushed", $1, speed
+    if (directory && speed < (quick ? 3 : 6)) bad = bad sprintf("only %.1f times as fast as pushes\n", speed) }
   END {
     split(last, l)
     cpu = ratio(first[6], l[6])

@@ -1,12 +1,13 @@
 //! Costs of backup, events, the cache, the policy, the web page, an adoption and a new member. These measurements need the machine for themselves, so only
-//! `tests/run.sh costs` runs them. Each prints all of its figures, and then fails if one has become worse by a half.
+//! `tests/run.sh costs` runs them. Each prints all of its figures, and then fails if one has become worse by a half. A speed is always
+//! a ratio to a baseline from the same test, so that a slow machine passes.
 
 use crate::{
     access::apply,
     garage, on_garage,
     web::{Site, page},
 };
-use flotilla_proto::audit::End;
+use flotilla_proto::audit::{self, End, Line};
 use flotilla_tests::{
     cluster::{Cluster, Node, Storage},
     http::{Client, digest_of, full, manifest},
@@ -18,6 +19,7 @@ use flotilla_tests::{
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::{
+    hint::black_box,
     process::Command,
     time::{Duration, Instant},
 };
@@ -34,7 +36,7 @@ impl Results {
         self.add(name, value, usual * 1.5);
     }
 
-    /// A figure that depends on the machine. Its limit is at least half above its usual value.
+    /// A figure with a limit of its own, which is at least half above its usual value.
     fn add(&mut self, name: &'static str, value: f64, limit: f64) {
         println!("{name}: {value:.2} (limit {limit:.2})");
         self.0.extend((!(..=limit).contains(&value)).then_some(name));
@@ -161,9 +163,39 @@ async fn many_documents_do_not_slow_down_pulls() {
     results.check();
 }
 
+/// Both hash the line once, so the ratio is similar with and without SHA extensions.
+#[tokio::test]
+async fn chaining_a_line_of_the_audit_log_costs_as_much_as_verifying_it() {
+    const LINES: u32 = 20_000;
+    let line = format!("{{\"event\":\"push\",\"time\":\"{:300}\"}}\n", "now");
+    let mut end = End::default();
+    let mut chained = Vec::new();
+
+    let mut ratios = Vec::new();
+    for _ in 0..51 {
+        let chain = async {
+            for _ in 0..LINES {
+                chained.clear();
+                end.append(line.as_bytes(), &mut chained);
+            }
+        };
+        let chain_seconds = seconds(chain).await;
+
+        let verify = async {
+            for _ in 0..LINES {
+                black_box((Line::parse(&chained).unwrap(), audit::hash(&chained)));
+            }
+        };
+        ratios.push(chain_seconds / seconds(verify).await);
+    }
+
+    let mut results = Results::default();
+    results.ratio("time to chain a line, compared with verifying it", quantile(ratios, 50), 1.0);
+    results.check();
+}
+
 #[tokio::test]
 async fn events_cost_little() {
-    const LINES: u32 = 1_000_000;
     let mut results = Results::default();
     results.ratio("CPU of a push with the feed", cpu_ratio("events: {enabled: true}\n", "push").await, 1.0);
     // This receiver lets the events wait in their queue, which shows the cost without their delivery.
@@ -180,14 +212,6 @@ async fn events_cost_little() {
         cpu_ratio(&receiver.section(""), "manifest-tag").await,
         1.4,
     );
-    let (mut end, mut text, line) = (End::default(), Vec::new(), format!("{{\"event\":\"{:300}\"}}\n", "push"));
-    let chain = async {
-        for _ in 0..LINES {
-            text.clear();
-            end.append(line.as_bytes(), &mut text);
-        }
-    };
-    results.add("µs to chain a line of the audit log", seconds(chain).await * 1e6 / f64::from(LINES), 2.0);
     results.check();
 }
 
@@ -250,24 +274,32 @@ async fn manifests_are_pushed_while_the_store_is_away_for_ten_minutes() {
         let status: Value = serde_json::from_str(&node.ask(&["backup", "status", "--json"]).await).unwrap();
         (status["spans"].as_array()?.last()?["to"]["index"].as_u64()? >= last).then_some(())
     });
+    // This is a deadline, not a speed: the pause between two attempts must not have grown with the outage.
     results.add("seconds until the archive is up to date", seconds(archived).await, 10.0);
     results.check();
 }
 
 /// A node with a million manifests, which are also in its archive.
-async fn million() -> Cluster {
+struct Million {
+    cluster: Cluster,
+    /// Time that the state machine needed to write them.
+    seeding_seconds: f64,
+}
+
+async fn million() -> Million {
     // Most objects of the seeded blobs do not exist, so they must not be read.
     let mut cluster = single("gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n").await;
     cluster.nodes[0].stop().await.unwrap();
     let mut seed = Command::new(flotilla_tests::programs::built("seed"));
     seed.args(["metadata", "--live", "1000000", "--per-manifest", "1", "--config"]).arg(&cluster.nodes[0].config);
-    println!("{}", run(&mut seed, LIMIT).await.unwrap());
+    let seeding_seconds = seconds(async { println!("{}", run(&mut seed, LIMIT).await.unwrap()) }).await;
+
     restart(&mut cluster, "1h").await;
     wait_for("the first snapshot", LIMIT, || async {
         cluster.nodes[0].ask(&["backup", "status", "--json"]).await.contains("\"snapshot\"").then_some(())
     })
     .await;
-    cluster
+    Million { cluster, seeding_seconds }
 }
 
 /// Restarts the only node with this `backup.window`.
@@ -285,6 +317,13 @@ async fn start_with_million(node: &mut Node) {
     node.client().get("/v2/seed/r9999/manifests/t999999").await.unwrap();
 }
 
+/// Lets the only node lose its disk, and returns the seconds until it has restored the million manifests.
+async fn restore(cluster: &mut Cluster) -> f64 {
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.wipe(0).unwrap();
+    seconds(start_with_million(&mut cluster.nodes[0])).await
+}
+
 /// p99 of pushes and pulls during 20 seconds, in microseconds.
 async fn mixed_p99(address: &str) -> f64 {
     load(address, "--scenario mixed --rate 400 --seconds 20", "/latency_us/p99").await
@@ -292,7 +331,8 @@ async fn mixed_p99(address: &str) -> f64 {
 
 #[tokio::test]
 async fn a_million_manifests_are_archived_and_restored() {
-    let (mut results, mut cluster) = (Results::default(), million().await);
+    let mut results = Results::default();
+    let Million { mut cluster, seeding_seconds } = million().await;
     let address = cluster.nodes[0].http.clone();
     let mut ratios = Vec::new();
     for _ in 0..3 {
@@ -305,20 +345,20 @@ async fn a_million_manifests_are_archived_and_restored() {
     }
     results.ratio("p99 while a snapshot is written", quantile(ratios, 50), 1.1);
 
-    cluster.nodes[0].stop().await.unwrap();
-    cluster.wipe(0).unwrap();
-    results.add("seconds to restore", seconds(start_with_million(&mut cluster.nodes[0])).await, 300.0);
+    let restore_seconds = restore(&mut cluster).await;
+    println!("written in {seeding_seconds:.0} s, restored in {restore_seconds:.0} s");
+    results.add("time of a restore, compared with writing the manifests", restore_seconds / seeding_seconds, 0.6);
     results.check();
 }
 
 /// A single p99 depends on a few slow writes to the disk, so this is the median of five joins.
 #[tokio::test]
 async fn a_node_joins_beside_a_million_manifests() {
-    let (mut results, mut cluster) = (Results::default(), million().await);
+    let mut results = Results::default();
+    let mut cluster = million().await.cluster;
     // The seeded manifests are not in the log. After a restore, a new node gets a snapshot instead.
-    cluster.nodes[0].stop().await.unwrap();
-    cluster.wipe(0).unwrap();
-    start_with_million(&mut cluster.nodes[0]).await;
+    let restore_seconds = restore(&mut cluster).await;
+    println!("restored in {restore_seconds:.0} s");
     let (address, mut ratios, mut slowest) = (cluster.nodes[0].http.clone(), Vec::new(), 0.0_f64);
     for _ in 0..5 {
         let (usual, new) = (mixed_p99(&address).await, cluster.add().unwrap());
@@ -332,12 +372,14 @@ async fn a_node_joins_beside_a_million_manifests() {
         assert!(!node.log_text().contains("no quorum"), "a wrong reason for the wait: {}", node.log_text());
         ratios.push(during / usual);
         slowest = slowest.max(joined);
-        let members = cluster.nodes[0].status().await.unwrap().members;
-        let learner = members.iter().find(|member| member["voter"] == false).unwrap();
+        // `Node::status` would hash the whole state, and so slow down the next baseline.
+        let status = cluster.nodes[0].operate(&["status", "--json"], LIMIT).await.unwrap();
+        let status: Value = serde_json::from_slice(&status.stdout).unwrap();
+        let learner = status["members"].as_array().unwrap().iter().find(|member| member["voter"] == false).unwrap();
         node.kill();
         cluster.nodes[0].ask(&["node", "remove", &learner["id"].to_string()]).await;
     }
-    results.add("seconds until a new node is ready, at most", slowest, 60.0);
+    results.ratio("time of the slowest join, compared with a restore", slowest / restore_seconds, 0.9);
     results.ratio("p99 while a node joins", quantile(ratios, 50), 1.2);
     results.check();
 }
@@ -366,16 +408,35 @@ async fn read_pages(client: &Client, pages: &[(&str, String)], requests: usize) 
     times
 }
 
+/// The node's CPU time for the GET of a manifest, in milliseconds. It is the unit for the times of pages; the comparison with
+/// registry:2 watches the GET itself.
+async fn manifest_get_ms(node: &mut Node) -> f64 {
+    let arguments = format!("--scenario manifest-tag --warmup 0.05 --seconds 0.3 --pid {}", node.process().pid());
+    let mut turns = Vec::new();
+    for _ in 0..15 {
+        turns.push(load(&node.http, &arguments, "/cpu_us_per_op").await / 1e3);
+    }
+    quantile(turns, 50)
+}
+
 /// Measures while pages are read. The readers stand for browsers on other machines, so they only get the CPU time that is left.
-fn beside_readers(client: &Client, pages: &[(&str, String)], measure: impl Future<Output = f64> + Send) -> f64 {
+/// `page_ms` is the mean time of a page without the measurement.
+fn beside_readers(
+    client: &Client,
+    pages: &[(&str, String)],
+    page_ms: f64,
+    measure: impl Future<Output = f64> + Send,
+) -> f64 {
     const REQUESTS: usize = 60;
+    // On a slow machine, the readers fall behind their pace by themselves.
+    let rate_min = f64::min(18.0, 1e3 / (3.0 * page_ms));
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| {
             let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
             assert!(Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status().unwrap().success());
             let took = runtime().block_on(seconds(read_pages(client, pages, REQUESTS)));
-            assert!(REQUESTS as f64 / took > 18.0, "the readers fell behind: {took} s");
+            assert!(REQUESTS as f64 / took > rate_min, "the readers fell behind: {took} s");
         });
         scope.spawn(|| runtime().block_on(measure)).join().unwrap()
     })
@@ -425,20 +486,25 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     let times = read_pages(&client, &lists, lists.len() * 101).await;
     let each =
         (0..lists.len()).map(|list| quantile(times.iter().copied().skip(list).step_by(lists.len()).collect(), 99));
-    results.add("ms for the slowest list, p99", each.fold(0.0, f64::max), 100.0);
-    results.add("ms to search for a name, p99", quantile(read_pages(&client, &searches, 200).await, 99), 100.0);
-    results.add(
-        "ms to search for a digest, at most",
-        quantile(read_pages(&client, &for_both(&digests), 12).await, 99),
-        1000.0,
-    );
+    let list_ms = each.fold(0.0, f64::max);
+    let name_ms = quantile(read_pages(&client, &searches, 200).await, 99);
+    let digest_ms = quantile(read_pages(&client, &for_both(&digests), 12).await, 99);
     // Each of the following turns pushes images, and these would count too.
     results.add("MiB of further memory", mib(&mut site.cluster.nodes[0]) - before, 25.0);
+
+    let get_ms = manifest_get_ms(&mut site.cluster.nodes[0]).await;
+    println!("ms: list {list_ms:.0}, name {name_ms:.0}, digest {digest_ms:.0}, manifest GET {get_ms:.3}");
+    results.add("p99 of the slowest list, in manifest GETs", list_ms / get_ms, 2_500.0);
+    results.add("p99 of a search for a name, in manifest GETs", name_ms / get_ms, 2_500.0);
+    results.add("slowest search for a digest, in manifest GETs", digest_ms / get_ms, 5_000.0);
+
     let (mut pages, mut ratios) = ([lists, searches].concat(), Vec::new());
+    let page_ms = read_pages(&client, &pages, pages.len() * 3).await.iter().sum::<f64>() / (pages.len() * 3) as f64;
+    println!("a page takes {page_ms:.0} ms on average");
     // On a shared machine, single turns differ by a factor of two. Each begins with other pages, so that all of them count.
     for _ in 0..61 {
         let usual = p99().await;
-        ratios.push(beside_readers(&client, &pages, p99()) / usual);
+        ratios.push(beside_readers(&client, &pages, page_ms, p99()) / usual);
         pages.rotate_left(1);
     }
     println!("{ratios:.2?}");
@@ -454,12 +520,16 @@ async fn an_adoption_takes_time_in_proportion_and_limited_memory() {
         cluster.nodes[0].start().unwrap();
         let node = &cluster.nodes[0];
         let first = seconds(wait_for("the pass", LIMIT, || async { node.is_ready().await.then_some(()) })).await;
-        let second = seconds(node.ask(&["adopt", "run"])).await;
+        // The kernel's time, and that on the clock, depend on how much of the tree is in its cache.
+        let cpu = cluster.nodes[0].process().user_time().as_secs_f64();
+        let second = seconds(cluster.nodes[0].ask(&["adopt", "run"])).await;
         let peak = cluster.nodes[0].process().peak_rss() as f64 / f64::from(1 << 20);
-        println!("{tags} tags: first pass {first:.1} s, second pass {second:.1} s, {peak:.0} MiB");
-        figures.push((first, peak));
+        println!(
+            "{tags} tags: first pass {first:.1} s ({cpu:.1} s of user time), second pass {second:.1} s, {peak:.0} MiB"
+        );
+        figures.push((cpu, peak));
     }
-    results.ratio("time for ten times the tags", figures[1].0 / figures[0].0, 10.0);
+    results.ratio("user time for ten times the tags", figures[1].0 / figures[0].0, 10.0);
     results.add("memory for 100,000 tags, MiB", figures[1].1, 400.0);
     results.check();
 }

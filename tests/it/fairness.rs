@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 const LAYERS: u64 = 9_900;
 const CLIENTS: u64 = 8;
 const WATCHED: Duration = Duration::from_secs(10);
-/// Longest time for the push of a small image by another client.
-const PUSH_MAX: Duration = Duration::from_millis(1500);
+/// Longest time for the push of a small image by another client, as a multiple of the time between two huge manifests.
+const PUSH_MAX: u32 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manifests_with_thousands_of_layers_do_not_hold_up_the_pushes_of_others() {
@@ -68,5 +68,6 @@ async fn manifests_with_thousands_of_layers_do_not_hold_up_the_pushes_of_others(
         times.len()
     );
     assert!(count > CLIENTS, "only {count} manifests");
-    assert!(longest < PUSH_MAX, "{longest:?}");
+    let between_huge = WATCHED / u32::try_from(count).unwrap();
+    assert!(longest < between_huge * PUSH_MAX, "{longest:?}, with a huge manifest every {between_huge:?}");
 }

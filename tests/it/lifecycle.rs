@@ -176,6 +176,16 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
     let digest = layer.digest();
     client.push_blob("team/app", &digest, layer.body()).await.unwrap();
 
+    // On a slow machine, the clients fall behind their pace without any restart.
+    let mut undisturbed = None;
+    if is_timed() {
+        // Its connections end with it, so that the long pull has the only one.
+        let own_balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
+        let load = Load::start(&own_balancer);
+        tokio::time::sleep(Duration::from_secs(20)).await;
+        undisturbed = Some(load.end().await);
+    }
+
     let mut pull = JoinSet::new();
     pull.spawn(pull_slowly(balancer.listen.clone(), digest));
     // The node that serves the long pull is the last in each round, so that the others do not have to wait for it.
@@ -198,7 +208,9 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
     assert!(code == Some(0) && said.contains("uses feature level 6"), "{code:?}: {said}");
 
     let rate = load.end().await;
-    assert!(!is_timed() || rate >= 180, "the clients fell more than a tenth behind their pace");
+    if let Some(undisturbed) = undisturbed {
+        assert!(rate * 10 >= undisturbed * 9, "the restarts slowed the clients from {undisturbed} to {rate} a second");
+    }
     cluster.wait_equal_hash().await;
 }
 

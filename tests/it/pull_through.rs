@@ -113,6 +113,20 @@ async fn pull_many(registry: &Registry, tag: &'static str, count: u64) -> Vec<St
     results.into_iter().filter_map(|result| Some(format!("{:#}", result.err()?))).collect()
 }
 
+/// The baseline for the cache's speed: simultaneous pulls from registry:2, divided by their number.
+async fn time_of_a_direct_pull(upstream: &Upstream) -> Duration {
+    const PULLS: u32 = 100;
+    let direct = registry(std::slice::from_ref(&upstream.listen));
+
+    let began = Instant::now();
+    assert_eq!(pull_many(&direct, "v1", PULLS.into()).await, [] as [&str; 0]);
+    let took = began.elapsed();
+
+    // These requests are not the cache's.
+    upstream.seen();
+    took / PULLS
+}
+
 /// Number of transfers of each manifest and blob.
 fn transfers(seen: &[Seen]) -> BTreeMap<&str, u32> {
     let mut counts = BTreeMap::new();
@@ -144,6 +158,8 @@ async fn fetched_once(store: Option<Garage>) {
     for tag in ["v1", "compared"] {
         upstream.push("library/app", tag, &layout).await.unwrap();
     }
+    let direct = if is_timed() { Some(time_of_a_direct_pull(upstream).await) } else { None };
+
     assert_eq!(pull_many(&clients, "v1", pulls).await, [] as [&str; 0]);
     let seen = upstream.seen();
     let ours = transfers(&seen);
@@ -161,7 +177,11 @@ async fn fetched_once(store: Option<Garage>) {
     }
     let (seen, periods) = (upstream.seen(), began.elapsed().as_secs() / RECHECK.as_secs() + 2);
     println!("{} further pulls in {:?}: {} checks of the tag", pulls * 10, began.elapsed(), seen.len());
-    assert!(!is_timed() || began.elapsed() < Duration::from_secs(60));
+    if let Some(direct) = direct {
+        let cached = began.elapsed().div_f64((pulls * 10) as f64);
+        println!("a pull takes {cached:?} through the cache, and {direct:?} at the upstream");
+        assert!(cached * 3 < direct, "the cache is not three times as fast as registry:2");
+    }
     let is_check = |request: &Seen| request.method == Method::HEAD && request.path == "/v2/library/app/manifests/v1";
     assert!(seen.iter().all(is_check), "{seen:?}");
     assert!(seen.len() as u64 <= 3 * periods, "{} checks in {periods} periods", seen.len());

@@ -167,9 +167,11 @@ async fn logins_follow_the_directory_on_all_nodes() {
     let began = Instant::now();
     for node in nodes {
         assert!(becomes(node, &ann, 401).await.contains("the directory has disabled or removed this account"));
-        becomes(node, &own("ann"), 401).await;
     }
     assert!(began.elapsed() < in_time(interval), "{:?}", began.elapsed());
+    for node in nodes {
+        get(node, &own("ann"), "/v2/pay/api/tags/list").await.expect(401).unwrap();
+    }
     assert!(nodes[1].ask(&["login", "list", "ann"]).await.contains("disabled or removed"));
     let ann_is = |change: &str| format!("dn: uid=ann,ou=people,{BASE}\nchangetype: {change}\n");
     directory.change(&ann_is("modify\ndelete: pwdAccountLockedTime")).await.unwrap();

@@ -30,6 +30,7 @@ refuse() {
     exit 2
 }
 
+# `deep` takes docker and containerd from Debian's newest suite.
 [ "${1:-}" != deep ] || ENGINE_SUITE=${ENGINE_SUITE:-sid}
 source tests/lib/install.sh
 source tests/lib/stages.sh

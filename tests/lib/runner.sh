@@ -11,6 +11,7 @@ run_stage() {
 
     echo
     echo "==> $name"
+    # Only the line of `time` goes to the file. The stage writes to the real stderr, which is descriptor 3 meanwhile.
     { time ("stage_$name" 2>&3 3>&-); } 3>&2 2>"$scratch/$name.time"
     case $? in
     0) ;;

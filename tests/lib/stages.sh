@@ -204,7 +204,7 @@ stage_churn() { run_tests --test=it --profile integration --test-threads 1 churn
 
 stage_fast() { run_tests --lib --profile quick --status-level fail; }
 
-stage_test() { run_tests --lib "$wanted"; }
+stage_test() { run_tests --lib --bins "$wanted"; }
 
 stage_it() {
     cargo build --locked --release --workspace --bins --examples --test it &&

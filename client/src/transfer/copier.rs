@@ -29,6 +29,11 @@ const WARNINGS_MAX: usize = 100;
 /// The text of [`Error::Invalid`] for an index of which nothing would be copied.
 pub const NO_PLATFORM: &str = "the image has none of the chosen platforms";
 
+/// The same as a type. It does not leave this file.
+#[derive(Debug, thiserror::Error)]
+#[error("{NO_PLATFORM}")]
+struct NoPlatform;
+
 /// Decides about the signatures and other referrers that the target lacks.
 #[async_trait]
 pub trait Attachments: Send + Sync {
@@ -163,12 +168,34 @@ impl Copier {
         tagging: Option<Tagging<'_>>,
         attachments: Option<&dyn Attachments>,
     ) -> Result<Document, Error> {
+        let copied = self.copy_if_selected(route, digest, tagging, attachments).await?;
+        copied.ok_or_else(|| Error::Invalid(NO_PLATFORM.to_owned()))
+    }
+
+    /// Like [`Copier::copy_with`], but returns `None` for an image that has none of the chosen platforms.
+    pub async fn copy_if_selected(
+        &self,
+        route: Route<'_>,
+        digest: Digest,
+        tagging: Option<Tagging<'_>>,
+        attachments: Option<&dyn Attachments>,
+    ) -> Result<Option<Document>, Error> {
         let document = route.source.manifest(route.from, digest).await?;
-        Walk { copier: self, route, seen: HashSet::from([digest]), attachments }.visit(&document, false, 0).await?;
+        let mut walk = Walk { copier: self, route, seen: HashSet::from([digest]), attachments };
+        match walk.visit(&document, false, 0).await {
+            Err(Error::Other(error)) if error.is::<NoPlatform>() => return Ok(None),
+            visited => visited?,
+        }
+
         if tagging.is_some() {
             route.target.put_manifest(route.to, &document, tagging).await?;
         }
-        Ok(document)
+        Ok(Some(document))
+    }
+
+    /// Copies one blob, unless the target has it. Fails with [`Error::Missing`] if neither end has it.
+    pub async fn copy_blob(&self, route: Route<'_>, digest: Digest) -> Result<(), Error> {
+        self.blob(route, digest, true).await
     }
 
     /// The entries of an index that are copied.
@@ -178,7 +205,7 @@ impl Copier {
         }
         let selected = platform::select(&index.body, &self.platforms);
         let Some(first) = selected.first() else {
-            return Err(Error::Invalid(NO_PLATFORM.to_owned()));
+            return Err(Error::Other(Box::new(NoPlatform)));
         };
         let mut children = Vec::new();
         for child in &selected {

@@ -1,6 +1,9 @@
 //! The marker `flotilla.json` in the root of a store. It names the cluster that owns the store (`ownership`).
 
-use crate::{blobstore::BlobStore, metadata::MetadataStore};
+use crate::{
+    blobstore::{BlobStore, Key},
+    metadata::MetadataStore,
+};
 use anyhow::Context;
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
@@ -138,6 +141,11 @@ impl From<wire::Store> for Marker {
         let role = Role { generation: store.generation, ..Role::default() };
         Self { cluster_id: store.cluster_id, incarnation: store.incarnation, token: store.token, kind: None, role }
     }
+}
+
+/// Key of a short-lived object by which a node shows that it can write to the store of this cluster.
+pub(crate) fn proof_key(store: &wire::Store, id: u64) -> anyhow::Result<Key> {
+    Ok(Key::archived(&format!("{}{}/{}/proof/{id:016x}", Key::ARCHIVE, store.cluster_id, store.incarnation))?)
 }
 
 /// True if the store has the marker that the metadata records.

@@ -3091,6 +3091,17 @@ pub struct Pairing {
     /// of the standby's state after that copy
     #[prost(bytes = "bytes", tag = "16")]
     pub access_hash: ::prost::bytes::Bytes,
+    /// From feature level 6 on:
+    ///
+    /// for a rule of the other site
+    #[prost(enumeration = "Admission", tag = "17")]
+    pub admission: i32,
+    /// the standby gets its policy, documents and robots from the home
+    #[prost(bool, tag = "18")]
+    pub copies_access: bool,
+    /// for a rule of the other site, the `http.host` of that site; may be empty
+    #[prost(string, tag = "19")]
+    pub peer_url: ::prost::alloc::string::String,
 }
 /// Replaces or removes the record that has `pairing.version`, or creates one for 0. Otherwise the count is 0.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3501,6 +3512,47 @@ impl Coverage {
             "COVERAGE_COVERED" => Some(Self::Covered),
             "COVERAGE_END_OF_LIFE" => Some(Self::EndOfLife),
             "COVERAGE_UNCOVERED" => Some(Self::Uncovered),
+            _ => None,
+        }
+    }
+}
+/// Why the rule of another site may use its pairing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Admission {
+    /// it was made below feature level 6, and the leader has not looked at its account yet
+    Unchecked = 0,
+    /// its account may pair sites
+    ByRight = 1,
+    /// it was made below feature level 6, by an account that may not
+    Unconfirmed = 2,
+    /// the same, and an operator has accepted it
+    Confirmed = 3,
+    /// its account has lost the right; the record only keeps the role and the epoch
+    Ended = 4,
+}
+impl Admission {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unchecked => "ADMISSION_UNCHECKED",
+            Self::ByRight => "ADMISSION_BY_RIGHT",
+            Self::Unconfirmed => "ADMISSION_UNCONFIRMED",
+            Self::Confirmed => "ADMISSION_CONFIRMED",
+            Self::Ended => "ADMISSION_ENDED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ADMISSION_UNCHECKED" => Some(Self::Unchecked),
+            "ADMISSION_BY_RIGHT" => Some(Self::ByRight),
+            "ADMISSION_UNCONFIRMED" => Some(Self::Unconfirmed),
+            "ADMISSION_CONFIRMED" => Some(Self::Confirmed),
+            "ADMISSION_ENDED" => Some(Self::Ended),
             _ => None,
         }
     }

@@ -40,13 +40,20 @@ pub mod request {
 pub struct Meet {
     #[prost(message, optional, tag = "1")]
     pub pairing: ::core::option::Option<super::metadata::Pairing>,
+    /// the sender's `http.host`; may be empty
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Met {
+    /// empty if the sender must treat this site like any other registry
     #[prost(string, tag = "1")]
     pub site: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub pairing: ::core::option::Option<super::metadata::Pairing>,
+    /// the reason for an empty `site`
+    #[prost(string, tag = "3")]
+    pub refusal: ::prost::alloc::string::String,
 }
 /// Answer: `Survey`; an empty one if its SHA-256 is `known`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -74,6 +81,12 @@ pub struct Survey {
     pub used: ::prost::alloc::vec::Vec<super::metadata::RunningImage>,
     #[prost(bytes = "bytes", tag = "4")]
     pub access_hash: ::prost::bytes::Bytes,
+    /// of `AccessCopy.accounts`; earlier releases have none
+    #[prost(bytes = "bytes", tag = "5")]
+    pub accounts_hash: ::prost::bytes::Bytes,
+    /// set by a replica that cannot use its blob store
+    #[prost(string, tag = "6")]
+    pub store_problem: ::prost::alloc::string::String,
 }
 /// The hash changes with each change of the repository, its scans, its use, or the caller's rights.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -223,6 +236,20 @@ pub struct AccessCopy {
     pub blocks: ::prost::alloc::vec::Vec<super::metadata::BlockAccount>,
     #[prost(string, tag = "7")]
     pub cluster_id: ::prost::alloc::string::String,
+    /// Each site also binds names at its own logins. So these are merged, and are no part of `Survey.access_hash`.
+    #[prost(message, repeated, tag = "8")]
+    pub accounts: ::prost::alloc::vec::Vec<BoundNames>,
+    /// Only the blocks and the names are added. The rest is the receiver's own state, because earlier releases replace all of it.
+    #[prost(bool, tag = "9")]
+    pub only_adds: bool,
+}
+/// The names of an account, the present one last. Empty if an operator has released them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BoundNames {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NamedDocument {

@@ -112,6 +112,14 @@ impl Policy {
         Self::of(Rules::of_policy(policy), 0, 0, false).role(caller)
     }
 
+    /// True if the caller may pair another site with this one, or report what it uses. Both overrule retention, so a right in some
+    /// repositories is only enough for a robot that an operator has created.
+    pub(crate) fn may_act_for_site(&self, caller: &Caller, right: Right) -> bool {
+        let is_operators_robot = matches!(caller, Caller::Robot(robot) if robot.is_of_operator);
+        let has_right_everywhere = || caller.claims().is_none() && self.patterns(caller, right).contains(ALL);
+        is_operators_robot || self.role(caller) == Role::Admin || has_right_everywhere()
+    }
+
     /// True if the caller may change the document of a namespace.
     pub(crate) fn owns(&self, caller: &Caller, namespace: &str) -> bool {
         self.scope_of(caller, Right::Own).is_some_and(|scope| scope.contains_all(&format!("{namespace}/")))

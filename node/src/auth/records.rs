@@ -1,7 +1,10 @@
 //! The records about access in the cluster's state, as this node reads and changes them.
 
 use super::{NotVerified, Person, Policy};
-use crate::metadata::{self, MetadataStore, Terms, View};
+use crate::metadata::{
+    self, MetadataStore, Terms, View,
+    state::sites::{is_home, is_own},
+};
 use flotilla_proto::{metadata::changes::Change, wire::metadata as wire};
 use parking_lot::{Mutex, RwLock};
 use sha2::{Digest as _, Sha256};
@@ -182,6 +185,21 @@ impl Records {
             return Err(Error::Conflict(format!("the cluster cannot store this yet: {next}")));
         }
         Ok(())
+    }
+
+    /// Fails at a standby that gets its access from the home. A change here would hold up that copy, and so the home's revocations.
+    pub(super) fn ensure_users_may_change_access(&self) -> Result<(), Error> {
+        let pairings = self.metadata.view()?.pairings()?;
+        let Some(pairing) = pairings.iter().find(|pairing| pairing.copies_access && !is_home(pairing)) else {
+            return Ok(());
+        };
+
+        let url = if is_own(pairing) { &pairing.url } else { &pairing.peer_url };
+        let home =
+            if url.is_empty() { format!("the site with the replication rule {}", pairing.id) } else { url.clone() };
+        Err(Error::Beyond(format!(
+            "this site is a standby, and gets its robots and the settings of namespaces from its home: change them at {home}"
+        )))
     }
 
     /// Proposes a change, and returns the number of changed records.

@@ -47,6 +47,8 @@ pub struct Robot {
     pub(super) name: String,
     pub(super) allowed: Vec<Allowed>,
     pub(super) team: Option<wire::Team>,
+    /// True if an operator or an admin has created it.
+    pub(super) is_of_operator: bool,
     /// Identifies the secret that it used.
     pub(super) stamp: String,
 }
@@ -140,6 +142,7 @@ impl Robot {
             name: format!("{PREFIX}{name}"),
             allowed: Allowed::of(record),
             team: record.team.clone(),
+            is_of_operator: record.team.is_none() && record.created_by.is_empty(),
             stamp,
         }))
     }

@@ -35,6 +35,8 @@ pub struct Fate {
     pub(super) is_spared: bool,
     /// The reason why it stays, whatever the rules say.
     pub(super) hold: Option<Hold>,
+    /// True if a home keeps it, also if `hold` has another reason.
+    pub(super) has_home: bool,
 }
 
 /// A rule that keeps a tag as one of the last.
@@ -234,9 +236,10 @@ impl Rules {
             let Some((until_mono, Reverse(rule), by_pull)) = ends.max() else { continue };
             let hold = holds.of(&record.digest, &manifest, Some(&tag))?.filter(|hold| hold.until() > until_mono);
             let until_mono = hold.as_ref().filter(|hold| hold.ends()).map_or(until_mono, Hold::until);
+            let has_home = holds.home(&manifest, Some(&tag))?.is_some();
             let tag = wire::DueTag { name: tag, order: record.order, pulled_mono: pulled.unwrap_or(0) };
             let is_spared = self.spares(&record, rule);
-            fates.push(Fate { tag, digest, rule, until_mono, by_pull, pulled, among_last, is_spared, hold });
+            fates.push(Fate { tag, digest, rule, until_mono, by_pull, pulled, among_last, is_spared, hold, has_home });
         }
         Ok(fates)
     }
@@ -267,6 +270,7 @@ impl Rules {
                     among_last: None,
                     is_spared: false,
                     hold: hold.filter(|hold| !hold.ends()),
+                    has_home: holds.home(&manifest, None)?.is_some(),
                 });
             }
         }

@@ -1,11 +1,12 @@
 //! The effect of rules on the present content, for the plan of a policy.
 
 use super::reasons::{explain, time_at};
-use super::{Fate, Rules, matches_any, names};
+use super::{Fate, Rules, matches_any, names, takeover};
 use crate::metadata::query::{Order, Repository, RepositoryId};
 use crate::metadata::{ByNamespace, Error, View, state::holds::Hold};
 use flotilla_client::words::{count, size};
 use flotilla_proto::admin::keeping::{Removal, Removals};
+use flotilla_proto::admin::replication::TakeoverPlan;
 use flotilla_proto::metadata::{HOUR_MS, REMOVAL_LEVEL};
 use flotilla_proto::oci::{Digest, content};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,6 +51,7 @@ impl Rules {
         warnings.extend(self.obstacle(&cluster).map(str::to_owned));
         warnings.extend(self.untagged_risk(cluster.feature_level, view.gc()?.0.untagged_ms > 0).map(str::to_owned));
         let mut removals = Removals::default();
+        let mut after_takeover = TakeoverPlan::default();
         let mut idle: BTreeSet<usize> =
             (1..=self.retention.len()).filter(|number| self.retention_origin(*number).namespace == own).collect();
         let mut after = Vec::new();
@@ -73,10 +75,15 @@ impl Rules {
                 let rules = merged.as_deref().unwrap_or(self);
                 let fates = rules.all_fates(view, (name.as_str(), &repository))?;
                 warnings.extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX));
+                takeover::add_fates(&mut after_takeover, name.as_str(), &fates, cluster.mono);
                 add(&mut removals, rules, view, (name.as_str(), &repository), fates)?;
             }
         }
         removals.needs_number = removals.now() * 10 > removals.all_tags;
+        // It goes first, because a plan shows only its first warnings.
+        if let Some(text) = after_takeover.removals() {
+            warnings.insert(0, format!("this site is a replica; after a takeover, {text}"));
+        }
         warnings.extend(
             idle.iter().map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number))),
         );
@@ -117,6 +124,13 @@ fn add(
     let mut going = BTreeSet::new();
     for fate in fates.into_iter().rev().filter(Fate::is_outranked) {
         let origin = rules.retention_origin(fate.rule);
+        let mut kept = fate.hold.as_ref().map(|hold| explain(hold, mono));
+        if let Some((kept, when)) = kept.as_mut().zip(fate.removal_after_takeover(mono)) {
+            kept.push_str(match when {
+                takeover::When::AtOnce => "; after a takeover, retention would remove it at once",
+                takeover::When::Later => "; after a takeover, retention would remove it later",
+            });
+        }
         let removal = Removal {
             repository: name.to_owned(),
             tag: fate.tag.name.clone(),
@@ -125,7 +139,7 @@ fn add(
             namespace: origin.namespace.map(str::to_owned),
             pulled: fate.pulled.map(|pulled| time_at(pulled, mono)),
             at: (fate.expires() && !fate.is_due(mono)).then(|| time_at(fate.until_mono, mono)),
-            kept: fate.hold.as_ref().map(|hold| explain(hold, mono)),
+            kept,
         };
         let runs = matches!(fate.hold, Some(Hold::Runs(_) | Hold::Home(_)));
         going.extend((!runs && !fate.is_untagged()).then(|| fate.tag.name.clone()));

@@ -4,6 +4,7 @@
 mod fate;
 mod forecast;
 mod reasons;
+mod takeover;
 
 pub use fate::Fate;
 pub(crate) use reasons::runs_in;

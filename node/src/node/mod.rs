@@ -282,6 +282,8 @@ impl Node {
         self.supervisor.run(UploadReaper::new(self.raft.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
+        let review = replication::PairingReview { registry: self.registry.clone(), access: self.access.clone() };
+        self.supervisor.run(review, replication::PairingReview::INTERVAL);
         let remotes = self.remotes.clone();
         let is_wanted =
             move || remotes.read().config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", ""));

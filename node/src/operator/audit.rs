@@ -229,6 +229,10 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
                 },
             )
         }
+        Ask::ConfirmSite(asked) => {
+            let rule = Some(cut(&asked.rule).to_owned());
+            ("replicate", Change { object: Some("replication"), mode: Some("confirm"), rule, ..Change::default() })
+        }
         Ask::RunAdoption(_) => ("adopt", Change { object: Some("store"), ..Change::default() }),
         Ask::CommitAdoption(_) => ("commit", Change { object: Some("store"), ..Change::default() }),
         Ask::AcceptAdoption(asked) => {
@@ -316,6 +320,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::ReviewAdoption(_)
         | Ask::GetReplication(_)
         | Ask::ListDifferences(_)
+        | Ask::PlanTakeover(_)
         | Ask::GetStatus(_)
         | Ask::GetCollection(_)
         | Ask::Explain(_)

@@ -40,7 +40,7 @@ impl Operators {
 
     pub(super) async fn apply_namespace(&self, desk: &Desk, asked: ApplyNamespace) -> Result<Plan> {
         checked(&asked.namespace)?;
-        self.steward()?.apply_namespace(asked, desk.actor()).await.map_err(refused)
+        self.steward()?.apply_namespace(asked, desk.actor(), desk.user().is_some()).await.map_err(refused)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Desk, desk::refusal};
 use crate::{metadata::Terms, replication};
-use flotilla_proto::admin::replication::{Item, Replication, Rule, Site, SteerReplication, SteerSite};
+use flotilla_proto::admin::replication::{Item, Replication, Rule, Site, SteerReplication, SteerSite, TakeoverPlan};
 
 impl Desk {
     /// The rules as this node knows them, also without a leader.
@@ -27,6 +27,16 @@ impl Desk {
     pub(super) async fn steer_site(&self, asked: SteerSite) -> anyhow::Result<Site> {
         self.confirmed_rules().await?;
         replication::homes::steer(self.registry(), asked).await.map_err(refusal)
+    }
+
+    pub(super) async fn confirm_site(&self, rule: &str) -> anyhow::Result<Site> {
+        self.confirmed_rules().await?;
+        replication::homes::confirm(self.registry(), rule).await.map_err(refusal)
+    }
+
+    pub(super) async fn plan_takeover(&self, rule: &str) -> anyhow::Result<TakeoverPlan> {
+        self.confirmed_rules().await?;
+        replication::homes::plan_takeover(self.registry(), rule).await.map_err(refusal)
     }
 
     pub(super) async fn differences(&self, rule: String) -> anyhow::Result<Vec<Item>> {

@@ -8,7 +8,7 @@ use crate::{
     metadata::MetadataStore as _,
     problems::kinds,
     raft::{self, RaftStore},
-    registry::running::silent_sources,
+    registry::{running::silent_sources, sites::is_paused_for_lost_home},
 };
 use flotilla_proto::{
     admin::{Member, Problem, Severity, StateHash, Status},
@@ -101,9 +101,10 @@ pub(crate) async fn status(
     let uncommitted = adoption
         .filter(|adoption| adoption.owns_tree || rules.has_any_retention(&cluster))
         .map(|_| "nothing of registry:2 is deleted from the store until flotillactl adopt commit".to_owned());
-    // After a recovery, and after the breaker has tripped, an operator has to resume collection.
+    // After a recovery, a takeover or the end of a pairing, and after the breaker has tripped, an operator has to resume collection.
     let is_recovered = cluster.store.is_some_and(|store| !store.earlier.is_empty());
-    let paused = cluster.gc.filter(|gc| (is_recovered || gc.breaker) && gc.mode() != GcMode::On);
+    let paused =
+        cluster.gc.filter(|gc| (is_recovered || is_paused_for_lost_home(gc) || gc.breaker) && gc.mode() != GcMode::On);
     let paused = paused.map(|gc| format!("garbage collection is paused: {}", gc.reason));
     let suspects = (cluster.suspects > 0).then(|| {
         let count = cluster.suspects;

@@ -90,6 +90,7 @@ struct Inner {
     probed: runnable::Probed,
     threads: threads::Threads,
     reports: reports::Turns,
+    store_check: sites::StoreCheck,
 }
 
 impl Inner {
@@ -129,6 +130,7 @@ impl Registry {
             probed: runnable::Probed::default(),
             threads: threads::Threads::new(),
             reports: reports::Turns::default(),
+            store_check: sites::StoreCheck::default(),
         }))
     }
 

@@ -1,5 +1,5 @@
 //! The copy of the policy, the documents, the robots and the blocks to a standby. It replaces all of them, so it waits for an
-//! operator if that could let somebody back in.
+//! operator if that could let somebody back in. New blocks and bound names never wait.
 
 use super::{link::Course, local::failed};
 use crate::registry::sites::access_hash;
@@ -48,6 +48,20 @@ fn explain(reason: &str, home: &AccessCopy, standby: &AccessCopy) -> String {
     if named.is_empty() { reason.to_owned() } else { format!("{reason} ({})", named.join(", ")) }
 }
 
+/// A copy that only adds the blocks and the bound names of the home. `None` if the standby has them all, or has no policy.
+fn additions(home: AccessCopy, mut standby: AccessCopy) -> Option<AccessCopy> {
+    let blocked: BTreeSet<String> = standby.blocks.iter().map(|block| block.account.clone()).collect();
+    let new_blocks: Vec<_> = home.blocks.into_iter().filter(|block| !blocked.contains(&block.account)).collect();
+    let bound: BTreeSet<_> = standby.accounts.iter().map(|account| (&account.id, &account.names)).collect();
+    let has_new_names = home.accounts.iter().any(|account| !bound.contains(&(&account.id, &account.names)));
+    if new_blocks.is_empty() && !has_new_names || standby.policy.is_none() {
+        return None;
+    }
+
+    standby.blocks.extend(new_blocks);
+    Some(AccessCopy { accounts: home.accounts, only_adds: true, ..standby })
+}
+
 impl Course {
     pub(super) fn get_access(&self) -> site::GetAccess {
         site::GetAccess { account: self.pairings.theirs.account.clone() }
@@ -73,7 +87,11 @@ impl Course {
         let standby: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
         let last = self.link.own_pairing().await?;
         if !is_confirmed && let Some(reason) = obstacle(&last, &home, &standby) {
-            return Ok(Some(explain(reason, &home, &standby)));
+            let reason = explain(reason, &home, &standby);
+            if let Some(copy) = additions(home, standby) {
+                target.ask::<()>(Kind::PutAccess(copy)).await?;
+            }
+            return Ok(Some(reason));
         }
         let from = home.cluster_id.clone();
         self.note_access(&from, INCOMPLETE, &access_hash(standby)).await?;

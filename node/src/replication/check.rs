@@ -14,6 +14,7 @@ use bytes::Bytes;
 use flotilla_client::transfer::Error;
 use flotilla_proto::{
     admin::running::IMAGES_MAX,
+    metadata::ADMISSION_LEVEL,
     oci::RepositoryName,
     wire::{
         metadata::{self as wire, SiteRole},
@@ -60,6 +61,12 @@ pub(super) struct Checked {
     pub(super) memory: Memory,
     pub(super) changed: BTreeSet<RepositoryName>,
     pub(super) access_differs: bool,
+    /// True if the access of either site has changed since the last check.
+    pub(super) access_has_changed: bool,
+    /// True if the standby may lack names that the home has bound.
+    pub(super) has_new_names: bool,
+    /// Set if the target cannot use its blob store. Access and use are still passed on.
+    pub(super) store_problem: Option<String>,
     /// True if the home refused pushes before it was surveyed.
     pub(super) is_moving: bool,
     /// True if a registry that may be a Flotilla has not told so.
@@ -72,7 +79,7 @@ impl Link {
     /// Brings this site's record in line with the configuration.
     pub(super) async fn own_pairing(&self) -> Result<wire::Pairing, Error> {
         let rule = &self.rule;
-        let change = |own: &mut wire::Pairing, _: &wire::Cluster| {
+        let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
             if own.epoch == 0 && (!rule.failover || own.role() != SiteRole::Leaving) {
                 own.set_role(if rule.is_push { SiteRole::Home } else { SiteRole::Replica });
             }
@@ -81,6 +88,7 @@ impl Link {
             }
             own.url = self.url();
             own.failover = rule.failover;
+            own.copies_access = rule.access && cluster.feature_level >= ADMISSION_LEVEL;
             rule.name().clone_into(&mut own.rule);
             own.repositories.clone_from(&rule.repositories);
             Ok(())
@@ -98,10 +106,14 @@ impl Link {
         };
         let mut met = site::Met::default();
         if !own.peer().is_empty() || is_site(&self.client).await? {
-            let pairing = rule
-                .is_push
-                .then(|| wire::Pairing { repositories: self.patterns(&rule.prefix), ..as_seen(own.clone()) });
-            met = self.other_site()?.ask(Kind::Meet(site::Meet { pairing })).await?;
+            let pairing = rule.is_push.then(|| wire::Pairing {
+                repositories: self.patterns(&rule.prefix),
+                copies_access: rule.access,
+                // From earlier releases, this hash stands for `copies_access`.
+                access_hash: Bytes::new(),
+                ..as_seen(own.clone())
+            });
+            met = self.other_site()?.ask(Kind::Meet(site::Meet { pairing, url: self.own_url.clone() })).await?;
         }
         let theirs = as_seen(met.pairing.unwrap_or_default());
         if rule.failover && met.site.is_empty() || !is_label(&met.site) {
@@ -122,7 +134,8 @@ impl Link {
             }
             Ok(())
         };
-        Ok(Pairings { own: self.registry.update_pairing(rule.name(), change).await.map_err(failed)?, theirs })
+        let own = self.registry.update_pairing(rule.name(), change).await.map_err(failed)?;
+        Ok(Pairings { own, theirs, refusal: Some(met.refusal).filter(|refusal| !refusal.is_empty()) })
     }
 }
 
@@ -144,22 +157,23 @@ impl Check {
             Err(error) => return Err(error),
         };
         let roles = [pairings.own.role(), pairings.theirs.role()];
+        let is_refusal = |error: &&Error| matches!(error, Error::Registry(error) if error.status().is_some_and(|status| status.is_client_error()));
+        let refusal = pairings.refusal.clone().or_else(|| doubt.as_ref().filter(is_refusal).map(ToString::to_string));
         let (course, memory) = match self.course.clone().filter(|course| course.pairings.is_like(&pairings)) {
             Some(course) => (course, self.memory.clone()),
             None => (Arc::new(link.course(pairings, self.restored_wall)?), Memory::default()),
         };
-        let is_refusal = |error: &&Error| matches!(error, Error::Registry(error) if error.status().is_some_and(|status| status.is_client_error()));
         let mut checked = Checked {
             course,
             memory,
             changed: BTreeSet::new(),
             access_differs: false,
+            access_has_changed: false,
+            has_new_names: false,
+            store_problem: None,
             is_moving: roles.contains(&SiteRole::Leaving) && roles.contains(&SiteRole::Asking),
-            is_doubtful: doubt.is_some(),
-            remark: doubt
-                .as_ref()
-                .filter(is_refusal)
-                .map(|error| format!("it is treated as a foreign registry: {error}")),
+            is_doubtful: doubt.is_some() || refusal.is_some(),
+            remark: refusal.map(|refusal| format!("it is treated as a foreign registry: {refusal}")),
         };
         if !checked.course.is_foreign() {
             self.compare(&mut checked).await?;
@@ -199,6 +213,18 @@ impl Check {
                 sent => sent?,
             }
         }
+
+        let problem = &target.survey.store_problem;
+        let site = if course.is_push { "it" } else { "this site is its replica, and" };
+        checked.store_problem = (!problem.is_empty()).then(|| format!("{site} {problem}"));
+
+        checked.access_has_changed = source.survey.access_hash != before.source.survey.access_hash
+            || target.survey.access_hash != before.target.survey.access_hash;
+        // The standby may have further names, so the hashes can differ for good. An earlier release has none.
+        let names = [&source, &target].map(|now| &now.survey.accounts_hash);
+        let names_before = [&before.source, &before.target].map(|earlier| &earlier.survey.accounts_hash);
+        let names_differ = names[0] != names[1] && names.iter().all(|hash| !hash.is_empty());
+        checked.has_new_names = names_differ && names != names_before;
         checked.access_differs = source.survey.access_hash != target.survey.access_hash;
         if rule.access && !checked.access_differs {
             course

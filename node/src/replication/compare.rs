@@ -48,7 +48,9 @@ pub(super) fn task_for(action: Action, deleted_wall: Option<u64>) -> Option<wire
         Action::Remove => wire::Task { deleted_wall, ..bulk },
         Action::Expire => wire::Task { deleted_wall, confirmed: true, ..bulk },
         Action::Withdraw => wire::Task::default(),
-        Action::Copy | Action::Merge | Action::CopyScan | Action::CopyBack | Action::CopyScanBack => bulk,
+        Action::Copy | Action::Merge | Action::CopyScan | Action::CopyBack | Action::CopyScanBack | Action::Repair => {
+            bulk
+        }
     })
 }
 
@@ -134,11 +136,8 @@ impl Pair<'_> {
                 Reference::Tag(tag) => subject.is_some() || rule.has_tag(tag.as_str()),
                 Reference::Digest(_) => true,
             };
-            let action = if is_meant {
-                Case { terms, reference, source, target, has_image, is_confirmed: false }.decide()
-            } else {
-                Action::Nothing
-            };
+            let case = Case { terms, reference, source, target, has_image, is_confirmed: false };
+            let action = if is_meant { case.decide() } else { Action::Nothing };
             if let Some(content) = &target.content {
                 let waits_for_limit = action == Action::Remove;
                 let is_released =
@@ -162,7 +161,12 @@ impl Pair<'_> {
                 }
             }
             let deleted_wall = source.tombstone.as_ref().map(|removal| removal.at_wall);
-            differences.extend(task_for(action, deleted_wall).map(|task| (reference.clone(), task)));
+            if let Some(mut task) = task_for(action, deleted_wall) {
+                if let Action::Hold(reason) = action {
+                    task.reason = case.explain(reason);
+                }
+                differences.push((reference.clone(), task));
+            }
         }
         differences.retain(|(reference, _)| !matches!(reference, Reference::Digest(digest) if included.contains(digest) && !has(&targets, *digest)));
         self.mark(&marks).await?;

@@ -27,7 +27,7 @@ pub(super) enum Relation {
     /// The target is a replica of its home.
     Replica,
     /// A replica that can take over.
-    Standby { has_moved: bool },
+    Standby,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +36,8 @@ pub(super) struct Terms {
     pub(super) overwrite: bool,
     pub(super) deletes: bool,
     pub(super) scans: bool,
+    /// True if blobs that the source has lost are copied back to it.
+    pub(super) repairs_source: bool,
     /// Time of the source's last restore, if that is this cluster; otherwise 0.
     pub(super) restored_wall: u64,
 }
@@ -61,6 +63,8 @@ pub(super) enum Action {
     /// The home lacks an image that its standby uses, or its scan.
     CopyBack,
     CopyScanBack,
+    /// The source has lost a blob of this manifest, and the target perhaps another one.
+    Repair,
     /// Subject to the limit on deletions.
     Remove,
     /// The standby follows what the breaker of its home has let pass.
@@ -112,7 +116,18 @@ impl Case<'_> {
     }
 
     fn is_standby(&self) -> bool {
-        matches!(self.terms.relation, Relation::Standby { .. })
+        self.terms.relation == Relation::Standby
+    }
+
+    /// The reason of a held item for the operator. For a tag with two digests it names both, because one will be overwritten.
+    pub(super) fn explain(&self, reason: &str) -> String {
+        let digest = |item: &Item| Digest::from_bytes(&item.content.as_ref()?.digest);
+        match (digest(self.source), digest(self.target)) {
+            (Some(source), Some(target)) if source != target => {
+                format!("{reason} (source {source}, target {target})")
+            }
+            _ => reason.to_owned(),
+        }
     }
 
     /// The decision about a tag with two digests. Because a copy keeps its time, two rules that overlap come to rest.
@@ -122,9 +137,8 @@ impl Case<'_> {
         if !self.terms.overwrite && subject_of(self.reference, self.source).is_none() {
             return Action::Report(KEPT);
         }
-        let is_from_former_home = self.terms.relation == Relation::Standby { has_moved: true } && !target.copied;
         match (source.set_wall, target.set_wall) {
-            _ if self.is_confirmed || is_from_former_home => Action::Copy,
+            _ if self.is_confirmed => Action::Copy,
             (Some(source), Some(target)) if target > source => Action::Hold(NEWER),
             (Some(source), None) if source <= self.terms.restored_wall => Action::Hold(RESTORED),
             _ => Action::Copy,
@@ -148,6 +162,7 @@ impl Case<'_> {
     fn common_manifest(&self, source: &Content, target: &Content) -> Action {
         match (source.scan, target.scan) {
             _ if target.damaged && !source.damaged => Action::Copy,
+            _ if source.damaged && self.terms.repairs_source => Action::Repair,
             (source, target) if source == target || !self.terms.scans => Action::Nothing,
             (Some(source), Some(target)) if !self.is_standby() && source.database_wall < target.database_wall => {
                 Action::Nothing

@@ -8,14 +8,18 @@ use crate::{
     },
     registry::{
         Error, Registry,
-        sites::pairing::{HEARD_STEP_MS, begin_epoch},
+        sites::{
+            Depth,
+            pairing::{HEARD_STEP_MS, begin_epoch},
+        },
     },
 };
 use flotilla_client::words::duration;
 use flotilla_proto::{
-    admin::replication::{Site, SiteOrder, SteerSite, TAKEOVER_MS},
+    admin::replication::{Site, SiteOrder, SteerSite, TAKEOVER_MS, TakeoverPlan},
     browse::Time,
-    wire::metadata::{self as wire, SiteRole},
+    metadata::ADMISSION_LEVEL,
+    wire::metadata::{self as wire, Admission, SiteRole},
 };
 
 /// Time without a recorded visit after which the rule of another site is a problem.
@@ -32,7 +36,7 @@ pub(crate) fn describe(view: &View) -> Result<Vec<Site>, metadata::Error> {
 }
 
 fn site(pairing: wire::Pairing, mono: u64) -> Site {
-    let wire::Pairing { id, .. } = &pairing;
+    let wire::Pairing { id, account, .. } = &pairing;
     let mut site = Site::default();
     site.role = match pairing.role() {
         SiteRole::Home => "home",
@@ -44,7 +48,18 @@ fn site(pairing: wire::Pairing, mono: u64) -> Site {
     .to_owned();
     let silence_ms = mono.saturating_sub(pairing.heard_mono);
     site.heard = (!is_own(&pairing)).then(|| Time(clock::wall_ms().saturating_sub(silence_ms)));
-    if pairing.role() == SiteRole::Leaving {
+    site.account = (!is_own(&pairing)).then(|| account.clone());
+    site.ended = pairing.admission() == Admission::Ended;
+
+    if site.ended {
+        site.problem = Some(format!(
+            "the pairing has ended, because {account} has lost its right: give the rule an account that may pair, or run flotillactl replication forget {id}"
+        ));
+    } else if pairing.admission() == Admission::Unconfirmed {
+        site.problem = Some(format!(
+            "{account} has paired this site, but may not act for another site: run flotillactl replication confirm {id}, or else replication forget {id}"
+        ));
+    } else if pairing.role() == SiteRole::Leaving {
         site.problem = Some(format!(
             "pushes are refused while the home moves; if that does not end, run flotillactl replication takeover {id} --force"
         ));
@@ -78,12 +93,59 @@ fn find(view: &View, name: &str) -> Result<wire::Pairing, Error> {
 }
 
 /// Pass a barrier first.
+pub(crate) async fn plan_takeover(registry: &Registry, rule: &str) -> Result<TakeoverPlan, Error> {
+    let pairing = find(&registry.metadata().view()?, rule)?;
+    if is_home(&pairing) {
+        return Ok(TakeoverPlan::default());
+    }
+    registry.plan_takeover(&pairing).await
+}
+
+/// Accepts a pairing from an earlier release whose account does not pass the gate. Pass a barrier first.
+pub(crate) async fn confirm(registry: &Registry, rule: &str) -> Result<Site, Error> {
+    let id = find(&registry.metadata().view()?, rule)?.id;
+    let mono = registry.metadata().view()?.mono()?;
+
+    let accept = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
+        let obstacle = match own.admission() {
+            _ if is_own(own) || own.version == 0 => "only the rule of another site needs a confirmation",
+            _ if cluster.feature_level < ADMISSION_LEVEL => "upgrade all nodes, then run flotillactl cluster upgrade",
+            Admission::Ended => "this pairing has ended: give its rule an account that may pair",
+            Admission::ByRight => return Ok(()),
+            Admission::Unchecked | Admission::Unconfirmed | Admission::Confirmed => {
+                own.set_admission(Admission::Confirmed);
+                return Ok(());
+            }
+        };
+        Err(Error::Conflict(obstacle.to_owned()))
+    };
+    Ok(site(registry.update_pairing(&id, accept).await?, mono))
+}
+
+/// Fails if a planned move to this site could not end well. A forced one is the operator's last resort, and is never refused.
+async fn ensure_fit_for_move(registry: &Registry, pairing: &wire::Pairing) -> Result<(), Error> {
+    if pairing.admission() == Admission::Ended {
+        let account = &pairing.account;
+        return Err(Error::Conflict(format!("the home cannot hand over, because {account} has lost its right here")));
+    }
+    match registry.store_problem(Depth::Full).await {
+        Some(problem) => Err(Error::Conflict(format!(
+            "this site {problem}, so it could take no pushes: see flotillactl status and its log"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Pass a barrier first.
 pub(crate) async fn steer(registry: &Registry, SteerSite { rule, order }: SteerSite) -> Result<Site, Error> {
     let pairing = find(&registry.metadata().view()?, &rule)?;
     let mono = registry.metadata().view()?.mono()?;
     if order == SiteOrder::Forget {
         registry.forget_pairing(pairing.clone()).await?;
         return Ok(site(pairing, mono));
+    }
+    if order == SiteOrder::TakeOver && !is_home(&pairing) {
+        ensure_fit_for_move(registry, &pairing).await?;
     }
     let take_over = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
         let is_forced = order == SiteOrder::Force;

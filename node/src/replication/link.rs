@@ -27,6 +27,8 @@ pub(super) struct Link {
     pub(super) rule: ReplicationRule,
     pub(super) registry: Registry,
     pub(super) client: client::Registry,
+    /// This site's `http.host`, to which a standby sends its users. May be empty.
+    pub(super) own_url: String,
 }
 
 /// A rule that knows what the other side is, and which side is the source.
@@ -46,6 +48,8 @@ pub(super) struct Course {
 pub(super) struct Pairings {
     pub(super) own: wire::Pairing,
     pub(super) theirs: wire::Pairing,
+    /// The reason why the other Flotilla treats the rule as an ordinary client.
+    pub(super) refusal: Option<String>,
 }
 
 pub(super) struct End {
@@ -81,8 +85,8 @@ impl Pairings {
 }
 
 impl Link {
-    pub(super) fn open(rule: ReplicationRule, registry: Registry) -> anyhow::Result<Self> {
-        Ok(Self { client: client_for(&rule.remote, Settings::default())?, rule, registry })
+    pub(super) fn open(rule: ReplicationRule, registry: Registry, own_url: String) -> anyhow::Result<Self> {
+        Ok(Self { client: client_for(&rule.remote, Settings::default())?, rule, registry, own_url })
     }
 
     /// The URL as it was written.
@@ -106,10 +110,10 @@ impl Link {
 
     pub(super) fn course(self: &Arc<Self>, pairings: Pairings, restored_wall: u64) -> Result<Course, Error> {
         let rule = &self.rule;
-        let Pairings { own, theirs } = &pairings;
+        let Pairings { own, theirs, .. } = &pairings;
         let relation = match own.peer() {
             "" => Relation::Foreign,
-            _ if rule.failover => Relation::Standby { has_moved: own.epoch > 0 },
+            _ if rule.failover => Relation::Standby,
             _ => Relation::Replica,
         };
         let is_push = if rule.failover { is_home(own) } else { rule.is_push };
@@ -127,8 +131,15 @@ impl Link {
         let here = End::local(&self.registry, rule.name(), own);
         let (source, target) = if is_push { (here, there) } else { (there, here) };
         let restored_wall = if is_push { restored_wall } else { 0 };
-        let terms =
-            Terms { relation, overwrite: rule.overwrite, deletes: rule.deletes, scans: rule.scans, restored_wall };
+        let terms = Terms {
+            relation,
+            overwrite: rule.overwrite,
+            deletes: rule.deletes,
+            scans: rule.scans,
+            // A mirror must not push to the registry that it copies from.
+            repairs_source: is_push || rule.failover,
+            restored_wall,
+        };
         Ok(Course { link: self.clone(), pairings, terms, is_push, source, target, copier })
     }
 }

@@ -3,7 +3,8 @@
 //! The leader turns events, checks and comparisons into jobs (`runner`, `job`), which the state keeps (`queue`). So neither a change
 //! of leader nor a long outage loses one. `check` and `compare` find the differences from another Flotilla, and `foreign` those from
 //! any other registry. `decision` says what to do about one, and `sync` does it; `access` copies the policy.
-//! `link` has the two ends, which `local` and `site` reach. `report` and `homes` have what operators see. Read `decision` next.
+//! `link` has the two ends, which `local` and `site` reach. `report` and `homes` have what operators see, and
+//! `review` watches the accounts of other sites' rules. Read `decision` next.
 
 mod access;
 mod cache;
@@ -18,6 +19,7 @@ mod local;
 mod promotion;
 mod queue;
 mod report;
+mod review;
 mod runner;
 mod selection;
 mod site;
@@ -29,6 +31,7 @@ pub(crate) use cache::CacheUse;
 pub(crate) use promotion::Promotion;
 pub(crate) use report::differences;
 pub use report::{Metrics, describe, steer};
+pub(crate) use review::PairingReview;
 
 use crate::{
     config::Config,
@@ -70,8 +73,10 @@ struct Sweeper {
 impl Replication {
     /// Reads the password files, and sends no request yet.
     pub fn open(config: &Config, registry: &Registry, leads: Leads) -> anyhow::Result<Self> {
+        let host = config.http.host.as_ref();
+        let own_url = host.map(|host| format!("{}://{}{}", host.scheme, host.authority, host.path)).unwrap_or_default();
         let open = |rule: &crate::config::ReplicationRule| {
-            Link::open(rule.clone(), registry.clone())
+            Link::open(rule.clone(), registry.clone(), own_url.clone())
                 .map(Arc::new)
                 .with_context(|| format!("replication.rules: {}", rule.remote.name))
         };

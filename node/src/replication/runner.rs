@@ -257,7 +257,7 @@ impl<'a> RuleRun<'a> {
         }
         match found {
             Err(error) => return self.fail(job, error),
-            Ok(Found::Outcome(Outcome::Held(reason))) => return self.queue.settle(attempt, TaskState::Held, reason),
+            Ok(Found::Outcome(Outcome::Held(reason))) => return self.queue.settle(attempt, TaskState::Held, &reason),
             Ok(Found::Outcome(Outcome::Reported(reason))) => {
                 return self.queue.settle(attempt, TaskState::Reported, reason);
             }

@@ -19,6 +19,7 @@ use flotilla_proto::{
 };
 
 const BLOCKED: &str = "the trust rules of the source block this image; the right `scan` there lets the rule copy it";
+const LOST: &str = "both sites lack a blob of this image: push it again";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
@@ -26,7 +27,7 @@ pub(super) enum Outcome {
     Deleted,
     /// The source has deleted it at this time, and the limit on deletions has not allowed that yet.
     Deferred(u64),
-    Held(&'static str),
+    Held(String),
     Reported(&'static str),
 }
 
@@ -134,7 +135,7 @@ impl Pair<'_> {
         }
         let may_delete = task.deleted_wall.is_some() && (task.confirmed || !stops_deletes);
         match action {
-            Action::Hold(reason) => return Ok(Outcome::Held(reason)),
+            Action::Hold(reason) => return Ok(Outcome::Held(case.explain(reason))),
             Action::Report(reason) => return Ok(Outcome::Reported(reason)),
             Action::Remove if !may_delete => {
                 return Ok(Outcome::Deferred(facts.source.tombstone.unwrap_or_default().at_wall));
@@ -143,14 +144,15 @@ impl Pair<'_> {
                 return self.remove(reference, facts, action == Action::Withdraw).await.map(|()| Outcome::Deleted);
             }
             Action::Copy => return self.copy(reference, &facts, task).await,
+            Action::Repair => return self.repair(digest_of(&facts.source)?).await,
             Action::CopyScan => self.copy_scan(digest_of(&facts.source)?).await?,
-            Action::CopyBack => self.reversed().copy_image(digest_of(&facts.target)?, None).await?,
+            Action::CopyBack => self.reversed().copy_image(digest_of(&facts.target)?).await?,
             Action::CopyScanBack => self.reversed().copy_scan(digest_of(&facts.target)?).await?,
             // A foreign registry has no inventory, so only a copy finds the attachments and platforms that it lacks.
             Action::Nothing
                 if self.course.is_foreign() && facts.source.content.is_some() && facts.target.content.is_some() =>
             {
-                self.copy_image(digest_of(&facts.source)?, None).await?
+                self.copy_image(digest_of(&facts.source)?).await?
             }
             Action::Nothing | Action::Merge => {}
         }
@@ -163,6 +165,25 @@ impl Pair<'_> {
             source: Place { name: self.target.name.clone(), ..self.target },
             target: Place { name: self.source.name.clone(), ..self.source },
         }
+    }
+
+    /// Gives each site the blobs of a manifest that only the other one has. Nothing else travels back, so a replica cannot add to
+    /// its home by this.
+    async fn repair(&self, digest: Digest) -> Result<Outcome, Error> {
+        // Trust rules may keep the rule's account from reading the manifest at the other site.
+        let here = if self.course.is_push { &self.source } else { &self.target };
+        let document = here.end.images.manifest(&here.name, digest).await?;
+
+        let mut outcome = Outcome::Done;
+        for blob in &document.manifest.blobs {
+            for route in [self.target.route_to(&self.source), self.source.route_to(&self.target)] {
+                match self.course.copier.copy_blob(route, blob.digest).await {
+                    Err(Error::Missing(_)) => outcome = Outcome::Reported(LOST),
+                    copied => copied?,
+                }
+            }
+        }
+        Ok(outcome)
     }
 
     /// False for a tag that is attached to an image which the target does not get.
@@ -182,7 +203,7 @@ impl Pair<'_> {
             return Ok(false);
         }
         if self.course.is_foreign() && self.source.has(image).await? {
-            self.copy_image(image, None).await?;
+            self.copy_image(image).await?;
         }
         match &self.target.end.metadata {
             // Without the referrers API, the index under this tag is written as the referrers arrive. But some tools tag an image
@@ -194,8 +215,8 @@ impl Pair<'_> {
         }
     }
 
-    async fn copy_image(&self, digest: Digest, tagging: Option<Tagging<'_>>) -> Result<(), Error> {
-        self.course.copier.copy_with(self.source.route_to(&self.target), digest, tagging, Some(self)).await.map(drop)
+    async fn copy_image(&self, digest: Digest) -> Result<(), Error> {
+        self.course.copier.copy_with(self.source.route_to(&self.target), digest, None, Some(self)).await.map(drop)
     }
 
     async fn copy(&self, reference: &Reference, facts: &Facts, task: &wire::Task) -> Result<Outcome, Error> {
@@ -210,8 +231,9 @@ impl Pair<'_> {
                 pushed: facts.source.content.as_ref().and_then(|content| content.set_wall).or(task.pushed_wall),
             }),
         };
-        match self.copy_image(digest_of(&facts.source)?, tagging).await {
-            Err(Error::Invalid(reason)) if reason == NO_PLATFORM => Ok(Outcome::Reported(NO_PLATFORM)),
+        let route = self.source.route_to(&self.target);
+        match self.course.copier.copy_if_selected(route, digest_of(&facts.source)?, tagging, Some(self)).await {
+            Ok(None) => Ok(Outcome::Reported(NO_PLATFORM)),
             Err(Error::Taken) => Ok(Outcome::Reported(KEPT)),
             Err(Error::Registry(error))
                 if error.has_code("UNTRUSTED") && tagging.is_none() && !self.course.rule().failover =>
@@ -222,7 +244,7 @@ impl Pair<'_> {
             Err(Error::Missing(_)) if tagging.is_some_and(|it| referrers_subject(it.tag.as_str()).is_some()) => {
                 Ok(Outcome::Reported("the source lacks an attachment that this tag lists"))
             }
-            copied => copied.map(|()| Outcome::Done),
+            copied => copied.map(|_| Outcome::Done),
         }
     }
 

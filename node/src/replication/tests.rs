@@ -131,7 +131,7 @@ impl Side {
 }
 
 /// Compares and copies until nothing changes. Returns the reasons of the differences that are left.
-async fn replicate(course: &Course, step: &str) -> BTreeSet<&'static str> {
+async fn replicate(course: &Course, step: &str) -> BTreeSet<String> {
     let pair = course.pair(&app()).unwrap();
     for _ in 0..6 {
         let mut reasons = BTreeSet::new();
@@ -139,8 +139,9 @@ async fn replicate(course: &Course, step: &str) -> BTreeSet<&'static str> {
         for (reference, mut task) in pair.compare_sites().await.unwrap() {
             task.confirmed |= step == "overwrite";
             match pair.sync(&reference, &task, step == "limited").await.unwrap() {
-                Outcome::Held(reason) | Outcome::Reported(reason) => _ = reasons.insert(reason),
-                Outcome::Deferred(_) => _ = reasons.insert("stopped"),
+                Outcome::Held(reason) => _ = reasons.insert(reason),
+                Outcome::Reported(reason) => _ = reasons.insert(reason.to_owned()),
+                Outcome::Deferred(_) => _ = reasons.insert("stopped".to_owned()),
                 Outcome::Done | Outcome::Deleted => has_changed = true,
             }
         }
@@ -155,6 +156,7 @@ async fn replicate(course: &Course, step: &str) -> BTreeSet<&'static str> {
 async fn the_replica_has_what_its_home_keeps() {
     const DELETES: &str = "deletes: true";
     const FAILOVER: &str = "failover: true";
+    let newer = format!("{NEWER} (source {}, target {})", reference("A"), reference("B"));
     // The keys of the rule; the steps, with `>` at the target; the content of the target; the reasons of the differences.
     let table: &[(&str, &str, &str, &[&str])] = &[
         ("", "v1=A v1=B sig sync", "v1=B A B sig", &[]),
@@ -165,7 +167,7 @@ async fn the_replica_has_what_its_home_keeps() {
         ("", "v1=A >dev=B sync", "v1=A (dev=B) A (B)", &[SURPLUS]),
         ("", "v1=A sig sync -sig sync", "v1=A A (sig)", &[SURPLUS_SIGNATURE]),
         ("overwrite: false", "v1=A sync v1=B sync", "v1=A A B", &[KEPT]),
-        ("", "v1=A >v1=B sync", "v1=B A (B)", &[NEWER]),
+        ("", "v1=A >v1=B sync", "v1=B A (B)", &[&newer]),
         ("", "v1=A >v1=B overwrite", "v1=A A (B)", &[]),
         (DELETES, "v1=A dev=B sync -A sync", "dev=B B", &[]),
         (DELETES, "v1=A sig sync -app sync", "", &[]),
@@ -189,9 +191,11 @@ async fn the_replica_has_what_its_home_keeps() {
     for (keys, steps, content, reasons) in table {
         let mut source = Side::new(SiteRole::Home);
         let mut target = Side::new(SiteRole::Replica);
-        let link =
-            Arc::new(Link::open(rule(&format!("to: 'http://other.test', {keys}")), source.registry.clone()).unwrap());
-        let pairings = Pairings { own: source.pairing.clone(), theirs: target.pairing.clone() };
+        let link = Arc::new(
+            Link::open(rule(&format!("to: 'http://other.test', {keys}")), source.registry.clone(), String::new())
+                .unwrap(),
+        );
+        let pairings = Pairings { own: source.pairing.clone(), theirs: target.pairing.clone(), refusal: None };
         let course =
             Course { target: End::local(&target.registry, "r", &target.pairing), ..link.course(pairings, 0).unwrap() };
         let mut left = BTreeSet::new();
@@ -206,7 +210,7 @@ async fn the_replica_has_what_its_home_keeps() {
             }
         }
         assert_eq!(
-            (target.content().await.as_str(), &Vec::from_iter(left)[..]),
+            (target.content().await.as_str(), &Vec::from_iter(left.iter().map(String::as_str))[..]),
             (*content, *reasons),
             "{keys}: {steps}"
         );

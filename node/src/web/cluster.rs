@@ -215,6 +215,7 @@ fn site(site: &Site) -> Markup {
             div.text {
                 p {
                     "for " code { (site.repositories.join(", ")) }
+                    @if let Some(account) = &site.account { "; paired by " code { (account) } }
                     @if let Some(heard) = site.heard { "; the last recorded visit of the other site was " (ago(heard)) }
                 }
                 @if let Some(problem) = &site.problem { p.note.warn { (problem) } }

@@ -744,6 +744,8 @@ components:
         repositories: {type: array, items: {type: string}}
         role: {type: string, enum: [home, replica, standby, taking over, handing over]}
         heard: {type: [string, 'null'], format: date-time, description: 'For a rule of the other site, its last recorded visit.'}
+        account: {type: [string, 'null'], description: 'For a rule of the other site, the account that has made the pairing.'}
+        ended: {type: boolean, description: 'True if that account has lost its right, so that the pairing has no effect.'}
         problem: {type: [string, 'null']}
     ReplicationRule:
       description: The state of a replication rule.

@@ -2213,6 +2213,16 @@ components:
     OpSite:
       description: The pairing of this site with another one.
       properties:
+        account:
+          default: null
+          description: For a rule of the other site, the account that has made the pairing.
+          type:
+          - string
+          - 'null'
+        ended:
+          default: false
+          description: True if that account has lost its right, so that the pairing has no effect.
+          type: boolean
         heard:
           anyOf:
           - $ref: '#/components/schemas/OpTime'
@@ -2420,6 +2430,29 @@ components:
       required:
       - tag
       - set
+      type: object
+    OpTakeoverPlan:
+      description: The tags and untagged images that stay at a replica only because its home keeps them.
+      properties:
+        examples:
+          description: The names of a few of them.
+          items:
+            type: string
+          type: array
+        later:
+          description: Number of those that it would remove later.
+          format: uint64
+          minimum: 0
+          type: integer
+        now:
+          description: Number of those that this site's retention would remove at once.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - now
+      - later
+      - examples
       type: object
     OpTime:
       format: date-time
@@ -3049,6 +3082,33 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks if a caller has a right.
+  /operations/ConfirmSite:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opConfirmSite
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                rule:
+                  description: Name of the rule, or the id of its pairing.
+                  type: string
+              required:
+              - rule
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpSite'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Accepts a pairing from an earlier release whose account may not pair sites.
   /operations/CreateRobot:
     post:
       description: Needs the right `manage`, and a password in place of a stored login.
@@ -4068,6 +4128,33 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks what a document would change.
+  /operations/PlanTakeover:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opPlanTakeover
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                rule:
+                  description: Name of the rule, or the id of its pairing.
+                  type: string
+              required:
+              - rule
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpTakeoverPlan'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks what this site's retention would remove if it became the home of a rule's repositories.
   /operations/PurgeProxy:
     post:
       description: Needs a place in `admins` of the policy.

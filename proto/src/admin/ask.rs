@@ -20,7 +20,9 @@ use super::namespaces::{
     PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
-use super::replication::{self, GetReplication, ListDifferences, Replication, SteerReplication, SteerSite};
+use super::replication::{
+    self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
+};
 use super::repositories::{self, GetChart, GetDescription, SetDescription, TagImage};
 use super::running::{ForgetSource, ListSources, Source};
 use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
@@ -184,6 +186,8 @@ asks! {
     SetDescription => (), changes, [Push(repository)];
     SteerSite => replication::Site, changes, [Admin];
     ListDifferences => Vec<replication::Item>, reads, [Audit];
+    ConfirmSite => replication::Site, changes, [Admin];
+    PlanTakeover => replication::TakeoverPlan, reads, [Audit];
     GetChart => repositories::Chart, reads, [Pull(image)];
     RetryCertificate => Decided, changes, [Cluster];
     GetStores => stores::Stores, reads, [Cluster];

@@ -65,6 +65,50 @@ pub enum SiteOrder {
     Forget,
 }
 
+/// Accepts a pairing from an earlier release whose account may not pair sites.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ConfirmSite {
+    /// Name of the rule, or the id of its pairing.
+    pub rule: String,
+}
+
+/// Asks what this site's retention would remove if it became the home of a rule's repositories.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PlanTakeover {
+    /// Name of the rule, or the id of its pairing.
+    pub rule: String,
+}
+
+/// The tags and untagged images that stay at a replica only because its home keeps them.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct TakeoverPlan {
+    /// Number of those that this site's retention would remove at once.
+    pub now: u64,
+    /// Number of those that it would remove later.
+    pub later: u64,
+    /// The names of a few of them.
+    pub examples: Vec<String>,
+}
+
+impl TakeoverPlan {
+    /// The removals in a sentence; `None` if there are none.
+    pub fn removals(&self) -> Option<String> {
+        let Self { now, later, examples } = self;
+        let examples = examples.join(", ");
+        (now + later > 0).then(|| {
+            format!(
+                "retention would remove {now} of the home's tags and images at once and {later} later, like {examples}"
+            )
+        })
+    }
+}
+
 /// Asks for all items of a rule that fail, are held, or are reported.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -87,6 +131,12 @@ pub struct Site {
     pub role: String,
     /// For a rule of the other site, its last recorded visit. One is recorded every 10 minutes.
     pub heard: Option<Time>,
+    /// For a rule of the other site, the account that has made the pairing.
+    #[serde(default)]
+    pub account: Option<String>,
+    /// True if that account has lost its right, so that the pairing has no effect.
+    #[serde(default)]
+    pub ended: bool,
     /// The problem and its remedy.
     pub problem: Option<String>,
 }

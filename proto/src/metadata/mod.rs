@@ -35,7 +35,7 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
 /// it. Each level needs a sentence in [`IMPROVEMENTS`].
-pub const FEATURE_LEVEL: u32 = 5;
+pub const FEATURE_LEVEL: u32 = 6;
 
 /// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
 #[doc(hidden)]
@@ -80,6 +80,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      own; repositories have descriptions, and their pulls are counted; a replica keeps what its home keeps and can take \
      over, and a mirror does not fetch again what retention has removed; `backup.store` gets a copy of the blob store, \
      and `flotillactl store switch` moves to it",
+    "the pairing with another site ends when its account loses the right to pair, and older pairings by accounts without that \
+     right are reported; a standby that gets its access from the home refuses users' changes of robots and documents",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -135,6 +137,8 @@ pub const NAMESPACES_LEVEL: u32 = 5;
 pub const SITES_LEVEL: u32 = 5;
 /// Feature level from which a cluster can have a second blob store, and switch to it.
 pub const STORES_LEVEL: u32 = 5;
+/// Feature level from which a pairing records its admission, whether it copies access, and the address of the other site.
+pub const ADMISSION_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

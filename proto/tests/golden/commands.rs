@@ -280,6 +280,7 @@ fn commands() -> Vec<(&'static str, Command)> {
                 access_from: "cluster".to_owned(),
                 access_to: "other".to_owned(),
                 access_hash: vec![6].into(),
+                ..Default::default()
             }),
             removes: true,
         }),

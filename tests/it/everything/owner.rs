@@ -12,19 +12,22 @@ use http::Method;
 use serde_json::{Value, json};
 
 /// A repository about which only the document has rules.
-const OWN: &str = "team/own";
+pub const OWN: &str = "team/own";
+
+pub fn team_document() -> Value {
+    json!({
+        "rules": [{"repositories": [OWN], "users": [MEMBER], "rights": ["pull"]}],
+        "immutable": [{"repositories": [OWN], "tags": ["stable"]}],
+        "retention": [{"repositories": [APP], "tags": ["*"], "pushed": "1s"}],
+        "quotas": [{"namespace": SMALL, "bytes": "1GiB"}],
+    })
+}
 
 impl Story {
     pub async fn apply_documents(&self) {
         self.site.push(OWN, Some("stable"), &Content::image(OWN)).await.unwrap();
-        let team = json!({
-            "rules": [{"repositories": [OWN], "users": [MEMBER], "rights": ["pull"]}],
-            "immutable": [{"repositories": [OWN], "tags": ["stable"]}],
-            "retention": [{"repositories": [APP], "tags": ["*"], "pushed": "1s"}],
-            "quotas": [{"namespace": SMALL, "bytes": "1GiB"}],
-        });
         let prod = json!({"trust": [{"repositories": ["prod/**"], "severity": "critical", "unscanned": "allow", "mode": "warn"}]});
-        for (namespace, document) in [("team", team), ("prod", prod)] {
+        for (namespace, document) in [("team", team_document()), ("prod", prod)] {
             let mut request = json!({"namespace": namespace, "text": document.to_string()});
             request["removes"] = self.operate_as_owner("PlanNamespace", &request).await["removals"]["number"].clone();
             request["replaces"] = 0.into();

@@ -119,19 +119,7 @@ impl Story {
         self.tell(format!("apply {policy:?}"));
         let file = self.site.cluster.dir().join("policy.json");
         fs::write(&file, policy.document(&self.site.key.public_key_pem()).to_string())?;
-        let plan_and_apply = async || {
-            let plan = self.site.operate(&format!("policy plan {}", file.display())).await?;
-            let confirmation = suggested_option(&plan, "--remove").unwrap_or_default();
-            self.site.operate(&format!("policy apply {} {confirmation}", file.display())).await
-        };
-        // The number changes if a tag expires between the two commands.
-        wait_for("a plan that still holds", PATIENCE, || async {
-            match plan_and_apply().await {
-                Err(refusal) if refusal.to_string().contains("--remove") => None,
-                result => Some(result),
-            }
-        })
-        .await?;
+        self.plan_and_apply("policy", &file.display().to_string()).await?;
         if policy.retention() != self.policy.retention() {
             for image in &mut self.images {
                 image.is_undeleted = false;
@@ -139,5 +127,28 @@ impl Story {
         }
         self.policy = policy;
         Ok(())
+    }
+
+    /// The same for the document of the namespace `team`, as an operator.
+    pub async fn apply_team_document(&self, document: &Value) {
+        let file = self.site.cluster.dir().join("team.json");
+        fs::write(&file, document.to_string()).unwrap();
+        self.plan_and_apply("namespace", &format!("team {}", file.display())).await.unwrap();
+    }
+
+    async fn plan_and_apply(&self, command: &str, arguments: &str) -> Result<String> {
+        let attempt = async || {
+            let plan = self.site.operate(&format!("{command} plan {arguments}")).await?;
+            let confirmation = suggested_option(&plan, "--remove").unwrap_or_default();
+            self.site.operate(&format!("{command} apply {arguments} {confirmation}")).await
+        };
+        // The number changes if a tag expires between the two commands.
+        wait_for("a plan that still holds", PATIENCE, || async {
+            match attempt().await {
+                Err(refusal) if refusal.to_string().contains("--remove") => None,
+                result => Some(result),
+            }
+        })
+        .await
     }
 }

@@ -1,16 +1,18 @@
-//! The promise of a second site: whenever the rule is up to date, both sites serve each digest in use, with the same verdict.
+//! The promise of a second site: whenever the rule is up to date, both sites serve each digest in use, with the same verdict. A
+//! takeover loses nothing, although the standby's rules are stricter.
 
 use super::{
     Story,
     content::Content,
     findings::PROMOTED,
     guards::UNSIGNED,
-    policy::{APP, CACHED, SIGNED},
+    owner::{OWN, team_document},
+    policy::{APP, CACHED, Policy, SIGNED},
     registry::{BUILDER, OBSERVER},
     site::{GRACE, PUSH_TIME, seconds},
 };
 use flotilla_tests::{
-    cluster::Cluster,
+    cluster::{Cluster, Storage},
     relay::{Line, Relay},
     wait::{PATIENCE, saw},
     wait_for,
@@ -34,6 +36,7 @@ pub struct Standby {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Incident {
     CutLine,
+    LoseStandbysStore,
     RestoreStandby,
     RestoreHome,
     Failover,
@@ -44,7 +47,13 @@ impl Story {
         self.push_running_images().await;
         let mut standby = self.add_standby().await;
         self.compare_sites(&mut standby, false).await;
-        let mut incidents = [Incident::CutLine, Incident::RestoreStandby, Incident::RestoreHome, Incident::Failover];
+        let mut incidents = [
+            Incident::CutLine,
+            Incident::LoseStandbysStore,
+            Incident::RestoreStandby,
+            Incident::RestoreHome,
+            Incident::Failover,
+        ];
         incidents.shuffle(&mut self.random);
         for incident in incidents {
             self.tell(format!("{incident:?}"));
@@ -54,6 +63,7 @@ impl Story {
                     self.push_running_images().await;
                     self.play_for(WORK).await;
                 }
+                Incident::LoseStandbysStore => self.lose_store_of(&standby).await,
                 Incident::RestoreStandby => {
                     standby.cluster.nodes[0].kill();
                     standby.cluster.wipe(0).unwrap();
@@ -104,6 +114,45 @@ impl Story {
         std::mem::swap(&mut self.site.cluster, &mut standby.cluster);
     }
 
+    /// The directory is gone for a while, as if it were unmounted.
+    async fn lose_store_of(&mut self, standby: &Standby) {
+        let Storage::Directory(store) = &standby.cluster.storage else { unreachable!("the default") };
+        let away = store.with_extension("away");
+        fs::rename(store, &away).unwrap();
+        fs::write(store, "nothing can be created below a file").unwrap();
+
+        wait_for("a rule that is not up to date", PATIENCE, || async {
+            let problem = self.site.operate("replication status").await.err()?.to_string();
+            problem.contains("cannot read its blob store").then_some(())
+        })
+        .await;
+        let takeover = standby.cluster.nodes[0].operate(&["replication", "takeover", "west"], PATIENCE).await.unwrap();
+        if !String::from_utf8_lossy(&takeover.stderr).contains("cannot read its blob store") {
+            self.violation("a move to a site without its store is not refused", format!("{takeover:?}"));
+        }
+        self.play_for(WORK).await;
+
+        fs::remove_file(store).unwrap();
+        fs::rename(away, store).unwrap();
+    }
+
+    /// An operator has given the standby rules that keep next to nothing, and notices that only after the takeover.
+    async fn take_over_with_stricter_rules(&mut self) {
+        let usual = self.policy;
+        self.apply(Policy { undo: usual.undo, ..usual.strictest() }).await.unwrap();
+        self.apply_team_document(&json!({"retention": [{"repositories": [OWN], "tags": ["*"], "pushed": "1s"}]})).await;
+        self.site.operate("replication takeover west --force").await.unwrap();
+
+        let problems = self.site.read("status").await["problems"].to_string();
+        if !problems.contains("this site has taken over") {
+            self.violation("the retention of a new home does not wait for an operator", problems);
+        }
+
+        self.apply(usual).await.unwrap();
+        self.apply_team_document(&team_document()).await;
+        self.site.operate("gc resume").await.unwrap();
+    }
+
     async fn fail_over_and_back(&mut self, standby: &mut Standby) {
         let mut withdrawn = Content::image("withdrawn");
         withdrawn.sign(&self.site.key);
@@ -112,7 +161,7 @@ impl Story {
         standby.line.set(Line::Cut);
 
         self.switch_sites(standby);
-        self.site.operate("replication takeover west --force").await.unwrap();
+        self.take_over_with_stricter_rules().await;
         let fix = Content::index("fix");
         let report = json!({"images": [format!("{APP}@{}", fix.digest()), format!("{SIGNED}@{}", withdrawn.digest())]})
             .to_string();
@@ -131,7 +180,9 @@ impl Story {
         self.compare_sites(standby, false).await;
         self.tell("failback");
         self.site.operate("replication takeover west").await.unwrap();
+        self.site.operate("gc resume").await.unwrap();
         self.compare_sites(standby, false).await;
+        self.check_documents().await;
         let pulled = self.site.download(SIGNED, None, &withdrawn).await;
         self.expect_refusal(pulled, "sign");
     }

@@ -141,6 +141,14 @@ async fn logins_and_robots_of_each_release_work_through_a_rolling_upgrade() {
 
 #[tokio::test]
 #[ignore = "needs releases"]
+async fn paired_sites_go_on_after_the_upgrade_of_either_one() {
+    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::level5::LEVEL) {
+        features::level5::upgrade_one_site(release, &built(release).join("bin/flotilla")).await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs releases"]
 async fn rules_replicate_to_and_from_each_release() {
     for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {
         let old = built(release).join("bin/flotilla");

@@ -6,6 +6,7 @@ mod features;
 mod format1;
 mod history;
 mod interfaces;
+mod pairings;
 
 use content::{check, fill};
 use flotilla_proto::metadata::{CRC_LEVEL, FEATURE_LEVEL};

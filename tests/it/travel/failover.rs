@@ -216,7 +216,16 @@ async fn the_runbook_for_a_lost_site_starts_a_pinned_deployment_with_the_old_pul
 
     line.set(Line::FAST);
     east.restart(0).await.unwrap();
-    until_rule(&east.nodes[0], "a standby", |rule| rule["direction"] == "from" && rule["waiting"] == 0).await;
+    let is_settled = |rule: &Value| rule["direction"] == "from" && rule["held"] == 1 && rule["waiting"] == 1;
+    until_rule(&east.nodes[0], "a standby with a held tag", is_settled).await;
+    // A held item makes the exit code 1.
+    let listed = at(&east.nodes[0], &format!("! {}", book.block("site-returns").trim())).await;
+    assert!(
+        listed.contains("prod/api:main") && listed.contains(&format!("source {next}, target {stranded}")),
+        "{listed}"
+    );
+    at(&east.nodes[0], book.block("site-overwrite")).await;
+    until_idle(&east.nodes[0]).await;
     let listed = at(&east.nodes[0], book.block("site-returns")).await;
     assert!(listed.contains(&format!("prod/api@{stranded}: only the target has")), "{listed}");
     at(&east.nodes[0], book.block("site-move")).await;

@@ -3,11 +3,15 @@
 mod archives;
 mod failover;
 mod files;
+mod gate;
+mod healing;
 mod homes;
 mod hosts;
 mod mirrors;
 mod rules;
 mod sites;
+mod standby_access;
+mod takeover;
 
 use crate::auth_docs::{Book, Place};
 use flotilla_tests::{
@@ -127,6 +131,27 @@ async fn foreign(node: &Node, habit: impl Fn(&Asked) -> Option<Reply> + Send + S
 
 async fn alone() -> Cluster {
     Cluster::builder().nodes(1).start().await.unwrap()
+}
+
+/// The section `auth` for these users, whose password is `secret`.
+fn users(dir: &Path, names: &[&str]) -> String {
+    let file = dir.join("htpasswd");
+    let hash = bcrypt::hash("secret", 4).unwrap();
+    std::fs::write(&file, names.iter().map(|name| format!("{name}:{hash}\n")).collect::<String>()).unwrap();
+    format!("auth: {}\n", json!({"htpasswd": {"realm": "tests", "path": file}}))
+}
+
+/// All that a command prints, whatever its exit code.
+async fn printed(node: &Node, arguments: &str) -> String {
+    let ended = node.operate(&Vec::from_iter(arguments.split(' ')), LIMIT).await.unwrap();
+    let text = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    flotilla_tests::wait::saw(format_args!("{text}"));
+    text
+}
+
+async fn until_printed(node: &Node, arguments: &str, wanted: &str) -> String {
+    wait_for(wanted, LIMIT, || async { Some(printed(node, arguments).await).filter(|text| text.contains(wanted)) })
+        .await
 }
 
 /// The tags of a repository with their digests, without the fallback tags of referrers.

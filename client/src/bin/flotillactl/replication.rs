@@ -6,7 +6,8 @@ use crate::{
 };
 use clap::Subcommand;
 use flotilla_proto::admin::replication::{
-    self, GetReplication, ListDifferences, Order, SiteOrder, SteerReplication, SteerSite, TAKEOVER_MS,
+    self, ConfirmSite, GetReplication, ListDifferences, Order, PlanTakeover, SiteOrder, SteerReplication, SteerSite,
+    TAKEOVER_MS,
 };
 use std::{process::ExitCode, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -28,14 +29,25 @@ pub(crate) enum Replication {
     },
     /// Make this site the home of a rule's repositories: a failover, or a failback
     ///
-    /// The current home refuses pushes until this site has all of them, and then becomes the standby.
-    #[command(after_help = "flotillactl replication takeover west\nflotillactl replication takeover west --force")]
+    /// The current home refuses pushes until this site has all of them, and then becomes the standby. If this site's retention
+    /// would remove what the home keeps, it is paused until `gc resume`.
+    #[command(after_help = "flotillactl replication takeover west --dry-run\nflotillactl replication takeover west\n\
+        flotillactl replication takeover west --force")]
     Takeover {
         /// Name of the rule
         rule: String,
         /// Do not wait for the home, because it is lost. Its last pushes may be missing here
         #[arg(long)]
         force: bool,
+        /// Only show what this site's retention would remove as the home
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Accept a pairing from an earlier release whose account may not pair sites
+    #[command(after_help = "flotillactl replication confirm west")]
+    Confirm {
+        /// Name of the rule
+        rule: String,
     },
     /// End the pairing with another site, after its rule was removed. This site's own retention then decides alone
     #[command(after_help = "flotillactl replication forget west")]
@@ -71,7 +83,18 @@ pub(crate) enum Replication {
 
 pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<ExitCode> {
     let (rule, order, effect) = match command {
-        Replication::Takeover { rule, force } => return take_over(node, rule, force).await,
+        Replication::Takeover { rule, dry_run: true, .. } => {
+            let plan = node.open()?.ask(PlanTakeover { rule }).await?;
+            let nothing = || "retention would remove nothing that the home keeps".to_owned();
+            node.show(&plan, |plan| line(&takeover_warning(plan).unwrap_or_else(nothing)))?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        Replication::Takeover { rule, force, .. } => return take_over(node, rule, force).await,
+        Replication::Confirm { rule } => {
+            let site = node.open()?.ask(ConfirmSite { rule }).await?;
+            node.show(&site, |site| line(&format!("{} is confirmed", site.id)))?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Replication::Forget { rule } => {
             let site = node.open()?.ask(SteerSite { rule, order: SiteOrder::Forget }).await?;
             node.show(&site, |site| line(&format!("{} is forgotten; it returns if its rule still runs", site.id)))?;
@@ -107,8 +130,22 @@ pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<Exi
     Ok(ExitCode::SUCCESS)
 }
 
+fn takeover_warning(plan: &replication::TakeoverPlan) -> Option<String> {
+    let removals = plan.removals()?;
+    Some(format!(
+        "after the takeover, {removals}. So it is paused then: read flotillactl policy plan, and run flotillactl gc resume"
+    ))
+}
+
 async fn take_over(node: &Node, rule: String, force: bool) -> anyhow::Result<ExitCode> {
     let admin = node.open()?;
+
+    // The server pauses retention by itself, so a takeover need not fail for want of this plan. Older servers have none.
+    let plan = admin.ask(PlanTakeover { rule: rule.clone() }).await.unwrap_or_default();
+    if let Some(warning) = takeover_warning(&plan) {
+        output::complain(&warning);
+    }
+
     let mut site =
         admin.ask(SteerSite { rule, order: if force { SiteOrder::Force } else { SiteOrder::TakeOver } }).await?;
     let end = Instant::now() + Duration::from_millis(TAKEOVER_MS) + LAST_ANSWER;
@@ -148,9 +185,10 @@ fn status(all: &replication::Replication) -> anyhow::Result<()> {
             "{}, role of this site for {}: {}{}",
             site.id,
             site.repositories.join(", "),
-            site.role,
+            if site.ended { "none" } else { &site.role },
             heard.unwrap_or_default()
         ))?;
+        output::lines("  paired by ", site.account.as_slice())?;
         output::lines("  problem: ", site.problem.as_slice())?;
     }
     Ok(())

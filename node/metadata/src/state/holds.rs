@@ -142,7 +142,7 @@ impl<'a> Holds<'a> {
     }
 
     /// The hold of a home that has not released the tag, or without one the manifest.
-    pub(super) fn home(&self, manifest: &wire::Manifest, tag: Option<&str>) -> Result<Option<Hold>, TablesError> {
+    pub fn home(&self, manifest: &wire::Manifest, tag: Option<&str>) -> Result<Option<Hold>, TablesError> {
         let homes = match self.homes.get() {
             Some(homes) => homes,
             None => {
@@ -217,6 +217,17 @@ impl<'a> Holds<'a> {
     pub fn last_pull(&self, manifest: &wire::Manifest) -> Result<Option<u64>, TablesError> {
         let below = self.below(manifest)?;
         Ok(below.values().chain([manifest]).filter(|it| it.pulled_wall > 0).map(|it| it.pulled_mono).max())
+    }
+
+    /// Like [`Holds::last_pull`], but only by clients of this site, and also for a cached image. Other sites learn of this use.
+    pub fn last_local_pull(&self, manifest: &wire::Manifest) -> Result<Option<u64>, TablesError> {
+        let recorded = |manifest: &wire::Manifest| match manifest.waits {
+            _ if manifest.pulled_elsewhere => None,
+            Some(Waits::UsedMono(used)) => Some(used),
+            _ => (manifest.pulled_wall > 0).then_some(manifest.pulled_mono),
+        };
+        let below = self.below(manifest)?;
+        Ok(below.values().chain([manifest]).filter_map(recorded).max())
     }
 
     /// The manifests that an index lists, also through other indexes; about [`ITEMS_MAX`] at most.

@@ -39,16 +39,28 @@ pub fn is_home(pairing: &wire::Pairing) -> bool {
     matches!(pairing.role(), SiteRole::Home | SiteRole::Leaving)
 }
 
-fn pairings_of(tables: &dyn Tables, repository: &str) -> Result<Vec<wire::Pairing>, TablesError> {
+/// True if the account of the other site's rule has lost its right. The pairing then keeps no image and refuses no push, but
+/// removals are still remembered for the day on which the rule returns.
+pub fn has_ended(pairing: &wire::Pairing) -> bool {
+    pairing.admission() == wire::Admission::Ended
+}
+
+/// True if the rule names the repository, and its account has had the right to it.
+pub fn applies_to(pairing: &wire::Pairing, repository: &str) -> bool {
     let names = |patterns: &[String]| patterns.iter().any(|pattern| matches(pattern, repository));
+    names(&pairing.repositories) && (is_own(pairing) || names(&pairing.scope))
+}
+
+fn pairings_of(tables: &dyn Tables, repository: &str) -> Result<Vec<wire::Pairing>, TablesError> {
     let mut all = pairings(tables)?;
-    all.retain(|pairing| names(&pairing.repositories) && (is_own(pairing) || names(&pairing.scope)));
+    all.retain(|pairing| applies_to(pairing, repository));
     Ok(all)
 }
 
 /// The pairings by which another Flotilla decides what a repository keeps. If two sites copy it to each other, neither does.
 pub(crate) fn homes_of(tables: &dyn Tables, repository: &str) -> Result<Vec<wire::Pairing>, TablesError> {
     let (outgoing, mut incoming): (Vec<_>, Vec<_>) = pairings_of(tables, repository)?.into_iter().partition(is_home);
+    incoming.retain(|pairing| !has_ended(pairing));
     incoming.retain(|pairing| !pairing.peer().is_empty() && outgoing.iter().all(|other| other.peer != pairing.peer));
     Ok(incoming)
 }
@@ -67,7 +79,9 @@ pub fn fence(
             Some(_) | None => {}
         }
     }
-    let standby = pairings.into_iter().find(|pairing| is_push && pairing.failover && pairing.role() != SiteRole::Home);
+    let refuses_pushes =
+        |pairing: &wire::Pairing| pairing.failover && pairing.role() != SiteRole::Home && !has_ended(pairing);
+    let standby = pairings.into_iter().find(|pairing| is_push && refuses_pushes(pairing));
     Ok(standby.map(|pairing| Fence::Standby(Box::new(pairing))))
 }
 

@@ -85,7 +85,7 @@ pub struct People {
 
 impl Person {
     /// The person as the record of their account has them.
-    pub(super) fn of(account: Account) -> Self {
+    pub(in crate::auth) fn of(account: Account) -> Self {
         let name = account.name().to_owned();
         let Account { key, record } = account;
         Self {

@@ -82,7 +82,7 @@ impl Robots {
         }
         let allowed = allow.iter().map(|text| Allowed::parse(text)).collect::<Result<Vec<_>, _>>()?;
 
-        let view = self.records.view().await?;
+        let view = self.view_for_change(manager).await?;
         let (full_name, team) = place(&view, manager, &name, &allowed)?;
         let seen = Seen::read(&view, manager)?;
         if view.robot(&full_name)?.is_some() || seen.0.contains_key(&name) {
@@ -105,7 +105,7 @@ impl Robots {
 
     /// Gives a robot a new secret. The present one works for a while; one from before that ends at once.
     pub async fn rotate(&self, manager: &Manager, asked: RotateRobot) -> Result<Credentials, Error> {
-        let view = self.records.view().await?;
+        let view = self.view_for_change(manager).await?;
         let seen = Seen::read(&view, manager)?;
         let name = seen.resolve(&asked.name)?;
         let mut record = self.retire_secret(seen.0[&name].clone(), &asked, view.mono()?)?;
@@ -137,6 +137,7 @@ impl Robots {
         }
         let users = access.users_of_file().await;
         let view = self.records.view().await?;
+        self.records.ensure_users_may_change_access()?;
         let record = view.robot(name)?.ok_or_else(|| unknown(name))?;
         let Some(secret) = record.secret.clone().filter(|secret| stamp(&secret.hash) == robot.stamp) else {
             return beyond("this secret was replaced already: only the newest one can be rotated");
@@ -152,9 +153,18 @@ impl Robots {
 
     /// Deletes a robot.
     pub async fn delete(&self, manager: &Manager, name: &str) -> Result<(), Error> {
-        let seen = Seen::read(&self.records.view().await?, manager)?;
+        let seen = Seen::read(&self.view_for_change(manager).await?, manager)?;
         let name = seen.resolve(name)?;
         self.set(&name, seen.0[&name].secret.clone(), None, &manager.receiver().name).await
+    }
+
+    /// A view with all earlier changes, if the manager may change robots at this site.
+    async fn view_for_change(&self, manager: &Manager) -> Result<View, Error> {
+        let view = self.records.view().await?;
+        if manager.user.is_some() {
+            self.records.ensure_users_may_change_access()?;
+        }
+        Ok(view)
     }
 
     /// The longest life that the policy allows for a new secret.

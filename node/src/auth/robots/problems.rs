@@ -4,6 +4,7 @@ use super::{Allowed, DAY_MS, Robots, has_ended};
 use crate::{
     auth::{
         Access,
+        lookup::has_left,
         pattern::covers,
         rules::{Identity, Rules},
     },
@@ -11,10 +12,7 @@ use crate::{
     metadata::{self, View, query::Account},
 };
 use flotilla_client::words::duration;
-use flotilla_proto::{
-    metadata::HOUR_MS,
-    wire::metadata::{self as wire, Standing},
-};
+use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::Instant;
 
@@ -41,12 +39,9 @@ pub(super) fn leaver(
         return Ok(None);
     }
     let account = view.account(key)?.unwrap_or_else(|| Account { key: key.clone(), ..Account::default() });
-    let is_removed = if key.contains(':') {
-        matches!(account.record.standing(), Standing::Absent | Standing::Refused | Standing::Released)
-    } else {
-        !users.contains(key)
-    };
-    Ok((is_removed || account.record.block.is_some()).then(|| account.name().to_owned()))
+    let has_left =
+        if key.contains(':') { has_left(&account) } else { !users.contains(key) || account.record.block.is_some() };
+    Ok(has_left.then(|| account.name().to_owned()))
 }
 
 fn is_in_use(record: &wire::Robot) -> bool {

@@ -96,10 +96,12 @@ impl Steward<'_> {
         Ok(self.records.scan(finish).await?)
     }
 
+    /// `is_by_user` is false for an operator or an admin.
     pub(crate) async fn apply_namespace(
         &self,
         asked: ApplyNamespace,
         actor: Option<wire::Actor>,
+        is_by_user: bool,
     ) -> Result<Plan, Error> {
         let ApplyNamespace { namespace: name, text, replaces, removes } = asked;
         let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text).await?;
@@ -115,6 +117,9 @@ impl Steward<'_> {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
         let Some(record) = record.filter(|_| plan.is_new) else { return Ok(plan) };
+        if is_by_user {
+            self.records.ensure_users_may_change_access()?;
+        }
         if let Some(removals) =
             plan.removals.as_ref().filter(|removals| removals.needs_number && removals.number != removes)
         {

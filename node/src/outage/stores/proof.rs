@@ -4,6 +4,7 @@
 use crate::{
     backup::write,
     blobstore::Key,
+    marker,
     outage::{Outage, POLL, Store},
     raft::Members,
 };
@@ -141,7 +142,7 @@ impl Store {
     }
 
     fn proof_key(&self, id: u64) -> anyhow::Result<Key> {
-        Ok(Key::archived(&format!("{}proof/{id:016x}", self.place.prefix()))?)
+        marker::proof_key(&self.record, id)
     }
 }
 

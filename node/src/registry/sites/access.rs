@@ -1,6 +1,6 @@
 //! The copy of the policy, the documents of namespaces, the robots and the blocks of accounts, for a standby.
 
-use super::Visitor;
+use super::{Visitor, names};
 use crate::{
     auth::{Policy, Role},
     metadata::{View, state::sites::is_home},
@@ -54,6 +54,7 @@ pub(super) fn read(view: &View, account: &str) -> Result<site::AccessCopy, Error
     let robots = view.robots()?.into_iter().filter(|(name, _)| !is_account(name, account));
     copy.robots.extend(robots.map(|(name, robot)| site::NamedRobot { name, robot: Some(robot) }));
     view.each_account(|found| {
+        copy.accounts.extend(names::of_account(&found));
         if found.record.block.is_some() {
             copy.blocks.push(wire::BlockAccount { account: found.key, block: found.record.block });
         }
@@ -66,6 +67,7 @@ pub(super) fn read(view: &View, account: &str) -> Result<site::AccessCopy, Error
 pub(crate) fn hash(mut copy: site::AccessCopy) -> Bytes {
     copy.mono = 0;
     copy.cluster_id.clear();
+    copy.accounts.clear();
     for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
         *policy = wire::Policy { text: content(policy).to_owned(), ..Default::default() };
     }
@@ -103,6 +105,10 @@ impl Registry {
         if !pairing.failover || is_home(&pairing) || pairing.epoch != replicated.epoch {
             return Err(Error::Conflict("this site is not the standby".to_owned()));
         }
+        if home.only_adds {
+            return self.add_blocks_and_names(home).await;
+        }
+
         let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;
         if let Visitor::Account { caller, .. } = visitor
             && Policy::role_under(policy.clone(), caller) != Role::Admin
@@ -130,8 +136,20 @@ impl Registry {
             let summary = "took over the document of the home site".to_owned();
             self.change_access(wire::SetNamespace { name, document: Some(document), policy_version, summary }).await?;
         }
+        // After the blocks: a binding would turn the block of a name into that of an account.
+        self.bind_names(home.accounts).await?;
         info!("replication {} has copied the policy, the documents and the robots of the home", pairing.id);
         Ok(())
+    }
+
+    async fn add_blocks_and_names(&self, home: site::AccessCopy) -> Result<(), Error> {
+        for blocked in home.blocks.into_iter().filter(|blocked| blocked.block.is_some()) {
+            let known = self.0.metadata.view()?.account(&blocked.account)?;
+            if known.is_none_or(|known| known.record.block.is_none()) {
+                self.change(blocked).await?;
+            }
+        }
+        self.bind_names(home.accounts).await
     }
 
     async fn replace_blocks(

@@ -1,6 +1,6 @@
 //! The tags and manifests of a repository, with all that a replication rule needs to decide about them.
 
-use super::{MALFORMED, parse, source_name, survey::is_pulled};
+use super::{MALFORMED, parse, source_name};
 use crate::{
     auth::{Grant, Pull},
     keeping::Rules,
@@ -79,7 +79,7 @@ impl Registry {
 
 impl Reader<'_> {
     fn is_used(&self, digest: &Digest, manifest: &wire::Manifest, tag: Option<&str>) -> Result<bool, metadata::Error> {
-        Ok(is_pulled(manifest, self.used_since_mono)
+        Ok(self.holds.last_local_pull(manifest)? >= Some(self.used_since_mono)
             || self
                 .holds
                 .sources(&digest.to_bytes(), manifest, tag)?

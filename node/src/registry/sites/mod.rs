@@ -2,17 +2,27 @@
 //! the other one.
 
 mod access;
+pub(crate) mod admission;
 mod inventory;
+mod names;
 pub(crate) mod pairing;
+mod store_check;
 mod survey;
+mod takeover;
 
 pub(crate) use access::hash as access_hash;
+pub(crate) use store_check::Depth;
+pub(super) use store_check::StoreCheck;
+pub(crate) use takeover::is_paused_for_lost_home;
 
 use super::{Error, Registry};
 use crate::{
-    auth::{Caller, Delete, Grant, Kind, Policy, Pull, Push, Right, Role, Scan},
+    auth::{ANONYMOUS, Caller, Delete, Grant, Kind, Policy, Pull, Push, Right, Role, Scan},
     keeping,
-    metadata::{RequestInfo, state::sites::SOURCE_PREFIX},
+    metadata::{
+        RequestInfo,
+        state::sites::{SOURCE_PREFIX, has_ended},
+    },
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -75,9 +85,21 @@ impl Visitor {
     fn scope(&self, right: Right) -> Vec<String> {
         match self {
             Self::Rule(_) => vec!["**".to_owned()],
-            Self::Account { policy, caller, .. } => {
-                policy.scope_of(caller, right).iter().flat_map(|scope| scope.patterns()).map(str::to_owned).collect()
-            }
+            Self::Account { policy, caller, .. } => scope_of(policy, caller, right),
+        }
+    }
+
+    fn may_use(&self, pairing: &wire::Pairing) -> bool {
+        match self {
+            Self::Rule(_) => true,
+            Self::Account { caller, .. } => is_pairing_of(caller, pairing),
+        }
+    }
+
+    fn may_act_for_site(&self, right: Right) -> bool {
+        match self {
+            Self::Rule(_) => true,
+            Self::Account { policy, caller, .. } => policy.may_act_for_site(caller, right),
         }
     }
 
@@ -92,7 +114,15 @@ impl Visitor {
 }
 
 fn account_of(caller: &Caller) -> &str {
-    caller.name().unwrap_or("anonymous")
+    caller.name().unwrap_or(ANONYMOUS)
+}
+
+fn is_pairing_of(caller: &Caller, pairing: &wire::Pairing) -> bool {
+    pairing.account == account_of(caller) && !has_ended(pairing)
+}
+
+fn scope_of(policy: &Policy, caller: &Caller, right: Right) -> Vec<String> {
+    policy.scope_of(caller, right).iter().flat_map(|scope| scope.patterns()).map(str::to_owned).collect()
 }
 
 fn parse<T: FromStr>(text: &str) -> Result<T, Error> {
@@ -127,10 +157,24 @@ impl Registry {
         if !is_label(&site) {
             return Err(MALFORMED);
         }
+        let kind = kind.ok_or(MALFORMED)?;
+
+        if let Some(refusal) = admission::refusal(&self.0.metadata.view()?, &visitor, &site, &kind)? {
+            // This answer makes a rule of any release copy as an ordinary client. One with `failover` cannot.
+            return match kind {
+                Ask::Meet(site::Meet { pairing: Some(theirs), .. })
+                    if !theirs.failover && !visitor.scope(Right::Push).is_empty() =>
+                {
+                    Ok(site::Met { refusal, ..Default::default() }.encode_to_vec().into())
+                }
+                _ => Err(Error::Forbidden(refusal)),
+            };
+        }
+
         let nothing = |()| Vec::new();
-        let answer = match kind.ok_or(MALFORMED)? {
+        let answer = match kind {
             Ask::Meet(asked) => self.meet(&visitor, &site, asked).await?.encode_to_vec(),
-            Ask::GetSurvey(asked) => self.site_survey(visitor, site, asked).await?,
+            Ask::GetSurvey(asked) => self.site_survey(visitor, site, replicated, asked).await?,
             Ask::ReportUse(asked) => self.take_use(&visitor, &site, asked).await.map(nothing)?,
             Ask::GetInventory(asked) => {
                 let may_scan = visitor.may::<Scan>(&asked.repository);

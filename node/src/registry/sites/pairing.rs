@@ -3,19 +3,19 @@
 //! A planned move has three steps: the standby is `Asking`; the home is `Leaving`, and refuses pushes; when nothing is left to
 //! copy, the rule begins a new epoch. A forced move begins one at once. A site that sees a higher epoch takes the other role.
 
-use super::{MALFORMED, Visitor, account_of, are_patterns, is_label, source_name};
+use super::{MALFORMED, Visitor, admission::needed_right, are_patterns, is_label, is_pairing_of, source_name};
 use crate::{
-    auth::{Caller, Grant, Kind, Right},
+    auth::{Caller, Grant, Kind},
     metadata::{
         self, View,
-        state::sites::{self, Fence, is_home, is_own},
+        state::sites::{self, Fence, has_ended, is_home, is_own},
     },
     registry::{Error, Registry},
 };
 use flotilla_proto::{
-    metadata::HOUR_MS,
+    metadata::{ADMISSION_LEVEL, HOUR_MS},
     wire::{
-        metadata::{self as wire, SiteRole},
+        metadata::{self as wire, Admission, SiteRole},
         site,
     },
 };
@@ -24,6 +24,8 @@ use tracing::info;
 /// Maximum number of rules of other sites.
 const GUESTS_MAX: usize = 100;
 const ATTEMPTS: u32 = 8;
+/// Longest address of another site, in bytes.
+const URL_BYTES_MAX: usize = 256;
 /// Shortest time between two records of a visit.
 pub(crate) const HEARD_STEP_MS: u64 = HOUR_MS / 6;
 
@@ -59,7 +61,9 @@ fn guest_id(view: &View, site: &str, account: &str, theirs: &wire::Pairing) -> R
     guests.retain(|pairing| !is_own(pairing));
     let known = guests.iter().find(|known| known.peer() == site && known.rule == theirs.rule);
     let is_similar = |known: &&wire::Pairing| {
-        (known.failover || known.epoch > 0)
+        let has_effect = !has_ended(known) || is_home(known);
+        has_effect
+            && (known.failover || known.epoch > 0)
             && known.repositories.iter().any(|pattern| theirs.repositories.contains(pattern))
     };
     match known.or_else(|| guests.iter().find(is_similar)) {
@@ -88,9 +92,14 @@ impl Registry {
             let mut pairing = before.clone();
             change(&mut pairing, &view.cluster()?)?;
             drop(view);
+
+            self.pause_if_unprotected(&before, &pairing).await?;
             if pairing == before
                 || self.change(wire::SetPairing { pairing: Some(pairing.clone()), removes: false }).await?.count > 0
             {
+                if before.version == 0 && !is_own(&pairing) {
+                    info!("replication {id}: {} has paired this site as a replica", pairing.account);
+                }
                 if pairing.epoch != before.epoch {
                     info!(
                         "replication {id}: the home is now {} site",
@@ -115,11 +124,7 @@ impl Registry {
     }
 
     pub(super) async fn pairing_of(&self, visitor: &Visitor, id: &str) -> Result<wire::Pairing, Error> {
-        let pairing = self
-            .view()
-            .await?
-            .pairing(id)?
-            .filter(|pairing| matches!(visitor, Visitor::Rule(_)) || pairing.account == visitor.name());
+        let pairing = self.view().await?.pairing(id)?.filter(|pairing| visitor.may_use(pairing));
         pairing.ok_or_else(|| Error::Conflict("this site does not know the rule".to_owned()))
     }
 
@@ -130,12 +135,12 @@ impl Registry {
         claimed: wire::Replicated,
     ) -> Result<Option<wire::Replicated>, Error> {
         let pairing = self.0.metadata.view()?.pairing(&claimed.pairing)?;
-        Ok(pairing.is_none_or(|pairing| pairing.account == account_of(caller)).then_some(claimed))
+        Ok(pairing.is_none_or(|pairing| is_pairing_of(caller, &pairing)).then_some(claimed))
     }
 
     pub(super) async fn meet(&self, visitor: &Visitor, site: &str, asked: site::Meet) -> Result<site::Met, Error> {
         let own_site = self.view().await?.site_id()?;
-        let Some(theirs) = asked.pairing else { return Ok(site::Met { site: own_site, pairing: None }) };
+        let Some(theirs) = asked.pairing else { return Ok(site::Met { site: own_site, ..Default::default() }) };
         if site.is_empty()
             || !is_label(&theirs.rule)
             || !are_patterns(&theirs.repositories)
@@ -148,16 +153,24 @@ impl Registry {
                 "the rule names its own cluster, or one that was restored from its backup".to_owned(),
             ));
         }
-        // A standby refuses the pushes of all others, so the right to push is not enough for that.
-        let right = if theirs.failover { Right::Delete } else { Right::Push };
+        let right = needed_right(&theirs);
         let scope = visitor.scope(right);
         if scope.is_empty() {
             return Err(Error::Forbidden(format!("the rule's account needs the right `{}`", right.as_str())));
         }
         let account = visitor.name();
         let id = guest_id(&self.0.metadata.view()?, site, &account, &theirs)?;
+
+        // Without the right, the gate has only let the visitor continue a pairing from an earlier release.
+        let has_right = visitor.may_act_for_site(right);
+        // Earlier releases do not send `copies_access`, but have a hash after their first copy.
+        let copies_access = (theirs.copies_access || !theirs.access_hash.is_empty()) && visitor.ensure_admin().is_ok();
+        let is_plain_url = asked.url.len() <= URL_BYTES_MAX && asked.url.bytes().all(|byte| byte.is_ascii_graphic());
+
         let change = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
-            if own.version == 0 && theirs.failover && !is_home(&theirs) {
+            if own.version == 0 && !has_right {
+                return Err(Error::Forbidden("an operator has just removed this pairing".to_owned()));
+            } else if own.version == 0 && theirs.failover && !is_home(&theirs) {
                 return Err(Error::Conflict(format!(
                     "the home has lost its data: restore it, or run flotillactl replication takeover {} --force at the standby",
                     theirs.rule
@@ -165,6 +178,7 @@ impl Registry {
             } else if own.version == 0 {
                 own.set_role(SiteRole::Replica);
             } else if own.account != account
+                && !has_ended(own)
                 && !own.scope.iter().all(|earlier| scope.iter().any(|pattern| crate::auth::covers(pattern, earlier)))
             {
                 return Err(Error::Conflict(format!(
@@ -179,11 +193,19 @@ impl Registry {
             own.repositories.clone_from(&theirs.repositories);
             own.failover = theirs.failover;
             own.account.clone_from(&account);
-            own.scope.clone_from(&scope);
+            if has_right {
+                own.scope.clone_from(&scope);
+            }
+            if has_right && cluster.feature_level >= ADMISSION_LEVEL {
+                own.set_admission(Admission::ByRight);
+                own.copies_access = copies_access;
+                own.peer_url = if is_plain_url { asked.url.clone() } else { String::new() };
+            }
             settle(own, &theirs, cluster.mono);
             Ok(())
         };
-        Ok(site::Met { site: own_site, pairing: Some(self.update_pairing(&id, change).await?) })
+        let pairing = self.update_pairing(&id, change).await?;
+        Ok(site::Met { site: own_site, pairing: Some(pairing), ..Default::default() })
     }
 
     /// Fails if a pairing forbids a change.

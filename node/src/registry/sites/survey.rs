@@ -1,9 +1,12 @@
 //! The overview of a site: one hash for each repository, and the images in use.
 
-use super::{MALFORMED, Visitor, access, are_patterns, parse, source_name};
+use super::{Depth, MALFORMED, Visitor, access, are_patterns, names, parse, source_name};
 use crate::{
     auth::{Pull, Scan, matches},
-    metadata::View,
+    metadata::{
+        self, View,
+        state::{holds::Holds, sites::is_home},
+    },
     registry::{Error, Registry},
 };
 use flotilla_proto::{
@@ -14,19 +17,9 @@ use flotilla_proto::{
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
-use wire::manifest::Waits;
 
 /// A pull counts as use for at least this time, so that a comparison sees it.
 const USE_MIN_MS: u64 = 10_000;
-
-/// True if a client of this site has pulled the manifest since this time.
-pub(super) fn is_pulled(manifest: &wire::Manifest, since_mono: u64) -> bool {
-    let pulled = match manifest.waits {
-        Some(Waits::UsedMono(at)) => Some(at),
-        _ => (manifest.pulled_wall > 0).then_some(manifest.pulled_mono),
-    };
-    !manifest.pulled_elsewhere && pulled >= Some(since_mono)
-}
 
 /// The references that run here, by repository. The reports of `site` itself do not count.
 fn running(view: &View, site: &str) -> Result<BTreeMap<String, BTreeSet<String>>, Error> {
@@ -51,18 +44,38 @@ impl Registry {
         &self,
         visitor: Visitor,
         site: String,
+        replicated: Option<wire::Replicated>,
         asked: site::GetSurvey,
     ) -> Result<Vec<u8>, Error> {
         if !are_patterns(&asked.repositories) {
             return Err(MALFORMED);
         }
+        let store_problem = self.store_problem_as_replica(&visitor, replicated).await?.unwrap_or_default().to_owned();
+
         let view = self.view().await?;
         let registry = self.clone();
         let read = move || {
-            let encoded = registry.read_survey(&view, &visitor, &site, &asked)?.encode_to_vec();
+            let survey = registry.read_survey(&view, &visitor, &site, &asked)?;
+            let encoded = site::Survey { store_problem, ..survey }.encode_to_vec();
             Ok(if Sha256::digest(&encoded)[..] == asked.known { Vec::new() } else { encoded })
         };
         self.0.threads.in_turn(read).await?
+    }
+
+    /// The store of the home is not checked, so that the home can move away from a store that fails.
+    async fn store_problem_as_replica(
+        &self,
+        visitor: &Visitor,
+        replicated: Option<wire::Replicated>,
+    ) -> Result<Option<&'static str>, Error> {
+        let Some(replicated) = replicated else { return Ok(None) };
+        let pairing = self.0.metadata.view()?.pairing(&replicated.pairing)?;
+        let Some(pairing) = pairing.filter(|pairing| visitor.may_use(pairing) && !is_home(pairing)) else {
+            return Ok(None);
+        };
+
+        let depth = if pairing.role() == wire::SiteRole::Asking { Depth::Full } else { Depth::Routine };
+        Ok(self.store_problem(depth).await)
     }
 
     fn read_survey(
@@ -78,7 +91,9 @@ impl Registry {
         if let Some(access) = &asked.access
             && visitor.ensure_admin().is_ok()
         {
-            survey.access_hash = access::hash(access::read(view, &access.account)?);
+            let copy = access::read(view, &access.account)?;
+            survey.accounts_hash = names::hash(&copy.accounts);
+            survey.access_hash = access::hash(copy);
         }
         let mut running = if asked.silence_ms.is_some() { running(view, site)? } else { BTreeMap::new() };
         let is_meant =
@@ -141,11 +156,11 @@ impl Registry {
             return Ok(pulls);
         }
         let Some(found) = view.repository(&parse(&repository.name)?)? else { return Ok(pulls) };
+        let holds = Holds::new(view.tables(), cluster, found.id.as_bytes(), &repository.name);
         for digest in view.manifests(found.id, None, usize::MAX)? {
-            if view
-                .manifest(found.id, &digest)?
-                .is_some_and(|manifest| is_pulled(&manifest, cluster.mono.saturating_sub(window_ms)))
-            {
+            let Some(manifest) = view.manifest(found.id, &digest)? else { continue };
+            let pulled = holds.last_local_pull(&manifest).map_err(metadata::Error::from)?;
+            if pulled >= Some(cluster.mono.saturating_sub(window_ms)) {
                 pulls.insert(digest.to_string());
             }
         }

@@ -41,6 +41,8 @@ pub(super) struct Checks {
     forgets: bool,
     /// See [`Checked::is_moving`].
     is_moving: bool,
+    /// True if the target could not use its blob store at the last check.
+    target_lacks_store: bool,
     /// Replicated time of the last check that succeeded while this node led.
     succeeded_mono: u64,
     /// The role and the epoch in this site's record.
@@ -59,6 +61,7 @@ impl Checks {
             is_wanted: false,
             forgets: false,
             is_moving: false,
+            target_lacks_store: false,
             succeeded_mono: 0,
             seen: None,
         }
@@ -149,6 +152,7 @@ impl RuleRun<'_> {
             restored_wall: self.progress.restored_wall,
             silence: Duration::from_millis(silence_ms),
             may_move: !self.is_paused()
+                && !self.checks.target_lacks_store
                 && self.stopped_deletes == 0
                 && self.saved.summary.as_ref().is_none_or(|summary| summary.held == 0),
         };
@@ -167,7 +171,10 @@ impl RuleRun<'_> {
         };
         self.checks.rest_after(self.checks.began);
         self.checks.is_moving = checked.is_moving;
-        if self.queue.get(&Job::Check).is_some_and(|task| task.state() == TaskState::Waiting) {
+        let store_problem = checked.store_problem.clone();
+        self.checks.target_lacks_store = store_problem.is_some();
+        let has_failed = self.queue.get(&Job::Check).is_some_and(|task| task.state() == TaskState::Waiting);
+        if has_failed && store_problem.is_none() {
             self.queue.remove(&Job::Check);
             self.queue.hurry();
         }
@@ -181,6 +188,7 @@ impl RuleRun<'_> {
             self.queue.revise(|_, _| false);
         }
         match &checked.remark {
+            _ if store_problem.is_some() => {}
             Some(remark) => self.add(
                 Job::Check,
                 wire::Task { state: TaskState::Reported.into(), reason: cut(remark), ..Default::default() },
@@ -193,7 +201,10 @@ impl RuleRun<'_> {
         } else {
             self.take_changes(checked);
         }
-        Ok(())
+        match store_problem {
+            Some(problem) => self.fail_check(Error::Invalid(problem)).await,
+            None => Ok(()),
+        }
     }
 
     fn take_changes(&mut self, checked: Checked) {
@@ -209,14 +220,22 @@ impl RuleRun<'_> {
         {
             self.note_comparison();
         }
+        self.follow_access(&checked);
         self.checks.memory = checked.memory;
         for name in checked.changed {
             self.add(Job::Compare(name), wire::Task { bulk: true, ..Default::default() });
         }
-        if !checked.access_differs {
-            self.queue.remove(&Job::CopyAccess);
-        } else if self.queue.get(&Job::CopyAccess).is_none_or(|task| task.state() == TaskState::Waiting) {
+    }
+
+    fn follow_access(&mut self, checked: &Checked) {
+        let is_held = self.queue.get(&Job::CopyAccess).is_some_and(|task| task.state() == TaskState::Held);
+        // A held copy runs again after each change, to pass on new blocks.
+        let needs_copy = checked.access_differs && (!is_held || checked.access_has_changed);
+
+        if needs_copy || checked.has_new_names {
             self.add(Job::CopyAccess, wire::Task { bulk: true, ..Default::default() });
+        } else if !checked.access_differs && (is_held || !self.link.rule.access) {
+            self.queue.remove(&Job::CopyAccess);
         }
     }
 

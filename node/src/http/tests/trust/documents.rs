@@ -124,6 +124,7 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
             .apply_namespace(
                 ApplyNamespace { namespace: "prod".to_owned(), text, replaces: plan.version, removes },
                 None,
+                false,
             )
             .await
     };

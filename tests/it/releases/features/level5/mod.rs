@@ -151,6 +151,23 @@ pub(in crate::releases) async fn pack(release: Release, program: &Path) {
     store_files(&sites.home.cluster, &golden(release, HOME_FILE));
 }
 
+/// Upgrades only the home, and in another run only the standby. The other site stays with `program`.
+pub(in crate::releases) async fn upgrade_one_site(release: Release, program: &Path) {
+    for upgrades_home in [true, false] {
+        let (mut sites, facts) = Sites::unpack(release).await;
+        let stays = if upgrades_home { &mut sites.standby } else { &mut sites.home };
+        program.clone_into(&mut stays.cluster.nodes[0].program);
+        sites.standby.start().await;
+        sites.home.start().await;
+
+        let upgraded = if upgrades_home { &sites.home } else { &sites.standby };
+        upgraded.until("cluster upgrade", |upgrade| upgrade["level"] == FEATURE_LEVEL).await;
+        pairing::check_standby(&sites.standby, &facts.team_robot).await;
+        pairing::check_block(&sites).await;
+        pairing::check_takeover(&sites).await;
+    }
+}
+
 fn releases() -> impl Iterator<Item = Release> {
     RELEASES.into_iter().filter(|release| release.feature_level >= LEVEL)
 }
@@ -168,6 +185,11 @@ async fn the_paired_sites_of_each_release_open() {
         sites.check_home(&facts).await;
         teams::check_webhook(&sites).await;
         sites.home.run("store status --wait").await;
+
+        for site in [&sites.standby, &sites.home] {
+            site.until("cluster upgrade", |upgrade| upgrade["level"] == FEATURE_LEVEL).await;
+        }
+        pairing::check_block(&sites).await;
         pairing::check_takeover(&sites).await;
     }
 }

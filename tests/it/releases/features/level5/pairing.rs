@@ -59,6 +59,13 @@ pub(super) async fn check_standby(standby: &Registry, team_robot: &str) {
     teams::check_rights(standby, team_robot).await;
 }
 
+/// A revocation reaches the standby, whose pairing has needed no command.
+pub(super) async fn check_block(sites: &Sites) {
+    sites.home.run("account block bob").await;
+    until_status(&sites.standby, &teams::user("bob"), "/v2/", 401).await;
+    assert_eq!(sites.standby.ask("replication status").await["sites"][0]["problem"], Value::Null);
+}
+
 /// Moves the home as planned. The rule then copies in the other direction.
 pub(super) async fn check_takeover(sites: &Sites) {
     until_up_to_date(&sites.home).await;

@@ -1,0 +1,54 @@
+//! Finds the caller behind a stored account name without credentials, to tell if it still has a right.
+
+use super::{
+    Access, Caller, Person,
+    robots::{self, Robot},
+};
+use crate::metadata::{self, query::Account};
+use flotilla_proto::wire::metadata::Standing;
+use std::sync::Arc;
+
+/// The name under which a caller without credentials is stored.
+pub(crate) const ANONYMOUS: &str = "anonymous";
+
+/// The present state of an account.
+pub(crate) enum Lookup {
+    Active(Caller),
+    /// It was deleted or blocked, or its source no longer has it.
+    Gone,
+    /// Only its own request would tell: the groups of a job are in its token.
+    Unknown,
+}
+
+/// True if the person is blocked, or has left their directory or provider.
+pub(super) fn has_left(account: &Account) -> bool {
+    let is_removed = matches!(account.record.standing(), Standing::Absent | Standing::Refused | Standing::Released);
+    is_removed || account.record.block.is_some()
+}
+
+impl Access {
+    /// A robot whose secret has only expired is active.
+    pub(crate) async fn look_up(&self, name: &str) -> Result<Lookup, metadata::Error> {
+        let is_in_file = self.is_in_file(name).await;
+        let Some(records) = self.records() else { return Ok(Lookup::Unknown) };
+        let view = records.metadata.view()?;
+
+        if let Some(robot) = name.strip_prefix(robots::PREFIX) {
+            let record = view.robot(robot)?;
+            return Ok(record.map_or(Lookup::Gone, |record| Lookup::Active(Robot::of(robot, &record, String::new()))));
+        }
+
+        let account = view.account(name)?;
+        // Names from a directory, a provider or a CI system begin with that source and a colon.
+        let has_source = name.contains(':');
+        Ok(match account {
+            Some(account) if has_source && has_left(&account) => Lookup::Gone,
+            Some(account) if has_source => Lookup::Active(Caller::Person(Arc::new(Person::of(account)))),
+            None if has_source => Lookup::Unknown,
+            Some(account) if account.record.block.is_some() => Lookup::Gone,
+            _ if is_in_file => Lookup::Active(Caller::User(name.into())),
+            _ if name == ANONYMOUS => Lookup::Active(Caller::Anonymous),
+            _ => Lookup::Gone,
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! Ends the pairings whose accounts have lost their right, and finds those from earlier releases that never had it.
+
+use crate::{
+    auth::Access,
+    metadata::state::sites::is_own,
+    registry::{Registry, sites::admission},
+    workers::{Report, Worker},
+};
+use async_trait::async_trait;
+use flotilla_proto::{metadata::ADMISSION_LEVEL, wire::metadata as wire};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+pub(crate) struct PairingReview {
+    pub(crate) registry: Registry,
+    pub(crate) access: Arc<Access>,
+}
+
+impl PairingReview {
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
+}
+
+#[async_trait]
+impl Worker for PairingReview {
+    const NAME: &'static str = "pairings";
+
+    async fn pass(&mut self, _: &CancellationToken) -> anyhow::Result<Report> {
+        let mut report = Report::default();
+        let view = self.registry.metadata().view()?;
+        if view.cluster()?.feature_level < ADMISSION_LEVEL {
+            return Ok(report);
+        }
+        let pairings = view.pairings()?;
+        drop(view);
+
+        for before in pairings.into_iter().filter(|pairing| !is_own(pairing)) {
+            let account = self.access.look_up(&before.account).await?;
+            let mut reviewed = before.clone();
+            admission::review(&mut reviewed, &account, &self.access.newest_policy());
+            if reviewed == before {
+                continue;
+            }
+
+            // A visit or an operator may have changed the record meanwhile. Then the next pass looks again.
+            let replace = |stored: &mut wire::Pairing, _: &wire::Cluster| {
+                if *stored == before {
+                    stored.clone_from(&reviewed);
+                }
+                Ok(())
+            };
+            if self.registry.update_pairing(&before.id, replace).await?.admission() == wire::Admission::Ended {
+                warn!(
+                    "replication {}: the pairing has ended, because {} has lost its right",
+                    before.id, before.account
+                );
+            }
+            report.done += 1;
+        }
+        Ok(report)
+    }
+}

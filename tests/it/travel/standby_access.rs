@@ -1,0 +1,123 @@
+//! Revocations reach a standby that gets its access from the home.
+
+use super::*;
+use crate::access::{get, people::directory};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use flotilla_tests::{
+    directory::{BASE, Directory, user_entry},
+    http::Response,
+};
+use tempfile::TempDir;
+
+const HOME_URL: &str = "https://east.example.com";
+
+/// A home and its standby, as in `docs/second-site.md`. `auth` is that section of both.
+async fn two_sites(auth: &str, rules: Value) -> (Cluster, Cluster) {
+    let policy = json!({"admins": ["robot:east"], "rules": rules});
+    let west = Cluster::builder().nodes(1).sections(auth).start().await.unwrap();
+    keep(&west.nodes[0], policy.clone()).await;
+
+    let password = robot(&west.nodes[0], "east", "**:pull,push,delete,scan").await;
+    let rule =
+        to(&west.nodes[0].http, json!({"failover": true, "access": true, "username": "east", "password": password}));
+    let east = Cluster::builder()
+        .nodes(1)
+        .http_section(&format!("  host: {HOME_URL}\n"))
+        .sections(&format!("{auth}replication: {{rules: {rule}}}\n"));
+    let east = east.start().await.unwrap();
+    keep(&east.nodes[0], policy).await;
+    (east, west)
+}
+
+fn basic(user: &str, password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
+}
+
+async fn post(site: &Cluster, authorization: &str, path: &str, body: &Value) -> Response {
+    let fields = [("authorization", authorization), ("content-type", "application/json")];
+    site.client().send_body(Method::POST, path, &fields, full(body.to_string().into())).await.unwrap()
+}
+
+async fn until_login_gets(site: &Cluster, authorization: &str, status: u16) {
+    wait_for(&format!("status {status}"), LIMIT, || async {
+        get(&site.nodes[0], authorization, "/v2/").await.expect(status).ok()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_standby_sends_users_to_the_home_and_gets_blocks_while_an_operator_holds_the_copy() {
+    let dir = TempDir::new().unwrap();
+    let rules = json!([{"repositories": ["pay/**"], "users": ["ann", "cat"], "rights": ["own"]}]);
+    let (east, west) = two_sites(&users(dir.path(), &["ann", "cat"]), rules).await;
+    let ann = basic("ann", "secret");
+    let created = post(&east, &ann, "/api/v1/robots", &json!({"name": "ci", "allow": ["pay/**:pull"]})).await;
+    let created: Value = serde_json::from_slice(&created.expect(200).unwrap().body).unwrap();
+    let team_robot = basic("pay/ci", created["secret"].as_str().unwrap());
+    until_login_gets(&west, &team_robot, 200).await;
+
+    let new_robot = json!({"name": "new", "allow": ["pay/**:pull"]});
+    let document =
+        json!({"namespace": "pay", "text": "immutable: [{repositories: ['pay/**'], tags: ['v*']}]", "replaces": 0});
+    let changes = [
+        (&team_robot, "/api/v1/robots/rotate", json!({"name": "ci"})),
+        (&ann, "/api/v1/robots", new_robot.clone()),
+        (&ann, "/api/v1/robots/rotate", json!({"name": "ci"})),
+        (&ann, "/api/v1/operations/DeleteRobot", json!({"name": "ci"})),
+        (&ann, "/api/v1/operations/ApplyNamespace", document),
+    ];
+    for (authorization, path, body) in &changes {
+        let answer = post(&west, authorization, path, body).await;
+        let text = String::from_utf8_lossy(&answer.body);
+        assert!(
+            answer.status.is_client_error() && text.contains(&format!("change them at {HOME_URL}")),
+            "{path}: {text}"
+        );
+    }
+
+    robot(&west.nodes[0], "stray", "pay/**:pull").await;
+    until_rule(&east.nodes[0], "a held copy", |rule| rule["held"] == 1).await;
+    until_login_gets(&west, &basic("cat", "secret"), 200).await;
+    east.nodes[0].ask(&["account", "block", "cat"]).await;
+    until_login_gets(&west, &basic("cat", "secret"), 401).await;
+    assert!(west.nodes[0].ask(&["robot", "list"]).await.contains("stray"));
+
+    // After a move, the other site refuses them.
+    west.nodes[0].ask(&["robot", "delete", "stray"]).await;
+    compared(&east.nodes[0]).await;
+    west.nodes[0].ask(&["replication", "takeover", "west"]).await;
+    post(&west, &ann, "/api/v1/robots", &new_robot).await.expect(200).unwrap();
+    let refusal = post(&east, &ann, "/api/v1/robots", &new_robot).await.expect(403).unwrap();
+    assert!(String::from_utf8_lossy(&refusal.body).contains(&west.nodes[0].http), "{refusal:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs slapd"]
+async fn the_name_of_a_leaver_stays_bound_at_the_standby_until_the_home_releases_it() {
+    let ldap = Directory::open_ldap().await.unwrap();
+    let auth = format!("auth: {}\n", json!({"ldap": directory::open_ldap(&ldap, json!({}))}));
+    let rules = json!([{"repositories": ["pay/**"], "users": ["ldap:ann", "ldap:bob", "ldap:u4"], "rights": ["own"]}]);
+    let (east, west) = two_sites(&auth, rules).await;
+    for user in ["ann", "bob", "u4"] {
+        until_login_gets(&east, &directory::own(user), 200).await;
+    }
+
+    // Both leave, and newcomers get their names. The operator blocks only one of them.
+    east.nodes[0].ask(&["account", "block", "ldap:bob"]).await;
+    for user in ["bob", "u4"] {
+        ldap.change(&format!("dn: uid={user},ou=people,{BASE}\nchangetype: delete\n\n{}", user_entry(user)))
+            .await
+            .unwrap();
+    }
+    compared(&east.nodes[0]).await;
+    for user in ["bob", "u4"] {
+        let refusal = get(&west.nodes[0], &directory::own(user), "/v2/").await.expect(401).unwrap();
+        assert!(String::from_utf8_lossy(&refusal.body).contains("belongs to another account"), "{refusal:?}");
+    }
+    // The person whom a copied name belongs to gets in.
+    get(&west.nodes[0], &directory::own("ann"), "/v2/").await.expect(200).unwrap();
+
+    east.nodes[0].ask(&["account", "release", "ldap:bob"]).await;
+    until_login_gets(&west, &directory::own("bob"), 200).await;
+    assert_eq!(compared(&east.nodes[0]).await["held"], 0);
+}

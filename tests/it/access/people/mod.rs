@@ -8,6 +8,7 @@ mod histories;
 mod offboarding;
 mod operations;
 mod provider;
+mod routes;
 mod sign_in;
 mod teams;
 pub mod upgrade;

@@ -1,4 +1,4 @@
-//! Every operation of the table of requests, with every kind of caller.
+//! Every operation of the table of requests, and every other route that changes state, with every kind of caller.
 
 use super::{provider::Provider, *};
 use flotilla_proto::admin::ask::Ask;
@@ -27,7 +27,7 @@ const USERS: [(&str, &str); 9] = [
     ("reader", "login list pull"),
     ("developer", "login list pull folder push"),
     ("maintainer", "login list pull folder push delete manage"),
-    ("observer", "login list pull folder push delete manage"),
+    ("observer", "login list pull folder push delete manage site"),
     ("owner", "login list pull folder push delete manage own"),
     ("auditor", "audit"),
     ("admin", "admin"),
@@ -110,7 +110,7 @@ async fn operate(node: &Node, authorization: &str, operation: &str, request: &Va
 }
 
 #[tokio::test]
-async fn each_operation_admits_exactly_its_callers() {
+async fn each_operation_and_route_admits_exactly_its_callers() {
     let (issuer, provider) = (Issuer::start().await, Provider::start().await);
     let (file, hash) = (issuer.dir.path().join("users"), bcrypt::hash("secret", 4).unwrap());
     std::fs::write(&file, USERS.map(|(user, _)| format!("{user}:{hash}\n")).concat()).unwrap();
@@ -121,7 +121,7 @@ async fn each_operation_admits_exactly_its_callers() {
     let cluster = Cluster::builder().nodes(1).sections(&sections).start().await.unwrap();
     let node = &cluster.nodes[0];
     apply(node, "rules: [{repositories: '**', users: $all, rights: push}]").await;
-    for repository in ["pay/api", "hidden/api"] {
+    for repository in ["pay/api", "pay/spare", "hidden/api"] {
         node.client().push_image(repository, "v1", "the same").await.unwrap();
     }
     apply(node, POLICY).await;
@@ -131,16 +131,19 @@ async fn each_operation_admits_exactly_its_callers() {
     provider.set("1", "lead@example.com", &["leads"]);
 
     let owns = "login list pull folder push delete own";
+    let (cookie, login_of_provider) = provider.log_in(node, "1").await;
+    let created = create_robot(node, &user("maintainer"), "own").await;
     let mut callers = Vec::from(USERS.map(|(name, has)| (name, user(name), has)));
     callers.extend([
         ("nobody", String::new(), "list"),
         ("a forged token", "Bearer forged".to_owned(), ""),
         ("an admin's token", bearer(&login(node, &user("admin")).await), "login"),
         ("an owner's token for pulls", bearer(&login(node, &user("owner")).await), "login pull"),
-        ("a robot", robot(node, "ci").await, "login list pull folder push robot"),
-        ("a robot in admins", robot(node, "gitops").await, "admin"),
+        ("a robot", robot(node, "ci").await, "login list pull folder push robot site"),
+        ("a team's robot", secret_in(created, "pay/own"), "login list pull folder push robot"),
+        ("a robot in admins", robot(node, "gitops").await, "admin push"),
         ("a job", basic("job", &issuer.signer.sign(&github("pay", "main"))), owns),
-        ("a login of OpenID Connect", provider.log_in(node, "1").await.1, owns),
+        ("a login of OpenID Connect", login_of_provider, "login list pull folder push delete own person"),
     ]);
     let public: Value = serde_yaml_ng::from_str(PUBLIC).unwrap();
     let mut flaws = Vec::new();
@@ -153,16 +156,26 @@ async fn each_operation_admits_exactly_its_callers() {
             } else {
                 let needs = public[operation][0].as_str().unwrap_or_else(|| panic!("{operation} lacks a row"));
                 let is_met = |needs: &str| needs.split(' ').all(|need| has.split(' ').any(|word| word == need));
-                let statuses: &[u16] =
-                    if *has == "admin" || needs.split(" | ").any(is_met) { &[200, 400, 404, 409] } else { &[401, 403] };
+                let statuses: &[u16] = if has.starts_with("admin") || needs.split(" | ").any(is_met) {
+                    &[200, 400, 404, 409]
+                } else {
+                    &[401, 403]
+                };
                 statuses.contains(&status) && !body.contains("invalid request")
             };
-            let sees_all = ["admin", "audit"].contains(has) || *caller == "observer";
+            let sees_all = has.starts_with("admin") || *has == "audit" || *caller == "observer";
             if !is_right || !sees_all && body.contains("hidden/") {
                 flaws.push(format!("{operation} by {caller}: {status} {body:.200}"));
             }
         }
     }
+
+    let mut visitors =
+        vec![("nobody", String::new(), "list"), ("a sign-in", cookie, "pull push delete manage own person")];
+    for (name, has) in USERS {
+        visitors.push((name, sign_in_with(node, name, "secret").await, has));
+    }
+    flaws.extend(routes::walk(node, &callers, &visitors).await);
     assert!(flaws.is_empty(), "{flaws:#?}");
 
     // A request with two names needs the rights for both.

@@ -3516,7 +3516,7 @@ impl Coverage {
         }
     }
 }
-/// Why the rule of another site may use its pairing.
+/// The ground on which the rule of another site uses its pairing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum Admission {
@@ -3528,7 +3528,7 @@ pub enum Admission {
     Unconfirmed = 2,
     /// the same, and an operator has accepted it
     Confirmed = 3,
-    /// its account has lost the right; the record only keeps the role and the epoch
+    /// its account has lost the right; it keeps no image and refuses no push
     Ended = 4,
 }
 impl Admission {

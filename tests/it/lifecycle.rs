@@ -182,6 +182,7 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
         // Its connections end with it, so that the long pull has the only one.
         let own_balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
         let load = Load::start(&own_balancer);
+        // This is the length of the measurement, and waits for no condition.
         tokio::time::sleep(Duration::from_secs(20)).await;
         undisturbed = Some(load.end().await);
     }

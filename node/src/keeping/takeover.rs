@@ -13,7 +13,7 @@ const PAGE: usize = 1_000;
 #[derive(Clone, Copy)]
 pub(super) enum When {
     AtOnce,
-    /// When it is old enough, or no longer in use.
+    /// As soon as it is old enough, and no longer in use.
     Later,
 }
 

@@ -17,7 +17,8 @@ use std::{
 async fn a_new_home_whose_retention_is_stricter_waits_for_an_operator() {
     let west = alone().await;
     let east = with_rules(1, to(&west.nodes[0].http, json!({"failover": true}))).start().await.unwrap();
-    let (home, standby) = (&east.nodes[0], &west.nodes[0]);
+    let home = &east.nodes[0];
+    let standby = &west.nodes[0];
     let keeps = |last: u64| json!([{"repositories": ["team/**"], "tags": ["*"], "last": last}]);
     for node in [home, standby] {
         keep(node, json!({"retention": keeps(1)})).await;
@@ -64,7 +65,9 @@ async fn a_new_home_whose_retention_is_stricter_waits_for_an_operator() {
 #[tokio::test]
 async fn a_standby_without_its_store_is_not_up_to_date_and_does_not_get_the_home() {
     let [refuses_reads, refuses_writes] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
-    let (reads, writes, content) = (refuses_reads.clone(), refuses_writes.clone(), Gcs::default());
+    let reads = refuses_reads.clone();
+    let writes = refuses_writes.clone();
+    let content = Gcs::default();
     let bucket = Mock::start(move |asked: Asked| {
         let refuses = if asked.uri().path().starts_with("/token") {
             false
@@ -80,7 +83,8 @@ async fn a_standby_without_its_store_is_not_up_to_date_and_does_not_get_the_home
     let driver = json!({"bucket": gcs::BUCKET, "credentials": Gcs::key(&bucket.address)});
     let west = Cluster::builder().nodes(1).storage(Storage::Other(format!("gcs: {driver}"))).start().await.unwrap();
     let east = with_rules(1, to(&west.nodes[0].http, json!({"failover": true}))).start().await.unwrap();
-    let (home, standby) = (&east.nodes[0], &west.nodes[0]);
+    let home = &east.nodes[0];
+    let standby = &west.nodes[0];
     east.client().push_image("app", "v1", "v1").await.unwrap();
     compared(home).await;
 

@@ -28,7 +28,7 @@ enum LastCheck {
     Failed,
 }
 
-/// How much a check may rely on the last one.
+/// The extent to which a check relies on the last one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
     /// A recent write counts.
@@ -38,7 +38,7 @@ pub(crate) enum Depth {
 }
 
 impl Registry {
-    /// What this site cannot do, like `cannot read its blob store`. The other site gets this text, so the cause is only logged.
+    /// The problem of this site, like `cannot read its blob store`. The other site gets this text, so the cause is only logged.
     pub(crate) async fn store_problem(&self, depth: Depth) -> Option<&'static str> {
         let last = *self.0.store_check.0.lock();
         let has_recent_write = matches!(last, LastCheck::Written(at) if at.elapsed() < WRITE_LIFE);

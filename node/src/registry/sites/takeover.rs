@@ -51,7 +51,7 @@ fn loss_of_protection(before: &wire::Pairing, after: &wire::Pairing) -> Option<S
 }
 
 impl Registry {
-    /// What retention would remove if this site decided about the repositories of a pairing.
+    /// The removals that would follow if this site decided about the repositories of a pairing.
     pub(crate) async fn plan_takeover(&self, pairing: &wire::Pairing) -> Result<TakeoverPlan, Error> {
         let pairing = pairing.clone();
         self.plan_without_home(move |name| applies_to(&pairing, name)).await
@@ -87,7 +87,8 @@ impl Registry {
         after: &wire::Pairing,
     ) -> Result<(), Error> {
         let Some(cause) = loss_of_protection(before, after) else { return Ok(()) };
-        let (before, after) = (before.clone(), after.clone());
+        let before = before.clone();
+        let after = after.clone();
         let loses_protection = move |name: &str| {
             let stays_protected = follows_home(&after) && applies_to(&after, name);
             applies_to(&before, name) && !stays_protected

@@ -15,6 +15,8 @@ use std::{path::absolute, process::Command, time::Duration};
 use tempfile::TempDir;
 
 const LIMIT: Duration = Duration::from_secs(120);
+/// A build installs Debian packages, whose time depends on the mirror and on the other tests.
+const BUILD_LIMIT: Duration = Duration::from_secs(600);
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Containers have only their own loopback interface, so all of them can use the same ports.
@@ -143,12 +145,16 @@ struct Place {
 
 impl Place {
     async fn sh(&self, script: &str) -> Result<String> {
+        self.sh_within(script, LIMIT).await
+    }
+
+    async fn sh_within(&self, script: &str, limit: Duration) -> Result<String> {
         let mut command = Command::new("bash");
         command.args(["-euc", &format!("{DOCKER}{script}")]).current_dir(self.dir.path());
         command.env("DOCKER_HOST", self.engine.host()).env("DOCKER_CONFIG", self.dir.path().join("docker"));
         // The builder of the engine, since BuildKit needs a plugin.
         command.env("DOCKER_BUILDKIT", "0");
-        run(&mut command, LIMIT).await
+        run(&mut command, limit).await
     }
 
     /// Builds the image. Its builder cannot be pulled here. Debian's root file system takes its place, with a `cargo` that
@@ -160,7 +166,8 @@ impl Place {
         let (rust, debian) = (rust.context("the image has a base")?, "debian");
         self.sh(&format!("docker import {} rootfs", rootfs.display())).await?;
         let update = "FROM rootfs\\nRUN apt-get -o APT::Update::Error-Mode=any update\\n";
-        let updated = self.sh(&format!("printf '{update}' | docker build --network host -t {debian} -")).await;
+        let build_base = format!("printf '{update}' | docker build --network host -t {debian} -");
+        let updated = self.sh_within(&build_base, BUILD_LIMIT).await;
         updated.context("containers do not run, or cannot reach a Debian mirror")?;
         let script = format!(
             "mkdir builder
@@ -174,7 +181,7 @@ impl Place {
             absolute(server())?.display(),
             absolute(operator())?.display()
         );
-        self.sh(&script).await?;
+        self.sh_within(&script, BUILD_LIMIT).await?;
         Ok(())
     }
 

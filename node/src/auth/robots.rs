@@ -131,6 +131,11 @@ impl fmt::Display for Allowed {
     }
 }
 
+/// True if an operator or an admin has created the robot.
+fn is_of_operator(record: &wire::Robot) -> bool {
+    record.team.is_none() && record.created_by.is_empty()
+}
+
 impl Robot {
     /// True if it may rotate its own secret.
     pub(crate) fn has_team(&self) -> bool {
@@ -142,7 +147,7 @@ impl Robot {
             name: format!("{PREFIX}{name}"),
             allowed: Allowed::of(record),
             team: record.team.clone(),
-            is_of_operator: record.team.is_none() && record.created_by.is_empty(),
+            is_of_operator: is_of_operator(record),
             stamp,
         }))
     }

@@ -2,7 +2,7 @@
 
 use super::{
     ALLOWED_MAX, Allowed, DAY_MS, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots, SECRET_PREFIX, end_of,
-    has_ended, is_full_name, problems::leaver, short_name, stamp, unknown,
+    has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp, unknown,
 };
 use crate::{
     auth::Access,
@@ -44,6 +44,18 @@ impl Seen {
                 "several robots are named {name}: add the namespace, like {one} or {other}"
             ))),
         }
+    }
+
+    /// Like [`Seen::resolve`], if the manager may change that robot. An operator's robot may pair sites, scan or report for the whole
+    /// registry, so a user gets no secret for it and cannot end it.
+    fn resolve_for_change(&self, manager: &Manager, name: &str) -> Result<String, Error> {
+        let name = self.resolve(name)?;
+        if is_of_operator(&self.0[&name]) && !manager.is_operator_or_admin() {
+            return Err(Error::Beyond(format!(
+                "an operator has created the robot {name}, so only an operator or an admin can change it"
+            )));
+        }
+        Ok(name)
     }
 
     /// True if another robot has the same short name.
@@ -107,18 +119,13 @@ impl Robots {
     pub async fn rotate(&self, manager: &Manager, asked: RotateRobot) -> Result<Credentials, Error> {
         let view = self.view_for_change(manager).await?;
         let seen = Seen::read(&view, manager)?;
-        let name = seen.resolve(&asked.name)?;
+        let name = seen.resolve_for_change(manager, &asked.name)?;
         let mut record = self.retire_secret(seen.0[&name].clone(), &asked, view.mono()?)?;
         let allowed = Allowed::of(&record);
         match (&manager.user, &record.team) {
             (None, _) => {}
             (Some(user), Some(team)) => record.team = Some(user.team_after_rotation(team, &allowed)?),
-            (Some(user), None) => {
-                user.may_give(&allowed)?;
-                if record.created_by.is_empty() {
-                    user.may_take(&name)?;
-                }
-            }
+            (Some(user), None) => user.may_give(&allowed)?,
         }
         self.give_secret(view, &name, seen.has_namesake(&name), record, manager.receiver()).await
     }
@@ -154,7 +161,7 @@ impl Robots {
     /// Deletes a robot.
     pub async fn delete(&self, manager: &Manager, name: &str) -> Result<(), Error> {
         let seen = Seen::read(&self.view_for_change(manager).await?, manager)?;
-        let name = seen.resolve(name)?;
+        let name = seen.resolve_for_change(manager, name)?;
         self.set(&name, seen.0[&name].secret.clone(), None, &manager.receiver().name).await
     }
 

@@ -5,7 +5,7 @@
 
 use super::{Allowed, PREFIX};
 use crate::auth::{
-    Caller, Policy, Right,
+    Caller, Policy, Right, Role,
     pattern::covers,
     records::Error,
     rules::{Identity, Reason, Rules},
@@ -86,6 +86,10 @@ impl Manager {
     /// Patterns of the repositories that a user manages.
     pub fn patterns(&self) -> Vec<String> {
         self.user.iter().flat_map(|user| user.managed.iter().cloned()).collect()
+    }
+
+    pub(super) fn is_operator_or_admin(&self) -> bool {
+        self.user.as_ref().is_none_or(|user| user.policy.role(&user.caller) == Role::Admin)
     }
 
     /// The manager as the receiver of a new secret.

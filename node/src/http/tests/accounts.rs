@@ -245,12 +245,15 @@ async fn managers_give_no_more_than_they_have_and_machines_nothing() {
     let names: Vec<_> =
         list["robots"].as_array().unwrap().iter().map(|robot| (&robot["name"], &robot["created_by"])).collect();
     assert_eq!(json!(names), json!([["cleaner", null], ["mine", "ann"]]));
-    // A new secret for the cleaner would give her deletes.
+    stage.robot("site", &["pay/**:pull"]).await;
+    // She sees the robots of operators, but cannot change them, even if she has all their rights.
     for (action, name, status) in [
         ("rotate", "other", 404),
         ("delete", "other", 404),
         ("rotate", "cleaner", 403),
-        ("delete", "cleaner", 200),
+        ("delete", "cleaner", 403),
+        ("rotate", "site", 403),
+        ("delete", "site", 403),
         ("rotate", "mine", 200),
     ] {
         stage.post(&ann, &format!("robots/{action}"), json!({ "name": name })).await.expect(status);

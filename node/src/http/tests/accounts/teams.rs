@@ -155,10 +155,10 @@ async fn a_robot_from_before_the_upgrade_keeps_its_name_and_its_rights() {
 #[tokio::test]
 async fn secrets_have_a_limited_life_and_their_end_is_announced() {
     let stage = Stage::with_teams(FEATURE_LEVEL).await;
-    stage.robot("unused", &["pay/**:pull"]).await;
-    assert!(
-        stage.change_policy(&format!("{TEAMS}robots: {{maxlife: 4d}}")).await.contains("robot:unused lasts longer")
-    );
+    stage.robot("spare", &["pay/**:pull"]).await;
+    stage.create("ann", "unused", &["pay/**:pull"]).await.expect(200);
+    let plan = stage.change_policy(&format!("{TEAMS}robots: {{maxlife: 4d}}")).await;
+    assert!(plan.contains("robot:spare lasts longer") && plan.contains("robot:pay/unused lasts longer"), "{plan}");
     for life in ["never", "5d"] {
         stage.post(&user("ann"), "robots/rotate", json!({"name": "unused", "life": life})).await.expect(403);
     }
@@ -188,7 +188,9 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     let stage = Stage::with_teams(FEATURE_LEVEL).await;
     let steward = stage.cluster.access.steward().unwrap();
     let of_operator = basic("deploy", &stage.robot("deploy", &["pay/api:pull"]).await);
+    stage.apply(&format!("{TEAMS}admins: [ann]")).await;
     stage.rotate(&user("ann"), "deploy").await.expect(200);
+    stage.apply(TEAMS).await;
     let robot = credentials(stage.rotate(&credentials(stage.create("ann", "ci", &["pay/**:push"]).await), "ci").await);
     let token = bearer(&stage.login(&user("ann")).await);
     let cookie = sign_in(&stage.cluster, "ann").await;

@@ -234,8 +234,13 @@ async fn a_bucket_is_adopted() {
 
 /// A cluster that was not started, on a directory with this number of images, a thousand in each repository.
 pub fn on_old_tree(nodes: usize, tags: usize) -> Cluster {
-    let cluster = Cluster::builder().nodes(nodes).sections("adopt: {enabled: true}\n").prepare().unwrap();
-    let Storage::Directory(dir) = &cluster.storage else { unreachable!("the default") };
+    with_old_tree(Cluster::builder().nodes(nodes), tags)
+}
+
+/// The same for any builder whose store is a directory.
+pub fn with_old_tree(builder: flotilla_tests::cluster::Builder, tags: usize) -> Cluster {
+    let cluster = builder.sections("adopt: {enabled: true}\n").prepare().unwrap();
+    let Storage::Directory(dir) = &cluster.storage else { unreachable!("a directory") };
     let tree = OldTree(dir.clone());
     (0..tags).for_each(|n| _ = tree.image(&format!("team/app{}", n / 1_000), &format!("v{n}"), &n.to_string()));
     cluster

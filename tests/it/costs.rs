@@ -516,20 +516,19 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
 async fn an_adoption_takes_time_in_proportion_and_limited_memory() {
     let (mut figures, mut results) = (Vec::new(), Results::default());
     for tags in [10_000, 100_000] {
-        let mut cluster = crate::adoption::on_old_tree(1, tags);
+        // On a disk, the kernel may keep the small tree in its cache and not the large one, which then takes twice as long a tag.
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let store = flotilla_tests::cluster::Storage::Directory(memory.path().to_owned());
+        let mut cluster = crate::adoption::with_old_tree(Cluster::builder().nodes(1).storage(store), tags);
         cluster.nodes[0].start().unwrap();
         let node = &cluster.nodes[0];
         let first = seconds(wait_for("the pass", LIMIT, || async { node.is_ready().await.then_some(()) })).await;
-        // The kernel's time, and that on the clock, depend on how much of the tree is in its cache.
-        let cpu = cluster.nodes[0].process().user_time().as_secs_f64();
-        let second = seconds(cluster.nodes[0].ask(&["adopt", "run"])).await;
+        let second = seconds(node.ask(&["adopt", "run"])).await;
         let peak = cluster.nodes[0].process().peak_rss() as f64 / f64::from(1 << 20);
-        println!(
-            "{tags} tags: first pass {first:.1} s ({cpu:.1} s of user time), second pass {second:.1} s, {peak:.0} MiB"
-        );
-        figures.push((cpu, peak));
+        println!("{tags} tags: first pass {first:.1} s, second pass {second:.1} s, {peak:.0} MiB");
+        figures.push((first, peak));
     }
-    results.ratio("user time for ten times the tags", figures[1].0 / figures[0].0, 10.0);
+    results.ratio("time for ten times the tags", figures[1].0 / figures[0].0, 10.0);
     results.add("memory for 100,000 tags, MiB", figures[1].1, 400.0);
     results.check();
 }

@@ -104,17 +104,6 @@ impl Process {
     pub fn peak_rss(&self) -> u64 {
         memory(self.pid(), "VmHWM:")
     }
-
-    /// CPU time of all its threads so far, without that in the kernel.
-    pub fn user_time(&self) -> Duration {
-        const TICK: Duration = Duration::from_millis(10);
-        let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("the process runs");
-
-        // The field `utime` of proc(5). The name before it may contain spaces.
-        let after_name = stat.rsplit(')').next().unwrap_or_default();
-        let ticks = after_name.split_whitespace().nth(11).and_then(|ticks| ticks.parse::<u32>().ok());
-        TICK * ticks.expect("a number of ticks")
-    }
 }
 
 impl Drop for Process {

@@ -100,6 +100,23 @@ pub trait Target: Source {
         document: &Document,
         tagging: Option<Tagging<'_>>,
     ) -> Result<(), Error>;
+
+    /// Sets a tag only if it still points to `expected`, or is still absent for `None`. Otherwise fails with [`Error::Taken`].
+    ///
+    /// By default the tag is read before it is written, so a change in between is not noticed.
+    async fn compare_and_set_tag(
+        &self,
+        repository: &RepositoryName,
+        document: &Document,
+        tagging: Tagging<'_>,
+        expected: Option<Digest>,
+    ) -> Result<(), Error> {
+        let present = self.resolve(repository, &Reference::Tag(tagging.tag.clone())).await?;
+        if present.map(|head| head.digest) != expected {
+            return Err(Error::Taken);
+        }
+        self.put_manifest(repository, document, Some(tagging)).await
+    }
 }
 
 /// Errors of a copy.

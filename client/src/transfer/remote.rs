@@ -318,4 +318,26 @@ impl Target for Remote {
             None => Ok(()),
         }
     }
+
+    /// Needs a registry that follows conditions, as Flotilla does.
+    async fn compare_and_set_tag(
+        &self,
+        repository: &RepositoryName,
+        document: &Document,
+        tagging: Tagging<'_>,
+        expected: Option<Digest>,
+    ) -> Result<(), Error> {
+        let expected_etag = expected.map(|digest| format!("\"{digest}\""));
+        let condition = match &expected_etag {
+            Some(etag) => (header::IF_MATCH, etag.as_str()),
+            None => (header::IF_NONE_MATCH, "*"),
+        };
+        let pushed = tagging.pushed.map(time::rfc3339);
+        let mut headers = vec![(header::CONTENT_TYPE, document.manifest.kind.as_str()), condition];
+        headers.extend(pushed.as_deref().map(|pushed| (PUSHED, pushed)));
+
+        let path = format!("/v2/{repository}/manifests/{}", tagging.tag);
+        let answer = self.send(Method::PUT, &path, &headers, document.body.clone(), &[201, 412]).await?;
+        if answer.status == StatusCode::PRECONDITION_FAILED { Err(Error::Taken) } else { Ok(()) }
+    }
 }

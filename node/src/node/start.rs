@@ -6,7 +6,7 @@ use crate::{
     lifecycle::Readiness,
     metadata::MetadataStore as _,
     ownership::establish,
-    proxy,
+    proxy, replication,
     workers::{gc::settings::Delays, settings::Replicated},
 };
 use flotilla_proto::wire::metadata as wire;
@@ -87,6 +87,9 @@ impl Node {
         self.say(Readiness::Starting("waiting for the garbage collection delays".into()));
         settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
         self.outage.allow_writes();
+        if let Err(error) = replication::homes::cancel_moves(&self.registry).await {
+            warn!("cannot cancel a planned takeover from before this start: {error}");
+        }
         self.adopt().await?;
         if let Some(proxy) = self.remotes().proxy() {
             proxy::check(proxy)?;

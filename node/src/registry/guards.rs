@@ -1,7 +1,7 @@
 //! The rules of the policy that forbid a write: immutable tags, quotas, and rights for some tags only. The proposer looks them up,
 //! and apply decides (`metadata::state::guards`).
 
-use super::{Error, Registry};
+use super::{Error, Registry, quotas::is_copy_from_home};
 use crate::{
     auth::{Grant, Kind, Push},
     keeping::Rules,
@@ -95,7 +95,9 @@ impl Registry {
             (Effect::Push(tags), id) => {
                 tags.iter().try_for_each(|tag| check_right(grant, tag))?;
                 guard.free = tags.iter().filter(|tag| rules.immutable(name, tag).is_none()).cloned().collect();
-                guard.quotas = rules.quotas_of(name);
+                if !is_copy_from_home(&view, grant)? {
+                    guard.quotas = rules.quotas_of(name);
+                }
                 if let Some(id) = id.filter(|_| !guard.quotas.is_empty())
                     && view.cluster()?.feature_level >= REMOVAL_LEVEL
                 {

@@ -2,8 +2,11 @@
 
 use super::{Error, Registry};
 use crate::{
-    auth::{Grant, Push},
-    metadata::View,
+    auth::{Grant, Kind, Push},
+    metadata::{
+        View,
+        state::sites::{applies_to, has_ended},
+    },
 };
 use flotilla_client::words::{number, size};
 use flotilla_proto::wire::metadata as wire;
@@ -17,6 +20,14 @@ const LOOSE_BYTES_MIN: u64 = 1 << 20;
 /// Number of untagged images that a refusal adds up, and the longest time for that.
 const UNTAGGED_MAX: usize = 2_000;
 const UNTAGGED_LIMIT: Duration = Duration::from_secs(5);
+
+/// True for a copy that a standby gets from its home. No quota refuses it: the home's quota has allowed it, and the standby also
+/// counts the replaced images that the home has set aside.
+pub(super) fn is_copy_from_home<K: Kind>(view: &View, grant: &Grant<K>) -> Result<bool, Error> {
+    let Some(replicated) = grant.replicated() else { return Ok(false) };
+    let pairing = view.pairing(&replicated.pairing)?.filter(|pairing| pairing.failover && !has_ended(pairing));
+    Ok(pairing.is_some_and(|pairing| applies_to(&pairing, grant.repository().as_str())))
+}
 
 impl Registry {
     /// Fails if a namespace of the repository is full, so that a client sends no bytes in vain.
@@ -49,7 +60,8 @@ impl Registry {
 
     fn quotas(&self, view: &View, grant: &Grant<Push>) -> Result<Vec<wire::Quota>, Error> {
         let name = grant.repository().as_str();
-        Ok(if grant.is_for_client() { self.rules(view, name)?.quotas_of(name) } else { Vec::new() })
+        let is_limited = grant.is_for_client() && !is_copy_from_home(view, grant)?;
+        Ok(if is_limited { self.rules(view, name)?.quotas_of(name) } else { Vec::new() })
     }
 
     fn full(&self, view: &View, grant: &Grant<Push>) -> Result<Option<wire::QuotaExceeded>, Error> {

@@ -17,6 +17,7 @@ pub(super) const KEPT: &str = "the target has this tag with another digest, and 
 pub(super) const NEWER: &str = "the target's tag was set later than the source's";
 pub(super) const RESTORED: &str = "the source was restored since it set this tag, so the target's may be newer";
 pub(super) const REMOVED: &str = "it was removed at the target, and the source does not know of that";
+pub(super) const OTHER_REMOVED: &str = "the source has removed this tag, but the target's points to another image";
 /// Deletions in a day that need no operator, however few tags the rule has.
 pub(super) const FREE_DELETES: u64 = 5;
 
@@ -67,7 +68,7 @@ pub(super) enum Action {
     Repair,
     /// Subject to the limit on deletions.
     Remove,
-    /// The standby follows what the breaker of its home has let pass.
+    /// A removal without that limit: the standby follows what the breaker of its home has let pass, or an operator has confirmed it.
     Expire,
     /// Removes a signature, even while its image runs.
     Withdraw,
@@ -185,6 +186,14 @@ impl Case<'_> {
         (self.terms.deletes && !is_newer && !has_seen(self.target, removal)).then_some(removal)
     }
 
+    /// True if a client has set the tag at the target, and the source has removed a tag of this name with another image. The source
+    /// may never have seen the target's, for example after a takeover.
+    fn is_targets_own(&self, target: &Content, removal: &Tombstone) -> bool {
+        let is_tag = matches!(self.reference, Reference::Tag(_));
+        let has_other_image = !removal.digest.is_empty() && removal.digest != target.digest;
+        self.terms.relation != Relation::Foreign && is_tag && !target.copied && has_other_image
+    }
+
     fn surplus(&self, target: &Content) -> Action {
         let is_tag = matches!(self.reference, Reference::Tag(_));
         let is_attachment = subject_of(self.reference, self.target).is_some();
@@ -196,6 +205,13 @@ impl Case<'_> {
         match removal {
             // It is decided after its tags and indexes.
             _ if target.held => Action::Nothing,
+            Some(removal) if self.is_targets_own(target, removal) => {
+                if self.is_confirmed {
+                    Action::Expire
+                } else {
+                    Action::Hold(OTHER_REMOVED)
+                }
+            }
             Some(_) if self.has_image => Action::Withdraw,
             None if self.has_image && !self.is_standby() => Action::Report(SURPLUS_SIGNATURE),
             None if self.has_image && self.is_confirmed => Action::Withdraw,

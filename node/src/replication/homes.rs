@@ -51,7 +51,11 @@ fn site(pairing: wire::Pairing, mono: u64) -> Site {
     site.account = (!is_own(&pairing)).then(|| account.clone());
     site.ended = pairing.admission() == Admission::Ended;
 
-    if site.ended {
+    if site.ended && is_home(&pairing) {
+        site.problem = Some(format!(
+            "the pairing has ended, because {account} has lost its right: give the rule an account that may pair. Until then, the other site may not know that this one is the home, and take pushes, too"
+        ));
+    } else if site.ended {
         site.problem = Some(format!(
             "the pairing has ended, because {account} has lost its right: give the rule an account that may pair, or run flotillactl replication forget {id}"
         ));
@@ -134,6 +138,22 @@ async fn ensure_fit_for_move(registry: &Registry, pairing: &wire::Pairing) -> Re
         ))),
         None => Ok(()),
     }
+}
+
+/// Ends the requests for a planned move. A node calls this at its start: the time of a request stands still while its cluster is
+/// down, so the home would move long after the operator's command has failed.
+pub(crate) async fn cancel_moves(registry: &Registry) -> Result<(), Error> {
+    let cancel = |own: &mut wire::Pairing, _: &wire::Cluster| {
+        if own.role() == SiteRole::Asking {
+            own.set_role(SiteRole::Replica);
+        }
+        Ok(())
+    };
+    let pairings = registry.metadata().view()?.pairings()?;
+    for pairing in pairings.iter().filter(|pairing| pairing.role() == SiteRole::Asking) {
+        registry.update_pairing(&pairing.id, cancel).await?;
+    }
+    Ok(())
 }
 
 /// Pass a barrier first.

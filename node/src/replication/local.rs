@@ -177,15 +177,39 @@ impl Target for Local {
         document: &Document,
         tagging: Option<Tagging<'_>>,
     ) -> Result<(), Error> {
+        let is_free = |present: Option<&Digest>| present.is_none_or(|present| *present == document.digest);
+        let condition = tagging.filter(|tagging| tagging.if_absent).map(|_| &is_free as registry::Condition<'_>);
+        self.put_manifest_if(repository, document, tagging, condition).await
+    }
+
+    async fn compare_and_set_tag(
+        &self,
+        repository: &RepositoryName,
+        document: &Document,
+        tagging: Tagging<'_>,
+        expected: Option<Digest>,
+    ) -> Result<(), Error> {
+        let is_unchanged = |present: Option<&Digest>| present == expected.as_ref();
+        self.put_manifest_if(repository, document, Some(tagging), Some(&is_unchanged)).await
+    }
+}
+
+impl Local {
+    async fn put_manifest_if(
+        &self,
+        repository: &RepositoryName,
+        document: &Document,
+        tagging: Option<Tagging<'_>>,
+        condition: Option<registry::Condition<'_>>,
+    ) -> Result<(), Error> {
         let reference =
             tagging.map_or(Reference::Digest(document.digest), |tagging| Reference::Tag(tagging.tag.clone()));
-        let is_free = |present: Option<&Digest>| present.is_none_or(|present| *present == document.digest);
         let new = NewManifest {
             reference: &reference,
             tags: Vec::new(),
             content_type: Some(document.manifest.kind.as_str()),
             body: document.body.clone(),
-            condition: tagging.filter(|tagging| tagging.if_absent).map(|_| &is_free as registry::Condition<'_>),
+            condition,
             pushed: tagging.and_then(|tagging| tagging.pushed),
         };
         // A rule may choose platforms, and its source may lack some.

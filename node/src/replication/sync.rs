@@ -6,7 +6,7 @@ use super::{
     site::Site,
 };
 use async_trait::async_trait;
-use flotilla_client::transfer::{Attachments, Error, NO_PLATFORM, Tagging, signatures};
+use flotilla_client::transfer::{Attachments, Document, Error, NO_PLATFORM, Tagging, signatures};
 use flotilla_proto::{
     oci::{
         Digest, Reference, RepositoryName, Tag,
@@ -19,6 +19,8 @@ use flotilla_proto::{
 };
 
 const BLOCKED: &str = "the trust rules of the source block this image; the right `scan` there lets the rule copy it";
+/// Number of decisions about a tag that keeps changing at the target, before its job fails and comes again later.
+const DECISIONS_MAX: u32 = 3;
 const LOST: &str = "both sites lack a blob of this image: push it again";
 
 #[derive(Debug, PartialEq, Eq)]
@@ -115,6 +117,22 @@ impl Pair<'_> {
 
     /// `stops_deletes` is true while the limit on deletions is reached.
     pub(super) async fn sync(
+        &self,
+        reference: &Reference,
+        task: &wire::Task,
+        stops_deletes: bool,
+    ) -> Result<Outcome, Error> {
+        for _ in 0..DECISIONS_MAX {
+            match self.decide_and_act(reference, task, stops_deletes).await {
+                // A client has set the tag at the target while the image was on its way.
+                Err(Error::Taken) => {}
+                result => return result,
+            }
+        }
+        Err(Error::Taken)
+    }
+
+    async fn decide_and_act(
         &self,
         reference: &Reference,
         task: &wire::Task,
@@ -231,10 +249,9 @@ impl Pair<'_> {
                 pushed: facts.source.content.as_ref().and_then(|content| content.set_wall).or(task.pushed_wall),
             }),
         };
-        let route = self.source.route_to(&self.target);
-        match self.course.copier.copy_if_selected(route, digest_of(&facts.source)?, tagging, Some(self)).await {
+        match self.copy_and_tag(facts, tagging).await {
             Ok(None) => Ok(Outcome::Reported(NO_PLATFORM)),
-            Err(Error::Taken) => Ok(Outcome::Reported(KEPT)),
+            Err(Error::Taken) if self.course.is_foreign() => Ok(Outcome::Reported(KEPT)),
             Err(Error::Registry(error))
                 if error.has_code("UNTRUSTED") && tagging.is_none() && !self.course.rule().failover =>
             {
@@ -246,6 +263,19 @@ impl Pair<'_> {
             }
             copied => copied.map(|_| Outcome::Done),
         }
+    }
+
+    /// At a Flotilla, the tag is only set if it is still as in `facts`. `None` for an image without any of the rule's platforms.
+    async fn copy_and_tag(&self, facts: &Facts, tagging: Option<Tagging<'_>>) -> Result<Option<Document>, Error> {
+        let route = self.source.route_to(&self.target);
+        let digest = digest_of(&facts.source)?;
+        let Some(guarded) = tagging.filter(|_| !self.course.is_foreign()) else {
+            return self.course.copier.copy_if_selected(route, digest, tagging, Some(self)).await;
+        };
+
+        let document = self.course.copier.copy_with(route, digest, None, Some(self)).await?;
+        route.target.compare_and_set_tag(route.to, &document, guarded, digest_of(&facts.target).ok()).await?;
+        Ok(Some(document))
     }
 
     /// True if the target's tag of cosign has the present signatures of the source beside its own.

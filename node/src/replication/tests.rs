@@ -1,7 +1,7 @@
 //! The decisions of a rule, from tables, on a source and a target in memory.
 
 use super::{
-    decision::{self, KEPT, NEWER, REMOVED, SURPLUS, SURPLUS_IMAGE, SURPLUS_SIGNATURE},
+    decision::{self, KEPT, NEWER, OTHER_REMOVED, REMOVED, SURPLUS, SURPLUS_IMAGE, SURPLUS_SIGNATURE},
     link::{Course, End, Link, Pairings},
     sync::Outcome,
 };
@@ -173,6 +173,9 @@ async fn the_replica_has_what_its_home_keeps() {
         (DELETES, "v1=A sig sync -app sync", "", &[]),
         (DELETES, "v1=A sync -A sync +A sync", "v1=A A", &[]),
         (DELETES, "v1=A sync -v1 >v1=B sync", "(v1=B) A (B)", &[SURPLUS]),
+        (DELETES, "v1=A sync >v1=B -v1 sync", "(v1=B) A (B)", &[OTHER_REMOVED]),
+        (DELETES, "v1=A sync >v1=B -v1 sync overwrite", "A (B)", &[]),
+        (DELETES, "v1=A sync v1=B -v1 sync", "A B", &[]),
         (DELETES, "v1=A dev=B sig sync -dev -sig limited", "v1=A dev=B A B", &["stopped"]),
         (DELETES, "v1=A sig sync -app limited", "v1=A (A) (sig)", &["stopped"]),
         (DELETES, "v1=A sig sync backup -sig sync restore sync", "v1=A A", &[REMOVED]),

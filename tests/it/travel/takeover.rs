@@ -127,3 +127,50 @@ async fn a_tag_that_was_set_later_at_the_returning_site_is_held_with_both_digest
     west.client().push_image("app", "prod", "new").await.unwrap();
     assert_eq!(until_idle(&east.nodes[0]).await["held"], 0);
 }
+
+#[tokio::test]
+async fn a_tag_that_is_set_at_the_target_during_a_copy_is_held() {
+    let west = alone().await;
+    let line = Relay::start(&west.nodes[0].http).await.unwrap();
+    let east = with_rules(1, to(&line.listen, json!({}))).start().await.unwrap();
+    east.client().push_image("app", "moved", "old").await.unwrap();
+    compared(&east.nodes[0]).await;
+
+    for (held, tag) in (1..).zip(["moved", "new"]) {
+        // The rule has decided when the layer is on its way.
+        line.hold_after(100_000);
+        east.client().push_image("app", tag, &tag.repeat(100_000)).await.unwrap();
+        line.wait_held().await;
+        let hotfix = west.client().push_image("app", tag, "hotfix").await.unwrap();
+        line.set(Line::FAST);
+
+        until_rule(&east.nodes[0], "a held tag", |rule| rule["held"] == held).await;
+        assert_eq!(tags(&west.client(), "app").await.unwrap()[tag], hotfix);
+    }
+}
+
+#[tokio::test]
+async fn a_standby_takes_all_copies_and_forgets_a_planned_move_when_it_restarts() {
+    let mut west = alone().await;
+    let east = with_rules(1, to(&west.nodes[0].http, json!({"failover": true}))).start().await.unwrap();
+    let home = &east.nodes[0];
+    keep(&west.nodes[0], json!({"quotas": [{"namespace": "team", "bytes": "1KB"}]})).await;
+    for tag in ["v1", "v2"] {
+        east.client().push_image("team/app", tag, &tag.repeat(1_000)).await.unwrap();
+    }
+    compared(home).await;
+    assert_eq!(names(&west.client(), "team/app").await, ["v1", "v2"]);
+
+    home.ask(&["replication", "pause", "west"]).await;
+    tokio::select! {
+        said = printed(&west.nodes[0], "replication takeover west") => panic!("the rule is paused: {said}"),
+        _ = until_printed(&west.nodes[0], "replication status", "taking over") => {}
+    }
+    west.nodes[0].kill();
+    west.restart(0).await.unwrap();
+    home.ask(&["replication", "resume", "west"]).await;
+    compared(home).await;
+
+    assert!(printed(&west.nodes[0], "replication status").await.contains(": standby"));
+    east.client().push_image("team/app", "v3", "v3").await.unwrap();
+}

@@ -98,6 +98,11 @@ pub(crate) async fn run(node: &Node, command: Replication) -> anyhow::Result<Exi
         Replication::Forget { rule } => {
             let site = node.open()?.ask(SteerSite { rule, order: SiteOrder::Forget }).await?;
             node.show(&site, |site| line(&format!("{} is forgotten; it returns if its rule still runs", site.id)))?;
+            if site.role == "home" && site.account.is_some() {
+                output::complain(
+                    "this site had taken over. If the rule returns, the other site may become the home again: remove the rule there",
+                );
+            }
             return Ok(ExitCode::SUCCESS);
         }
         Replication::Status { all: lists_all } => {
@@ -152,13 +157,22 @@ async fn take_over(node: &Node, rule: String, force: bool) -> anyhow::Result<Exi
     if site.role != "home" {
         output::complain("waiting for the home to hand over; if it is lost, use --force");
     }
+    let mut has_named_obstacle = false;
     while site.role != "home" {
         anyhow::ensure!(
             Instant::now() < end,
             "the home has not handed over: see flotillactl replication status at the site that has the rule. If the home is lost, add --force"
         );
         sleep(POLL).await;
-        site = admin.ask(GetReplication {}).await?.sites.into_iter().find(|known| known.id == site.id).unwrap_or(site);
+        let all = admin.ask(GetReplication {}).await?;
+        site = all.sites.into_iter().find(|known| known.id == site.id).unwrap_or(site);
+
+        // Only the site that has the rule knows this.
+        let obstacle = all.rules.into_iter().find(|rule| rule.name == site.id).and_then(|rule| rule.problem);
+        if let Some(obstacle) = obstacle.filter(|_| !has_named_obstacle) {
+            output::complain(&format!("the move waits for the rule: {obstacle}"));
+            has_named_obstacle = true;
+        }
     }
     node.show(&site, |site| line(&format!("this site is the home of {}: push here", site.repositories.join(", "))))?;
     Ok(ExitCode::SUCCESS)

@@ -21,7 +21,13 @@ use hyper_util::{
     rt::{TokioExecutor, TokioTimer},
 };
 use serde::Deserialize;
-use std::{io, net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 use tokio::time::timeout;
 use url::Url;
 
@@ -119,6 +125,14 @@ impl Client {
         let connector = self.0.connector.clone().http2();
         let pool = pool_builder().http2_only(true).build(connector.clone());
         Self(Arc::new(Inner { pool, connector, ..*self.0 }))
+    }
+
+    /// A client with the same settings that connects only to `address`, without a proxy. The host of a URL is then only the name
+    /// that the certificate must have. It has connections of its own.
+    #[must_use]
+    pub fn pinned_to(&self, address: SocketAddr) -> Self {
+        let connector = self.0.connector.clone().pinned_to(address);
+        Self(Arc::new(Inner { pool: pool_builder().build(connector.clone()), connector, ..*self.0 }))
     }
 
     /// True if this token server may get credentials.

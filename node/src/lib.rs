@@ -37,6 +37,7 @@ pub mod registry;
 mod released;
 pub mod replication;
 mod second_store;
+mod stateless;
 mod stores;
 pub mod telemetry;
 pub mod trust;

@@ -10,6 +10,7 @@ use flotilla_tests::{
     ports,
     process::{Process, run},
     relay::Relay,
+    stateless::Stateless,
     wait_for,
 };
 use serde_json::{Value, json};
@@ -20,18 +21,23 @@ const LIMIT: Duration = Duration::from_secs(540);
 struct Prometheus {
     address: String,
     _process: Process,
+    _stateless: Stateless,
 }
 
 impl Prometheus {
-    /// Starts the nodes, and a Prometheus that has scraped them.
+    /// Starts the nodes with a stateless one, and a Prometheus that has scraped them.
     async fn watch(cluster: &mut Cluster) -> Self {
         cluster.nodes.iter_mut().for_each(|node| node.start().unwrap());
         cluster.wait_ready().await;
         let targets: Vec<_> = cluster.nodes.iter().map(|node| &node.ops).collect();
+        let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
         let settings = json!({
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [format!("{DEPLOY}/prometheus/alerts.yml")],
-            "scrape_configs": [{"job_name": "flotilla", "static_configs": [{"targets": targets}]}],
+            "scrape_configs": [
+                {"job_name": "flotilla", "static_configs": [{"targets": targets}]},
+                {"job_name": "stateless", "static_configs": [{"targets": [stateless.nodes[0].ops]}]},
+            ],
         });
         let (address, file) = (ports::address(), cluster.dir().join("prometheus.yml"));
         std::fs::write(file, settings.to_string()).unwrap();
@@ -39,8 +45,8 @@ impl Prometheus {
         command.current_dir(cluster.dir()).args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
         command.arg(format!("--web.listen-address={address}"));
         let process = Process::start("prometheus", &mut command, &cluster.dir().join("prometheus.log")).unwrap();
-        let prometheus = Self { address, _process: process };
-        prometheus.finds("sum(flotilla_readiness{state='ready'}) == 3").await;
+        let prometheus = Self { address, _process: process, _stateless: stateless };
+        prometheus.finds("sum(flotilla_readiness{state='ready'}) == 4").await;
         prometheus
     }
 
@@ -62,7 +68,7 @@ impl Prometheus {
 
     async fn raises(&self, alert: &str) {
         let state = if is_whole() { "firing" } else { "pending|firing" };
-        self.finds(&format!("ALERTS{{alertname='Flotilla{alert}', alertstate=~'{state}'}}")).await;
+        self.finds(&format!("ALERTS{{job='flotilla', alertname='Flotilla{alert}', alertstate=~'{state}'}}")).await;
     }
 
     /// Waits until no condition holds. The disk of the machine may be nearly full.

@@ -1,5 +1,5 @@
-//! Checks the OCI distribution specification with our own suite: on one node, on three nodes, and on three behind a load
-//! balancer. An older registry must fail, which shows that the suite detects errors.
+//! Checks the OCI distribution specification with our own suite: on one node, on three nodes, on three behind a load
+//! balancer, and through stateless nodes. An older registry must fail, which shows that the suite detects errors.
 
 use flotilla_tests::{
     cluster::Cluster,
@@ -8,7 +8,9 @@ use flotilla_tests::{
     http::Client,
     ports,
     process::Process,
-    program, wait_for,
+    program,
+    stateless::Stateless,
+    wait_for,
 };
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
@@ -34,6 +36,13 @@ async fn one_node_conforms() {
 async fn three_nodes_behind_round_robin_conform() {
     let cluster = Cluster::builder().start().await.unwrap();
     conforms("three nodes", &cluster.addresses(), &BOTH).await;
+}
+
+#[tokio::test]
+async fn stateless_nodes_conform() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let stateless = Stateless::start(&cluster.addresses(), 2).await.unwrap();
+    conforms("stateless nodes", &stateless.addresses(), &[Version::Dev]).await;
 }
 
 #[tokio::test]

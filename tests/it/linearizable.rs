@@ -1,10 +1,11 @@
-//! A tag written through one node is immediately visible on the others.
+//! A tag written through one node is immediately visible on the others, and through a stateless node.
 
 use crate::churn::number;
 use flotilla_tests::{
     cluster::Cluster,
     history::History,
     http::{Client, digest_of, full, manifest},
+    stateless::Stateless,
 };
 use std::{
     collections::HashMap,
@@ -41,8 +42,9 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
     let done = Arc::new(AtomicBool::new(false));
     let reads = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
+    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
     for number in readers {
-        let client = Client::new([cluster.nodes[number].http.clone()]);
+        let client = Client::new([cluster.nodes[number].http.clone(), stateless.nodes[0].http.clone()]);
         let (history, done, reads, numbers) = (history.clone(), done.clone(), reads.clone(), numbers.clone());
         tasks.spawn(async move {
             while !done.load(Ordering::SeqCst) {

@@ -1,6 +1,6 @@
 //! docker (every installed CLI), skopeo, podman, buildah and containerd log in, push and pull over TLS, through a load balancer
-//! that forwards TCP connections to the nodes in turn: with passwords only, with tokens of the cluster, and with tokens of
-//! another server.
+//! that forwards TCP connections to the nodes in turn: with passwords only, with tokens of the cluster through stateless
+//! nodes, and with tokens of another server.
 
 pub mod tool;
 
@@ -13,8 +13,10 @@ use flotilla_tests::{
     haproxy::Haproxy,
     images::Layout,
     process::run,
+    stateless::Stateless,
     token_server::{Named, Signed, TokenServer, User},
 };
+use serde_json::json;
 use std::{cell::Cell, process::Command, time::Duration};
 use tempfile::TempDir;
 use tool::{Account, Program, Tool};
@@ -55,6 +57,8 @@ const REFUSALS: [&str; 8] = [
 struct Stage {
     registry: String,
     cluster: Cluster,
+    /// Set if they are between the load balancer and the cluster.
+    stateless: Option<Stateless>,
     authority: Authority,
     layout: Layout,
     /// True if all users have full access and anonymous clients have none; otherwise the access rules apply.
@@ -65,8 +69,24 @@ struct Stage {
     _balancer: Haproxy,
 }
 
+async fn stateless_with_tls(cluster: &Cluster, authority: &Authority, count: usize) -> Stateless {
+    let members: Vec<_> = cluster.addresses().iter().map(|address| format!("https://{address}")).collect();
+    let mut stateless = Stateless::prepare(&[], count, |config| {
+        config["stateless"]["members"] = json!(members);
+        config["stateless"]["ca"] = json!(authority.file("ca.crt"));
+        config["http"]["tls"] = json!({"certificate": authority.file("tls.crt"), "key": authority.file("tls.key")});
+    })
+    .unwrap();
+    stateless.start_all().await.unwrap();
+    stateless
+}
+
 impl Stage {
     async fn start(alike: bool, sections: &str) -> Self {
+        Self::start_with(alike, sections, 0).await
+    }
+
+    async fn start_with(alike: bool, sections: &str, stateless_nodes: usize) -> Self {
         // podman derives the image name from this path, so it must not contain upper-case letters.
         let name = format!("flotilla-{}-{}", std::process::id(), flotilla_tests::ports::free());
         let dir = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir().unwrap();
@@ -75,7 +95,12 @@ impl Stage {
         let sections = sections.replace("HTPASSWD", &users.display().to_string());
         let authority = Authority::new().unwrap();
         let cluster = Cluster::builder().http_section(&authority.section()).sections(&sections).start().await.unwrap();
-        let balancer = Haproxy::start_tcp(&cluster.addresses()).await.unwrap();
+        let stateless = match stateless_nodes {
+            0 => None,
+            count => Some(stateless_with_tls(&cluster, &authority, count).await),
+        };
+        let servers = stateless.as_ref().map_or_else(|| cluster.addresses(), Stateless::addresses);
+        let balancer = Haproxy::start_tcp(&servers).await.unwrap();
         let registry = balancer.listen.clone();
         let layout = Layout::image(&dir.path().join("image"), 5, &[100_000, 3_000]).unwrap();
         let stranger = Command::new("skopeo")
@@ -86,7 +111,18 @@ impl Stage {
         assert!(said.contains("certificate"), "who does not trust the authority went on: {said}");
         let trusted = authority.trusted_for(&registry).unwrap();
         let accounts = Cell::new(0);
-        Self { registry, cluster, authority, layout, alike, accounts, dir, _trusted: trusted, _balancer: balancer }
+        Self {
+            registry,
+            cluster,
+            stateless,
+            authority,
+            layout,
+            alike,
+            accounts,
+            dir,
+            _trusted: trusted,
+            _balancer: balancer,
+        }
     }
 
     fn account(&self, [user, password]: [&str; 2]) -> Account {
@@ -131,7 +167,7 @@ impl Stage {
         }
         engine.stop().await.unwrap();
         let users = [ANN, BOB, CARL].map(|[user, password]| STANDARD.encode(format!("{user}:{password}")));
-        for node in &mut self.cluster.nodes {
+        for node in self.cluster.nodes.iter_mut().chain(self.stateless.iter_mut().flat_map(|all| &mut all.nodes)) {
             let log = node.process().log_text();
             // Passwords, complete or in part; Basic credentials; hashes; tokens.
             for secret in ["crét", BOB[1], "$2y$", "eyJ"].into_iter().chain(users.iter().map(String::as_str)) {
@@ -230,8 +266,13 @@ async fn clients_log_in_by_password_over_tls() {
 #[ignore = "needs root, buildah, containerd, docker, haproxy, podman, skopeo"]
 async fn clients_log_in_for_tokens_of_the_cluster_over_tls() {
     let sections = format!("auth:\n  htpasswd:\n    realm: tests\n    path: HTPASSWD\n{RULES}");
-    let mut stage = Stage::start(false, &sections).await;
+    let mut stage = Stage::start_with(false, &sections, 2).await;
+    let rules = &RULES[RULES.find("rules:").unwrap()..];
+    crate::access::apply(&stage.cluster.nodes[0], rules).await;
     stage.every_client().await;
+
+    let stateless = stage.stateless.unwrap();
+    assert!(stateless.fetched("peer").await > 0 && stateless.fetched("member").await > 0);
 }
 
 #[tokio::test]

@@ -73,6 +73,7 @@ mod rot;
 mod runbooks;
 mod running;
 mod scrub;
+mod stateless;
 mod stores;
 mod tls;
 mod tokens;

@@ -7,6 +7,7 @@ use flotilla_tests::{
     dockerd::{Dockerd, clis},
     images::Layout,
     process::run,
+    stateless::Stateless,
 };
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
@@ -73,6 +74,16 @@ async fn containerd_pulls_through_the_mirrors_of_hosts_toml() {
     for digest in layout.blobs.iter().map(|(digest, _)| digest).chain([&layout.digest]) {
         assert!(content.contains(digest), "{digest} was not fetched: {content}");
     }
+
+    // The same with a stateless node, and the file of its manual.
+    daemon.forget().await.unwrap();
+    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+    let (_, example) = include_str!("../../docs/stateless.md").split_once("```toml").unwrap();
+    let file = example.split_once("```").unwrap().0.replace("registry.example.com", ABSENT);
+    std::fs::write(hosts.join(ABSENT).join("hosts.toml"), file.replace("127.0.0.1:5050", &stateless.nodes[0].http))
+        .unwrap();
+    daemon.ctr(&["content", "fetch", "--hosts-dir", &hosts.display().to_string(), &name]).await.unwrap();
+    assert_eq!(stateless.fetched("member").await, layout.blobs.iter().map(|(_, size)| size).sum::<u64>());
     daemon.stop().await.unwrap();
 }
 

@@ -45,6 +45,7 @@ pub mod sigstore;
 pub mod slow_store;
 #[cfg(test)]
 mod spec_coverage;
+pub mod stateless;
 pub mod token_server;
 pub mod trivy;
 pub mod upstream;

@@ -48,6 +48,8 @@ pub struct Connector {
     tls: Arc<OnceCell<ClientConfig>>,
     proxies: Option<Proxies>,
     socket: Option<Arc<PathBuf>>,
+    /// Takes the place of the addresses of each host.
+    pinned: Option<SocketAddr>,
     timeout: Duration,
     is_http2: bool,
     pub(super) guard: Option<Arc<dyn Guard>>,
@@ -69,13 +71,17 @@ impl Connector {
     pub(super) fn with(settings: Settings, tls: Option<ClientConfig>) -> Self {
         let Settings { proxies, connect_timeout: timeout, socket, .. } = settings;
         let tls = Arc::new(OnceCell::new_with(tls));
-        Self { tls, proxies, socket: socket.map(Arc::new), timeout, is_http2: false, guard: None }
+        Self { tls, proxies, socket: socket.map(Arc::new), pinned: None, timeout, is_http2: false, guard: None }
     }
 
     /// The same for HTTP/2. A proxy is always used as a tunnel.
     #[must_use]
     pub fn http2(self) -> Self {
         Self { is_http2: true, ..self }
+    }
+
+    pub(super) fn pinned_to(self, address: SocketAddr) -> Self {
+        Self { pinned: Some(address), proxies: None, ..self }
     }
 
     /// Value of `Proxy-Authorization` for a request without TLS. TLS requests use a tunnel, which has its own.
@@ -90,7 +96,10 @@ impl Connector {
         }
         let Some(proxy) = self.proxies.as_ref().and_then(|proxies| proxies.of(&target)) else {
             // The connection uses the addresses that were checked: a second lookup could give others.
-            let addresses = Addresses::of(&target).await?;
+            let addresses = match self.pinned {
+                Some(address) => Addresses(vec![address]),
+                None => Addresses::of(&target).await?,
+            };
             self.admit(&target, addresses.0.iter().map(SocketAddr::ip))?;
             return Ok(Stream::Direct(self.open(addresses.connector(), target).await?));
         };

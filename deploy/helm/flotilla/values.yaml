@@ -105,6 +105,22 @@ podSecurityContext: {runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGrou
 openshift: false
 serviceAccountName: ""
 
+# Stateless nodes (docs/stateless.md). They get none of the secrets and variables above.
+stateless:
+  # Deployment: they take the place of the members behind the Service, and an autoscaler sets their number.
+  # DaemonSet: each machine gets one as containerd's mirror.
+  kind: ""
+  minReplicas: 2
+  maxReplicas: 20
+  cpuPercent: 70 # of the request, at which the autoscaler adds a pod
+  hostPort: 5050 # of a DaemonSet, on 127.0.0.1 of each machine
+  config: {} # further keys of their configuration, like blobcache.disk and http.trustedproxies
+  fileSecrets: [] # become files in /secrets/NAME, for http.tls and stateless.ca
+  resources:
+    requests: {cpu: 500m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+
 # Scans images with Trivy (docs/trust.md).
 scanner:
   secret: "" # with the keys username and password of a robot; set it to get a scanner

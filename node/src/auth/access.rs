@@ -1,7 +1,7 @@
 //! Finds the caller of a request and the policy in force.
 
 use super::{
-    Caller, People, Person, Policy, Realm, Steward, StoredLogins, Tickets, Users, Workload, Workloads,
+    BlockTickets, Caller, People, Person, Policy, Realm, Steward, StoredLogins, Tickets, Users, Workload, Workloads,
     people::{Freshness, accounts::Asked},
     records::{Records, Stored},
     robots::{self, Robots},
@@ -42,6 +42,7 @@ pub struct Access {
     people: People,
     own: OnceLock<Own>,
     tickets: OnceLock<Tickets>,
+    block_tickets: OnceLock<BlockTickets>,
     replicated: Option<Replicated>,
 }
 
@@ -139,6 +140,7 @@ impl Access {
             people: People::default(),
             own: OnceLock::new(),
             tickets: OnceLock::new(),
+            block_tickets: OnceLock::new(),
             replicated: None,
         }
     }
@@ -178,6 +180,14 @@ impl Access {
 
     pub(crate) fn add_tickets(&self, tickets: Tickets) {
         self.tickets.get_or_init(|| tickets);
+    }
+
+    pub(crate) fn add_block_tickets(&self, tickets: BlockTickets) {
+        self.block_tickets.get_or_init(|| tickets);
+    }
+
+    pub(crate) fn block_tickets(&self) -> Option<&BlockTickets> {
+        self.block_tickets.get()
     }
 
     pub(crate) fn tickets(&self) -> Option<&Tickets> {

@@ -5,6 +5,7 @@
 //! state says about access, and `steward` changes its policy.
 
 mod access;
+mod block_tickets;
 mod caller;
 mod challenge;
 mod confirmation;
@@ -30,6 +31,7 @@ mod users;
 mod workloads;
 
 pub use access::{Access, NotVerified, Passwords, Signer, TOKEN_PATH, Tokens, Verify};
+pub(crate) use block_tickets::BlockTickets;
 pub use caller::Caller;
 pub use challenge::Realm;
 pub(crate) use document::owners::allows_origin;

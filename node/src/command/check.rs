@@ -5,7 +5,7 @@ use crate::{
     blobstore,
     config::{self, Config, Login, Mistakes, address},
     http::connection::tls,
-    raft,
+    raft, stateless,
 };
 use flotilla_client::text::{self, visible};
 use std::{
@@ -75,7 +75,7 @@ fn readable(path: &Path) -> io::Result<()> {
 }
 
 /// Opens the certificates, keys and passwords of each section as a node does. Returns their flaws.
-fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 9] {
+fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 10] {
     let cluster =
         config.cluster.as_ref().and_then(|cluster| Some(raft::check_tls(cluster.tls.as_ref()?, &cluster.advertise)));
     let users = config.htpasswd.as_ref().map(|htpasswd| {
@@ -95,6 +95,7 @@ fn contents(config: &Config) -> [(&'static str, anyhow::Result<Vec<String>>); 9]
         ("proxy.passwordfile", passwords.map(|()| Vec::new()).map_err(Into::into)),
         ("http.tls", config.http.tls.as_ref().map_or_else(|| Ok(Vec::new()), tls::check)),
         ("cluster.tls", cluster.transpose().map(Option::unwrap_or_default)),
+        ("stateless.ca", config.stateless.as_ref().map(stateless::client_of).transpose().map(|_| Vec::new())),
         ("auth.htpasswd", users.transpose().map(Option::unwrap_or_default)),
         ("auth", People::open(config).map(|_| Vec::new())),
         ("auth.workloads", Workloads::open(&config.workloads).map(|_| Vec::new())),

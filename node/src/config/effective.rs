@@ -2,9 +2,10 @@
 
 use super::{
     inspect::{Setting, Source},
-    key::is_below,
+    key::{first, is_below},
     load::Loader,
     mistake::masked,
+    sections::stateless::OWN_SECTIONS,
     value,
 };
 use serde_json::Value;
@@ -58,6 +59,9 @@ impl Loader {
     }
 
     fn is_chosen(&self, key: &str) -> bool {
+        if self.is_stateless() {
+            return OWN_SECTIONS.contains(&first(key));
+        }
         CHOICES.iter().all(|choice| !key.starts_with(choice) || self.get(choice.trim_end_matches('.')).is_some())
     }
 

@@ -69,6 +69,9 @@ impl Inspected {
             files.extend([("cluster.tls.certificate", &tls.certificate), ("cluster.tls.key", &tls.key)]);
             files.push(("cluster.tls.ca", &tls.ca));
         }
+        if let Some(stateless) = &config.stateless {
+            files.extend(stateless.ca.iter().map(|path| ("stateless.ca", path)));
+        }
         if let super::Driver::Gcs(gcs) = &config.storage.driver {
             files.extend(gcs.key_file.iter().map(|path| ("storage.gcs.keyfile", path)));
         }

@@ -6,7 +6,9 @@ use super::{
     key::{self, Rule, is_below, join},
     kind::{Kind, Wrong, is_odd_duration},
     mistake::{Mistake, Mistakes, Notice, shown},
-    overrides, value,
+    overrides,
+    sections::stateless,
+    value,
 };
 use flotilla_client::text;
 use serde_json::Value;
@@ -164,6 +166,7 @@ fn from_document(
             }
         }
     }
+    stateless::remove_sections_of_members(&mut tree, &mut applied.notices, &mut applied.mistakes);
     let mut loader = Loader::new(tree);
     loader.origins = applied.origins;
     loader.mistakes = RefCell::new(applied.mistakes);

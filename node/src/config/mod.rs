@@ -53,6 +53,7 @@ pub use sections::{
     people::Secret,
     proxy::{DOCKER_HUB, Login, Proxy, Upstream},
     replication::ReplicationRule,
+    stateless::Stateless,
     storage::{ByteCount, Driver, Filesystem, S3, Storage},
     tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
     validation::Validation,
@@ -117,7 +118,9 @@ pub struct Config {
     pub events: Events,
     /// `cluster`; `None` for a single node
     pub cluster: Option<Cluster>,
-    /// Directory of the Raft log, the state and the node's identity.
+    /// `stateless`; `None` for a member. With it, only `log`, `http`, `limits` and `blob_cache` have an effect.
+    pub stateless: Option<Stateless>,
+    /// Directory of the Raft log, the state and the node's identity; on a stateless node, that of its copies.
     pub data_dir: PathBuf,
     /// Fingerprints of the settings that must be the same on all nodes.
     pub fingerprints: Fingerprints,

@@ -42,6 +42,9 @@ impl Config {
 
     /// The line `access:` of the log and of `config check`. Neither knows the policy, which is in the replicated state.
     pub fn access_line(&self) -> String {
+        if self.stateless.is_some() {
+            return "access: this node is stateless, so the members decide each request".to_owned();
+        }
         format!("access: {}; a policy of the cluster, if there is one, replaces these rights", self.permissions())
     }
 

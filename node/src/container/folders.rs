@@ -24,6 +24,7 @@ pub(super) struct Folders {
 impl Folders {
     pub(super) fn of(config: &Config) -> Self {
         let store = match &config.storage.driver {
+            _ if config.stateless.is_some() => &config.data_dir,
             Driver::Filesystem(filesystem) => &filesystem.root_directory,
             Driver::S3(_) | Driver::Azure(_) | Driver::Gcs(_) => &config.data_dir,
         };

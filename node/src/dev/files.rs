@@ -18,12 +18,12 @@ const PORTS: std::ops::Range<u16> = 15_000..32_000;
 /// Addresses and files of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
-    /// Number of the node, from 1.
+    /// Number of the node among those of its kind, from 1.
     pub(super) id: usize,
     /// Public address.
     pub(super) http: SocketAddr,
-    /// Cluster address.
-    pub(super) cluster: SocketAddr,
+    /// Cluster address; `None` for a stateless node.
+    pub(super) cluster: Option<SocketAddr>,
     /// Ops address.
     pub(super) ops: SocketAddr,
     /// Its configuration file.
@@ -32,15 +32,26 @@ pub(super) struct Node {
     pub(super) log: PathBuf,
 }
 
+impl Node {
+    fn addresses(&self) -> impl Iterator<Item = SocketAddr> + use<> {
+        [Some(self.http), self.cluster, Some(self.ops)].into_iter().flatten()
+    }
+
+    pub(super) fn name(&self) -> String {
+        format!("{} {}", if self.cluster.is_some() { "node" } else { "stateless node" }, self.id)
+    }
+}
+
 /// A prepared data directory. Holds its lock.
 pub(super) struct Cluster {
+    /// The members, and then the stateless nodes.
     pub(super) nodes: Vec<Node>,
     data: PathBuf,
     _lock: File,
 }
 
 /// Locks the directory, chooses ports or reuses the existing ones, and writes the configurations.
-pub(super) fn prepare(options: &Options) -> anyhow::Result<Cluster> {
+pub(super) fn prepare(options: &Options, stateless: usize) -> anyhow::Result<Cluster> {
     fs::create_dir_all(&options.data)
         .with_context(|| format!("cannot create the directory --data {}", options.data.display()))?;
     let data = options.data.canonicalize()?;
@@ -61,29 +72,70 @@ pub(super) fn prepare(options: &Options) -> anyhow::Result<Cluster> {
         if let Some(pid) = nodes::running(&node.config) {
             bail!("node {} of {} is already running, pid {pid}; stop it first", node.id, data.display());
         }
-        for address in [node.http, node.cluster, node.ops] {
+        for address in node.addresses() {
             TcpListener::bind(address).with_context(|| {
                 format!("node {} needs {address}, which another program uses; stop that program", node.id)
             })?;
         }
     }
     let storage = storage(options, &data)?;
-    let nodes = if old.is_empty() { fresh(&data, count)? } else { old };
+    let mut nodes = if old.is_empty() { fresh(&data, count)? } else { old };
     for node in &nodes {
         let folder = node.config.parent().context("the configuration file has no directory")?;
         fs::create_dir_all(folder)?;
         write_whole(&node.config, &configuration(node, &nodes, folder, &storage)?)?;
     }
+    nodes.extend(prepare_stateless(&data, stateless, &nodes)?);
     Ok(Cluster { nodes, data, _lock: lock })
 }
 
+/// Writes the configurations of stateless nodes. Nothing depends on their ports, so each start chooses new ones.
+fn prepare_stateless(data: &Path, count: usize, members: &[Node]) -> anyhow::Result<Vec<Node>> {
+    let addresses = free_addresses(count * 2, members.iter().flat_map(Node::addresses).collect())?;
+    let (public, ops) = addresses.split_at(count);
+    let member_urls: Vec<String> = members.iter().map(|member| format!("http://{}", member.http)).collect();
+
+    let mut nodes = Vec::new();
+    for (id, (&http, &ops)) in (1..).zip(public.iter().zip(ops)) {
+        let folder = data.join(format!("stateless-{id}"));
+        let node = Node { id, http, cluster: None, ops, config: folder.join("config.yml"), log: folder.join("log") };
+        if let Some(pid) = nodes::running(&node.config) {
+            bail!("{} of {} is already running, pid {pid}; stop it first", node.name(), data.display());
+        }
+
+        let file = json!({
+            "version": 0.1,
+            "log": {"level": "info", "formatter": "text"},
+            "http": {"addr": http, "debug": {"addr": ops}, "draintimeout": "10s"},
+            "stateless": {"members": member_urls, "peers": public, "advertise": http, "directory": folder.join("cache")},
+        });
+        fs::create_dir_all(&folder)?;
+        let yaml = serde_yaml_ng::to_string(&file).context("cannot write the configuration as YAML")?;
+        write_whole(&node.config, &format!("# Written by `flotilla dev` at each start.\n{yaml}"))?;
+        nodes.push(node);
+    }
+    Ok(nodes)
+}
+
 impl Cluster {
+    fn member_count(&self) -> usize {
+        self.nodes.iter().filter(|node| node.cluster.is_some()).count()
+    }
+
+    /// The nodes that get the connections of clients: the stateless ones, if there are any.
+    pub(super) fn behind_front(&self) -> &[Node] {
+        let (members, stateless) = self.nodes.split_at(self.member_count());
+        if stateless.is_empty() { members } else { stateless }
+    }
+
     /// Writes `dev.json`.
     pub(super) fn write_report(&self, listen: SocketAddr, pids: &[u32]) -> anyhow::Result<()> {
         let nodes = self.nodes.iter().zip(pids).map(|(node, pid)| {
             json!({"id": node.id, "pid": pid, "http": node.http, "cluster": node.cluster, "ops": node.ops, "config": node.config})
         });
-        let report = json!({"listen": listen, "nodes": nodes.collect::<Vec<_>>()});
+        let nodes: Vec<Value> = nodes.collect();
+        let (members, stateless) = nodes.split_at(self.member_count());
+        let report = json!({"listen": listen, "nodes": members, "stateless": stateless});
         write_whole(&self.data.join("dev.json"), &format!("{report:#}\n"))
     }
 }
@@ -97,7 +149,7 @@ fn write_whole(path: &Path, text: &str) -> anyhow::Result<()> {
 
 fn node(data: &Path, id: usize, [http, cluster, ops]: [SocketAddr; 3]) -> Node {
     let folder = data.join(format!("node-{id}"));
-    Node { id, http, cluster, ops, config: folder.join("config.yml"), log: folder.join("log") }
+    Node { id, http, cluster: Some(cluster), ops, config: folder.join("config.yml"), log: folder.join("log") }
 }
 
 /// Nodes that already have a configuration file.
@@ -125,19 +177,24 @@ fn read(path: &Path) -> anyhow::Result<Value> {
 }
 
 fn fresh(data: &Path, count: usize) -> anyhow::Result<Vec<Node>> {
+    // A new cluster numbers its nodes in the order of their addresses.
+    let addresses = free_addresses(count * 3, BTreeSet::new())?;
+    let triples = addresses.chunks_exact(3).enumerate();
+    Ok(triples.map(|(i, three)| node(data, i + 1, [three[0], three[1], three[2]])).collect())
+}
+
+/// Addresses that nothing listens at and that were not `chosen` before, in their order.
+fn free_addresses(count: usize, mut chosen: BTreeSet<SocketAddr>) -> anyhow::Result<Vec<SocketAddr>> {
     let mut random = rand::rng();
-    let mut chosen = BTreeSet::new();
     let mut addresses = Vec::new();
     for _ in 0..10_000 {
+        if addresses.len() == count {
+            addresses.sort_unstable();
+            return Ok(addresses);
+        }
         let address = SocketAddr::from(([127, 0, 0, 1], random.random_range(PORTS)));
         if TcpListener::bind(address).is_ok() && chosen.insert(address) {
             addresses.push(address);
-        }
-        if addresses.len() == count * 3 {
-            // A new cluster numbers its nodes in the order of their addresses.
-            addresses.sort_unstable();
-            let triples = addresses.chunks_exact(3).enumerate();
-            return Ok(triples.map(|(i, three)| node(data, i + 1, [three[0], three[1], three[2]])).collect());
         }
     }
     bail!("no free ports from {} to {}", PORTS.start, PORTS.end)

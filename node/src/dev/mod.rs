@@ -52,8 +52,13 @@ pub struct Options {
 /// # Errors
 /// If the data directory is in use, an address is taken, or a node does not become ready (its log's tail is in the text).
 pub async fn run(options: Options) -> anyhow::Result<()> {
+    run_with(options, 0).await
+}
+
+/// Like [`run`], with this number of stateless nodes before the members.
+pub(crate) async fn run_with(options: Options, stateless: usize) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("cannot find the path of this program")?;
-    run_program(options, program, stop_signals()?).await
+    run_program(options, stateless, program, stop_signals()?).await
 }
 
 /// Cancelled by signals: `soft` by the first one, `hard` by the second.
@@ -81,10 +86,10 @@ fn stop_signals() -> anyhow::Result<Signals> {
     Ok(Signals { soft, hard, _watcher: watcher })
 }
 
-async fn run_program(options: Options, program: PathBuf, signals: Signals) -> anyhow::Result<()> {
+async fn run_program(options: Options, stateless: usize, program: PathBuf, signals: Signals) -> anyhow::Result<()> {
     let socket = crate::node::listen::bind(&options.listen).await.context("--listen needs a free address host:port")?;
     let listen = socket.local_addr()?;
-    let cluster = files::prepare(&options)?;
+    let cluster = files::prepare(&options, stateless)?;
     let mut nodes = nodes::Nodes::start(&program, &cluster)?;
     let result = serve(&cluster, &mut nodes, socket, listen, &signals).await;
     nodes.stop(&signals.hard).await;
@@ -109,11 +114,11 @@ async fn serve(
         () = signals.soft.cancelled() => return Ok(()),
     }
     for (node, pid) in cluster.nodes.iter().zip(&nodes.pids) {
-        say(&format!("node {}  pid {pid}  http://{}", node.id, node.http));
+        say(&format!("{}  pid {pid}  http://{}", node.name(), node.http));
     }
     let listener = socket.listen(4096)?;
-    print_hints(listen, cluster.nodes.len());
-    let backends = Arc::new(front::Backends::new(&cluster.nodes));
+    print_hints(listen, cluster.behind_front().len());
+    let backends = Arc::new(front::Backends::new(cluster.behind_front()));
     let watch = probe::watch(backends.clone());
     let front = front::serve(listener, backends);
     tokio::pin!(watch, front);

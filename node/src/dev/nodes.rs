@@ -60,7 +60,7 @@ impl Nodes {
                     let (node, pid) = (&self.nodes[index], self.pids[index]);
                     let how = status.map_or_else(|error| error.to_string(), |status| status.to_string());
                     let again = format!("restart it with `flotilla serve {}`", node.config.display());
-                    return format!("node {} (pid {pid}) ended: {how}; {again}", node.id);
+                    return format!("{} (pid {pid}) ended: {how}; {again}", node.name());
                 }
                 Some(Err(_)) => {}
                 None => std::future::pending().await,

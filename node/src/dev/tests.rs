@@ -21,9 +21,9 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
     let mut with_bucket = options(folder.path());
     with_bucket.s3_bucket = Some("b".to_owned());
     with_bucket.s3_endpoint = Some("http://127.0.0.1:1".to_owned());
-    let first = files::prepare(&with_bucket).unwrap();
+    let first = files::prepare(&with_bucket, 0).unwrap();
     assert_eq!(first.nodes.len(), 3);
-    assert!(files::prepare(&with_bucket).err().unwrap().to_string().contains("another `flotilla dev`"));
+    assert!(files::prepare(&with_bucket, 0).err().unwrap().to_string().contains("another `flotilla dev`"));
     first.write_report("127.0.0.1:5000".parse().unwrap(), &[1, 2, 3]).unwrap();
     let report: serde_json::Value =
         serde_json::from_slice(&std::fs::read(folder.path().join("dev.json")).unwrap()).unwrap();
@@ -33,7 +33,7 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
     let nodes = first.nodes.clone();
     drop(first);
 
-    let second = files::prepare(&options(folder.path())).unwrap();
+    let second = files::prepare(&options(folder.path()), 0).unwrap();
     assert_eq!(second.nodes, nodes);
     let loaded = crate::config::load(Some(&nodes[1].config), []).unwrap();
     assert!(loaded.notices.is_empty(), "{:?}", loaded.notices);
@@ -43,11 +43,11 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
     assert_eq!((cluster.bootstrap_expect, cluster.peers.len()), (3, 3));
     drop(second);
     let more = Options { nodes: Some(5), ..options(folder.path()) };
-    assert!(files::prepare(&more).err().unwrap().to_string().contains("holds 3 nodes"));
+    assert!(files::prepare(&more, 0).err().unwrap().to_string().contains("holds 3 nodes"));
 }
 
 fn node(http: SocketAddr) -> Node {
-    Node { id: 1, http, cluster: http, ops: http, config: PathBuf::new(), log: PathBuf::new() }
+    Node { id: 1, http, cluster: Some(http), ops: http, config: PathBuf::new(), log: PathBuf::new() }
 }
 
 async fn echo_once_ended(listener: TcpListener) {
@@ -99,7 +99,7 @@ fn signals() -> Signals {
 async fn a_node_that_fails_to_start_shows_its_log_and_nothing_stays() {
     let folder = tempfile::tempdir().unwrap();
     let program = script(folder.path(), "#!/bin/sh\necho it is broken >&2\nexit 3\n");
-    let error = run_program(options(&folder.path().join("data")), program, signals()).await.unwrap_err().to_string();
+    let error = run_program(options(&folder.path().join("data")), 0, program, signals()).await.unwrap_err().to_string();
     assert!(error.contains("it is broken") && error.contains("exit status: 3"), "{error}");
 }
 
@@ -110,7 +110,7 @@ async fn a_signal_stops_every_process() {
     let data = folder.path().join("data");
     let signals = signals();
     let soft = signals.soft.clone();
-    let run = run_program(options(&data), program, signals);
+    let run = run_program(options(&data), 0, program, signals);
     let stop = async {
         let config = loop {
             if let Ok(config) = data.join("node-3/config.yml").canonicalize()

@@ -9,7 +9,7 @@ use super::{
     v2::endpoint::Endpoint,
 };
 use crate::{
-    admission::{CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal},
+    admission::{Admission, CONNECTION_BYTES, Class, FREE_BYTES_MAX, Pass, Refusal},
     auth::{Caller, Pull},
 };
 use flotilla_proto::oci::RepositoryName;
@@ -33,19 +33,25 @@ impl From<Refusal> for Error {
     }
 }
 
-impl Front {
-    pub(super) fn pass(&self, head: &Parts, route: &Route) -> Arc<Pass> {
-        let class = match route {
-            _ if !is_read(&head.method) => Class::Push,
-            Route::Endpoint(Endpoint::Tags(_) | Endpoint::Catalog, _)
-            | Route::Search
-            | Route::Ui(_)
-            | Route::Api(_) => Class::List,
-            _ => Class::Pull,
-        };
-        Pass::new(self.admission(), class, head.extensions.get::<SentAhead>().map_or(0, |bytes| bytes.0.into()))
-    }
+pub(super) fn pass(admission: &Arc<Admission>, head: &Parts, route: &Route) -> Arc<Pass> {
+    let class = match route {
+        _ if !is_read(&head.method) => Class::Push,
+        Route::Endpoint(Endpoint::Tags(_) | Endpoint::Catalog, _) | Route::Search | Route::Ui(_) | Route::Api(_) => {
+            Class::List
+        }
+        _ => Class::Pull,
+    };
+    Pass::new(admission, class, head.extensions.get::<SentAhead>().map_or(0, |bytes| bytes.0.into()))
+}
 
+/// Assigns the current request to the address of its client, where its account is not known.
+pub(super) fn enter_by_address(head: &Parts, repository: Option<&str>) {
+    if let Some(pass) = Pass::current() {
+        pass.identify(address(head).into(), repository);
+    }
+}
+
+impl Front {
     /// Assigns the current request to its caller, and waits for the caller's rate.
     pub(super) async fn enter(
         &self,

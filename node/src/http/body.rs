@@ -187,6 +187,11 @@ impl RequestBody {
         self.0.broken.load(Ordering::Relaxed)
     }
 
+    /// True if the framing of the body was invalid.
+    pub(super) fn is_malformed(&self) -> bool {
+        self.0.failed.load(Ordering::Relaxed) && !self.is_broken()
+    }
+
     /// Discards the rest of the body, whatever its length. Returns true if the connection can be reused.
     pub async fn skip(mut self) -> bool {
         while let Some(Ok(_)) = self.next().await {}

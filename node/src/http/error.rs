@@ -120,6 +120,15 @@ pub enum Error {
     /// This node is out of service because health checks of these kinds fail.
     #[error("health check failed: {0}; see /debug/health on the debug address")]
     Unhealthy(String),
+    /// A stateless node has got no answer from any member.
+    #[error("no member of the registry has answered this request; try again")]
+    NoMember,
+    /// A stateless node has got a request that was meant for a member.
+    #[error("a stateless node has reached a stateless node, or itself: stateless.members must name only members")]
+    Loop,
+    /// A peer has asked a stateless node under another address than the one that the node advertises.
+    #[error("this node is not the peer with that address; see its stateless.advertise")]
+    NotThatPeer,
     /// The registry could not complete the operation.
     #[error(transparent)]
     Registry(#[from] registry::Error),
@@ -209,7 +218,10 @@ pub fn classify(error: &Error) -> (StatusCode, ErrorCode) {
         | Error::NotVerified(auth::NotVerified::Wrong | auth::NotVerified::Token(_) | auth::NotVerified::Ended(_))
         | Error::Denied(_) => (StatusCode::UNAUTHORIZED, ErrorCode::Unauthorized),
         Error::NotVerified(auth::NotVerified::Busy | auth::NotVerified::Source(_) | auth::NotVerified::Unavailable)
-        | Error::Unhealthy(_) => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
+        | Error::Unhealthy(_)
+        | Error::NoMember => (StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable),
+        Error::Loop => (StatusCode::LOOP_DETECTED, ErrorCode::Unavailable),
+        Error::NotThatPeer => (StatusCode::MISDIRECTED_REQUEST, ErrorCode::Unsupported),
         Error::Robots(error) => match error {
             auth::Error::Invalid(_) => (StatusCode::BAD_REQUEST, ErrorCode::Unsupported),
             auth::Error::Beyond(_) => (StatusCode::FORBIDDEN, ErrorCode::Denied),
@@ -352,6 +364,8 @@ pub fn message(error: &Error, status: StatusCode) -> String {
         _ => matches!(
             error,
             Error::Unhealthy(_)
+                | Error::NoMember
+                | Error::Loop
                 | Error::NotVerified(auth::NotVerified::Source(_))
                 | Error::Registry(registry::Error::CommitRunning(_) | registry::Error::BlobDamaged(_))
         ),

@@ -4,6 +4,7 @@
 //! if the peer is. If that element names another trusted proxy, the element before it is trusted as well, and so on. The first
 //! address that is not trusted is the client. The client may have forged everything to the left of it.
 
+use crate::stateless::protocol::STATELESS;
 use http::{
     HeaderMap, HeaderName,
     header::{FORWARDED, VIA},
@@ -45,6 +46,21 @@ pub(super) fn read(headers: &HeaderMap, trusts: impl Fn(IpAddr) -> bool) -> Said
         // is forged, so neither address is trusted.
         (Some(_), Some(old)) => Said { client: None, ..old.said },
     }
+}
+
+/// Replaces what earlier proxies have said by what this node believes, for a request that it passes on.
+pub(super) fn replace(headers: &mut HeaderMap, client: Option<IpAddr>, scheme: &str) {
+    for name in [FOR, HOST, FORWARDED, REAL_IP] {
+        headers.remove(name);
+    }
+    headers.extend(client.map(|client| (FOR, super::headers::value(client.to_string()))));
+    headers.insert(PROTO, super::headers::value(scheme));
+}
+
+/// The scheme that a stateless node reports, trusted or not. Its clients need not use the scheme of the members, and a forged
+/// header affects only the response to its sender.
+pub(super) fn scheme_at_stateless_node(headers: &HeaderMap) -> Option<&'static str> {
+    headers.contains_key(STATELESS).then(|| plain(headers, 1).scheme).flatten()
 }
 
 /// True if any header, trusted or not, comes from a proxy.

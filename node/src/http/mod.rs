@@ -22,11 +22,13 @@ pub mod ops;
 pub mod origin;
 mod query;
 mod range;
+mod record;
 mod request_info;
 mod route;
 mod router;
 mod search;
 mod site;
+mod stateless;
 mod token;
 mod trust;
 mod v2;
@@ -40,6 +42,7 @@ pub use limits::Limits;
 pub use metrics::Metrics;
 pub use ops::Ops;
 pub use origin::{Origin, Origins};
+pub(crate) use stateless::StatelessFront;
 pub use web::{GetStatus, Web};
 
 #[doc(hidden)]

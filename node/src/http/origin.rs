@@ -1,5 +1,6 @@
 //! Public address of this registry: the start of `Location` and of other URLs in responses. It is determined once per request. Of
-//! the headers of an untrusted client only `Host` counts, except in [`Origin::realm_host`].
+//! the headers of an untrusted client only `Host` counts, except in [`Origin::realm_host`], and for the scheme that a
+//! stateless node reports.
 
 use super::{
     connection::client::Connection,
@@ -85,7 +86,10 @@ impl Origins {
         let peer = connection.peer.map(|address| address.ip().to_canonical());
         let trusts = |address: IpAddr| self.trusts(address);
         let is_proxy = connection.local || peer.is_some_and(trusts);
-        let said = if is_proxy { forwarded::read(headers, trusts) } else { Said::default() };
+        let said = match is_proxy {
+            true => forwarded::read(headers, trusts),
+            false => Said { scheme: forwarded::scheme_at_stateless_node(headers), ..Said::default() },
+        };
         (said.client.or(peer), self.decide(uri, headers, connection, &said))
     }
 
@@ -131,8 +135,12 @@ impl Origin<'_> {
     /// for `https`: the proxy that terminates TLS may not be configured as trusted. A forged header affects only the response to
     /// its sender.
     pub fn realm_host(&self) -> String {
-        let scheme = if self.perhaps_https { "https" } else { self.scheme };
-        format!("{scheme}://{}", self.authority)
+        format!("{}://{}", self.realm_scheme(), self.authority)
+    }
+
+    /// The scheme of [`Origin::realm_host`].
+    pub(super) fn realm_scheme(&self) -> &str {
+        if self.perhaps_https { "https" } else { self.scheme }
     }
 
     /// The path with the prefix, without scheme and host.

@@ -5,6 +5,7 @@ use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
 use crate::auth::TOKEN_PATH;
 use crate::proxy::{Image, Place};
+use crate::stateless::protocol::BlocksTarget;
 use flotilla_proto::oci::ReferenceError;
 use http::{Method, request::Parts};
 
@@ -14,6 +15,8 @@ pub(super) enum Route {
     Token,
     Site,
     Search,
+    /// A request of a stateless node, with a ticket.
+    Blocks(BlocksTarget),
     /// With the path after `/ui/`.
     Ui(String),
     /// With the path after `/api/v1/`.
@@ -33,6 +36,7 @@ impl Route {
             Self::Token => "token",
             Self::Site => "site",
             Self::Search => "search",
+            Self::Blocks(_) => "blocks",
             Self::Ui(_) => "ui",
             Self::Api(_) => "api",
             Self::Endpoint(endpoint, _) => endpoint.label(),
@@ -44,6 +48,7 @@ impl Route {
         match self {
             Self::Endpoint(_, Some(_)) => "GET, HEAD",
             Self::Endpoint(endpoint, None) => endpoint.methods(),
+            Self::Blocks(_) => "GET",
             Self::Site | Self::Ui(_) | Self::Api(_) => "GET, HEAD, POST",
             Self::Root | Self::Probe(_) | Self::Search | Self::Token | Self::Moved(_) | Self::Nothing(_) => "GET, HEAD",
         }
@@ -52,6 +57,7 @@ impl Route {
     pub(super) fn repository(&self) -> Option<&str> {
         match self {
             Self::Endpoint(endpoint, _) => endpoint.repository().map(|name| name.as_str()),
+            Self::Blocks(target) => Some(target.repository.as_str()),
             Self::Root
             | Self::Probe(_)
             | Self::Site
@@ -93,6 +99,9 @@ pub(super) fn single_slashes(path: &str) -> String {
 /// Finds the target of a path. The probes and `/` are also served without the configured prefix, because load balancers look for
 /// them there.
 fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
+    if let Some(target) = BlocksTarget::parse(outer) {
+        return Route::Blocks(target);
+    }
     let inner = front.setup().origins.inner(outer);
     if let Some(route) = front.setup().web.as_ref().zip(inner).and_then(|(web, path)| web.route(path)) {
         return route;

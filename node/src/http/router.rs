@@ -1,7 +1,7 @@
 //! Handles one public request: finds its endpoint, adds the common response headers, and updates metrics and logs.
 
 use super::{
-    access_log::{CLIENT_GONE, Entry},
+    access_log::CLIENT_GONE,
     admission,
     audit::{self, Who},
     body::{Body, RequestBody},
@@ -11,10 +11,10 @@ use super::{
     front::{Front, Setup},
     headers,
     limits::{self, Overloaded},
-    metrics::Answered,
     ollama, ops,
     origin::Origin,
     query::Query,
+    record::Record,
     request_info::RequestId,
     route::{Route, is_read, route},
     token,
@@ -28,35 +28,11 @@ use crate::{
     lifecycle::{Lifecycle, Readiness},
     proxy::Image,
     registry,
-    telemetry::spans,
 };
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body as _;
 use hyper::body::Incoming;
-use tokio::time::Instant;
-use tracing::{Instrument, Span, debug, error, field::Empty, info_span};
-
-/// The span of a request in its trace. Probes have none.
-fn traced(head: &Parts, route: &Route, id: &str) -> Span {
-    if matches!(route, Route::Probe(_)) {
-        return Span::none();
-    }
-    let span = info_span!(
-        target: spans::TARGET,
-        "request",
-        otel.name = format!("{} {}", head.method, route.label()),
-        otel.kind = "server",
-        otel.status_code = Empty,
-        request.id = id,
-        http.method = head.method.as_str(),
-        http.request.method = head.method.as_str(),
-        http.response.status_code = Empty,
-        url.path = head.uri.path(),
-        oci.repository = route.repository(),
-    );
-    spans::follow_client(&span, &head.headers);
-    span
-}
+use tracing::{debug, error};
 
 impl Front {
     /// Like [`Front::handle`], but runs writes in a tracked task: a client that disconnects right after the last byte of its body
@@ -65,18 +41,11 @@ impl Front {
         if is_read(request.method()) {
             return self.handle(request).await;
         }
-        match lifecycle.spawn(self.handle(request)).await {
-            Ok(response) => response,
-            Err(failure) => {
-                error!(%failure, "the task of a request failed");
-                error::respond(&registry::Error::Internal(failure.to_string()).into())
-            }
-        }
+        in_own_task(&lifecycle, self.handle(request)).await
     }
 
     /// Answers one request.
     pub async fn handle(self, request: Request<Incoming>) -> Response<Body> {
-        let began = Instant::now();
         let id = self.request_id();
         let (mut head, incoming) = request.into_parts();
         let connection = head.extensions.get::<Connection>().copied().unwrap_or_default();
@@ -88,36 +57,17 @@ impl Front {
         let has_body = !incoming.is_end_stream();
         let body = RequestBody::new(incoming, self.setup().limits.progress);
         let route = route(&head, &self);
-        let label = route.label();
-        let _in_flight = self.setup().metrics.begin(label);
         let flaw = limits::flaw(&head);
         // After an invalid head, the start of the next request on the connection is uncertain.
         let mut closes = flaw.is_some();
         let flaw = flaw.or_else(|| overloaded(&head, &route)).or_else(|| self.unhealthy(&route));
         closes |= flaw.is_some() && has_body;
 
-        let repository = route.repository();
-        let span = info_span!("request", request.id = %id, http.method = %head.method, oci.repository = repository);
-        let traced = traced(&head, &route, &id);
         let who = Who::default();
-        let note = |code, received, sent| {
-            let (user, took) = (who.verified(), began.elapsed());
-            let answered = Answered { method: &head.method, endpoint: label, code, took, received, sent };
-            self.setup().metrics.answered(&answered);
-            traced.record("http.response.status_code", i64::from(code));
-            traced.record("otel.status_code", (code >= 500).then_some("error"));
-            let entry = Entry { id: &id, head: &head, client, user, status: code, bytes: sent, took };
-            span.in_scope(|| self.setup().access_log.note(&entry));
-        };
-        let abandoned = OnDrop::new(|| note(CLIENT_GONE, 0, 0));
+        let record = Record::begin(&self.setup().metrics, &self.setup().access_log, &head, &route, &id, &who);
         let mut response = match flaw {
             Some(flaw) => error::respond(&flaw),
-            None => {
-                self.answer(&head, &route, &body, &origin, &who)
-                    .instrument(traced.clone())
-                    .instrument(span.clone())
-                    .await
-            }
+            None => record.instrument(self.answer(&head, &route, &body, &origin, &who)).await,
         };
         let broken = body.is_broken();
         let late = body.is_late() && !response.status().is_success();
@@ -150,6 +100,7 @@ impl Front {
             fields.insert(header::CACHE_CONTROL, headers::NO_STORE);
         }
         web::protect(&route, &mut response);
+        v2::blocks::finish_for_stateless_node(&head, &mut response);
         // The client reconnects through the load balancer and reaches another node.
         closes |= matches!(*self.setup().readiness.borrow(), Readiness::Unready(_)) || self.setup().health.is_out();
         if closes && head.version < http::Version::HTTP_2 {
@@ -165,8 +116,7 @@ impl Front {
             response.headers_mut().insert(header::CONTENT_LENGTH, headers::ZERO);
         }
 
-        abandoned.forget();
-        note(if broken { CLIENT_GONE } else { response.status().as_u16() }, received, bytes);
+        record.finish(if broken { CLIENT_GONE } else { response.status().as_u16() }, received, bytes);
         if let Some(audit) = &self.setup().audit
             && let Some(line) = audit::line(&head, &route, &who, &id, &response)
         {
@@ -183,7 +133,7 @@ impl Front {
         origin: &Origin<'_>,
         who: &Who,
     ) -> Response<Body> {
-        let pass = self.pass(head, route);
+        let pass = admission::pass(self.admission(), head, route);
         let result = pass.scope(self.dispatch(head, route, body, origin, who)).await;
         admission::leave(pass, head, result).await.unwrap_or_else(|error| {
             let mut response = error::respond(&error);
@@ -229,6 +179,7 @@ impl Front {
             Route::Ui(path) => Box::pin(async { web::ui::answer(&call()?, path).await }).await,
             Route::Api(path) => Box::pin(async { web::api::answer(&call()?, path).await }).await,
             Route::Site => Box::pin(super::site::answer(self, head, body, origin, who)).await,
+            Route::Blocks(target) => Box::pin(v2::blocks::answer(self, head, target)).await,
             Route::Search => Box::pin(super::search::answer(self, head, origin, who)).await,
             Route::Moved(path) => Ok(moved(head, origin, path)),
         }
@@ -273,10 +224,21 @@ impl Front {
     }
 }
 
+/// Answers a request in a tracked task, which goes on if its client disconnects.
+pub(super) async fn in_own_task(
+    lifecycle: &Lifecycle,
+    answer: impl Future<Output = Response<Body>> + Send + 'static,
+) -> Response<Body> {
+    lifecycle.spawn(answer).await.unwrap_or_else(|failure| {
+        error!(%failure, "the task of a request failed");
+        error::respond(&registry::Error::Internal(failure.to_string()).into())
+    })
+}
+
 /// True if the connection can be reused although the handler responded before it read the whole body. The rest of a short body is
 /// discarded. After a success (a repeated request), the rest is discarded whatever its length: clients treat a response in the
 /// middle of their body as a failure.
-async fn can_go_on(head: &Parts, body: RequestBody, answered: StatusCode) -> bool {
+pub(super) async fn can_go_on(head: &Parts, body: RequestBody, answered: StatusCode) -> bool {
     // A client that waits for `100 Continue` has sent nothing yet. Reading the body would make hyper ask for it.
     let waits = head.headers.contains_key(header::EXPECT) && body.received() == 0;
     match answered.is_success() {
@@ -308,29 +270,8 @@ fn preflight(route: &Route) -> Response<Body> {
     response
 }
 
-/// Calls a function when it is dropped, unless `forget` was called.
-struct OnDrop<F: Fn()>(Option<F>);
-
-impl<F: Fn()> OnDrop<F> {
-    fn new(act: F) -> Self {
-        Self(Some(act))
-    }
-
-    fn forget(mut self) {
-        self.0 = None;
-    }
-}
-
-impl<F: Fn()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        if let Some(act) = &self.0 {
-            act();
-        }
-    }
-}
-
 /// Error for a request beyond the limit. Probes are exempt: a load balancer must not mistake a busy node for a dead one.
-fn overloaded(head: &Parts, route: &Route) -> Option<Error> {
+pub(super) fn overloaded(head: &Parts, route: &Route) -> Option<Error> {
     let refused = head.extensions.get::<Overloaded>().is_some() && !matches!(route, Route::Probe(_));
     refused.then(|| Refusal::Overloaded.into())
 }

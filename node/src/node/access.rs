@@ -3,7 +3,7 @@
 use super::Node;
 use crate::{
     auth::{
-        Access, Htpasswd, Passwords, People, Policy, Realm, Signer, Tickets, Tokens, Workloads,
+        Access, BlockTickets, Htpasswd, Passwords, People, Policy, Realm, Signer, Tickets, Tokens, Workloads,
         people::Round,
         token::{
             External,
@@ -77,6 +77,7 @@ impl Node {
     /// Starts the cluster's own token service and the workers for access. `page` is the issuer of the web page's logins.
     pub(super) fn run_access(&self, cluster_id: String, page: Option<Arc<Issuer>>) {
         self.access.add_tickets(Tickets::new(self.outage.metadata(), &cluster_id));
+        self.access.add_block_tickets(BlockTickets::new(self.outage.metadata(), &cluster_id));
         let settings = own::Settings { life: self.config.access.token_life, ..own::Settings::new(cluster_id, SERVICE) };
         let issuer = self.config.token.is_none().then(|| Arc::new(Issuer::new(self.outage.metadata(), settings)));
         if let Some(issuer) = issuer.clone() {

@@ -110,9 +110,20 @@ pub(super) fn listen(socket: TcpSocket) -> anyhow::Result<TcpListener> {
     socket.listen(BACKLOG).context("cannot listen")
 }
 
+/// The limits of the public address.
+pub(super) fn limits(config: &config::Limits) -> http::Limits {
+    http::Limits {
+        connections: connections(config.connections),
+        requests: config.requests,
+        progress: config.body_progress,
+        idle: config.idle,
+        ..http::Limits::default()
+    }
+}
+
 /// Maximum number of connections: `wanted`, but at most three quarters of the files that this process may open. The rest is
 /// reserved, so that health probes are still answered when this limit is reached.
-pub(super) fn connections(wanted: usize) -> usize {
+fn connections(wanted: usize) -> usize {
     use rustix::process::{Resource, getrlimit};
     let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
     let most = files.map_or(wanted, |files| files - files / 4);

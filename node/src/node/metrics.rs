@@ -16,27 +16,27 @@ use prometheus_client::{
 use std::{fmt, sync::Arc};
 use tokio::sync::watch;
 
-/// Reads version, readiness, disk, peers and content of a node.
+/// Reads the version and the readiness of any kind of node.
+pub(super) struct ReadinessMetrics {
+    pub(super) readiness: watch::Receiver<Readiness>,
+    pub(super) health: Health,
+}
+
+/// Reads disk, peers and content of a member.
 pub(super) struct Metrics {
     raft: Arc<RaftStore>,
-    readiness: watch::Receiver<Readiness>,
-    health: Health,
     workloads: Workloads,
     people: People,
 }
 
 impl Metrics {
     pub(super) fn of(node: &Node) -> Self {
-        let (health, workloads) = (node.health.clone(), node.access.workloads().clone());
-        Self {
-            raft: node.raft.clone(),
-            readiness: node.readiness.subscribe(),
-            health,
-            workloads,
-            people: node.access.people().clone(),
-        }
+        let workloads = node.access.workloads().clone();
+        Self { raft: node.raft.clone(), workloads, people: node.access.people().clone() }
     }
+}
 
+impl ReadinessMetrics {
     fn state(&self) -> &'static str {
         match *self.readiness.borrow() {
             Readiness::Starting(_) => "starting",
@@ -47,6 +47,38 @@ impl Metrics {
     }
 }
 
+impl fmt::Debug for ReadinessMetrics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ReadinessMetrics")
+    }
+}
+
+impl Collector for ReadinessMetrics {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let version = [(env!("CARGO_PKG_VERSION"), 1)];
+        encode_family(&mut encoder, "flotilla_build_info", "1, with the version", "version", &version)?;
+        let now = self.state();
+        let states = ["starting", "ready", "degraded", "unready"].map(|state| (state, u64::from(state == now)));
+        encode_family(&mut encoder, "flotilla_readiness", "1 for the state of this node", "state", &states)
+    }
+}
+
+fn gauge(value: u64) -> ConstGauge<i64> {
+    ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX))
+}
+
+/// Encodes a gauge with one label.
+fn encode_family(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    label: &str,
+    values: &[(&str, u64)],
+) -> fmt::Result {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    values.iter().try_for_each(|(text, value)| gauge(*value).encode(family.encode_family(&[(label, *text)])?))
+}
+
 impl fmt::Debug for Metrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Metrics")
@@ -55,15 +87,8 @@ impl fmt::Debug for Metrics {
 
 impl Collector for Metrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let gauge = |value: u64| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
-        let mut family = |name, help, label: &str, values: &[(&str, u64)]| {
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-            values.iter().try_for_each(|(text, value)| gauge(*value).encode(family.encode_family(&[(label, *text)])?))
-        };
-        family("flotilla_build_info", "1, with the version", "version", &[(env!("CARGO_PKG_VERSION"), 1)])?;
-        let now = self.state();
-        let states = ["starting", "ready", "degraded", "unready"].map(|state| (state, u64::from(state == now)));
-        family("flotilla_readiness", "1 for the state of this node", "state", &states)?;
+        let mut family =
+            |name, help, label: &str, values: &[(&str, u64)]| encode_family(&mut encoder, name, help, label, values);
         let sources: Vec<_> = self.workloads.failures().map(|(name, why)| (name, u64::from(why.is_some()))).collect();
         family("flotilla_workload_keys_failing", "1 while the keys of an issuer cannot be read", "source", &sources)?;
         let sources: Vec<_> = self.people.failures().map(|(name, why)| (name, u64::from(why.is_some()))).collect();

@@ -19,6 +19,7 @@ mod readiness;
 mod reload;
 mod remotes;
 mod start;
+mod stateless;
 mod stop;
 #[cfg(test)]
 mod tests;
@@ -90,7 +91,10 @@ pub fn run_with(
     file: Option<Reloadable>,
     lifecycle: Lifecycle,
 ) -> LocalBoxFuture<'static, anyhow::Result<()>> {
-    Box::pin(run_node(config, file, lifecycle))
+    match config.stateless.clone() {
+        Some(section) => Box::pin(async move { stateless::run(&config, &section, lifecycle).await }),
+        None => Box::pin(run_node(config, file, lifecycle)),
+    }
 }
 
 async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle) -> anyhow::Result<()> {
@@ -167,6 +171,8 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     };
     let (gc_metrics, backup_metrics) = (gc::Metrics::register(&mut metrics), backup::Metrics::register(&mut metrics));
     metrics.register_collector(Box::new(operator::StateMetrics::new(node.raft.clone())));
+    let readiness = metrics::ReadinessMetrics { readiness: node.readiness.subscribe(), health: node.health.clone() };
+    metrics.register_collector(Box::new(readiness));
     metrics.register_collector(Box::new(metrics::Metrics::of(&node)));
     metrics.register_collector(Box::new(replication::Metrics(node.raft.clone())));
     metrics.register_collector(Box::new(operator::ScannerMetrics(node.registry.clone())));
@@ -215,6 +221,19 @@ struct Running {
     /// Accepts clients at the public address.
     accepting: Option<JoinHandle<()>>,
     archiver: Option<Arc<Archiver>>,
+}
+
+/// Tells the probes, the log and systemd if the readiness has changed.
+fn publish_readiness(sender: &watch::Sender<Readiness>, readiness: Readiness) {
+    sender.send_if_modified(|now| {
+        let changed = *now != readiness;
+        if changed {
+            info!("readiness: {readiness:?}");
+            notify(&readiness);
+            *now = readiness;
+        }
+        changed
+    });
 }
 
 /// Tells systemd how this node is, if its unit has `Type=notify`.
@@ -331,15 +350,7 @@ impl Node {
         if matches!(readiness, Readiness::Starting(_)) && !self.is_starting() {
             return;
         }
-        self.readiness.send_if_modified(|now| {
-            let changed = *now != readiness;
-            if changed {
-                info!("readiness: {readiness:?}");
-                notify(&readiness);
-                *now = readiness;
-            }
-            changed
-        });
+        publish_readiness(&self.readiness, readiness);
     }
 
     /// Runs the start, and then updates the readiness. Returns only if the start fails.

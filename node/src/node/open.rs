@@ -8,7 +8,7 @@ use crate::{
     audit::Audit,
     auth::Access,
     blobstore::{self, BlobStore},
-    config::{Config, Driver, LetsEncrypt, ServerCertificate},
+    config::{Config, Driver, HttpTls, LetsEncrypt, ServerCertificate},
     files::Refusal,
     health,
     http::{AccessLog, connection::tls},
@@ -81,23 +81,13 @@ impl Opened {
         };
         let (access, mut refusals) = access::open(config, lifecycle)?;
         let public = listen::public(&config.http).await.context("http.addr")?;
-        let mut ordered = None;
-        let tls = match config.http.tls.clone() {
+        let (tls, ordered) = match config.http.tls.clone() {
             Some(tls) => {
-                let metrics = tls::Metrics::new(registry, "flotilla_http_tls");
-                metrics.register_lifetime(registry);
-                let served = Arc::<Served>::default();
-                if let ServerCertificate::Ordered(wanted) = &tls.certificate {
-                    ordered =
-                        Some(Ordered { wanted: wanted.clone(), served: served.clone(), metrics: metrics.clone() });
-                }
-                let reloader = tls::Reloader::open_with(tls, served, metrics).context("http.tls")?;
-                refusals.push(reloader.refusal());
-                let acceptor = reloader.acceptor();
-                lifecycle.spawn(reloader.run(lifecycle.draining().clone()));
-                Some(acceptor)
+                let PublicTls { acceptor, ordered, refusal } = open_tls(tls, lifecycle, registry)?;
+                refusals.push(refusal);
+                (Some(acceptor), ordered)
             }
-            None => None,
+            None => (None, None),
         };
         let audit = config.audit.as_ref().map(|place| Audit::open(place, &config.data_dir, registry));
         let audit = audit.transpose().context("audit")?;
@@ -107,4 +97,29 @@ impl Opened {
             access,
         ))
     }
+}
+
+/// TLS of the public address.
+pub(super) struct PublicTls {
+    pub(super) acceptor: tls::Acceptor,
+    ordered: Option<Ordered>,
+    refusal: Refusal,
+}
+
+/// Reads the certificate, and keeps reloading it.
+pub(super) fn open_tls(tls: HttpTls, lifecycle: &Lifecycle, registry: &mut Registry) -> anyhow::Result<PublicTls> {
+    let metrics = tls::Metrics::new(registry, "flotilla_http_tls");
+    metrics.register_lifetime(registry);
+    let served = Arc::<Served>::default();
+    let ordered = match &tls.certificate {
+        ServerCertificate::Ordered(wanted) => {
+            Some(Ordered { wanted: wanted.clone(), served: served.clone(), metrics: metrics.clone() })
+        }
+        ServerCertificate::Files { .. } => None,
+    };
+
+    let reloader = tls::Reloader::open_with(tls, served, metrics).context("http.tls")?;
+    let opened = PublicTls { acceptor: reloader.acceptor(), ordered, refusal: reloader.refusal() };
+    lifecycle.spawn(reloader.run(lifecycle.draining().clone()));
+    Ok(opened)
 }

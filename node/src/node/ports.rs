@@ -97,13 +97,7 @@ impl Node {
         self.health.run(checks, &self.lifecycle);
         let web = self.web(&cluster_id);
         self.run_access(cluster_id.clone(), web.logins.as_ref().map(|logins| logins.issuer()));
-        let limits = http::Limits {
-            connections: listen::connections(self.config.limits.connections),
-            requests: self.config.limits.requests,
-            progress: self.config.limits.body_progress,
-            idle: self.config.limits.idle,
-            ..http::Limits::default()
-        };
+        let limits = listen::limits(&self.config.limits);
         let headers = self.config.http.headers.clone();
         let setup = http::Setup {
             registry: self.registry.clone(),

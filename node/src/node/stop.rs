@@ -2,7 +2,10 @@
 
 use super::Node;
 use crate::workers::Worker as _;
-use crate::{backup::Archiver, lifecycle::Readiness};
+use crate::{
+    backup::Archiver,
+    lifecycle::{Lifecycle, Readiness},
+};
 use std::time::Duration;
 use tokio::{task::JoinHandle, time::Instant};
 use tracing::warn;
@@ -12,11 +15,23 @@ use tracing::warn;
 const LEAD_SHARE: u32 = 5;
 const LEAD_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for the last lines of the access log.
-const FLUSH_MAX: Duration = Duration::from_secs(2);
+pub(super) const FLUSH_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for the last mark of the audit log. There may be no leader if all nodes stop at once.
 const MARK_MAX: Duration = Duration::from_secs(2);
 /// Longest wait for the record of the last pulls.
 const PULLS_MAX: Duration = Duration::from_secs(1);
+
+/// Time for which a node that stops is unready, but still takes requests.
+pub(super) fn lead_time(drain_timeout: Duration) -> Duration {
+    (drain_timeout / LEAD_SHARE).min(LEAD_MAX)
+}
+
+/// Waits until the running requests have ended, `limit` has passed, or a hard stop begins.
+pub(super) async fn wait_for_requests(lifecycle: &Lifecycle, limit: Duration) {
+    if lifecycle.stopping().run_until_cancelled(lifecycle.drained(limit)).await == Some(false) {
+        warn!("the drain timeout has passed: aborting the remaining requests");
+    }
+}
 
 impl Node {
     pub(super) async fn stop(&self, accepting: JoinHandle<()>, archiver: Option<&Archiver>) {
@@ -24,8 +39,7 @@ impl Node {
         let limit = self.config.http.drain_timeout;
         let deadline = Instant::now() + limit;
         if self.config.cluster.is_some() {
-            let lead = (limit / LEAD_SHARE).min(LEAD_MAX);
-            self.lifecycle.draining().run_until_cancelled(tokio::time::sleep(lead)).await;
+            self.lifecycle.draining().run_until_cancelled(tokio::time::sleep(lead_time(limit))).await;
             self.lifecycle.draining().run_until_cancelled(self.raft.resign()).await;
         }
         self.lifecycle.drain();
@@ -33,15 +47,7 @@ impl Node {
         let _ = accepting.await;
         // Requests may run for minutes, but the workers of this node have stopped: another node should lead.
         self.raft.transfer_leadership().await;
-        let left = deadline.saturating_duration_since(Instant::now());
-        tokio::select! {
-            done = self.lifecycle.drained(left) => {
-                if !done {
-                    warn!("the drain timeout has passed: aborting the remaining requests");
-                }
-            }
-            () = self.lifecycle.stopping().cancelled() => {}
-        }
+        wait_for_requests(&self.lifecycle, deadline.saturating_duration_since(Instant::now())).await;
         let (mut pulls, stopping) = (self.last_pulls(), self.lifecycle.stopping());
         if let Ok(Err(error)) = tokio::time::timeout(PULLS_MAX, pulls.pass(stopping)).await {
             warn!("the last pulls were not recorded: {error:#}");

@@ -45,6 +45,25 @@ fn documented() -> BTreeMap<String, String> {
     metrics
 }
 
+async fn metrics_of_stateless_node(dir: &Path) -> String {
+    let ops = free_address();
+    let text = serde_json::json!({
+        "http": {"addr": "127.0.0.1:0", "debug": {"addr": ops.to_string()}, "draintimeout": "1ms"},
+        "stateless": {"members": format!("http://{}", free_address()), "directory": dir.join("cache")},
+    });
+    let lifecycle = Lifecycle::new();
+    let node = run(config::from_yaml(&text.to_string(), []).unwrap().config, lifecycle.clone());
+    let look = async {
+        shows(ops, "/readyz", "no member is ready").await;
+        let (_, metrics) = get(ops, "/metrics").await.unwrap();
+        lifecycle.leave();
+        metrics
+    };
+    let (ended, metrics) = tokio::join!(node, look);
+    ended.unwrap();
+    metrics
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn docs_list_every_metric_of_a_started_node() {
     let dir = tempfile::tempdir().unwrap();
@@ -85,6 +104,7 @@ async fn docs_list_every_metric_of_a_started_node() {
     };
     let (ended, metrics) = tokio::join!(node, look);
     ended.unwrap();
+    let metrics = metrics + &metrics_of_stateless_node(dir.path()).await;
     let types = metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let exported: BTreeMap<String, String> = types.map(|(name, kind)| (name.to_owned(), kind.to_owned())).collect();
     let documented = documented();

@@ -89,7 +89,7 @@ pub fn main(commit: &str) -> ExitCode {
             Ok(answer) => print(&answer),
             Err(error) => failed(&error),
         },
-        Command::Dev(options) => match runtime.block_on(dev::run(options)) {
+        Command::Dev { options, stateless } => match runtime.block_on(dev::run_with(options, stateless.into())) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error),
         },
@@ -124,8 +124,8 @@ fn print(page: &str) -> ExitCode {
 
 /// Runs a command for a stopped node, and prints its output.
 fn offline(file: Option<&Path>, run: impl FnOnce(&config::Config) -> anyhow::Result<String>) -> ExitCode {
-    match config::load(file, env()) {
-        Ok(loaded) => match run(&loaded.config) {
+    match load_member(file) {
+        Ok(config) => match run(&config) {
             Ok(page) => print(&page),
             Err(error) => failed(&error),
         },
@@ -133,10 +133,24 @@ fn offline(file: Option<&Path>, run: impl FnOnce(&config::Config) -> anyhow::Res
     }
 }
 
+/// The configuration for a command that needs the metadata or the store.
+fn load_member(file: Option<&Path>) -> Result<config::Config, config::Mistakes> {
+    let config = config::load(file, env())?.config;
+    if config.stateless.is_none() {
+        return Ok(config);
+    }
+    Err(config::Mistakes(vec![config::Mistake {
+        key: "stateless".to_owned(),
+        value: None,
+        problem: "a stateless node has neither metadata nor a store".to_owned(),
+        fix: "run this command with the configuration of a member".to_owned(),
+    }]))
+}
+
 /// Runs a drill. The exit codes are those of `flotillactl verify`.
 async fn rehearse(file: Option<&Path>, wanted: &command::Wanted, hash: bool, options: command::Options) -> ExitCode {
-    let config = match config::load(file, env()) {
-        Ok(loaded) => loaded.config,
+    let config = match load_member(file) {
+        Ok(config) => config,
         Err(mistakes) => return refused(&mistakes),
     };
     match command::rehearse_with(&config, wanted, hash, options).await {
@@ -165,8 +179,8 @@ fn check(file: Option<&Path>) -> ExitCode {
 }
 
 async fn garbage_collect(file: Option<&Path>, collect: Collect, quiet: bool) -> ExitCode {
-    let config = match config::load(file, env()) {
-        Ok(loaded) => loaded.config,
+    let config = match load_member(file) {
+        Ok(config) => config,
         Err(mistakes) => return refused(&mistakes),
     };
     match command::garbage_collect(&config, collect).await {
@@ -195,7 +209,7 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
     // The exporter needs the runtime for its connection.
     let telemetry = {
         let _inside = runtime.enter();
-        telemetry::init(&config.log, config.cluster.as_ref().map_or("single", |cluster| &cluster.advertise))
+        telemetry::init(&config.log, name_in_traces(&config))
     };
     let telemetry = match telemetry {
         Ok(telemetry) => telemetry,
@@ -231,6 +245,15 @@ fn serve(runtime: &tokio::runtime::Runtime, file: Option<&Path>) -> ExitCode {
             ExitCode::from(LASTS)
         }
         Err(_) => ExitCode::FAILURE,
+    }
+}
+
+fn name_in_traces(config: &config::Config) -> &str {
+    match (&config.cluster, &config.stateless) {
+        (Some(cluster), _) => &cluster.advertise,
+        (None, Some(stateless)) if !stateless.advertise.is_empty() => &stateless.advertise,
+        (None, Some(_)) => "stateless",
+        (None, None) => "single",
     }
 }
 

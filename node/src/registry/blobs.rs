@@ -38,7 +38,7 @@ pub struct Blob {
     /// Its size in bytes.
     pub size: u64,
     /// Objects that hold its bytes, in order; empty if the blob is not to be read.
-    pub(super) segments: Vec<wire::Segment>,
+    pub(crate) segments: Vec<wire::Segment>,
 }
 
 /// Effect of a delete.
@@ -115,12 +115,21 @@ impl Registry {
     /// A URL from which the client at this address can read the whole blob. `None` if this node sends it: because of the rules
     /// for redirects, because the store has no URLs, or because the blob does not consist of exactly one object.
     pub async fn blob_url(&self, blob: &Blob, client: Option<IpAddr>) -> Result<Option<String>, Error> {
-        let settings = &self.0.settings;
         let [segment] = blob.segments.as_slice() else { return Ok(None) };
+        self.object_url(segment, client).await
+    }
+
+    /// The same for one object of a blob.
+    pub(crate) async fn object_url(
+        &self,
+        segment: &wire::Segment,
+        client: Option<IpAddr>,
+    ) -> Result<Option<String>, Error> {
+        let settings = &self.0.settings;
         let is_inside = |networks: &[Network]| client.is_some_and(|ip| networks.iter().any(|one| one.contains(ip)));
         let has_copy = || self.0.hot().is_some_and(|hot| hot.has(segment));
         let redirects = settings.redirect
-            && blob.size > settings.redirect_above
+            && segment.length > settings.redirect_above
             && settings.redirect_networks.as_deref().is_none_or(|networks| is_inside(networks) && !has_copy());
         Ok(if redirects { self.0.blobs.presign(&key(segment)?, settings.url_life).await? } else { None })
     }

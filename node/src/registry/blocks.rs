@@ -17,7 +17,7 @@ use flotilla_proto::{metadata::CRC_LEVEL, wire::metadata as wire};
 use std::ops::Range;
 
 /// Size of a block in bytes; the last block of an object may be shorter.
-pub(super) const BLOCK: u64 = 1 << 20;
+pub(crate) const BLOCK: u64 = 1 << 20;
 /// Size of a checksum in bytes.
 const SUM: usize = 4;
 
@@ -93,7 +93,7 @@ pub(super) fn parts(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]
 }
 
 /// True if each block of the object has a checksum.
-pub(super) fn has_sums(segment: &wire::Segment) -> bool {
+pub(crate) fn has_sums(segment: &wire::Segment) -> bool {
     let sums = if segment.crcs.is_empty() { &segment.blocks } else { &segment.crcs };
     sums.len() as u64 == segment.length.div_ceil(BLOCK) * SUM as u64
 }

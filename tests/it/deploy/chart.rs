@@ -108,6 +108,31 @@ config:
 
 #[tokio::test]
 #[ignore = "needs kubernetes"]
+async fn stateless_nodes_get_a_valid_configuration_and_no_secret() {
+    let helm = tool("kubernetes").join("helm");
+    let dir = tempfile::tempdir().unwrap();
+    for (kind, behind_service) in [("Deployment", "images-flotilla-stateless"), ("DaemonSet", "flotilla")] {
+        let stateless = format!("stateless: {{kind: {kind}, config: {{blobcache: {{disk: 50GiB}}}}}}");
+        let values = format!("{BUCKET}\nenvSecrets: [keys]\nnetworkPolicy: {{enabled: true}}\n{stateless}");
+        let objects = render(&helm, dir.path(), &values).await.unwrap();
+        let find = |kind: &str, name: &str| {
+            objects.iter().find(|object| object["kind"] == kind && object["metadata"]["name"] == name).unwrap()
+        };
+        assert_eq!(find("Service", "images-flotilla")["spec"]["selector"]["app.kubernetes.io/name"], behind_service);
+        assert!(!find(kind, "images-flotilla-stateless").to_string().contains("secret"));
+
+        let config = dir.path().join("config.yml");
+        fs::write(&config, find("ConfigMap", "images-flotilla-stateless")["data"]["config.yml"].as_str().unwrap())
+            .unwrap();
+        let mut check = Command::new(server());
+        check.args(["config", "check"]).arg(config).env("REGISTRY_STATELESS_ADVERTISE", "10.0.0.7:5000");
+        let page = run(&mut check, LIMIT).await.unwrap();
+        assert!(page.contains(r#"disk: "50GiB""#) && page.contains("images-flotilla-members.tools.svc"), "{page}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs kubernetes"]
 async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configuration() {
     let helm = tool("kubernetes").join("helm");
     let dir = tempfile::tempdir().unwrap();
@@ -121,6 +146,7 @@ async fn the_chart_refuses_mistakes_and_restarts_pods_only_for_another_configura
         ("reporter: {secret: robot}", "set reporter.source"),
         ("reporter: {secret: robot, source: Prod}", "source"),
         ("reporter: {secret: robot, source: a}\nconfig: {http: {tls: {key: k}}}", "set reporter.registry"),
+        ("stateless: {kind: Deployment}\nconfig: {http: {tls: {key: k}}}", "set stateless.config.http.tls"),
         ("recover: {pod: other-0}", "must name a pod"),
         ("drill: {schedule: '@daily'}", "cannot read the volume"),
         ("policy: {rules: []}", "want string"),

@@ -171,6 +171,15 @@ async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
         release.is_healthy(3).await;
     };
     release.under_load(false, work).await;
+
+    // Stateless nodes take the place of the members behind the Service, and find each other.
+    release.kube.sh(&format!("{UPGRADE} --set stateless.kind=Deployment,stateless.resources.requests.cpu=10m")).await;
+    let pod =
+        "kubectl get pod --selector app.kubernetes.io/name=flotilla-stateless -o jsonpath={.items[0].status.podIP}";
+    let knows_peer = r#"grep -Fx 'flotilla_stateless_servers{kind="peer",state="ready"} 1'"#;
+    release.kube.until(&format!("curl -sf -m 5 http://$({pod}):5001/metrics | {knows_peer}")).await;
+    release.kube.until(&format!("curl -sf -m 5 http://{}/v2/", release.address)).await;
+    release.runs_a_pod().await;
 }
 
 #[tokio::test]

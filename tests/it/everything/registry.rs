@@ -40,7 +40,7 @@ impl Site {
     /// The same with any header fields.
     pub async fn send_with(&self, fields: &[(&str, &str)], method: Method, path: &str, body: &str) -> Response {
         wait_for(&format!("an answer to {method} {path}"), PATIENCE, || async {
-            let address = &self.next_node().http;
+            let address = self.next_address();
             let request = Request::builder().method(&method).uri(path).header("host", address);
             let request = fields.iter().fold(request, |request, (name, value)| request.header(*name, *value));
             let request = request.body(full(body.to_owned().into()));

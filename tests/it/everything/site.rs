@@ -4,6 +4,7 @@ use super::{cache, registry::USERS};
 use anyhow::{Result, ensure};
 use flotilla_tests::{
     cluster::{Cluster, Node},
+    stateless::Stateless,
     wait::PATIENCE,
     wait_for,
 };
@@ -22,6 +23,8 @@ pub const PASSWORD: &str = "secret";
 
 pub struct Site {
     pub cluster: Cluster,
+    /// They get every other request of a client.
+    pub stateless: Stateless,
     /// The registry behind the pull-through cache.
     pub upstream: Cluster,
     /// The key that the trust rule asks for.
@@ -29,6 +32,7 @@ pub struct Site {
     /// Index of the node that is down.
     pub killed: Option<usize>,
     turn: Cell<usize>,
+    requests: Cell<usize>,
     pub passwords: NamedTempFile,
     _second_store: TempDir,
 }
@@ -60,7 +64,9 @@ impl Site {
         });
         let cluster = Cluster::builder().sections(&serde_yaml_ng::to_string(&sections).unwrap()).prepare().unwrap();
         let key = KeyPair::generate().unwrap();
-        Self { cluster, upstream, key, killed: None, turn: Cell::new(0), passwords, _second_store: second_store }
+        let stateless = Stateless::prepare(&cluster.addresses(), 2, |_| {}).unwrap();
+        let (turn, requests) = Default::default();
+        Self { cluster, stateless, upstream, key, killed: None, turn, requests, passwords, _second_store: second_store }
     }
 
     /// Starts all nodes, and waits until the cluster can lose one.
@@ -69,6 +75,10 @@ impl Site {
             node.start().unwrap();
         }
         self.cluster.wait_ready().await;
+        // They outlast a restore of the cluster, with their copies.
+        if !self.stateless.nodes[0].is_running() {
+            self.stateless.start_all().await.unwrap();
+        }
         wait_for("three voters", PATIENCE, || async {
             let status = self.read("status").await;
             let voters = status["members"].as_array()?.iter().filter(|member| member["voter"] == true);
@@ -85,6 +95,13 @@ impl Site {
                 return &self.cluster.nodes[self.turn.get()];
             }
         }
+    }
+
+    /// The address for the next request of a client: a member or a stateless node, in turn.
+    pub fn next_address(&self) -> &str {
+        let number = self.requests.replace(self.requests.get() + 1);
+        let stateless = &self.stateless.nodes;
+        if number.is_multiple_of(2) { &self.next_node().http } else { &stateless[number / 2 % stateless.len()].http }
     }
 
     /// A node that has a leader and all earlier changes. `retention status` passes a read barrier, which `gc status` does not.

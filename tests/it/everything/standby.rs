@@ -14,6 +14,7 @@ use super::{
 use flotilla_tests::{
     cluster::{Cluster, Storage},
     relay::{Line, Relay},
+    stateless::Stateless,
     wait::{PATIENCE, saw},
     wait_for,
 };
@@ -28,6 +29,7 @@ const WORK: Duration = Duration::from_secs(3);
 
 pub struct Standby {
     cluster: Cluster,
+    stateless: Stateless,
     line: Relay,
     /// Images that are reported as running only there.
     runs: Vec<(&'static str, Content)>,
@@ -106,12 +108,14 @@ impl Story {
             )
             .unwrap();
         }
-        Standby { cluster, line, runs: Vec::new() }
+        let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+        Standby { cluster, stateless, line, runs: Vec::new() }
     }
 
     /// From now on, the requests of the story go to the other site.
     fn switch_sites(&mut self, standby: &mut Standby) {
         std::mem::swap(&mut self.site.cluster, &mut standby.cluster);
+        std::mem::swap(&mut self.site.stateless, &mut standby.stateless);
     }
 
     /// The directory is gone for a while, as if it were unmounted.

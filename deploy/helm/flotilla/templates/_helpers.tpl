@@ -10,6 +10,10 @@ app.kubernetes.io/name: {{ .Values.nameOverride | default "flotilla" | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
+{{- define "flotilla.statelessSelector" -}}
+app.kubernetes.io/name: {{ include "flotilla.name" . }}-stateless
+{{- end }}
+
 {{- define "flotilla.labels" -}}
 {{- $own := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service }}
 {{- include "flotilla.texts" (merge (fromYaml (include "flotilla.selector" .)) $own (.Values.commonLabels | default dict)) | fromJson | toYaml }}

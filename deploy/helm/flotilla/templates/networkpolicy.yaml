@@ -12,6 +12,12 @@ spec:
   ingress:
     - ports: [{port: 5000}]
       from: {{ toJson .Values.networkPolicy.clients }}
+    {{- if (.Values.stateless).kind }}
+    - ports: [{port: 5000}]
+      from:
+        - podSelector:
+            matchLabels: {{- include "flotilla.statelessSelector" . | nindent 14 }}
+    {{- end }}
     - ports: [{port: 5001}]
       {{- $check := dict "podSelector" (dict "matchLabels" (dict "app.kubernetes.io/name" (print (include "flotilla.name" .) "-check"))) }}
       from: {{ append (.Values.networkPolicy.monitoring | default (list (dict "podSelector" dict))) $check | toJson }}

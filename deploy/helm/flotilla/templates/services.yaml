@@ -12,7 +12,8 @@ spec:
   {{ $key }}: {{ toJson $value }}
   {{- end }}
   {{- end }}
-  selector: {{- include "flotilla.selector" . | nindent 4 }}
+  {{- $isBehindStateless := eq ((.Values.stateless).kind | default "") "Deployment" }}
+  selector: {{- include (ternary "flotilla.statelessSelector" "flotilla.selector" $isBehindStateless) . | nindent 4 }}
   ports:
     - name: registry
       port: {{ include "flotilla.port" . }}

@@ -55,7 +55,7 @@ section! {
         new_store: bool = "cluster.newstore", "false";
         fn(loader) {
             /// `cluster.peers`, with or without this node
-            peers: Vec<String> = loader.peers();
+            peers: Vec<String> = loader.peers("cluster.peers");
             /// `cluster.tls`
             tls: Option<ClusterTls> = loader.cluster_tls();
         }
@@ -141,12 +141,12 @@ impl Loader {
         Some(cluster)
     }
 
-    fn peers(&self) -> Vec<String> {
-        let peers: Vec<String> = self.read("cluster.peers");
+    pub(super) fn peers(&self, path: &'static str) -> Vec<String> {
+        let peers: Vec<String> = self.read(path);
         let peers = peers.iter().flat_map(|text| text.split([',', ' '])).filter(|peer| !peer.is_empty());
         let peers: Vec<String> = peers.map(str::to_owned).collect();
         if peers.iter().any(|peer| address::split(peer).is_none_or(|(host, _)| host.is_empty())) {
-            self.mistake("cluster.peers", "each peer needs a host and a port", "write `[host:port, ...]`");
+            self.mistake(path, "each peer needs a host and a port", "write `[host:port, ...]`");
         }
         peers
     }

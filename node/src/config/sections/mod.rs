@@ -21,6 +21,7 @@ pub mod pages;
 pub mod people;
 pub mod proxy;
 pub mod replication;
+pub mod stateless;
 pub mod storage;
 pub mod tls;
 pub mod validation;
@@ -61,6 +62,7 @@ pub(super) const ALL: &[&[Key]] = &[
     )],
     blob_cache::BlobCache::KEYS,
     cluster::Cluster::KEYS,
+    stateless::Stateless::KEYS,
     ldap::KEYS,
     oidc::KEYS,
     workloads::KEYS,
@@ -117,10 +119,12 @@ impl Config {
         let keeps_disk = !is_alone || !storage.driver.is_bucket() || loader.is_written("cluster.datadir");
         let backup = loader.backup(&mut gc, keeps_disk);
         let second_store = loader.second_store(&storage.driver, backup.is_some());
-        let data_dir = match (&cluster, &storage.driver) {
-            (Some(_), _) => loader.read("cluster.datadir"),
-            (None, Driver::Filesystem(filesystem)) => filesystem.root_directory.join("flotilla"),
-            (None, _) => PathBuf::from("/var/lib/registry/flotilla"),
+        let stateless = loader.stateless();
+        let data_dir = match (&stateless, &cluster, &storage.driver) {
+            (Some(stateless), ..) => stateless.directory.clone(),
+            (None, Some(_), _) => loader.read("cluster.datadir"),
+            (None, None, Driver::Filesystem(filesystem)) => filesystem.root_directory.join("flotilla"),
+            (None, None, _) => PathBuf::from("/var/lib/registry/flotilla"),
         };
         Self {
             log: Log::read(loader),
@@ -148,6 +152,7 @@ impl Config {
             replication,
             notifications,
             cluster,
+            stateless,
             data_dir,
             // Last, because it needs the values that were read above.
             fingerprints: loader.fingerprints(),

@@ -223,7 +223,7 @@ impl Loader {
         let none = Map::new();
         let section = self.get("storage").and_then(Value::as_object).unwrap_or(&none);
         let drivers: Vec<&str> = section.keys().map(String::as_str).filter(|key| !GENERAL_KEYS.contains(key)).collect();
-        if drivers.is_empty() {
+        if drivers.is_empty() && !self.is_stateless() {
             self.mistake("storage", "no storage driver is set", "set `storage.filesystem` or `storage.s3`");
         } else if drivers.len() > 1 {
             let fix = "keep one; with variables, REGISTRY_STORAGE=<driver> replaces the driver of the file";

@@ -204,7 +204,7 @@ fn every_configuration_of_the_manual_is_valid() {
                 continue;
             }
             let mut variables = Vec::new();
-            if value.get("storage").is_none() {
+            if value.get("storage").is_none() && value.get("stateless").is_none() {
                 variables.push(("REGISTRY_STORAGE", "filesystem"));
             }
             if value.get("access").is_some() && value.get("auth").is_none() {

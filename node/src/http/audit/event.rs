@@ -154,6 +154,7 @@ fn event(head: &Parts, route: &Route, who: &Who, status: StatusCode) -> Option<&
         Route::Root
         | Route::Probe(_)
         | Route::Site
+        | Route::Blocks(_)
         | Route::Ui(_)
         | Route::Api(_)
         | Route::Moved(_)

@@ -17,7 +17,7 @@ use std::{
 };
 
 /// Labels of the endpoints. The last one stands for requests without an endpoint.
-pub(super) const ENDPOINTS: [&str; 15] = [
+pub(super) const ENDPOINTS: [&str; 16] = [
     "root",
     "probe",
     "base",
@@ -27,6 +27,7 @@ pub(super) const ENDPOINTS: [&str; 15] = [
     "referrers",
     "manifest",
     "blob",
+    "blocks",
     "uploads",
     "upload",
     "token",

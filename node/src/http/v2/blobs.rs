@@ -1,4 +1,4 @@
-use super::{Context, deleted, empty, mark_degraded};
+use super::{Context, blocks, deleted, empty, mark_degraded};
 use crate::auth::{Grant, Pull};
 use crate::blobstore::ByteStream;
 use crate::events::Pulled;
@@ -14,9 +14,10 @@ use crate::http::{
 };
 use crate::proxy::{self, Arriving, Image, Kind, Proxy};
 use crate::registry::{self, Blob, Registry, Served};
+use crate::stateless::{RemoteBlob, protocol::Wants};
 use flotilla_proto::oci::{Digest, ErrorCode, RepositoryName};
-use futures_util::{StreamExt, stream};
-use http::{HeaderValue, Response, StatusCode, header};
+use futures_util::{StreamExt, TryStreamExt as _, stream};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use std::{future::ready, net::IpAddr, ops::Range};
 
 /// `Warning` header for a deleted blob that manifests still reference.
@@ -49,7 +50,7 @@ pub async fn get(
         }
     };
     add_event(request, name, digest, size);
-    let mut response = respond(request, &digest, size, source).await?;
+    let mut response = respond(request, &grant, &digest, size, source).await?;
     mark_degraded(&mut response, degraded);
     Ok(response)
 }
@@ -67,7 +68,7 @@ async fn get_cached(
     if is_head {
         let size = proxy.blob_size(grant, image, digest).await.map_err(unknown)?;
         add_event(request, grant.repository(), digest, size);
-        return respond(request, &digest, size, None).await;
+        return respond(request, grant, &digest, size, None).await;
     }
     let (size, source, degraded) = match proxy.blob(grant, image, digest).await.map_err(unknown)? {
         proxy::Blob::Stored(Served { value, degraded }) => {
@@ -77,11 +78,13 @@ async fn get_cached(
     };
     add_event(request, grant.repository(), digest, size);
     let is_hit = matches!(source, Source::Store(..));
-    let mut response = respond(request, &digest, size, Some(source)).await?;
+    let mut response = respond(request, grant, &digest, size, Some(source)).await?;
     let bytes = match response.body() {
         Body::Stream { left, .. } => *left,
         // The client reads it from the store.
         _ if response.status() == StatusCode::TEMPORARY_REDIRECT => size,
+        // A stateless node sends it.
+        _ if blocks::is_layout(&response) => size,
         _ => 0,
     };
     proxy.served(Kind::Blob, bytes, is_hit);
@@ -95,18 +98,20 @@ fn add_event(request: &Context<'_>, name: &RepositoryName, digest: Digest, size:
 }
 
 /// Source of a blob's bytes.
-enum Source {
+pub(in crate::http) enum Source {
     /// The blob store.
     Store(Registry, Blob),
     /// An upstream, while the blob is arriving.
     Upstream(Arriving),
+    /// The copies of a stateless node, and the servers that it asks.
+    Remote(RemoteBlob),
 }
 
 impl Source {
     async fn url(&self, client: Option<IpAddr>) -> Result<Option<String>, registry::Error> {
         match self {
             Self::Store(registry, blob) => registry.blob_url(blob, client).await,
-            Self::Upstream(_) => Ok(None),
+            Self::Upstream(_) | Self::Remote(_) => Ok(None),
         }
     }
 
@@ -114,6 +119,7 @@ impl Source {
         match self {
             Self::Store(registry, blob) => registry.read_blob(blob, range).await,
             Self::Upstream(arriving) => Ok(arriving.read_soon(range)),
+            Self::Remote(blob) => Ok(blob.read(range).await?),
         }
     }
 
@@ -123,6 +129,15 @@ impl Source {
             Self::Upstream(arriving) => {
                 Ok(stream::iter(ranges).flat_map(move |range| arriving.read_soon(range)).boxed())
             }
+            Self::Remote(blob) => {
+                let read = move |range| {
+                    let blob = blob.clone();
+                    async move { blob.read(range).await }
+                };
+                let mut parts = stream::iter(ranges).then(read).boxed();
+                let first = parts.try_next().await?;
+                Ok(stream::iter(first.map(Ok)).chain(parts).try_flatten().boxed())
+            }
         }
     }
 }
@@ -130,29 +145,32 @@ impl Source {
 /// Response for a blob of `size` bytes. A `HEAD` request needs no source.
 async fn respond(
     request: &Context<'_>,
+    grant: &Grant<Pull>,
     digest: &Digest,
     size: u64,
     source: Option<Source>,
 ) -> Result<Response<Body>, Error> {
     let fields = &request.head.headers;
     let (plain, etag) = headers::digest_and_etag(digest);
-    // `Range` has no meaning for a HEAD (RFC 9110 §14.2).
-    let mut ranges = fields.get_all(header::RANGE).iter();
-    let range = match (ranges.next(), ranges.next()) {
-        (Some(range), None) if source.is_some() && conditions::range_applies(fields, digest) => range.to_str().ok(),
-        _ => None,
-    };
     let mut response = if !conditions::must_send(fields, digest)? {
         // A 304 has the `Cache-Control` of the full response (RFC 9110 §15.4.5).
         let mut response = empty(StatusCode::NOT_MODIFIED);
         response.headers_mut().insert(header::CACHE_CONTROL, headers::CACHE_FOR_EVER);
         response
+    } else if let Some(Source::Store(_, blob)) = &source
+        && Wants::of(fields) == Some(Wants::Layout)
+        && let Some(layout) = Box::pin(blocks::offer_layout(request.front, grant, blob)).await
+    {
+        layout
     } else if let Some(source) = source {
         let client = request.head.extensions.get::<Client>().map(|client| client.0);
         // The address of a proxy says nothing about the network of its client.
         let client = client.filter(|client| !request.front.setup().origins.trusts(*client));
-        send(source, size, range::wanted(range, size), client, !ollama::asks_for_location(fields)).await?
+        // The clients of a stateless node may be unable to reach the store.
+        let may_redirect = !ollama::asks_for_location(fields) && Wants::of(fields).is_none();
+        send(source, size, wanted(fields, digest, size), client, may_redirect).await?
     } else {
+        // `Range` has no meaning for a HEAD (RFC 9110 §14.2).
         content(StatusCode::OK, size, headers::OCTET_STREAM)
     };
     response.headers_mut().insert(headers::DOCKER_CONTENT_DIGEST, plain);
@@ -160,8 +178,18 @@ async fn respond(
     Ok(response)
 }
 
+/// The part of a blob that a `GET` asks for.
+pub(in crate::http) fn wanted(fields: &HeaderMap, digest: &Digest, size: u64) -> Wanted {
+    let mut ranges = fields.get_all(header::RANGE).iter();
+    let range = match (ranges.next(), ranges.next()) {
+        (Some(range), None) if conditions::range_applies(fields, digest) => range.to_str().ok(),
+        _ => None,
+    };
+    range::wanted(range, size)
+}
+
 /// Response with the wanted part of a blob.
-async fn send(
+pub(in crate::http) async fn send(
     source: Source,
     size: u64,
     wanted: Wanted,
@@ -178,21 +206,24 @@ async fn send(
         response.headers_mut().insert(header::LOCATION, headers::value(url));
         return Ok(response);
     }
-    let (status, part) = match wanted {
-        Wanted::Part(part) => (StatusCode::PARTIAL_CONTENT, part),
+    let (mut response, part) = match wanted {
+        Wanted::Part(part) => (partial_content(&part, size), part),
         Wanted::Nothing => return Err(Error::RangeNotSatisfiable { size }),
-        Wanted::Whole | Wanted::Parts(_) => (StatusCode::OK, 0..size),
+        Wanted::Whole | Wanted::Parts(_) => (content(StatusCode::OK, size, headers::OCTET_STREAM), 0..size),
     };
     let length = part.end - part.start;
-    let mut response = content(status, length, headers::OCTET_STREAM);
-    if status == StatusCode::PARTIAL_CONTENT {
-        let range = format!("bytes {}-{}/{size}", part.start, part.end - 1);
-        response.headers_mut().insert(header::CONTENT_RANGE, headers::value(range));
-    }
     if length > 0 {
         *response.body_mut() = Body::Stream { stream: source.read(part).await?, left: length };
     }
     Ok(response)
+}
+
+/// Response for one part of `size` bytes, still without a body.
+pub(super) fn partial_content(part: &Range<u64>, size: u64) -> Response<Body> {
+    let mut response = content(StatusCode::PARTIAL_CONTENT, part.end - part.start, headers::OCTET_STREAM);
+    let range = format!("bytes {}-{}/{size}", part.start, part.end - 1);
+    response.headers_mut().insert(header::CONTENT_RANGE, headers::value(range));
+    response
 }
 
 /// Response with the headers for blob content, still without a body.

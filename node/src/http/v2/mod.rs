@@ -1,7 +1,8 @@
 //! Endpoints of the OCI distribution specification, one file per kind of object.
 
 mod base;
-mod blobs;
+pub(super) mod blobs;
+pub(super) mod blocks;
 pub mod endpoint;
 mod manifests;
 mod referrers;

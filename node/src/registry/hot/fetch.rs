@@ -6,10 +6,11 @@ use super::{
     block::{Block, Content, Failure, Id},
     file,
     folder::{CacheFile, Need},
+    source::Source,
 };
 use crate::{
     admission::{CONNECTION_BYTES, Charge, Pass},
-    blobstore::{BlobStore, pieces},
+    blobstore::pieces,
     registry::blocks::{BLOCK, Check},
 };
 use bytes::Bytes;
@@ -99,29 +100,26 @@ impl Fetch {
         self.rooms.push(room);
     }
 
-    pub(super) fn start(mut self, store: Arc<dyn BlobStore>) {
+    pub(super) fn start(mut self, source: Source) {
         let lifecycle = self.hot.lifecycle.clone();
         let stopping = lifecycle.stopping().clone();
         let work = async move {
-            if let Some(Err(failure)) = stopping.run_until_cancelled(self.run(&*store)).await {
+            if let Some(Err(failure)) = stopping.run_until_cancelled(self.run(&source)).await {
                 self.fail(&failure);
             }
         };
         lifecycle.spawn(work.in_current_span());
     }
 
-    async fn run(&mut self, store: &dyn BlobStore) -> Result<(), Failure> {
+    async fn run(&mut self, source: &Source) -> Result<(), Failure> {
         if self.turn.is_none() && self.charge.is_none() {
             let turn = timeout(TURN_WAIT_MAX, self.hot.fetches.clone().acquire_owned()).await;
             self.turn = Some(turn.ok().and_then(Result::ok).ok_or(Failure::Other)?);
         }
         self.check_wanted()?;
         let (mut check, mut rest) = Check::new(&self.segment, self.range.clone());
-        let key = self.segment.key.parse().map_err(|_| Failure::Other)?;
-        let object_length = self.segment.length;
-        // The next attempt reads from the second store, if there is one.
-        let damaged = || store.use_copy(&key, object_length).map(|_| Err(Failure::Other));
-        let mut stream = store.read(&key, rest.clone()).await?;
+        let damaged = || source.report_damage(&self.segment).map(|()| Err(Failure::Other));
+        let mut stream = source.read(&self.segment, rest.clone()).await?;
         let mut buffer = Vec::new();
         let mut frame = Bytes::new();
         for mut room in std::mem::take(&mut self.rooms) {

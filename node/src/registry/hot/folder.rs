@@ -9,6 +9,7 @@ use std::{
     fmt,
     fs::{self, File},
     io,
+    os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -149,7 +150,8 @@ impl Folder {
 
     /// Bytes that new files could take if `held` bytes were deleted. Blocks.
     fn room(&self, held: u64) -> u64 {
-        let Ok(disk) = statvfs(&self.data_dir) else { return 0 };
+        // The directory of a stateless node may be deleted while it runs.
+        let Some(disk) = self.data_dir.ancestors().find_map(|dir| statvfs(dir).ok()) else { return 0 };
         let spare = (disk.f_blocks * disk.f_frsize / SPARE_SHARE).min(SPARE_MAX);
         (disk.f_bavail * disk.f_frsize + held).saturating_sub(spare)
     }
@@ -193,8 +195,8 @@ impl CacheFile {
         let created = if folder.room(0) < self.name.length {
             Err(io::ErrorKind::StorageFull.into())
         } else {
-            File::create(self.path())
-                .or_else(|_| fs::create_dir_all(folder.path()).and_then(|()| File::create(self.path())))
+            let create_folder = || fs::DirBuilder::new().recursive(true).mode(0o700).create(folder.path());
+            File::create(self.path()).or_else(|_| create_folder().and_then(|()| File::create(self.path())))
         };
         created.and_then(fill).inspect_err(|error| {
             *folder.paused_until.lock() = Some(Instant::now() + PAUSE);

@@ -12,11 +12,13 @@ mod folder;
 mod push;
 mod ranking;
 mod reader;
+mod source;
 #[cfg(test)]
 mod tests;
 
 pub(super) use push::Copier;
-pub(super) use reader::Reader;
+pub(crate) use reader::Reader;
+pub(crate) use source::RemoteBlocks;
 
 use super::blocks::BLOCK;
 use crate::{

@@ -7,6 +7,7 @@ use super::{
     fetch::{Fetch, Room},
     file::OpenFile,
     folder::Need,
+    source::{RemoteBlocks, Source},
 };
 use crate::{
     blobstore::{self, BlobStore, pieces::Pieces},
@@ -27,10 +28,12 @@ const PARTS_MAX: u64 = 8;
 /// Number of blocks in a part. A short range has small parts, so that it uses several connections, too.
 const PART_BLOCKS_MIN: u64 = 2;
 const PART_BLOCKS_MAX: u64 = 8;
+/// Number of blocks in the window of a remote source. Each is a part, because each may come from another server.
+const REMOTE_BLOCKS: u64 = 32;
 
-pub(in crate::registry) struct Reader {
+pub(crate) struct Reader {
     hot: Arc<Hot>,
-    store: Arc<dyn BlobStore>,
+    source: Source,
     segments: Arc<[wire::Segment]>,
     /// The rest of the range in which the window ends. Its offsets count from the start of the segment with this index.
     unplanned: Range<u64>,
@@ -58,16 +61,36 @@ impl Reader {
     ) -> Self {
         let bytes: u64 = ranges.iter().map(|range| range.end - range.start).sum();
         let part_blocks = bytes.div_ceil(PARTS_MAX * BLOCK).clamp(PART_BLOCKS_MIN, PART_BLOCKS_MAX);
+        Self { parts: PARTS_MIN, part_blocks, ..Self::with_source(hot, Source::Store(store), segments, ranges) }
+    }
+
+    /// A reader that gets missing blocks from other servers.
+    pub(crate) fn of_remote(
+        hot: Arc<Hot>,
+        remote: Arc<dyn RemoteBlocks>,
+        segments: Arc<[wire::Segment]>,
+        range: Range<u64>,
+    ) -> Self {
+        Self { parts: REMOTE_BLOCKS, ..Self::with_source(hot, Source::Remote(remote), segments, [range].into()) }
+    }
+
+    /// A reader whose window has a single block.
+    fn with_source(
+        hot: Arc<Hot>,
+        source: Source,
+        segments: Arc<[wire::Segment]>,
+        ranges: VecDeque<Range<u64>>,
+    ) -> Self {
         Self {
             hot,
-            store,
+            source,
             segments,
             unplanned: 0..0,
             segment: 0,
             later_ranges: ranges,
             window: VecDeque::new(),
-            parts: PARTS_MIN,
-            part_blocks,
+            parts: 1,
+            part_blocks: 1,
         }
     }
 
@@ -75,13 +98,13 @@ impl Reader {
     ///
     /// # Errors
     /// If the store is unavailable. The caller would wait for it a second time.
-    pub(in crate::registry) async fn wait(&mut self) -> Result<bool, blobstore::Error> {
+    pub(crate) async fn wait(&mut self) -> Result<bool, blobstore::Error> {
         if self.window.front().is_some_and(|next| next.has_begun) {
             return Ok(true);
         }
         let must_wait = self.window.front().is_none_or(|next| next.block.content().is_none());
-        if must_wait && !self.window.is_empty() {
-            self.parts = PARTS_MAX.min(self.parts + 1);
+        if must_wait && !self.window.is_empty() && self.parts < PARTS_MAX {
+            self.parts += 1;
         }
         while self.window.len() as u64 <= (self.parts - 1) * self.part_blocks && self.plan_part() {}
         let Some(next) = self.window.front_mut() else {
@@ -104,7 +127,7 @@ impl Reader {
     }
 
     /// The next verified bytes; `None` if the cache cannot supply them.
-    pub(in crate::registry) async fn next(&mut self) -> Result<Option<Bytes>, blobstore::Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, blobstore::Error> {
         let is_ready = self.wait().await?;
         let Some(next) = self.window.front_mut().filter(|_| is_ready) else { return Ok(None) };
         match next.read(&self.hot.pieces).await {
@@ -139,7 +162,7 @@ impl Reader {
         }
         let mut fetches = Vec::new();
         let is_whole = self.claim_part(&mut fetches).is_some();
-        fetches.into_iter().for_each(|fetch| fetch.start(self.store.clone()));
+        fetches.into_iter().for_each(|fetch| fetch.start(self.source.clone()));
         is_whole
     }
 

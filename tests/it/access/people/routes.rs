@@ -22,7 +22,7 @@ const ENUMS: [(&str, &[&str]); 4] = [
 
 /// Variants that only read, or only lead to the variants of another enum or to the table of operations. `Route::Token` checks
 /// credentials, and no right.
-const CHANGE_NOTHING: &str = "Route::Root Route::Probe Route::Token Route::Site Route::Search Route::Ui Route::Api \
+const CHANGE_NOTHING: &str = "Route::Root Route::Probe Route::Token Route::Site Route::Blocks Route::Search Route::Ui Route::Api \
     Route::Endpoint Route::Moved Route::Nothing Endpoint::Base Endpoint::Catalog Endpoint::Discover Endpoint::Tags \
     Endpoint::Referrers Target::Read Target::Change Target::Stored Target::Robots Target::Operation Target::Work Work::Namespaces \
     Work::Chart Kind::GetSurvey Kind::GetInventory Kind::GetScan";

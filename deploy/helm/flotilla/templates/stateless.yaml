@@ -1,0 +1,156 @@
+{{- if (.Values.stateless).kind }}
+{{- /* `helm upgrade --reuse-values` does not bring the defaults of keys that an older chart lacked. */}}
+{{- $defaults := dict "minReplicas" 2 "maxReplicas" 20 "cpuPercent" 70 "hostPort" 5050 "resources" (dict "requests" (dict "cpu" "500m" "memory" "256Mi")) }}
+{{- $values := merge (deepCopy .Values.stateless) $defaults }}
+{{- $name := print (include "flotilla.name" .) "-stateless" }}
+{{- $selector := fromYaml (include "flotilla.statelessSelector" .) }}
+{{- $isDeployment := eq $values.kind "Deployment" }}
+
+{{- $membersHaveTls := not (empty (fromJson (include "flotilla.tls" .))) }}
+{{- if and $membersHaveTls $isDeployment (not (($values.config).http).tls) }}
+{{- fail "the Service has TLS, and would lose it: set stateless.config.http.tls" }}
+{{- end }}
+
+{{- /* The addresses of the pods let a request go on at another member. The Service works while DNS still has old addresses. */}}
+{{- $scheme := ternary "https" "http" $membersHaveTls }}
+{{- $members := list (printf "%s://%s:5000" $scheme (include "flotilla.peers" .)) (printf "%s://%s-members.%s.svc:5000" $scheme (include "flotilla.name" .) .Release.Namespace) }}
+{{- $section := dict "members" $members "peers" (printf "%s.%s.svc:5000" $name .Release.Namespace) }}
+{{- $config := mergeOverwrite (dict "version" 0.1 "log" (dict "formatter" "json") "stateless" $section) (deepCopy ($values.config | default dict)) }}
+{{- $config = mergeOverwrite $config (fromYaml "{http: {addr: ':5000', debug: {addr: ':5001'}}, stateless: {directory: /var/cache/flotilla}}") }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+data:
+  config.yml: {{ toYaml $config | quote }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "flotilla.name" . }}-members
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  selector: {{- include "flotilla.selector" . | nindent 4 }}
+  ports:
+    - {name: registry, port: 5000}
+---
+# The name that has the addresses of all ready peers. The ServiceMonitor finds it by its component.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{ set (fromYaml (include "flotilla.labels" .)) "app.kubernetes.io/component" "peers" | toJson }}
+spec:
+  clusterIP: None
+  selector: {{ toJson $selector }}
+  ports:
+    - {name: registry, port: 5000}
+    - {name: ops, port: 5001}
+---
+apiVersion: apps/v1
+kind: {{ $values.kind }}
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  selector:
+    matchLabels: {{ toJson $selector }}
+  template:
+    metadata:
+      labels: {{ include "flotilla.podLabels" (list . $selector) }}
+      annotations: {checksum/config: {{ toYaml $config | sha256sum | quote }}}
+    spec:
+      {{- $pod := fromYaml (include "flotilla.anyPod" .) }}
+      {{- $_ := set $pod "nodeSelector" ($values.nodeSelector | default dict) }}
+      {{- $_ = set $pod "tolerations" ($values.tolerations | default list) }}
+      {{- toYaml $pod | nindent 6 }}
+      automountServiceAccountToken: false
+      priorityClassName: {{ quote .Values.priorityClassName }}
+      terminationGracePeriodSeconds: {{ include "flotilla.grace" (dict "Values" (dict "config" $config)) }}
+      {{- if $isDeployment }}
+      topologySpreadConstraints:
+        - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {matchLabels: {{ toJson $selector }}}}
+      {{- end }}
+      volumes:
+        - {name: config, configMap: {name: {{ $name }}}}
+        - {name: cache, emptyDir: {}}
+        {{- range $number, $secret := $values.fileSecrets }}
+        - {name: secret-{{ $number }}, secret: {secretName: {{ quote $secret }}}}
+        {{- end }}
+      containers:
+        - command: [flotilla, serve]
+          {{- set (fromYaml (include "flotilla.anyContainer" .)) "resources" $values.resources | toYaml | nindent 10 }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/flotilla/config, readOnly: true}
+            - {name: cache, mountPath: /var/cache/flotilla}
+            {{- range $number, $secret := $values.fileSecrets }}
+            - {name: secret-{{ $number }}, mountPath: /secrets/{{ $secret }}, readOnly: true}
+            {{- end }}
+          env:
+            - {name: REGISTRY_CONFIGURATION_PATH, value: /etc/flotilla/config/config.yml}
+            - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
+            - {name: REGISTRY_STATELESS_ADVERTISE, value: "$(POD_IP):5000"}
+          ports:
+            - name: registry
+              containerPort: 5000
+              {{- if not $isDeployment }}
+              hostIP: 127.0.0.1
+              hostPort: {{ $values.hostPort }}
+              {{- end }}
+            - {name: ops, containerPort: 5001}
+          livenessProbe: {httpGet: {path: /livez, port: ops}, timeoutSeconds: 5, failureThreshold: 6}
+          readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
+          # Services and ingresses need a moment to notice that a pod stops.
+          lifecycle: {preStop: {exec: {command: [sleep, "3"]}}}
+{{- if $isDeployment }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: {{ $name }}}
+  minReplicas: {{ $values.minReplicas }}
+  maxReplicas: {{ $values.maxReplicas }}
+  metrics:
+    - {type: Resource, resource: {name: cpu, target: {type: Utilization, averageUtilization: {{ $values.cpuPercent }}}}}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{ toJson $selector }}
+{{- end }}
+{{- if .Values.networkPolicy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels: {{ toJson $selector }}
+  policyTypes: [Ingress]
+  ingress:
+    - ports: [{port: 5000}]
+      from: {{ toJson .Values.networkPolicy.clients }}
+    - ports: [{port: 5000}]
+      from: [{podSelector: {matchLabels: {{ toJson $selector }}}}]
+    - ports: [{port: 5001}]
+      from: {{ .Values.networkPolicy.monitoring | default (list (dict "podSelector" dict)) | toJson }}
+{{- end }}
+{{- end }}

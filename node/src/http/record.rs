@@ -1,0 +1,108 @@
+//! What a request leaves in the metrics, the trace and the access log.
+
+use super::{
+    access_log::{AccessLog, CLIENT_GONE, Entry},
+    audit::Who,
+    connection::client::Client,
+    metrics::{Answered, InFlight, Metrics},
+    route::Route,
+};
+use crate::telemetry::spans;
+use http::request::Parts;
+use tokio::time::Instant;
+use tracing::{Instrument as _, Span, field::Empty, info_span};
+
+/// The record of a running request. If it is dropped before [`Record::finish`], the client has disconnected.
+pub(super) struct Record<'a> {
+    metrics: &'a Metrics,
+    access_log: &'a AccessLog,
+    head: &'a Parts,
+    who: &'a Who,
+    id: &'a str,
+    endpoint: &'static str,
+    began: Instant,
+    log_span: Span,
+    trace_span: Span,
+    _in_flight: InFlight,
+    is_finished: bool,
+}
+
+impl<'a> Record<'a> {
+    pub(super) fn begin(
+        metrics: &'a Metrics,
+        access_log: &'a AccessLog,
+        head: &'a Parts,
+        route: &Route,
+        id: &'a str,
+        who: &'a Who,
+    ) -> Self {
+        let repository = route.repository();
+        Self {
+            metrics,
+            access_log,
+            head,
+            who,
+            id,
+            endpoint: route.label(),
+            began: Instant::now(),
+            log_span: info_span!("request", request.id = %id, http.method = %head.method, oci.repository = repository),
+            trace_span: trace_span(head, route, id),
+            _in_flight: metrics.begin(route.label()),
+            is_finished: false,
+        }
+    }
+
+    /// Runs `work` within the spans of the request.
+    pub(super) fn instrument<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
+        work.instrument(self.trace_span.clone()).instrument(self.log_span.clone())
+    }
+
+    /// `received` and `sent` are the bytes of the two bodies.
+    pub(super) fn finish(mut self, status: u16, received: u64, sent: u64) {
+        self.is_finished = true;
+        self.write(status, received, sent);
+    }
+
+    fn write(&self, status: u16, received: u64, sent: u64) {
+        let Self { head, id, endpoint, .. } = *self;
+        let took = self.began.elapsed();
+        self.metrics.answered(&Answered { method: &head.method, endpoint, code: status, took, received, sent });
+
+        self.trace_span.record("http.response.status_code", i64::from(status));
+        self.trace_span.record("otel.status_code", (status >= 500).then_some("error"));
+
+        let client = head.extensions.get::<Client>().map(|client| client.0);
+        let entry = Entry { id, head, client, user: self.who.verified(), status, bytes: sent, took };
+        self.log_span.in_scope(|| self.access_log.note(&entry));
+    }
+}
+
+impl Drop for Record<'_> {
+    fn drop(&mut self) {
+        if !self.is_finished {
+            self.write(CLIENT_GONE, 0, 0);
+        }
+    }
+}
+
+/// The span of a request in its trace. Probes have none.
+fn trace_span(head: &Parts, route: &Route, id: &str) -> Span {
+    if matches!(route, Route::Probe(_)) {
+        return Span::none();
+    }
+    let span = info_span!(
+        target: spans::TARGET,
+        "request",
+        otel.name = format!("{} {}", head.method, route.label()),
+        otel.kind = "server",
+        otel.status_code = Empty,
+        request.id = id,
+        http.method = head.method.as_str(),
+        http.request.method = head.method.as_str(),
+        http.response.status_code = Empty,
+        url.path = head.uri.path(),
+        oci.repository = route.repository(),
+    );
+    spans::follow_client(&span, &head.headers);
+    span
+}

@@ -1,0 +1,317 @@
+//! The public HTTP server of a stateless node. It answers probes and its peers, and passes all other requests on to a member.
+
+use super::{
+    AccessLog, Client, Limits, Metrics, Origin, Origins,
+    access_log::CLIENT_GONE,
+    admission,
+    audit::Who,
+    body::{Body, RequestBody},
+    connection::client::Connection,
+    error::{self, Error, Refusal},
+    forwarded, headers, limits, ops,
+    record::Record,
+    route::{Route, is_read},
+    router::{can_go_on, in_own_task, overloaded},
+    v2::{
+        blobs::{self, Source},
+        blocks::ObjectRange,
+        endpoint::{Endpoint, PathError},
+    },
+};
+use crate::{
+    admission::{Admission, FREE_BYTES_MAX},
+    auth::{NotVerified, TOKEN_PATH},
+    health::Health,
+    lifecycle::{Lifecycle, Readiness},
+    registry,
+    stateless::{
+        self, MemberRequest, Relayed, RelayedBody, RemoteBlob, RequestContent, StatelessNode,
+        protocol::{self, BlocksTarget, PEER, STATELESS},
+    },
+};
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
+use http_body::Body as _;
+use hyper::body::Incoming;
+use std::{io, sync::Arc};
+use tokio::sync::watch;
+use tracing::debug;
+
+/// Headers that are about one connection, and are not passed on (RFC 9110 §7.6.1).
+const HOP_BY_HOP: [HeaderName; 8] = [
+    header::CONNECTION,
+    HeaderName::from_static("keep-alive"),
+    header::PROXY_AUTHORIZATION,
+    header::TE,
+    header::TRAILER,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+    header::EXPECT,
+];
+
+/// The components and settings of the server.
+pub(crate) struct StatelessFront {
+    pub(crate) node: Arc<StatelessNode>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) readiness: watch::Receiver<Readiness>,
+    pub(crate) health: Health,
+    pub(crate) metrics: Metrics,
+    pub(crate) access_log: AccessLog,
+    pub(crate) origins: Origins,
+    /// Added to every response that does not have them from the member.
+    pub(crate) headers: HeaderMap,
+    pub(crate) limits: Limits,
+    pub(crate) lifecycle: Lifecycle,
+}
+
+impl StatelessFront {
+    /// Answers one request. As at a member, a client that disconnects right after the last byte of a write does not cancel it.
+    pub(crate) async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        if is_read(request.method()) {
+            return self.respond(request).await;
+        }
+        in_own_task(&self.lifecycle.clone(), self.respond(request)).await
+    }
+
+    async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Response<Body> {
+        let (mut head, incoming) = request.into_parts();
+        let connection = head.extensions.get::<Connection>().copied().unwrap_or_default();
+        let (client, origin) = self.origins.of(&head.uri, &head.headers, connection);
+        if let Some(address) = client {
+            head.extensions.insert(Client(address));
+        }
+        let has_body = !incoming.is_end_stream();
+        let body = RequestBody::new(incoming, self.limits.progress);
+
+        let route = route(head.uri.path());
+        let id = format!("{:016x}", rand::random::<u64>());
+        let nobody = Who::default();
+        let record = Record::begin(&self.metrics, &self.access_log, &head, &route, &id, &nobody);
+
+        // After an invalid head, the start of the next request on the connection is uncertain.
+        let flaw = limits::flaw(&head);
+        let mut closes = flaw.is_some();
+        let mut response = match flaw.or_else(|| overloaded(&head, &route)) {
+            Some(flaw) => error::respond(&flaw),
+            None => record.instrument(self.answer(&head, &route, &body, &origin)).await,
+        };
+
+        let has_client_gone = body.is_broken();
+        let received = body.received();
+        if body.is_late() && !response.status().is_success() {
+            response = error::respond(&Refusal::BodyLate.into());
+            closes = true;
+        } else if body.is_malformed() {
+            response = error::respond(&Refusal::Malformed.into());
+            closes = true;
+        }
+        if !closes && has_body && !body.is_end() {
+            closes = !can_go_on(&head, body, response.status()).await;
+        }
+        // The client reconnects through the load balancer and reaches another node.
+        closes |= matches!(*self.readiness.borrow(), Readiness::Unready(_)) || self.health.is_out();
+
+        let fields = response.headers_mut();
+        fields.insert(headers::API_VERSION, headers::REGISTRY_2_0);
+        fields.insert(header::X_CONTENT_TYPE_OPTIONS, headers::NOSNIFF);
+        // The member's id stays, because its audit log and its events have that one.
+        fields.entry(headers::REQUEST_ID).or_insert_with(|| headers::value(&id));
+        // A member protects tokens and pages with headers that no configuration may replace.
+        let missing = self.headers.iter().filter(|(name, _)| !fields.contains_key(*name));
+        let missing: HeaderMap = missing.map(|(name, value)| (name.clone(), value.clone())).collect();
+        fields.extend(missing);
+        if closes && head.version < http::Version::HTTP_2 {
+            fields.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        if head.method == Method::HEAD {
+            *response.body_mut() = Body::Empty;
+        }
+
+        let status = if has_client_gone { CLIENT_GONE } else { response.status().as_u16() };
+        record.finish(status, received, response.body().size_hint().exact().unwrap_or_default());
+        response
+    }
+
+    async fn answer(&self, head: &Parts, route: &Route, body: &RequestBody, origin: &Origin<'_>) -> Response<Body> {
+        let pass = admission::pass(&self.admission, head, route);
+        let result = pass.scope(self.dispatch(head, route, body, origin)).await;
+        admission::leave(pass, head, result).await.unwrap_or_else(|error| {
+            let response = error::respond(&error);
+            error::report(&error, response.status());
+            response
+        })
+    }
+
+    async fn dispatch(
+        &self,
+        head: &Parts,
+        route: &Route,
+        body: &RequestBody,
+        origin: &Origin<'_>,
+    ) -> Result<Response<Body>, Error> {
+        // Probes are refused, too, so that such an address never counts as a ready member.
+        if head.headers.contains_key(STATELESS) {
+            return Err(Error::Loop);
+        }
+        if let Route::Probe(path) = route {
+            return ops::probe(path, &self.readiness, &self.health).ok_or(PathError::NotFound.into());
+        }
+
+        admission::enter_by_address(head, route.repository());
+        match route {
+            Route::Blocks(target) => Box::pin(self.answer_peer(head, target)).await,
+            _ => Box::pin(self.relay(head, route, body, origin)).await,
+        }
+    }
+
+    async fn relay(
+        &self,
+        head: &Parts,
+        route: &Route,
+        body: &RequestBody,
+        origin: &Origin<'_>,
+    ) -> Result<Response<Body>, Error> {
+        let request = MemberRequest {
+            method: head.method.clone(),
+            target: head.uri.path_and_query().map_or("/", |target| target.as_str()).to_owned(),
+            headers: headers_for_member(head, origin),
+            content: content_of(head, route, body).await?,
+        };
+        let Relayed { status, mut headers, body } = self.node.relay(request).await.map_err(without_member)?;
+        remove_hop_by_hop(&mut headers);
+
+        let mut response = Response::new(match body {
+            RelayedBody::Whole(bytes) if bytes.is_empty() => Body::Empty,
+            RelayedBody::Whole(bytes) => Body::Full(Some(bytes)),
+            RelayedBody::Stream { stream, length } => Body::Stream { stream, left: length },
+            RelayedBody::Blob(blob) => return send_blob(head, blob, headers).await,
+        });
+        *response.status_mut() = status;
+        *response.headers_mut() = headers;
+        Ok(response)
+    }
+
+    async fn answer_peer(&self, head: &Parts, target: &BlocksTarget) -> Result<Response<Body>, Error> {
+        if head.method != Method::GET {
+            return Err(Error::Method { allow: "GET" });
+        }
+        // Nodes that know one node by different addresses could wait for each other, or for themselves.
+        let address = head.headers.get(PEER).and_then(|address| address.to_str().ok());
+        if !address.is_some_and(|address| self.node.is_peer_at(address)) {
+            return Err(Error::NotThatPeer);
+        }
+
+        let unknown = || Error::from(registry::Error::BlobUnknown(target.digest));
+        let blob = match self.node.blob_for_peer(target, protocol::ticket_of(&head.headers)).await {
+            Ok(blob) => blob,
+            Err(stateless::Error::Status(StatusCode::UNAUTHORIZED)) => return Err(NotVerified::Wrong.into()),
+            Err(stateless::Error::Status(StatusCode::NOT_FOUND)) => return Err(unknown()),
+            Err(error) => return Err(without_member(error)),
+        };
+
+        let found =
+            protocol::find_segment(&blob.layout().objects, |object| target.object_id.as_ref() == Some(&object.key));
+        let (_, in_blob) = found.ok_or_else(unknown)?;
+        let wanted = ObjectRange::of(&head.headers, in_blob)?;
+        let stream = blob.read(wanted.in_blob()).await.map_err(registry::Error::from)?;
+        Ok(wanted.respond(stream))
+    }
+}
+
+/// The target of a request, as far as a node can tell that does not know `http.prefix`. Only members decide what a path means.
+/// Here it chooses the labels of metrics, the class of admission, and whether a `POST` may be repeated.
+fn route(path: &str) -> Route {
+    if let Some(target) = BlocksTarget::parse(path) {
+        return Route::Blocks(target);
+    }
+    let after = |start: &str| path.find(start).map(|at| &path[at..]);
+    match path {
+        "/" => Route::Root,
+        _ => match after("/v2/").map(Endpoint::parse) {
+            Some(Ok(endpoint)) => Route::Endpoint(endpoint, None),
+            Some(Err(error)) => Route::Nothing(error),
+            None if after("/api/v1/").is_some() => Route::Api(String::new()),
+            None if after("/ui/").is_some() => Route::Ui(String::new()),
+            None if path.ends_with("/livez") => Route::Probe("/livez"),
+            None if path.ends_with("/readyz") => Route::Probe("/readyz"),
+            None if path.ends_with(TOKEN_PATH) => Route::Token,
+            None => Route::Nothing(PathError::NotFound),
+        },
+    }
+}
+
+/// The client's headers, with its address and its scheme. `Host` stays, so that the URLs in the response lead back to this node.
+fn headers_for_member(head: &Parts, origin: &Origin<'_>) -> HeaderMap {
+    let mut fields = head.headers.clone();
+    remove_hop_by_hop(&mut fields);
+    // The body states its own length.
+    fields.remove(header::CONTENT_LENGTH);
+    fields.insert(header::HOST, headers::value(origin.authority));
+
+    let client = head.extensions.get::<Client>().map(|client| client.0);
+    forwarded::replace(&mut fields, client, origin.realm_scheme());
+    fields
+}
+
+fn remove_hop_by_hop(fields: &mut HeaderMap) {
+    let lists = fields.get_all(header::CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    let named: Vec<HeaderName> = lists.flat_map(|list| list.split(',')).flat_map(|name| name.trim().parse()).collect();
+    for name in HOP_BY_HOP.into_iter().chain(named) {
+        fields.remove(name);
+    }
+}
+
+async fn content_of(head: &Parts, route: &Route, body: &RequestBody) -> Result<RequestContent, Error> {
+    if is_read(&head.method) {
+        return Ok(RequestContent::Repeatable(Bytes::new()));
+    }
+    // containerd begins a pull with a `POST` for its token.
+    let is_small = body.length().is_some_and(|length| length <= FREE_BYTES_MAX);
+    if matches!(route, Route::Token) && is_small {
+        let form = body.collect(FREE_BYTES_MAX as usize).await;
+        return Ok(RequestContent::Repeatable(form.map_err(|_| Refusal::Malformed)?));
+    }
+
+    body.reserve_upload().await?;
+    let (body, length) = (body.clone(), body.length());
+    let stream = move || flotilla_client::http::Body::stream(body.clone().map_err(io::Error::other), length);
+    Ok(RequestContent::Once(Arc::new(stream)))
+}
+
+/// Sends a blob that a member has allowed. `of_member` are the headers of its response with the layout.
+async fn send_blob(head: &Parts, blob: RemoteBlob, mut of_member: HeaderMap) -> Result<Response<Body>, Error> {
+    let size = blob.layout().size();
+    let wanted = blobs::wanted(&head.headers, &blob.layout().digest, size);
+    let mut response = match blobs::send(Source::Remote(blob), size, wanted, None, false).await {
+        // A browser can read this error only with the member's headers for CORS.
+        Err(error @ Error::RangeNotSatisfiable { .. }) => error::respond(&error),
+        sent => sent?,
+    };
+
+    // The member has added one last value of `Cache-Control`, which is only for the layout.
+    let mut cache_control: Vec<HeaderValue> = of_member.get_all(header::CACHE_CONTROL).iter().cloned().collect();
+    cache_control.pop();
+    if !response.status().is_success() {
+        cache_control.clear();
+    }
+
+    // Length and type are now those of the bytes. All other headers of the member stay.
+    of_member.remove(header::CONTENT_LENGTH);
+    of_member.extend(std::mem::take(response.headers_mut()));
+    of_member.remove(header::CACHE_CONTROL);
+    for value in cache_control {
+        of_member.append(header::CACHE_CONTROL, value);
+    }
+    *response.headers_mut() = of_member;
+    Ok(response)
+}
+
+/// The error for a client whose request no member has answered. The cause may name addresses, so it is only logged.
+fn without_member(error: stateless::Error) -> Error {
+    debug!("no member has answered: {}", error::with_causes(&error));
+    match error {
+        stateless::Error::Loop => Error::Loop,
+        _ => Error::NoMember,
+    }
+}

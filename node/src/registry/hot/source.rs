@@ -1,0 +1,46 @@
+//! Where the cache gets the blocks that it lacks: a member reads its store, and a stateless node asks other servers.
+
+use crate::blobstore::{self, BlobStore, ByteStream, Key};
+use async_trait::async_trait;
+use bytes::Bytes;
+use flotilla_proto::wire::metadata as wire;
+use futures_util::{StreamExt as _, stream};
+use std::{ops::Range, sync::Arc};
+
+/// Gets single blocks from other servers.
+#[async_trait]
+pub(crate) trait RemoteBlocks: Send + Sync {
+    /// The bytes of the block that has the offsets `block` in the object of `segment`.
+    async fn fetch(&self, segment: &wire::Segment, block: Range<u64>) -> Result<Vec<Bytes>, blobstore::Error>;
+}
+
+#[derive(Clone)]
+pub(super) enum Source {
+    Store(Arc<dyn BlobStore>),
+    Remote(Arc<dyn RemoteBlocks>),
+}
+
+impl Source {
+    /// Reads whole blocks of an object. A remote source must be asked for one at a time.
+    pub(super) async fn read(
+        &self,
+        segment: &wire::Segment,
+        range: Range<u64>,
+    ) -> Result<ByteStream, blobstore::Error> {
+        match self {
+            Self::Store(store) => store.read(&key_of(segment)?, range).await,
+            Self::Remote(remote) => Ok(stream::iter(remote.fetch(segment, range).await?).map(Ok).boxed()),
+        }
+    }
+
+    /// Makes the next attempt read from the second store, if there is one.
+    pub(super) async fn report_damage(&self, segment: &wire::Segment) {
+        if let (Self::Store(store), Ok(key)) = (self, key_of(segment)) {
+            store.use_copy(&key, segment.length).await;
+        }
+    }
+}
+
+fn key_of(segment: &wire::Segment) -> Result<Key, blobstore::Error> {
+    segment.key.parse().map_err(|_| blobstore::Error::NotFound { key: segment.key.clone() })
+}

@@ -1,0 +1,190 @@
+//! A blob that a member has allowed this node to send, to a client or to a peer.
+
+use super::{
+    Error, StatelessNode,
+    fetch::BlockFetcher,
+    members::{AnswerBody, MemberRequest},
+    protocol::{BlocksTarget, LAYOUT, Layout, STATELESS, Wants, ticket_header},
+};
+use crate::{
+    blobstore::{self, ByteStream},
+    registry::hot,
+};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{HeaderMap, HeaderValue, header};
+use quick_cache::{Weighter, sync::Cache};
+use std::{ops::Range, sync::Arc, time::Duration};
+use tokio::time::Instant;
+use tracing::debug;
+
+/// Time for which a ticket is accepted from peers after a member has confirmed it.
+const CONFIRMATION_LIFE: Duration = Duration::from_secs(30);
+/// Memory for confirmed tickets with their layouts.
+const CONFIRMATIONS_BYTES: u64 = 32 << 20;
+/// Memory of such a ticket besides its objects, and of an object besides its checksums.
+const TICKET_BYTES: u64 = 2 << 10;
+const OBJECT_BYTES: u64 = 160;
+
+/// The tickets that a member has lately given out or confirmed. This node has no key to verify one itself.
+pub(super) struct ConfirmedTickets(Cache<String, Confirmation, LayoutBytes>);
+
+#[derive(Clone)]
+struct Confirmation {
+    layout: Arc<Layout>,
+    at: Instant,
+}
+
+#[derive(Clone)]
+struct LayoutBytes;
+
+impl Weighter<String, Confirmation> for LayoutBytes {
+    fn weight(&self, _ticket: &String, confirmation: &Confirmation) -> u64 {
+        let objects = confirmation.layout.objects.iter();
+        TICKET_BYTES + objects.map(|object| OBJECT_BYTES + object.crcs.len() as u64).sum::<u64>()
+    }
+}
+
+impl Default for ConfirmedTickets {
+    fn default() -> Self {
+        let usual_count = (CONFIRMATIONS_BYTES / TICKET_BYTES) as usize;
+        Self(Cache::with_weighter(usual_count, CONFIRMATIONS_BYTES, LayoutBytes))
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct RemoteBlob {
+    node: Arc<StatelessNode>,
+    layout: Arc<Layout>,
+    /// With it, a member sends what the cache cannot supply. `None` for a peer, which has other sources.
+    client_request: Option<Arc<MemberRequest>>,
+}
+
+impl StatelessNode {
+    pub(super) fn blob_for_client(self: &Arc<Self>, layout: Layout, request: MemberRequest) -> RemoteBlob {
+        let layout = Arc::new(layout);
+        if self.peers.is_some() {
+            // In a rollout, the peers are about to come with the same ticket.
+            let confirmation = Confirmation { layout: layout.clone(), at: Instant::now() };
+            self.confirmed_tickets.0.insert(layout.ticket.clone(), confirmation);
+        }
+        RemoteBlob { node: self.clone(), layout, client_request: Some(Arc::new(request)) }
+    }
+
+    /// The blob of `target`, if a member confirms that the ticket is for it.
+    pub(crate) async fn blob_for_peer(
+        self: &Arc<Self>,
+        target: &BlocksTarget,
+        ticket: &str,
+    ) -> Result<RemoteBlob, Error> {
+        let confirmed = &self.confirmed_tickets.0;
+        confirmed.remove_if(ticket, |confirmation| confirmation.at.elapsed() >= CONFIRMATION_LIFE);
+        let Confirmation { layout, .. } = confirmed.get_or_insert_async(ticket, self.confirm(target, ticket)).await?;
+
+        // The ticket may have been confirmed for another blob.
+        if layout.repository != target.repository || layout.digest != target.digest {
+            return Err(Error::Status(http::StatusCode::UNAUTHORIZED));
+        }
+        Ok(RemoteBlob { node: self.clone(), layout, client_request: None })
+    }
+
+    async fn confirm(&self, target: &BlocksTarget, ticket: &str) -> Result<Confirmation, Error> {
+        let mut headers = HeaderMap::from_iter([(STATELESS, Wants::Layout.header_value())]);
+        headers.extend(ticket_header(ticket).map(|value| (header::AUTHORIZATION, value)));
+        let path = BlocksTarget { object_id: None, ..target.clone() }.path();
+
+        let at = Instant::now();
+        let answer = self.members.send(&MemberRequest::get(path, headers), 0).await?;
+        match answer.body {
+            AnswerBody::Received(pieces) if answer.headers.contains_key(LAYOUT) => {
+                let layout = Layout::from_json(&pieces.concat()).ok_or(Error::WrongAnswer("it is no layout"))?;
+                Ok(Confirmation { layout: Arc::new(layout), at })
+            }
+            AnswerBody::Received(_) | AnswerBody::Arriving { .. } => Err(Error::Status(answer.status)),
+        }
+    }
+}
+
+impl RemoteBlob {
+    pub(crate) fn layout(&self) -> &Layout {
+        &self.layout
+    }
+
+    /// Reads the bytes `range`, which must not be empty. The first ones are there when this returns, so that a failure can still
+    /// become the status of the response.
+    pub(crate) async fn read(&self, range: Range<u64>) -> Result<ByteStream, blobstore::Error> {
+        let source = Source::Cache(Box::new(self.cache_reader(range.clone())));
+        let mut reader = BlobReader { blob: self.clone(), rest: range, source, cache_failed_at: None };
+        let first = reader.next_piece().await?;
+
+        let others = stream::try_unfold(reader, async |mut reader| match reader.rest.is_empty() {
+            true => Ok(None),
+            false => reader.next_piece().await.map(|piece| Some((piece, reader))),
+        });
+        Ok(stream::iter([Ok(first)]).chain(others).boxed())
+    }
+
+    fn cache_reader(&self, range: Range<u64>) -> hot::Reader {
+        let fetcher = Arc::new(BlockFetcher { node: self.node.clone(), layout: self.layout.clone() });
+        hot::Reader::of_remote(self.node.hot.clone(), fetcher, self.layout.objects.clone(), range)
+    }
+}
+
+struct BlobReader {
+    blob: RemoteBlob,
+    /// The offsets that are still to be returned.
+    rest: Range<u64>,
+    source: Source,
+    cache_failed_at: Option<u64>,
+}
+
+enum Source {
+    Cache(Box<hot::Reader>),
+    /// The cache has no room, the ticket has ended, or the blob has moved to other objects. So a member sends the rest.
+    Member(ByteStream),
+}
+
+impl BlobReader {
+    async fn next_piece(&mut self) -> Result<Bytes, blobstore::Error> {
+        loop {
+            let piece = match &mut self.source {
+                Source::Member(stream) => stream.next().await.ok_or_else(unavailable)??,
+                Source::Cache(cache) => match cache.next().await {
+                    Ok(Some(piece)) => piece,
+                    // It has no room for the block, or has found a damaged copy.
+                    Ok(None) => {
+                        self.source = self.source_after_cache_failure()?;
+                        continue;
+                    }
+                    Err(error) => {
+                        debug!("no server has sent a block: {error}");
+                        self.source = self.rest_from_member().ok_or(error)?;
+                        continue;
+                    }
+                },
+            };
+            self.rest.start += piece.len() as u64;
+            self.blob.node.metrics.count_sent(self.blob.client_request.is_some(), piece.len() as u64);
+            return Ok(piece);
+        }
+    }
+
+    /// The cache gets a second try at each offset, because it has dropped a damaged copy by then.
+    fn source_after_cache_failure(&mut self) -> Result<Source, blobstore::Error> {
+        let is_second_failure = self.cache_failed_at.replace(self.rest.start) == Some(self.rest.start);
+        if is_second_failure {
+            return self.rest_from_member().ok_or_else(unavailable);
+        }
+        Ok(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))))
+    }
+
+    fn rest_from_member(&self) -> Option<Source> {
+        let request = MemberRequest::clone(self.blob.client_request.as_ref()?);
+        let etag = HeaderValue::from_str(&format!("\"{}\"", self.blob.layout.digest)).ok()?;
+        Some(Source::Member(self.blob.node.download(request, &etag, self.rest.clone())))
+    }
+}
+
+fn unavailable() -> blobstore::Error {
+    blobstore::Error::Unavailable { context: "this node cannot get a block".to_owned(), source: None }
+}

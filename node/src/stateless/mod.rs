@@ -1,0 +1,125 @@
+//! A stateless node: it has no metadata and no secret, passes each request on to a member, and sends the bytes of blobs itself.
+//!
+//! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request, and `relay`
+//! passes a response on. `blob` reads through the cache of `registry::hot`, for which `fetch` gets the missing blocks: from one of
+//! the `peers`, from the bucket, or from a member. `server` is one member or peer, and `pool` has all that a setting names.
+
+mod blob;
+mod fetch;
+mod members;
+mod metrics;
+mod peers;
+mod pool;
+pub(crate) mod protocol;
+mod relay;
+mod server;
+
+pub(crate) use blob::RemoteBlob;
+pub(crate) use members::{MemberRequest, RequestContent};
+pub(crate) use relay::{Relayed, RelayedBody};
+
+use crate::{config, registry::hot::Hot, telemetry::Throttle};
+use anyhow::Context as _;
+use flotilla_client::{
+    http::{Client, Settings},
+    text,
+};
+use members::Members;
+use metrics::Metrics;
+use peers::Peers;
+use prometheus_client::registry::Registry;
+use server::Avoidance;
+use std::{convert::Infallible, sync::Arc, time::Duration};
+
+/// Longest wait for a connection to a member or a peer. There are usually others.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// Reason why no answer has come from another server.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Error {
+    #[error("stateless.members has no address")]
+    NoMember,
+    #[error("stateless.members leads to a stateless node: it must name only members")]
+    Loop,
+    #[error("the server has stopped answering")]
+    Silent,
+    #[error("the answer takes too long")]
+    Late,
+    #[error("the member is of an earlier release")]
+    OldMember,
+    #[error("the server has answered with status {0}")]
+    Status(http::StatusCode),
+    #[error("the answer is wrong: {0}")]
+    WrongAnswer(&'static str),
+    #[error(transparent)]
+    Http(#[from] flotilla_client::Error),
+}
+
+/// The parts of a stateless node that do not depend on its HTTP server.
+pub(crate) struct StatelessNode {
+    members: Members,
+    peers: Option<Peers>,
+    hot: Arc<Hot>,
+    /// Reads signed URLs.
+    bucket: Client,
+    /// Set after the bucket has failed, for example because a firewall lets only members through.
+    bucket_avoidance: Avoidance,
+    confirmed_tickets: blob::ConfirmedTickets,
+    metrics: Metrics,
+    failure_warnings: Throttle,
+}
+
+impl StatelessNode {
+    /// `peer_scheme` is that of this node's own public port, because all peers have the same settings.
+    pub(crate) async fn open(
+        config: &config::Stateless,
+        peer_scheme: &'static str,
+        hot: Arc<Hot>,
+        registry: &mut Registry,
+    ) -> anyhow::Result<Arc<Self>> {
+        let client = client_of(config).context("stateless.ca")?;
+        let members = Members::new(&config.members, &client);
+        let peers = match config.peers.is_empty() {
+            true => None,
+            false => Some(Peers::open(config, peer_scheme, &client).await.context("stateless.advertise")?),
+        };
+        let metrics = Metrics::register(registry, members.pool(), peers.as_ref().map(Peers::pool));
+
+        Ok(Arc::new(Self {
+            members,
+            peers,
+            hot,
+            bucket: Client::new(Settings { connect_timeout: CONNECT_MAX, ..Settings::default() })?,
+            bucket_avoidance: Avoidance::default(),
+            confirmed_tickets: blob::ConfirmedTickets::default(),
+            metrics,
+            failure_warnings: Throttle::default(),
+        }))
+    }
+
+    /// Follows the addresses and the health of members and peers. `report` learns if any member is ready, or else why none is.
+    pub(crate) async fn watch(&self, report: impl Fn(Result<(), String>)) -> Infallible {
+        let watch_peers = async {
+            match &self.peers {
+                Some(peers) => peers.watch().await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            never = self.members.watch(report) => never,
+            never = watch_peers => never,
+        }
+    }
+
+    /// True if this node has the address that a peer believes it to have.
+    pub(crate) fn is_peer_at(&self, address: &str) -> bool {
+        self.peers.as_ref().is_some_and(|peers| address.parse() == Ok(peers.own_address()))
+    }
+}
+
+/// The client for members and peers.
+pub(crate) fn client_of(config: &config::Stateless) -> anyhow::Result<Client> {
+    let read = |path| text::read_bytes(path, text::FILE_BYTES_MAX).map(|bytes| text::pem(&bytes));
+    let authorities = config.ca.as_deref().map(read).transpose()?;
+    Ok(Client::new(Settings { authorities, connect_timeout: CONNECT_MAX, ..Settings::default() })?)
+}

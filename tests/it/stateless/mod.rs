@@ -1,0 +1,208 @@
+//! Stateless nodes: where their bytes come from, and that the members decide each request. `failures` has what can go wrong.
+
+mod failures;
+
+use crate::{
+    access::{apply, basic},
+    garage, on_garage,
+};
+use bytes::Bytes;
+use flotilla_tests::{
+    cluster::{Cluster, Node},
+    dev::Dev,
+    http::{Client, Noise, Response, digest_of, empty, full, path_of, with_digest},
+    stateless::Stateless,
+    wait::PATIENCE,
+    wait_for,
+};
+use futures_util::future::join_all;
+use http::Method;
+use serde_json::Value;
+use tempfile::{NamedTempFile, TempDir};
+
+const MIB: u64 = 1 << 20;
+
+/// Pushes a new blob, and returns its path.
+async fn push(client: &Client, seed: u64, length: u64) -> String {
+    let noise = Noise::new(seed, length);
+    let digest = noise.digest();
+    client.push_blob("team/app", &digest, noise.body()).await.unwrap();
+    format!("/v2/team/app/blobs/{digest}")
+}
+
+/// The password file of ann and bob, and its section.
+fn users() -> (NamedTempFile, String) {
+    let passwords = NamedTempFile::new().unwrap();
+    let hash = bcrypt::hash("secret", 4).unwrap();
+    std::fs::write(&passwords, format!("ann:{hash}\nbob:{hash}\n")).unwrap();
+    let auth = format!("auth: {{htpasswd: {{realm: tests, path: {}}}}}\n", passwords.path().display());
+    (passwords, auth)
+}
+
+async fn pull(node: &Node, path: &str) {
+    assert!(path.ends_with(&digest_of(&node.client().get(path).await.unwrap().body)), "{path}");
+}
+
+async fn get(node: &Node, path: &str, headers: &[(&str, &str)]) -> Response {
+    node.client().send_body(Method::GET, path, headers, empty()).await.unwrap()
+}
+
+#[tokio::test]
+#[ignore = "needs garage"]
+async fn the_bucket_sends_a_layer_once_for_all_nodes() {
+    let mut store = garage().await;
+    let cluster = on_garage(&store).await.nodes(1).redirects().start().await.unwrap();
+    let stateless = Stateless::start(&cluster.addresses(), 7).await.unwrap();
+
+    // Two objects, and the first one ends within a block.
+    let client = stateless.client();
+    let layer = Bytes::from_iter((0..9 * MIB).map(|offset| (offset % 251) as u8));
+    let mut upload = client.open_upload("team/app").await.unwrap();
+    for chunk in layer.chunks(6_000_000) {
+        let answer = client.send_body(Method::PATCH, &upload, &[], full(layer.slice_ref(chunk))).await.unwrap();
+        upload = path_of(answer.expect(202).unwrap().header("location"));
+    }
+    client.send(Method::PUT, &with_digest(&upload, &digest_of(&layer))).await.unwrap().expect(201).unwrap();
+
+    let path = format!("/v2/team/app/blobs/{}", digest_of(&layer));
+    join_all(stateless.nodes.iter().map(|node| pull(node, &path))).await;
+    let sources = join_all(["bucket", "peer", "member", "relay"].map(|source| stateless.fetched(source))).await;
+    assert_eq!(sources, [9 * MIB, 6 * 9 * MIB, 0, 0]);
+
+    store.process().kill();
+    for node in &stateless.nodes {
+        let part = get(node, &path, &[("range", "bytes=5999990-6000009")]).await.expect(206).unwrap();
+        assert_eq!(part.body, layer.slice(5_999_990..6_000_010));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
+    let (_passwords, auth) = users();
+    let cluster = Cluster::builder().nodes(1).sections(&auth).start().await.unwrap();
+    let member = &cluster.nodes[0];
+    let stateless = Stateless::start(&cluster.addresses(), 2).await.unwrap();
+    let node = &stateless.nodes[0];
+
+    apply(member, "rules: [{repositories: '**', users: $all, rights: [push]}]").await;
+    let image = node.client().push_image("team/app", "v1", "v1").await.unwrap();
+    let blob = push(&node.client(), 1, 2 * MIB).await;
+    let other_blob = push(&node.client(), 2, MIB).await;
+    pull(node, &blob).await;
+
+    let rules = "rules: [{repositories: '**', users: [ann, bob], rights: [pull]}]";
+    apply(member, format!("{rules}\nblocked: [{{digest: '{image}', reason: malware}}]")).await;
+    let [ann, bob] = ["ann", "bob"].map(|user| basic(user, "secret"));
+    let status = async |user: &str, path: &str| get(node, path, &[("authorization", user)]).await.status.as_u16();
+    member.ask(&["account", "block", "bob"]).await;
+    assert_eq!(status(&ann, "/v2/team/app/manifests/v1").await, 403);
+    assert_eq!([status(&ann, &blob).await, status(&bob, &blob).await], [200, 401]);
+    get(node, &blob, &[]).await.expect(401).unwrap();
+
+    // The refusal of a large upload arrives, although the member does not read it.
+    let upload =
+        node.client().send_body(Method::POST, "/v2/team/app/blobs/uploads/", &[], Noise::new(3, MIB).body()).await;
+    upload.unwrap().expect(401).unwrap();
+
+    // A peer, or a member, gives a block only for the ticket of that blob.
+    let layout_of = async |path: &str| -> Value {
+        let answer = get(member, path, &[("authorization", &ann), ("flotilla-stateless", "layout")]).await;
+        serde_json::from_slice(&answer.body).unwrap()
+    };
+    let (layout, other_layout) = (layout_of(&blob).await, layout_of(&other_blob).await);
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    let block =
+        format!("/v2/_flotilla/blocks/team/app/{}/{}", text(&layout["digest"]), text(&layout["objects"][0]["id"]));
+    let [ticket, other_ticket] = [&layout, &other_layout].map(|layout| format!("Bearer {}", text(&layout["ticket"])));
+    get(node, &other_blob, &[("authorization", &ann)]).await.expect(200).unwrap();
+    for server in [node, member] {
+        for (credentials, status) in [(ticket.as_str(), 206), (&other_ticket, 401), (&ann, 401), ("Bearer x", 401)] {
+            let headers = [("authorization", credentials), ("flotilla-peer", &node.http), ("range", "bytes=0-9")];
+            get(server, &block, &headers).await.expect(status).unwrap();
+        }
+    }
+    assert_eq!(status(&ticket, &blob).await, 401);
+
+    member.ask(&["repository", "delete", "--yes", "--purge", "team/app"]).await;
+    assert_eq!(status(&ann, &blob).await, 404);
+}
+
+#[tokio::test]
+async fn members_see_the_client_and_its_scheme_but_no_forged_address() {
+    let cluster = Cluster::builder().nodes(1).http_section("  trustedproxies: [127.0.0.1]\n  prefix: /r/\n");
+    let (_passwords, auth) = users();
+    let cluster = cluster.sections(&format!("{auth}access: {{tokens: {{enabled: true}}, rules: []}}\n"));
+    let cluster = cluster.start().await.unwrap();
+    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+    let node = &stateless.nodes[0];
+
+    let forged = [("x-forwarded-for", "203.0.113.9"), ("x-forwarded-host", "evil"), ("x-forwarded-proto", "https")];
+    let answer = get(node, "/r/v2/", &forged).await.expect(401).unwrap();
+    let realm = format!("realm=\"https://{}/r/auth/token\"", node.http);
+    assert!(answer.header("www-authenticate").contains(&realm), "{answer:?}");
+
+    let log = cluster.nodes[0].wait_log("/r/v2/").await;
+    assert!(!log.contains("203.0.113.9"), "{log}");
+}
+
+#[tokio::test]
+async fn the_headers_of_a_blob_are_those_of_a_member() {
+    let cluster = Cluster::builder().nodes(1).http_section("  headers: {Cache-Control: [private]}\n");
+    let cluster = cluster.start().await.unwrap();
+    let member = &cluster.nodes[0];
+    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+    let blob = push(&cluster.client(), 1, 1_000).await;
+
+    for fields in [&[][..], &[("range", "bytes=5-9")], &[("if-none-match", "*")], &[("user-agent", "ollama/1")]] {
+        let [direct, mut passed_on] = [get(member, &blob, fields).await, get(&stateless.nodes[0], &blob, fields).await];
+        for name in ["date", "x-request-id"] {
+            passed_on.headers.insert(name, direct.headers[name].clone());
+        }
+        assert_eq!((passed_on.status, passed_on.headers, passed_on.body), (direct.status, direct.headers, direct.body));
+    }
+
+    get(&stateless.nodes[0], &blob, &[("range", "bytes=5000-")]).await.expect(416).unwrap();
+
+    // Whatever is configured, no cache may take a layout for the blob.
+    let layout = get(member, &blob, &[("flotilla-stateless", "layout")]).await;
+    assert!(layout.headers.get_all("cache-control").iter().any(|value| value == "no-store"));
+}
+
+#[tokio::test]
+async fn a_node_that_reaches_itself_says_so() {
+    let mut stateless = Stateless::prepare(&[], 1, |config| {
+        config["stateless"]["members"] = format!("http://{}", config["http"]["addr"].as_str().unwrap()).into();
+    })
+    .unwrap();
+    let node = &mut stateless.nodes[0];
+    node.start().unwrap();
+
+    wait_for("the reason", PATIENCE, || async {
+        let answer = node.client().send(Method::GET, "/readyz").await.ok()?.expect(503).unwrap();
+        String::from_utf8_lossy(&answer.body).contains("stateless.members leads to a stateless node").then_some(())
+    })
+    .await;
+    let answer = get(node, "/v2/", &[]).await.expect(508).unwrap();
+    assert!(String::from_utf8_lossy(&answer.body).contains("must name only members"), "{answer:?}");
+
+    let (code, said) = node.command("repair", &[]).await;
+    assert!(code == 2 && said.contains("configuration of a member"), "{said}");
+    node.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn dev_puts_stateless_nodes_before_its_members() {
+    let dir = TempDir::new().unwrap();
+    let data = dir.path().join("data");
+    let dev = Dev::start(&data, &["--nodes", "1", "--stateless", "2"]).await.unwrap();
+    let client = Client::new([dev.listen.clone()]);
+    let blob = push(&client, 1, MIB).await;
+    for _ in 0..2 {
+        assert!(blob.ends_with(&digest_of(&client.get(&blob).await.unwrap().body)));
+    }
+
+    for node in ["stateless-1", "stateless-2"] {
+        assert_eq!(std::fs::read_dir(data.join(node).join("cache/blobcache")).unwrap().count(), 1);
+    }
+    dev.stop().await.unwrap();
+}

@@ -88,3 +88,26 @@ async fn a_new_cluster_numbers_its_nodes_by_their_addresses() {
         assert_eq!(node.status().await.unwrap().node_id, id);
     }
 }
+
+#[tokio::test]
+async fn a_new_node_skips_the_history() {
+    let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let client = cluster.client();
+    let mut digest = String::new();
+    while cluster.nodes[0].status().await.unwrap().applied_index < 1_100 {
+        for number in 0..100 {
+            digest = client.push_image("team/app", "moving", &(number % 7).to_string()).await.unwrap();
+        }
+    }
+    // A stop writes a checkpoint, which a running node does only every few seconds.
+    cluster.nodes[0].stop().await.unwrap();
+    cluster.restart(0).await.unwrap();
+
+    let new = cluster.add().unwrap();
+    cluster.restart(new).await.unwrap();
+    assert_eq!(check_tag("team/app", "moving", &cluster.addresses()).await.unwrap(), digest);
+    let [whole, of_new_node] = [0, new].map(|number| cluster.nodes[number].metric("flotilla_raft_log_bytes"));
+    let (whole, of_new_node) = tokio::join!(whole, of_new_node);
+    assert!(of_new_node < whole / 4.0, "{of_new_node} of {whole} bytes");
+    cluster.wait_equal_hash().await;
+}

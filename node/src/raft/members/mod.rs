@@ -12,6 +12,7 @@ use super::{
     error::removed,
     quorum::{self, was_removed},
     replica::{Replica, handover, propose, upkeep},
+    storage::state_machine::compaction,
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
 use crate::{
@@ -448,6 +449,7 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
         Some(_) => return Err("no node id was allocated".to_owned()),
         None => return Ok(None),
     };
+    compaction::prepare_join(&replica.raft, &replica.state).await;
     replica.raft.add_learner(id, caller.clone(), false).await.map_err(|error| error.to_string())?;
     tracing::info!(raft.node = id, "disk {} joins as node {id} at {}", caller.disk_id, caller.address);
     Ok(Some(id))

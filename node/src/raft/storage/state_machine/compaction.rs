@@ -5,6 +5,13 @@ mod tests;
 
 use super::{StateHandle, StateMachine};
 use crate::raft::{storage::log::LogStore, types::TypeConfig};
+use openraft::{RaftMetrics, async_runtime::watch::WatchReceiver as _};
+use std::time::Duration;
+
+/// Number of entries that a new node applies about as fast as it installs a small snapshot.
+const REPLAYED_MAX: u64 = 1_000;
+/// Longest wait for the purge before a join.
+const PURGE_MAX: Duration = Duration::from_secs(1);
 
 /// After each checkpoint, reports it to openraft as a snapshot and purges the log up to it, except for the entries to keep. Ends
 /// when openraft or the state machine has stopped. Cancel safe: a later checkpoint makes up for a missed purge.
@@ -18,16 +25,36 @@ pub async fn run(raft: openraft::Raft<TypeConfig, StateMachine>, log: LogStore, 
     while durable.changed().await.is_ok() {
         let Some(index) = durable.borrow_and_update().map(|id| id.index) else { continue };
         let Some(target) = log.purge_target(index) else { continue };
-        if raft.trigger().snapshot().await.is_err() {
-            return;
-        }
-        let included = |metrics: &openraft::RaftMetrics<TypeConfig>| {
-            metrics.snapshot.is_some_and(|snapshot| snapshot.index >= target)
-        };
-        if raft.wait(None).metrics(included, "the durable state as a snapshot").await.is_err()
-            || raft.trigger().purge_log(target).await.is_err()
-        {
+        if purge(&raft, target).await.is_none() {
             return;
         }
     }
+}
+
+/// Purges the first entries of a long log, because openraft sends a new node a snapshot only if the log lacks what that node needs.
+/// This is not done before a node joins: a node that is alone repairs a damaged state from its whole log.
+///
+/// If the purge does not succeed in time, the new node applies the log.
+pub(in crate::raft) async fn prepare_join(raft: &openraft::Raft<TypeConfig, StateMachine>, state: &StateHandle) {
+    let is_whole = raft.metrics().borrow_watched().purged.is_none();
+    let is_long = state.applied().borrow().is_some_and(|applied| applied.index > REPLAYED_MAX);
+    let has_checkpoint = state.durable().borrow().is_some_and(|durable| durable.index > 0);
+    if !is_whole || !is_long || !has_checkpoint {
+        return;
+    }
+
+    let purge_start = async {
+        purge(raft, 1).await?;
+        raft.wait(None).metrics(|metrics| metrics.purged.is_some(), "the purge before a join").await.ok()
+    };
+    _ = tokio::time::timeout(PURGE_MAX, purge_start).await;
+}
+
+/// Lets openraft purge the log up to `target`, which the durable state must contain. `None` if openraft has stopped.
+async fn purge(raft: &openraft::Raft<TypeConfig, StateMachine>, target: u64) -> Option<()> {
+    raft.trigger().snapshot().await.ok()?;
+    let included =
+        |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|snapshot| snapshot.index >= target);
+    raft.wait(None).metrics(included, "the durable state as a snapshot").await.ok()?;
+    raft.trigger().purge_log(target).await.ok()
 }

@@ -22,7 +22,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 const MIB: u64 = 1 << 20;
 
 /// Pushes a blob, and returns its path.
-async fn push(client: &Client, seed: u64, length: u64) -> String {
+pub async fn push(client: &Client, seed: u64, length: u64) -> String {
     let noise = Noise::new(seed, length);
     let digest = noise.digest();
     client.push_blob("team/app", &digest, noise.body()).await.unwrap();

@@ -4,7 +4,9 @@ mod failures;
 
 use crate::{
     access::{apply, basic},
-    garage, on_garage,
+    garage,
+    hot::push,
+    on_garage,
 };
 use bytes::Bytes;
 use flotilla_tests::{
@@ -21,14 +23,6 @@ use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};
 
 const MIB: u64 = 1 << 20;
-
-/// Pushes a new blob, and returns its path.
-async fn push(client: &Client, seed: u64, length: u64) -> String {
-    let noise = Noise::new(seed, length);
-    let digest = noise.digest();
-    client.push_blob("team/app", &digest, noise.body()).await.unwrap();
-    format!("/v2/team/app/blobs/{digest}")
-}
 
 /// The password file of ann and bob, and its section.
 fn users() -> (NamedTempFile, String) {

@@ -65,7 +65,8 @@ impl Site {
         let cluster = Cluster::builder().sections(&serde_yaml_ng::to_string(&sections).unwrap()).prepare().unwrap();
         let key = KeyPair::generate().unwrap();
         let stateless = Stateless::prepare(&cluster.addresses(), 2, |_| {}).unwrap();
-        let (turn, requests) = Default::default();
+        let turn = Cell::new(0);
+        let requests = Cell::new(0);
         Self { cluster, stateless, upstream, key, killed: None, turn, requests, passwords, _second_store: second_store }
     }
 

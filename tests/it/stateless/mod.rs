@@ -103,7 +103,8 @@ async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
         let answer = get(member, path, &[("authorization", &ann), ("flotilla-stateless", "layout")]).await;
         serde_json::from_slice(&answer.body).unwrap()
     };
-    let (layout, other_layout) = (layout_of(&blob).await, layout_of(&other_blob).await);
+    let layout = layout_of(&blob).await;
+    let other_layout = layout_of(&other_blob).await;
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     let block =
         format!("/v2/_flotilla/blocks/team/app/{}/{}", text(&layout["digest"]), text(&layout["objects"][0]["id"]));
@@ -122,7 +123,7 @@ async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
 }
 
 #[tokio::test]
-async fn members_see_the_client_and_its_scheme_but_no_forged_address() {
+async fn members_get_the_clients_scheme_but_no_forged_address() {
     let cluster = Cluster::builder().nodes(1).http_section("  trustedproxies: [127.0.0.1]\n  prefix: /r/\n");
     let (_passwords, auth) = users();
     let cluster = cluster.sections(&format!("{auth}access: {{tokens: {{enabled: true}}, rules: []}}\n"));

@@ -1,7 +1,7 @@
 //! Nodes that were down, and nodes that lost their disk.
 
 use crate::clients::check_tag;
-use flotilla_tests::{cluster::Cluster, wait_for};
+use flotilla_tests::{cluster::Cluster, wait::PATIENCE, wait_for};
 use std::time::{Duration, Instant};
 
 #[tokio::test]
@@ -110,4 +110,27 @@ async fn a_new_node_skips_the_history() {
     let (whole, of_new_node) = tokio::join!(whole, of_new_node);
     assert!(of_new_node < whole / 4.0, "{of_new_node} of {whole} bytes");
     cluster.wait_equal_hash().await;
+}
+
+#[tokio::test]
+async fn an_idle_learner_watches_only_the_voters_but_its_status_shows_all() {
+    let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    for _ in 0..2 {
+        let learner = cluster.add().unwrap();
+        cluster.restart(learner).await.unwrap();
+    }
+    let status = cluster.nodes[1].status().await.unwrap();
+    assert_eq!(status.members.iter().filter(|member| member["voter"] == false).count(), 2);
+
+    cluster.nodes[2].kill();
+    let [voter, learner] = [&cluster.nodes[0], &cluster.nodes[1]];
+    wait_for("the dead learner in the status", PATIENCE, || async {
+        learner.ask(&["status"]).await.contains("has not answered").then_some(())
+    })
+    .await;
+
+    // Nothing that runs regularly may keep the learner asking.
+    voter.wait_metric("flotilla_raft_members_silent", |silent| silent == 1.0).await;
+    learner.wait_metric("flotilla_raft_members_silent", |silent| silent == 1.0).await;
+    learner.wait_metric("flotilla_raft_members_silent", |silent| silent == 0.0).await;
 }

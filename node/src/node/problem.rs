@@ -79,8 +79,8 @@ pub(super) fn count(reporter: Reporter, registry: &mut Registry) -> impl Future<
     let gauges = Family::<[(&str, &str); 2], Gauge>::default();
     registry.register("flotilla_problems", "Problems that the status of this node shows", gauges.clone());
     async move {
-        // Only the hash of the state can fail.
-        while let Ok(status) = reporter.status(false).await {
+        loop {
+            let status = reporter.routine_status().await;
             for kind in kinds::ALL {
                 let found =
                     status.problems.iter().filter(|it| it.source == kind.source && it.severity == kind.severity);

@@ -34,6 +34,15 @@ impl Reporter {
         let readiness = self.readiness.borrow().clone();
         status(&self.raft, &readiness, self.disk_free, hash).await
     }
+
+    /// The status for regular use. On a learner it leaves out the other learners, so that it causes no calls to them.
+    pub(crate) async fn routine_status(&self) -> Status {
+        let readiness = self.readiness.borrow().clone();
+        let answers = self.raft.known_answers().await;
+        let mut raft = self.raft.status();
+        raft.nodes.retain(|node| node.voter || !self.raft.skips_member(node.id));
+        assemble(&self.raft, raft, answers, &readiness, self.disk_free)
+    }
 }
 
 pub(crate) async fn status(
@@ -49,10 +58,21 @@ pub(crate) async fn status(
         }
         false => None,
     };
+    let answers = store.answers().await;
+    Ok(Status { state_hash, ..assemble(store, store.status(), answers, readiness, disk_free) })
+}
+
+/// The status with the members in `raft`, without a hash.
+fn assemble(
+    store: &RaftStore,
+    raft: raft::Status,
+    mut answers: BTreeMap<u64, (Duration, CompareResponse)>,
+    readiness: &Readiness,
+    disk_free: u64,
+) -> Status {
     let cluster = store.view().and_then(|view| view.cluster()).ok();
     let feature_level = cluster.as_ref().map_or(0, |cluster| cluster.feature_level.max(1));
     let cluster = cluster.unwrap_or_default();
-    let (mut answers, raft) = (store.answers().await, store.status());
     let committed = answers.values().filter_map(|(_, answer)| Some(answer.committed.as_ref()?.index));
     let committed = committed.fold(raft.committed_index, u64::max);
     let reports = answers.iter().filter(|(_, (since, _))| *since < RaftStore::SILENT);
@@ -87,7 +107,7 @@ pub(crate) async fn status(
         blobs: cluster.blobs,
         blob_bytes: cluster.blob_bytes,
         sessions: cluster.sessions,
-        state_hash,
+        state_hash: None,
         problem: None,
         voters_wanted: cluster.voters,
         feature_level,
@@ -125,7 +145,7 @@ pub(crate) async fn status(
     });
     let notes = texts.chain(unshown).chain(differences.notes).chain(retention).chain(uncommitted);
     status.notes = notes.chain(advice::notes(&status, cluster.wall)).collect();
-    Ok(status)
+    status
 }
 
 /// Removes the role from the last answer of a leader that has a successor. A node counts as silent only some time after it has died.

@@ -117,7 +117,7 @@ impl Download<'_> {
     /// Downloads the blob from a node that is earlier in the order, or else from the upstream.
     async fn run(&mut self) -> Result<(), Error> {
         let upstream = self.proxy.upstream(self.image);
-        for node in self.proxy.earlier(&self.digest) {
+        for node in self.proxy.earlier(&self.digest).await {
             let Some(found) = self.proxy.blob_of(node, self.image, &self.digest, self.end()).await else { continue };
             let Some((size, content)) = found? else { return Ok(()) };
             let mut source = content.map_err(|_| upstream.away(false, Duration::ZERO)).boxed();

@@ -71,7 +71,7 @@ impl Proxy {
         if let Some(answer) = self.0.last.get(question) {
             return answer.is_empty();
         }
-        let others = self.0.parts.nodes.live().map(|(_, others)| others).unwrap_or_default();
+        let others = self.0.parts.nodes.find_live().await.map(|(_, others)| others).unwrap_or_default();
         join_all(others.into_iter().map(|node| self.is_none_at(node, image, question))).await.contains(&true)
     }
 }

@@ -222,7 +222,7 @@ impl Proxy {
 
     /// Fetches a manifest from a node that is earlier in the order, or else from the upstream, and stores it.
     async fn fetch_manifest(&self, image: &Image, digest: Digest) -> Result<Fetched, Error> {
-        for node in self.earlier(&digest) {
+        for node in self.earlier(&digest).await {
             match self.manifest_of(node, image, &digest).await {
                 Some(Err(Error::Absent { .. })) if self.0.resolved.tag_of(image, &digest).is_some() => break,
                 Some(result) => return result.map(|(media_type, body)| Fetched { media_type, body, is_stored: true }),

@@ -26,6 +26,11 @@ pub trait Nodes: Send + Sync + 'static {
     /// Id of this node, and of the other live ones. `None` before this node has an ID.
     fn live(&self) -> Option<(u64, Vec<u64>)>;
 
+    /// The same, after asking the nodes about which nothing recent is known.
+    async fn find_live(&self) -> Option<(u64, Vec<u64>)> {
+        self.live()
+    }
+
     /// Requests `path` from another node.
     async fn get(&self, node: u64, path: &str) -> io::Result<Response<Content>>;
 }
@@ -33,6 +38,11 @@ pub trait Nodes: Send + Sync + 'static {
 #[async_trait]
 impl Nodes for RaftStore {
     fn live(&self) -> Option<(u64, Vec<u64>)> {
+        self.live_members()
+    }
+
+    async fn find_live(&self) -> Option<(u64, Vec<u64>)> {
+        self.hear_all_members().await;
         self.live_members()
     }
 
@@ -50,8 +60,8 @@ const NONE_MAX: Duration = Duration::from_secs(1);
 
 impl Proxy {
     /// The live nodes that are before this one in the order for `digest`.
-    pub(super) fn earlier(&self, digest: &Digest) -> Vec<u64> {
-        let Some((me, others)) = self.0.parts.nodes.live() else { return Vec::new() };
+    pub(super) async fn earlier(&self, digest: &Digest) -> Vec<u64> {
+        let Some((me, others)) = self.0.parts.nodes.find_live().await else { return Vec::new() };
         let rank = |node: &u64| {
             let mut hasher = Hasher::new(Algorithm::Sha256);
             hasher.update(&digest.to_bytes());

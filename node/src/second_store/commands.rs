@@ -118,6 +118,7 @@ impl Keeper {
 
     /// Writes the marker of a first store that may lack objects, and returns its generation. `found` is its present marker.
     async fn begin_anew(&self, store: &dyn BlobStore, found: Option<&Marker>) -> anyhow::Result<u64> {
+        self.raft.hear_all_members().await;
         let answers = self.raft.members().map(|members| members.answers).unwrap_or_default();
         for (id, (_, answer)) in answers {
             let works = answer.store.is_some_and(|store| store.sharing() == Sharing::Proven && !store.fails);

@@ -118,6 +118,7 @@ impl Keeper {
         second.all_bytes = cluster.blob_bytes;
         second.copied_bytes =
             if copy.is_whole { cluster.blob_bytes } else { copy.copied_bytes.min(cluster.blob_bytes) };
+        self.raft.hear_all_members().await;
         let members = self.raft.members().context("this node is starting")?;
         // The leader knows why the copy does not advance.
         let reported = members.answers.values().flat_map(|(_, answer)| &answer.problems);

@@ -272,6 +272,11 @@ impl Task {
         let ago = heard.iter().map(|(id, last)| (*id, last.as_ref().map(|(ago, _)| *ago)));
         let ago: BTreeMap<_, _> = ago.chain([(me, Some(Duration::ZERO))]).collect();
         self.silent = seats::count_silence(&self.silent, &voters, passed, replica.options.review * 2, &ago);
+        // Nothing is known of a member that is not asked: it takes no seat, but its time of silence does not run.
+        let is_skipped = |id: u64| replica.agreement.scope.skips(id);
+        for (_, time) in self.silent.iter_mut().filter(|(id, _)| is_skipped(**id)) {
+            *time = Duration::ZERO;
+        }
         let unfit = heard.iter().filter(|(_, last)| last.as_ref().is_some_and(|(_, answer)| !answer.is_fit));
         let is_elastic = self.declared() == Some(Voters::Auto);
         let leaving =
@@ -300,7 +305,7 @@ impl Task {
         let figure = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         replica.metrics.voters.set(figure(voters.len()));
         replica.metrics.voters_wanted.set(i64::from(set));
-        replica.metrics.members_silent.set(figure(self.silent.len()));
+        replica.metrics.members_silent.set(figure(self.silent.keys().filter(|id| !is_skipped(**id)).count()));
         let mut facts = Facts {
             is_joint: configs.len() > 1,
             is_settled: is_settled(metrics),

@@ -8,6 +8,7 @@
 
 mod agreement;
 pub(crate) mod committed;
+mod scope;
 
 pub use agreement::Agreement;
 
@@ -127,17 +128,21 @@ pub(crate) fn judge(voters: usize, i_vote: bool, opinions: impl IntoIterator<Ite
     quorum::is_majority(same.len(), voters).then_some(true)
 }
 
-/// Compares this node with all members until it stops. Returns the failure if this node must not continue.
+/// Compares this node with the members of its `scope` until it stops. Returns the failure if this node must not continue.
 pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
     let failed = |reason: String| Some(Failure { reason, lasts: false });
     let mut timer = tokio::time::interval(INTERVAL);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let (mut server, agreement) = (replica.raft.server_metrics(), &replica.agreement);
     let (mut refusals, mut members) = (0_u32, 0);
+    let mut voters: Vec<u64> = Vec::new();
+    let mut heard = BTreeMap::new();
     loop {
         // New members are asked at once: their clocks count, and they wait for this call before they are ready.
+        // So are all after a change of the voters, which may have widened the scope.
+        let is_known = |now: &StoredMembership| now.nodes().count() <= members && now.voter_ids().eq(voters.clone());
         let grown = async {
-            while server.borrow_watched().membership_config.nodes().count() <= members {
+            while is_known(&server.borrow_watched().membership_config) {
                 if server.changed().await.is_err() {
                     return std::future::pending().await;
                 }
@@ -146,12 +151,19 @@ pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
         tokio::select! {
             _ = timer.tick() => {}
             () = grown => {}
+            () = agreement.scope.round_wanted.notified() => {}
             () = replica.stopping.cancelled() => return None,
         }
         let membership = server.borrow_watched().membership_config.clone();
         members = membership.nodes().count();
-        let heard = ask_all(opened, &replica.peers, agreement, &others(&replica.me, &membership)).await;
+        voters = membership.voter_ids().collect();
+
+        let skipped = agreement.scope.to_skip(replica.me.node_id, &membership, &heard);
+        let mut asked = others(&replica.me, &membership);
+        asked.retain(|id, _| !skipped.contains(id));
+        heard = ask_all(opened, &replica.peers, agreement, &asked).await;
         agreement.note(&heard);
+
         // Read after the answers have arrived: nodes that were ahead of this one then still have the marks that it has now.
         let history = match replica.state.position() {
             Ok(position) => position.history,
@@ -168,6 +180,8 @@ pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
             None => {}
         }
         agreement.note_committed(&heard);
+        agreement.note_skipped(skipped);
+
         let expelled = agreement.expelled();
         refusals = if expelled.is_some() { refusals + 1 } else { 0 };
         if let Some(reason) = expelled {

@@ -46,14 +46,16 @@ pub async fn seek(host: Arc<Host>) {
     }
 }
 
-/// Members that have not answered recently. `None` if the state is not open.
+/// Members that were asked and have not answered recently. `None` if the state is not open.
 fn silent(host: &Host) -> Option<BTreeMap<u64, NodeInfo>> {
     let opened = host.opened.get()?;
     let mut silent = match host.parts() {
         Some(_) => compare::others(&opened.me, &opened.state.position().ok()?.membership),
         None => compare::others(&opened.me, &opened.membership),
     };
-    silent.retain(|id, _| !host.parts().is_some_and(|parts| parts.replica.agreement.reaches(*id)));
+    if let Some(agreement) = host.parts().map(|parts| &parts.replica.agreement) {
+        silent.retain(|id, _| !agreement.reaches(*id) && !agreement.scope.skips(*id));
+    }
     Some(silent)
 }
 

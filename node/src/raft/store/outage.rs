@@ -87,7 +87,7 @@ impl RaftStore {
         }
     }
 
-    /// `None` until the metadata is open.
+    /// `None` until the metadata is open. While there is a leader, see [`RaftStore::hear_all_members`].
     pub(crate) fn members(&self) -> Option<Members> {
         let opened = self.host.opened.get()?;
         let membership = self.membership(&opened);

@@ -189,9 +189,27 @@ impl RaftStore {
         self.host.list_problems().into_iter().next().map(|problem| problem.text)
     }
 
+    /// Waits until each member has recently been asked. Without this, a learner has no answers of other learners.
+    pub(crate) async fn hear_all_members(&self) {
+        if let Some(parts) = self.host.parts() {
+            parts.replica.agreement.scope.include_all().await;
+        }
+    }
+
     /// Last answer of each member to a comparison, and the time since it arrived. Contains this node, too. Members that have not
-    /// answered since this node started are missing.
+    /// answered since this node began to ask them are missing.
     pub async fn answers(&self) -> BTreeMap<u64, (Duration, wire::CompareResponse)> {
+        self.hear_all_members().await;
+        self.known_answers().await
+    }
+
+    /// True if this node does not ask that member at present.
+    pub(crate) fn skips_member(&self, node: u64) -> bool {
+        self.host.parts().is_some_and(|parts| parts.replica.agreement.scope.skips(node))
+    }
+
+    /// Like [`RaftStore::answers`], without asking the members that this node skips.
+    pub(crate) async fn known_answers(&self) -> BTreeMap<u64, (Duration, wire::CompareResponse)> {
         let (Some(parts), Some(opened)) = (self.host.parts(), self.host.opened.get()) else { return BTreeMap::new() };
         let (me, agreement) = (parts.replica.me.node_id, &parts.replica.agreement);
         let others = self.status().nodes.into_iter().filter_map(|node| Some((node.id, agreement.last(node.id)?)));

@@ -28,6 +28,7 @@ impl RaftStore {
     }
 
     /// Id of this node, and of the other members that have recently answered and support transfers. `None` before it has an id.
+    /// A learner knows that of other learners only after a recent call of [`RaftStore::answers`], or while it has no leader.
     pub fn live_members(&self) -> Option<(u64, Vec<u64>)> {
         let replica = &self.host.parts()?.replica;
         let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();

@@ -65,6 +65,40 @@ fn relocate(cluster: &mut Cluster, node: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_learner_asks_other_learners_only_on_demand_or_without_a_leader() {
+    let mut cluster = Cluster::started(1).await;
+    let learner = start_new(&mut cluster).await;
+    let other = start_new(&mut cluster).await;
+    let other_id = id(&cluster, other);
+    let store = cluster.store(learner).clone();
+    let replica = &store.host.parts().unwrap().replica;
+    let is_skipped = || {
+        let has_no_answer = replica.agreement.scope.skips(other_id) && replica.agreement.last(other_id).is_none();
+        (has_no_answer && replica.metrics.members_silent.get() == 0).then_some(())
+    };
+
+    // A whole node reads by itself for its readiness, and so counts as one that serves.
+    let voter = cluster.store(0).clone();
+    let mut reader = tokio::task::JoinSet::<()>::new();
+    reader.spawn(async move {
+        let mut pace = tokio::time::interval(Duration::from_millis(200));
+        loop {
+            pace.tick().await;
+            voter.barrier(soon()).await.unwrap();
+        }
+    });
+
+    until("the other learner to be skipped", is_skipped).await;
+    assert!(store.answers().await.contains_key(&other_id));
+    assert!(store.live_members().unwrap().1.contains(&other_id));
+    until("the end of the demand", is_skipped).await;
+
+    reader.shutdown().await;
+    cluster.kill(0).await;
+    until("the other learner to be asked", || replica.agreement.reaches(other_id).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_address_of_its_own_joins_as_a_learner() {
     let mut cluster = Cluster::started(3).await;
     write(cluster.store(0), 1).await;

@@ -1,6 +1,6 @@
 //! Knowledge of a node about the other members, from their answers to comparisons.
 
-use super::{Heard, LATELY, judge};
+use super::{Heard, LATELY, judge, scope::Scope};
 use crate::raft::{
     measures::Measures,
     net::peers::LocalNode,
@@ -42,6 +42,8 @@ pub struct Agreement {
     differing: Mutex<BTreeMap<u64, bool>>,
     /// Their delays and clocks.
     pub measures: Measures,
+    /// Which of them are asked.
+    pub(in crate::raft) scope: Scope,
 }
 
 impl Agreement {
@@ -134,6 +136,12 @@ impl Agreement {
         }
     }
 
+    /// Ends a round that has left out these members. Their old answers go: the age of an answer is taken for a time of silence.
+    pub(super) fn note_skipped(&self, skipped: BTreeSet<u64>) {
+        self.heard.lock().retain(|id, (at, _)| !skipped.contains(id) || at.elapsed() < LATELY);
+        self.scope.finish_round(skipped);
+    }
+
     /// Recent answers of the other members.
     fn lately(&self) -> BTreeMap<u64, wire::CompareResponse> {
         let heard = self.heard.lock();
@@ -141,7 +149,7 @@ impl Agreement {
         lately.map(|(id, (_, answer))| (*id, answer.clone())).collect()
     }
 
-    /// Last answer of `node`, and the time since it arrived. `None` if the node has not answered since the start.
+    /// Last answer of `node`, and the time since it arrived. `None` if it has not answered since this node began to ask it.
     pub fn last(&self, node: u64) -> Option<(Duration, wire::CompareResponse)> {
         self.heard.lock().get(&node).map(|(at, answer)| (at.elapsed(), answer.clone()))
     }

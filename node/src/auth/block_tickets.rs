@@ -6,10 +6,7 @@
 
 use super::{
     Grant, NotVerified, Pull, Resource,
-    token::{
-        TOKEN_BYTES_MAX, TokenError,
-        own::{self, Issuer, Settings},
-    },
+    token::own::{self, Issuer, Settings},
 };
 use crate::metadata::MetadataStore;
 use flotilla_proto::oci::{Digest, RepositoryName};
@@ -61,9 +58,6 @@ impl BlockTickets {
         repository: &RepositoryName,
         digest: Digest,
     ) -> Result<Grant<Pull>, NotVerified> {
-        if ticket.len() > TOKEN_BYTES_MAX {
-            return Err(NotVerified::Token(TokenError::Malformed));
-        }
         let claims = self.issuer.verify(ticket).await.map_err(NotVerified::of_token)?;
         if claims.access != [resource(repository, digest)] {
             return Err(NotVerified::Wrong);
@@ -79,7 +73,7 @@ fn resource(repository: &RepositoryName, digest: Digest) -> Resource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::local::LocalStore;
+    use crate::{auth::token::TokenError, metadata::local::LocalStore};
 
     #[tokio::test(start_paused = true)]
     async fn a_ticket_opens_one_blob_for_fifteen_minutes() {

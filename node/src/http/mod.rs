@@ -11,6 +11,7 @@ mod challenge;
 mod conditions;
 pub mod connection;
 pub mod error;
+mod exchange;
 mod forwarded;
 mod front;
 mod headers;

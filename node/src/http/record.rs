@@ -4,6 +4,7 @@ use super::{
     access_log::{AccessLog, CLIENT_GONE, Entry},
     audit::Who,
     connection::client::Client,
+    exchange::Outcome,
     metrics::{Answered, InFlight, Metrics},
     route::Route,
 };
@@ -57,14 +58,14 @@ impl<'a> Record<'a> {
         work.instrument(self.trace_span.clone()).instrument(self.log_span.clone())
     }
 
-    /// `received` and `sent` are the bytes of the two bodies.
-    pub(super) fn finish(mut self, status: u16, received: u64, sent: u64) {
+    /// `id` is the one that the client has got: at a stateless node, that of the member. `sent` is the length of the response's body.
+    pub(super) fn finish(mut self, id: &str, outcome: Outcome, sent: u64) {
         self.is_finished = true;
-        self.write(status, received, sent);
+        self.write(id, outcome, sent);
     }
 
-    fn write(&self, status: u16, received: u64, sent: u64) {
-        let Self { head, id, endpoint, .. } = *self;
+    fn write(&self, id: &str, Outcome { status, received }: Outcome, sent: u64) {
+        let Self { head, endpoint, .. } = *self;
         let took = self.began.elapsed();
         self.metrics.answered(&Answered { method: &head.method, endpoint, code: status, took, received, sent });
 
@@ -80,7 +81,7 @@ impl<'a> Record<'a> {
 impl Drop for Record<'_> {
     fn drop(&mut self) {
         if !self.is_finished {
-            self.write(CLIENT_GONE, 0, 0);
+            self.write(self.id, Outcome { status: CLIENT_GONE, received: 0 }, 0);
         }
     }
 }

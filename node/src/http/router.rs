@@ -1,17 +1,15 @@
 //! Handles one public request: finds its endpoint, adds the common response headers, and updates metrics and logs.
 
 use super::{
-    access_log::CLIENT_GONE,
     admission,
     audit::{self, Who},
     body::{Body, RequestBody},
     challenge,
     connection::client::{Client, Connection},
-    error::{self, Error, Refusal},
+    error::{self, Error},
+    exchange::{Exchange, in_own_task},
     front::{Front, Setup},
-    headers,
-    limits::{self, Overloaded},
-    ollama, ops,
+    headers, ollama, ops,
     origin::Origin,
     query::Query,
     record::Record,
@@ -24,15 +22,11 @@ use super::{
     },
     web,
 };
-use crate::{
-    lifecycle::{Lifecycle, Readiness},
-    proxy::Image,
-    registry,
-};
+use crate::{lifecycle::Lifecycle, proxy::Image};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header, request::Parts};
 use http_body::Body as _;
 use hyper::body::Incoming;
-use tracing::{debug, error};
+use tracing::debug;
 
 impl Front {
     /// Like [`Front::handle`], but runs writes in a tracked task: a client that disconnects right after the last byte of its body
@@ -54,35 +48,18 @@ impl Front {
             head.extensions.insert(Client(address));
         }
         head.extensions.insert(RequestId(id.clone()));
-        let has_body = !incoming.is_end_stream();
-        let body = RequestBody::new(incoming, self.setup().limits.progress);
         let route = route(&head, &self);
-        let flaw = limits::flaw(&head);
-        // After an invalid head, the start of the next request on the connection is uncertain.
-        let mut closes = flaw.is_some();
-        let flaw = flaw.or_else(|| overloaded(&head, &route)).or_else(|| self.unhealthy(&route));
-        closes |= flaw.is_some() && has_body;
+        let mut exchange = Exchange::new(&head, incoming, self.setup().limits.progress);
 
         let who = Who::default();
         let record = Record::begin(&self.setup().metrics, &self.setup().access_log, &head, &route, &id, &who);
-        let mut response = match flaw {
-            Some(flaw) => error::respond(&flaw),
-            None => record.instrument(self.answer(&head, &route, &body, &origin, &who)).await,
+        let mut response = match exchange.check_head(&route, self.unhealthy(&route)) {
+            Some(refusal) => error::respond(&refusal),
+            None => record.instrument(self.answer(&head, &route, &exchange.body, &origin, &who)).await,
         };
-        let broken = body.is_broken();
-        let late = body.is_late() && !response.status().is_success();
-        if late {
-            response = error::respond(&Refusal::BodyLate.into());
-        }
-        closes |= late;
-        let received = body.received();
-        if !closes && has_body && !body.is_end() {
-            closes = !can_go_on(&head, body, response.status()).await;
-        }
+        let outcome = exchange.complete(&mut response).await;
 
         let fields = response.headers_mut();
-        fields.insert(headers::API_VERSION, headers::REGISTRY_2_0);
-        fields.insert(header::X_CONTENT_TYPE_OPTIONS, headers::NOSNIFF);
         fields.insert(headers::REQUEST_ID, headers::value(&id));
         headers::add(fields, &self.setup().headers);
         if let Route::Endpoint(_, Some(_)) = route
@@ -101,11 +78,7 @@ impl Front {
         }
         web::protect(&route, &mut response);
         v2::blocks::finish_for_stateless_node(&head, &mut response);
-        // The client reconnects through the load balancer and reaches another node.
-        closes |= matches!(*self.setup().readiness.borrow(), Readiness::Unready(_)) || self.setup().health.is_out();
-        if closes && head.version < http::Version::HTTP_2 {
-            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
+        exchange.close_if_needed(&mut response, &self.setup().readiness.borrow(), &self.setup().health);
         let bytes = response.body().size_hint().exact().unwrap_or_default();
         if head.method == Method::HEAD {
             if !response.headers().contains_key(header::CONTENT_LENGTH) && !bodiless(response.status()) {
@@ -116,7 +89,7 @@ impl Front {
             response.headers_mut().insert(header::CONTENT_LENGTH, headers::ZERO);
         }
 
-        record.finish(if broken { CLIENT_GONE } else { response.status().as_u16() }, received, bytes);
+        record.finish(&id, outcome, bytes);
         if let Some(audit) = &self.setup().audit
             && let Some(line) = audit::line(&head, &route, &who, &id, &response)
         {
@@ -224,31 +197,6 @@ impl Front {
     }
 }
 
-/// Answers a request in a tracked task, which goes on if its client disconnects.
-pub(super) async fn in_own_task(
-    lifecycle: &Lifecycle,
-    answer: impl Future<Output = Response<Body>> + Send + 'static,
-) -> Response<Body> {
-    lifecycle.spawn(answer).await.unwrap_or_else(|failure| {
-        error!(%failure, "the task of a request failed");
-        error::respond(&registry::Error::Internal(failure.to_string()).into())
-    })
-}
-
-/// True if the connection can be reused although the handler responded before it read the whole body. The rest of a short body is
-/// discarded. After a success (a repeated request), the rest is discarded whatever its length: clients treat a response in the
-/// middle of their body as a failure.
-pub(super) async fn can_go_on(head: &Parts, body: RequestBody, answered: StatusCode) -> bool {
-    // A client that waits for `100 Continue` has sent nothing yet. Reading the body would make hyper ask for it.
-    let waits = head.headers.contains_key(header::EXPECT) && body.received() == 0;
-    match answered.is_success() {
-        _ if waits => false,
-        true => body.skip().await,
-        false if answered == StatusCode::RANGE_NOT_SATISFIABLE => body.drain_within(v2::CHUNK_BYTES_MIN).await,
-        false => body.drain().await,
-    }
-}
-
 /// Redirect to another path, with the query of the request.
 fn moved(head: &Parts, origin: &Origin<'_>, path: &str) -> Response<Body> {
     let query = head.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
@@ -268,12 +216,6 @@ fn preflight(route: &Route) -> Response<Body> {
     *response.status_mut() = StatusCode::NO_CONTENT;
     response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(route.methods()));
     response
-}
-
-/// Error for a request beyond the limit. Probes are exempt: a load balancer must not mistake a busy node for a dead one.
-pub(super) fn overloaded(head: &Parts, route: &Route) -> Option<Error> {
-    let refused = head.extensions.get::<Overloaded>().is_some() && !matches!(route, Route::Probe(_));
-    refused.then(|| Refusal::Overloaded.into())
 }
 
 /// True for statuses whose responses have neither a body nor a length.

@@ -1,17 +1,15 @@
 //! The public HTTP server of a stateless node. It answers probes and its peers, and passes all other requests on to a member.
 
 use super::{
-    AccessLog, Client, Limits, Metrics, Origin, Origins,
-    access_log::CLIENT_GONE,
-    admission,
+    AccessLog, Client, Limits, Metrics, Origin, Origins, admission,
     audit::Who,
     body::{Body, RequestBody},
     connection::client::Connection,
     error::{self, Error, Refusal},
-    forwarded, headers, limits, ops,
+    exchange::{Exchange, in_own_task},
+    forwarded, headers, ops,
     record::Record,
     route::{Route, is_read},
-    router::{can_go_on, in_own_task, overloaded},
     v2::{
         blobs::{self, Source},
         blocks::ObjectRange,
@@ -81,55 +79,37 @@ impl StatelessFront {
         if let Some(address) = client {
             head.extensions.insert(Client(address));
         }
-        let has_body = !incoming.is_end_stream();
-        let body = RequestBody::new(incoming, self.limits.progress);
+        let mut exchange = Exchange::new(&head, incoming, self.limits.progress);
 
         let route = route(head.uri.path());
         let id = format!("{:016x}", rand::random::<u64>());
         let nobody = Who::default();
         let record = Record::begin(&self.metrics, &self.access_log, &head, &route, &id, &nobody);
 
-        // After an invalid head, the start of the next request on the connection is uncertain.
-        let flaw = limits::flaw(&head);
-        let mut closes = flaw.is_some();
-        let mut response = match flaw.or_else(|| overloaded(&head, &route)) {
-            Some(flaw) => error::respond(&flaw),
-            None => record.instrument(self.answer(&head, &route, &body, &origin)).await,
+        let mut response = match exchange.check_head(&route, None) {
+            Some(refusal) => error::respond(&refusal),
+            None => record.instrument(self.answer(&head, &route, &exchange.body, &origin)).await,
         };
-
-        let has_client_gone = body.is_broken();
-        let received = body.received();
-        if body.is_late() && !response.status().is_success() {
-            response = error::respond(&Refusal::BodyLate.into());
-            closes = true;
-        } else if body.is_malformed() {
+        if exchange.body.is_malformed() {
+            // The request to the member has broken off, but that is the client's fault.
             response = error::respond(&Refusal::Malformed.into());
-            closes = true;
         }
-        if !closes && has_body && !body.is_end() {
-            closes = !can_go_on(&head, body, response.status()).await;
-        }
-        // The client reconnects through the load balancer and reaches another node.
-        closes |= matches!(*self.readiness.borrow(), Readiness::Unready(_)) || self.health.is_out();
+        let outcome = exchange.complete(&mut response).await;
 
         let fields = response.headers_mut();
-        fields.insert(headers::API_VERSION, headers::REGISTRY_2_0);
-        fields.insert(header::X_CONTENT_TYPE_OPTIONS, headers::NOSNIFF);
         // The member's id stays, because its audit log and its events have that one.
-        fields.entry(headers::REQUEST_ID).or_insert_with(|| headers::value(&id));
+        let id_for_client = fields.entry(headers::REQUEST_ID).or_insert_with(|| headers::value(&id)).clone();
         // A member protects tokens and pages with headers that no configuration may replace.
         let missing = self.headers.iter().filter(|(name, _)| !fields.contains_key(*name));
         let missing: HeaderMap = missing.map(|(name, value)| (name.clone(), value.clone())).collect();
         fields.extend(missing);
-        if closes && head.version < http::Version::HTTP_2 {
-            fields.insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
+        exchange.close_if_needed(&mut response, &self.readiness.borrow(), &self.health);
         if head.method == Method::HEAD {
             *response.body_mut() = Body::Empty;
         }
 
-        let status = if has_client_gone { CLIENT_GONE } else { response.status().as_u16() };
-        record.finish(status, received, response.body().size_hint().exact().unwrap_or_default());
+        let sent = response.body().size_hint().exact().unwrap_or_default();
+        record.finish(id_for_client.to_str().unwrap_or(&id), outcome, sent);
         response
     }
 
@@ -274,7 +254,8 @@ async fn content_of(head: &Parts, route: &Route, body: &RequestBody) -> Result<R
     }
 
     body.reserve_upload().await?;
-    let (body, length) = (body.clone(), body.length());
+    let length = body.length();
+    let body = body.clone();
     let stream = move || flotilla_client::http::Body::stream(body.clone().map_err(io::Error::other), length);
     Ok(RequestContent::Once(Arc::new(stream)))
 }

@@ -229,7 +229,8 @@ async fn attempt(member: Arc<Server>, request: &MemberRequest, buffered_max: u64
         let is_layout = reply.headers.contains_key(LAYOUT);
         // The response to a `HEAD` states the length of a body that it does not have.
         let length = content_length(&reply).filter(|_| request.method != Method::HEAD);
-        let (status, headers) = (reply.status, std::mem::take(&mut reply.headers));
+        let status = reply.status;
+        let headers = std::mem::take(&mut reply.headers);
         let body = match length {
             _ if is_layout => AnswerBody::Received(read_pieces(&mut reply, LAYOUT_BYTES_MAX).await?),
             Some(length) if length > buffered_max => {

@@ -1,6 +1,7 @@
 //! Checks the OCI distribution specification with our own suite: on one node, on three nodes, on three behind a load
 //! balancer, and through stateless nodes. An older registry must fail, which shows that the suite detects errors.
 
+use crate::stateless::Secured;
 use flotilla_tests::{
     cluster::Cluster,
     conformance::{Suite, Version},
@@ -8,9 +9,7 @@ use flotilla_tests::{
     http::Client,
     ports,
     process::Process,
-    program,
-    stateless::Stateless,
-    wait_for,
+    program, wait_for,
 };
 use std::{process::Command, time::Duration};
 use tempfile::TempDir;
@@ -39,10 +38,10 @@ async fn three_nodes_behind_round_robin_conform() {
 }
 
 #[tokio::test]
-async fn stateless_nodes_conform() {
-    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let stateless = Stateless::start(&cluster.addresses(), 2).await.unwrap();
-    conforms("stateless nodes", &stateless.addresses(), &[Version::Dev]).await;
+async fn stateless_nodes_conform_with_tls_tokens_and_a_policy() {
+    let site = Secured::start(1, 2).await;
+    let log_in = |suite: Suite| suite.with_login(&site.login);
+    conforms_with("stateless nodes", &site.stateless.addresses(), &[Version::Dev], log_in).await;
 }
 
 #[tokio::test]
@@ -93,12 +92,16 @@ async fn the_suite_tells_what_dockers_registry_lacks() {
 
 /// Runs the suite for these versions; fails with a list of all failed checks.
 async fn conforms(what: &str, addresses: &[String], versions: &[Version]) {
+    conforms_with(what, addresses, versions, |suite| suite).await;
+}
+
+async fn conforms_with(what: &str, addresses: &[String], versions: &[Version], change: impl Fn(Suite) -> Suite) {
     let mut failed = Vec::new();
     for &version in versions {
         let least = checks_min(version);
         let repository = |name: &str| format!("conformance/{name}/{version:?}").to_lowercase();
         let suite = Suite::new(addresses, &repository("first"), &repository("second"), version);
-        let report = suite.run().await;
+        let report = change(suite).run().await;
         println!("{what}, {version:?}: {} checks passed, {} failed", report.passed.len(), report.failed.len());
         assert!(report.count() >= least, "only {} checks ran, {least} are known", report.count());
         failed.extend(report.failed.into_iter().map(|(name, why)| format!("{version:?} {name}: {why}")));

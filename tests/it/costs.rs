@@ -5,6 +5,7 @@
 use crate::{
     access::apply,
     garage, on_garage,
+    stateless::Secured,
     web::{Site, page},
 };
 use flotilla_proto::audit::{self, End, Line};
@@ -64,8 +65,12 @@ async fn single(sections: &str) -> Cluster {
 
 /// Runs `flotilla-load` against a node, and returns the figure at a path of its result.
 async fn load(address: &str, arguments: &str, figure: &str) -> f64 {
+    load_at(&format!("http://{address}"), arguments, figure).await
+}
+
+async fn load_at(url: &str, arguments: &str, figure: &str) -> f64 {
     let mut command = Command::new(flotilla_tests::programs::built("flotilla-load"));
-    command.args(["run", "--url", &format!("http://{address}")]).args(arguments.split(' '));
+    command.args(["run", "--url", url]).args(arguments.split(' '));
     let outcome: Value = serde_json::from_str(&run(&mut command, LIMIT).await.unwrap()).unwrap();
     outcome.pointer(figure).and_then(Value::as_f64).unwrap()
 }
@@ -160,6 +165,38 @@ async fn many_documents_do_not_slow_down_pulls() {
     let ratio = cpu_ratio_of(pair, "manifest-tag --user kim --password secret").await;
     let mut results = Results::default();
     results.ratio("CPU of a manifest GET under 1,000 documents", ratio, 1.0);
+    results.check();
+}
+
+#[tokio::test]
+async fn a_stateless_node_starts_at_once_and_adds_little() {
+    let mut results = Results::default();
+    let mut site = Secured::start(1, 2).await;
+    let login = format!("--ca {} --user ann --password secret", site.authority.file("ca.crt"));
+    let node = &mut site.stateless.nodes[0];
+
+    node.kill();
+    let start = async {
+        node.start().unwrap();
+        wait_for("the node", LIMIT, || async { node.is_ready().await.then_some(()) }).await;
+    };
+    results.add("seconds until it is ready", seconds(start).await, 1.0);
+
+    let [member_url, url] = [&site.cluster.nodes[0], &*node].map(|node| format!("https://{}", node.http));
+    let one_client = format!("--scenario manifest-tag --concurrency 1 --warmup 0.1 --seconds 0.5 {login}");
+    let mut direct = Vec::new();
+    let mut passed_on = Vec::new();
+    for _ in 0..7 {
+        direct.push(load_at(&member_url, &one_client, "/latency_us/p50").await);
+        passed_on.push(load_at(&url, &one_client, "/latency_us/p50").await);
+    }
+    let [direct, passed_on] = [direct, passed_on].map(|times| quantile(times, 50));
+    println!("a manifest GET takes {direct:.0} µs at the member, and {passed_on:.0} µs through the node");
+    results.ratio("time of a manifest GET, compared with the member", passed_on / direct, 2.2);
+
+    let rollout = "--scenario image-pull --layers 4 --size 8MiB --objects 1 --concurrency 200 --count 200";
+    load_at(&url, &format!("{rollout} --no-warmup --seconds 600 {login}"), "/ops").await;
+    results.add("peak MiB with 200 clients", (node.process().peak_rss() >> 20) as f64, 300.0);
     results.check();
 }
 

@@ -6,6 +6,7 @@ use flotilla_tests::{
     containerd::Containerd,
     dockerd::{Dockerd, clis},
     http::{Client, digest_of, full},
+    stateless::Stateless,
     wait_for,
 };
 use futures_util::future::join_all;
@@ -27,13 +28,27 @@ const OPEN: &str = "rules: [{repositories: '**', users: $all, rights: [push, del
 const SLOW_BYTES: usize = 8_192;
 
 /// Sends the head of a request as the caller with the address `127.0.0.<caller>`.
-async fn send(host: &str, caller: u8, request: &str, fields: &str) -> TcpStream {
+pub async fn send(host: &str, caller: u8, request: &str, fields: &str) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(16_384).unwrap();
     socket.bind(([127, 0, 0, caller], 0).into()).unwrap();
     let mut stream = socket.connect(host.parse().unwrap()).await.unwrap();
     stream.write_all(format!("{request} HTTP/1.1\r\nhost: r\r\n{fields}\r\n").as_bytes()).await.unwrap();
     stream
+}
+
+fn allow_many_connections() {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+}
+
+/// Pushes many tags and a large blob, and returns the digest of the blob.
+async fn push_content_for_crowd(client: &Client) -> String {
+    push_tags(client, "big", 0..30_000).await;
+    let layer = vec![1; 64 << 20];
+    let blob = digest_of(&layer);
+    client.push_blob("big", &blob, full(layer.into())).await.unwrap();
+    blob
 }
 
 /// Starts 2,000 slow downloads, 500 slow uploads, and 16 clients that list tags. Each group is one caller.
@@ -74,6 +89,13 @@ async fn start_crowd(node: &Node, blob: &str) -> JoinSet<()> {
     crowd
 }
 
+/// Waits until the node holds nothing for any caller.
+async fn wait_for_release(node: &Node) {
+    for resource in ["memory", "spill", "lists", "requests"] {
+        node.wait_metric(&format!(r#"flotilla_admission_used{{resource="{resource}"}}"#), |used| used == 0.0).await;
+    }
+}
+
 async fn manifest_p99(client: &Client) -> Duration {
     let mut times = Vec::new();
     let mut pace = interval(Duration::from_millis(5));
@@ -105,18 +127,14 @@ async fn docker_push(engine: &Dockerd, cluster: &Cluster, node: &Node) -> String
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root, docker, garage"]
 async fn a_crowd_starves_neither_another_caller_nor_the_node() {
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    allow_many_connections();
     let store = garage().await;
     let engine = Dockerd::start().await.unwrap();
     let mut cluster = on_garage(&store).await.start().await.unwrap();
     let leader = cluster.leader().await;
     let node = &cluster.nodes[leader];
     let client = node.client();
-    push_tags(&client, "big", 0..30_000).await;
-    let layer = vec![1; 64 << 20];
-    let blob = digest_of(&layer);
-    client.push_blob("big", &blob, full(layer.into())).await.unwrap();
+    let blob = push_content_for_crowd(&client).await;
     let term = node.status().await.unwrap().term;
     let quiet = manifest_p99(&client).await;
 
@@ -137,10 +155,36 @@ async fn a_crowd_starves_neither_another_caller_nor_the_node() {
     assert_eq!(node.status().await.unwrap().term, term);
 
     crowd.shutdown().await;
-    for resource in ["memory", "spill", "lists", "requests"] {
-        node.wait_metric(&format!(r#"flotilla_admission_used{{resource="{resource}"}}"#), |used| used == 0.0).await;
-    }
+    wait_for_release(node).await;
     let peak = cluster.nodes[leader].process().peak_rss();
+    println!("peak memory {} MiB; p99 of a manifest: {quiet:?} alone, {crowded:?} beside the crowd", peak >> 20);
+    assert!(peak < 1 << 30);
+    engine.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root, docker, garage"]
+async fn a_crowd_at_a_stateless_node_starves_no_other_caller() {
+    allow_many_connections();
+    let store = garage().await;
+    let engine = Dockerd::start().await.unwrap();
+    let cluster = on_garage(&store).await.http_section("  trustedproxies: [127.0.0.1]\n").start().await.unwrap();
+    let mut stateless = Stateless::start(&cluster.addresses(), 2).await.unwrap();
+    let node = &stateless.nodes[0];
+    let blob = push_content_for_crowd(&cluster.client()).await;
+    let quiet = manifest_p99(&node.client()).await;
+
+    let mut crowd = start_crowd(node, &blob).await;
+    node.wait_metric(r#"flotilla_admission_used{resource="memory"}"#, |used| used > f64::from(100 << 20)).await;
+    let crowded = manifest_p99(&node.client()).await;
+    let image = docker_push(&engine, &cluster, node).await;
+    engine.docker(&clis()[0].0, &["pull", &image]).await.unwrap();
+
+    crowd.shutdown().await;
+    for node in stateless.nodes.iter().chain(&cluster.nodes) {
+        wait_for_release(node).await;
+    }
+    let peak = stateless.nodes[0].process().peak_rss();
     println!("peak memory {} MiB; p99 of a manifest: {quiet:?} alone, {crowded:?} beside the crowd", peak >> 20);
     assert!(peak < 1 << 30);
     engine.stop().await.unwrap();

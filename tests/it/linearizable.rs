@@ -1,11 +1,9 @@
-//! A tag written through one node is immediately visible on the others, and through a stateless node.
+//! A tag written through one node is immediately visible on the others, and through a stateless node. All have TLS, tokens and a policy.
 
-use crate::churn::number;
+use crate::{churn::number, stateless::Secured};
 use flotilla_tests::{
-    cluster::Cluster,
     history::History,
     http::{Client, digest_of, full, manifest},
-    stateless::Stateless,
 };
 use std::{
     collections::HashMap,
@@ -21,8 +19,9 @@ const MANIFESTS: u64 = 500;
 
 #[tokio::test]
 async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_leader_change() {
-    let mut cluster = Cluster::builder().start().await.unwrap();
-    let client = cluster.client();
+    let mut site = Secured::start(3, 1).await;
+    let Secured { cluster, stateless, login, .. } = &mut site;
+    let client = cluster.client().with_login(login);
     let config = b"{}";
     let config_digest = digest_of(config);
     client.push_blob("team/app", &config_digest, full(config.as_slice().into())).await.unwrap();
@@ -42,9 +41,9 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
     let done = Arc::new(AtomicBool::new(false));
     let reads = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
-    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
     for number in readers {
-        let client = Client::new([cluster.nodes[number].http.clone(), stateless.nodes[0].http.clone()]);
+        let client =
+            Client::new([cluster.nodes[number].http.clone(), stateless.nodes[0].http.clone()]).with_login(login);
         let (history, done, reads, numbers) = (history.clone(), done.clone(), reads.clone(), numbers.clone());
         tasks.spawn(async move {
             while !done.load(Ordering::SeqCst) {
@@ -67,7 +66,7 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
             }
         });
     }
-    let client = cluster.nodes[writer].client();
+    let client = cluster.nodes[writer].client().with_login(login);
     let writes = number("FLOTILLA_WRITES").unwrap_or(2_000);
     for version in 1..=writes {
         history.begin(version);
@@ -79,7 +78,8 @@ async fn a_tag_written_on_one_node_is_never_read_stale_on_another_even_across_a_
                 if !node.is_running() {
                     continue;
                 }
-                let answer = node.client().send(http::Method::HEAD, "/v2/team/app/manifests/moving").await;
+                let answer =
+                    node.client().with_login(login).send(http::Method::HEAD, "/v2/team/app/manifests/moving").await;
                 let Ok(answer) = answer else { continue };
                 if answer.status == 200 {
                     assert_eq!(numbers[answer.header("docker-content-digest")], version % MANIFESTS);

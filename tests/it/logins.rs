@@ -16,7 +16,6 @@ use flotilla_tests::{
     stateless::Stateless,
     token_server::{Named, Signed, TokenServer, User},
 };
-use serde_json::json;
 use std::{cell::Cell, process::Command, time::Duration};
 use tempfile::TempDir;
 use tool::{Account, Program, Tool};
@@ -69,18 +68,6 @@ struct Stage {
     _balancer: Haproxy,
 }
 
-async fn stateless_with_tls(cluster: &Cluster, authority: &Authority, count: usize) -> Stateless {
-    let members: Vec<_> = cluster.addresses().iter().map(|address| format!("https://{address}")).collect();
-    let mut stateless = Stateless::prepare(&[], count, |config| {
-        config["stateless"]["members"] = json!(members);
-        config["stateless"]["ca"] = json!(authority.file("ca.crt"));
-        config["http"]["tls"] = json!({"certificate": authority.file("tls.crt"), "key": authority.file("tls.key")});
-    })
-    .unwrap();
-    stateless.start_all().await.unwrap();
-    stateless
-}
-
 impl Stage {
     async fn start(alike: bool, sections: &str) -> Self {
         Self::start_with(alike, sections, 0).await
@@ -97,7 +84,7 @@ impl Stage {
         let cluster = Cluster::builder().http_section(&authority.section()).sections(&sections).start().await.unwrap();
         let stateless = match stateless_nodes {
             0 => None,
-            count => Some(stateless_with_tls(&cluster, &authority, count).await),
+            count => Some(Stateless::start_with_tls(&cluster.addresses(), count, &authority).await.unwrap()),
         };
         let servers = stateless.as_ref().map_or_else(|| cluster.addresses(), Stateless::addresses);
         let balancer = Haproxy::start_tcp(&servers).await.unwrap();

@@ -1,7 +1,10 @@
 //! A small HTTP client (HTTP/1.1, or HTTP/2 on request) that sends exactly what a test specifies: one connection per request, no
 //! retries, no redirects.
 
-use crate::wait::{excerpt, saw};
+use crate::{
+    login::Login,
+    wait::{excerpt, saw},
+};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode, header};
@@ -12,11 +15,17 @@ use sha2::{Digest, Sha256};
 use std::{
     convert::Infallible,
     pin::Pin,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
     task::{Context as TaskContext, Poll},
     time::Duration,
 };
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
 
 /// Media type of the manifests pushed by [`Client::push_image`].
 pub const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -56,6 +65,7 @@ impl Response {
 /// Client of one or more base addresses (`host:port`), used in turn for each request.
 pub struct Client {
     bases: Vec<String>,
+    pub(crate) login: Option<Arc<Login>>,
     next: AtomicUsize,
     /// Timeout of one request.
     pub limit: Duration,
@@ -65,7 +75,12 @@ impl Client {
     /// Distributes requests over `bases`.
     pub fn new<S: Into<String>>(bases: impl IntoIterator<Item = S>) -> Self {
         let bases = bases.into_iter().map(Into::into).collect();
-        Self { bases, next: AtomicUsize::new(0), limit: Duration::from_secs(60) }
+        Self { bases, login: None, next: AtomicUsize::new(0), limit: Duration::from_secs(60) }
+    }
+
+    /// The same client with TLS, and a token in each request.
+    pub fn with_login(self, login: &Arc<Login>) -> Self {
+        Self { login: Some(login.clone()), ..self }
     }
 
     /// Sends a request without a body.
@@ -86,7 +101,15 @@ impl Client {
         for (name, value) in headers {
             request = request.header(*name, *value);
         }
-        let exchange = exchange(base, request.body(body)?);
+        let exchange = async {
+            let Some(login) = &self.login else { return exchange(base, request.body(body)?).await };
+            let with_token = async {
+                let request = request.header(header::AUTHORIZATION, login.authorization(base, path).await?);
+                exchange_on(login.connect(base).await?, request.body(body)?).await
+            };
+            // The state of TLS would make the future of every request large.
+            Box::pin(with_token).await
+        };
         let result = tokio::time::timeout(self.limit, exchange).await;
         let result = result.with_context(|| format!("took longer than {:?}", self.limit)).and_then(|inner| inner);
         let result = result.with_context(|| format!("{method} {base}{path}"));
@@ -139,6 +162,13 @@ impl Client {
 pub async fn exchange(base: &str, request: Request<AnyBody>) -> Result<Response> {
     let stream = TcpStream::connect(base).await?;
     stream.set_nodelay(true)?;
+    exchange_on(stream, request).await
+}
+
+pub(crate) async fn exchange_on(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    request: Request<AnyBody>,
+) -> Result<Response> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     let mut connection = std::pin::pin!(connection);
     let answer = async {

@@ -26,6 +26,7 @@ pub mod http;
 pub mod identity;
 pub mod images;
 pub mod linearizable;
+pub mod login;
 pub mod minio;
 pub mod mock;
 pub mod netns;

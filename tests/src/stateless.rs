@@ -1,6 +1,6 @@
 //! Stateless nodes before a cluster. They are each other's peers.
 
-use crate::{cluster::Node, http::Client, wait::PATIENCE, wait_for};
+use crate::{authority::Authority, cluster::Node, http::Client, wait::PATIENCE, wait_for};
 use anyhow::Result;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -16,6 +16,18 @@ impl Stateless {
     /// Starts `count` nodes before the members with these addresses, without TLS, and waits until they are ready.
     pub async fn start(members: &[String], count: usize) -> Result<Self> {
         let mut stateless = Self::prepare(members, count, |_| {})?;
+        stateless.start_all().await?;
+        Ok(stateless)
+    }
+
+    /// The same with TLS, at these nodes and at the members.
+    pub async fn start_with_tls(members: &[String], count: usize, authority: &Authority) -> Result<Self> {
+        let members: Vec<String> = members.iter().map(|address| format!("https://{address}")).collect();
+        let mut stateless = Self::prepare(&[], count, |config| {
+            config["stateless"]["members"] = json!(members);
+            config["stateless"]["ca"] = json!(authority.file("ca.crt"));
+            config["http"]["tls"] = json!({"certificate": authority.file("tls.crt"), "key": authority.file("tls.key")});
+        })?;
         stateless.start_all().await?;
         Ok(stateless)
     }

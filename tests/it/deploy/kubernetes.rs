@@ -57,10 +57,14 @@ impl Release {
 
     /// Runs a pod from the pushed image.
     async fn runs_a_pod(&self) {
-        let address = &self.address;
+        self.runs_a_pod_from(&self.address, &format!("[host.\"http://{}\"]", self.address)).await;
+    }
+
+    /// The same with this address in the name of the image, and this `hosts.toml` for it.
+    async fn runs_a_pod_from(&self, address: &str, hosts: &str) {
         let script = format!(
             "mkdir -p $WORK/kube/hosts/{address}
-            echo '[host.\"http://{address}\"]' >$WORK/kube/hosts/{address}/hosts.toml
+            echo '{hosts}' >$WORK/kube/hosts/{address}/hosts.toml
             kubectl run app --image {address}/team/app:v1 --image-pull-policy Always --restart Never -- --version
             kubectl wait pod/app --for jsonpath={{.status.phase}}=Succeeded --timeout 120s >&2
             kubectl logs app
@@ -180,6 +184,13 @@ async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
     release.kube.until(&format!("curl -sf -m 5 http://$({pod}):5001/metrics | {knows_peer}")).await;
     release.kube.until(&format!("curl -sf -m 5 http://{}/v2/", release.address)).await;
     release.runs_a_pod().await;
+
+    // The mirror of the manual. The cluster has no route out, so only the mirror can answer for this name.
+    release.kube.sh(&format!("{UPGRADE} --set stateless.kind=DaemonSet")).await;
+    release.kube.until("curl -sf -m 5 http://127.0.0.1:5050/readyz").await;
+    let (_, from_example) = include_str!("../../../docs/stateless.md").split_once("```toml\n").unwrap();
+    let (hosts, _) = from_example.split_once("```").unwrap();
+    release.runs_a_pod_from("registry.example.com", hosts).await;
 }
 
 #[tokio::test]

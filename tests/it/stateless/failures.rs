@@ -2,7 +2,7 @@
 
 use super::*;
 use flotilla_tests::{
-    mock::{Asked, Mock, forward, reply},
+    mock::{Asked, Mock, forward, header, reply},
     relay::{Line, Relay},
 };
 use rustix::process::Signal;
@@ -134,6 +134,23 @@ async fn members_of_an_earlier_release_do_not_disturb_the_blocks_of_a_new_one() 
     .await;
     assert_eq!(stateless.fetched("member").await, 4 * MIB);
     assert_eq!(node.metric("flotilla_stateless_failures_total").await, 0.0);
+}
+
+#[tokio::test]
+async fn a_member_sends_the_rest_if_the_ticket_ends_during_a_download() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let address = cluster.nodes[0].http.clone();
+    let end_ticket_after_first_block = move |mut asked: Asked| {
+        if asked.uri().path().contains("_flotilla/blocks") && !header(&asked, "range").starts_with("bytes=0-") {
+            asked.headers_mut().insert("authorization", "Bearer ended".parse().unwrap());
+        }
+        forward(address.clone(), asked)
+    };
+    let member = Mock::start(end_ticket_after_first_block).await.unwrap();
+    let stateless = Stateless::start(std::slice::from_ref(&member.address), 1).await.unwrap();
+
+    pull(&stateless.nodes[0], &push(&cluster.client(), 1, 4 * MIB).await).await;
+    assert_eq!([stateless.fetched("member").await, stateless.fetched("relay").await], [MIB, 3 * MIB]);
 }
 
 #[tokio::test]

@@ -10,9 +10,11 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_tests::{
+    authority::Authority,
     cluster::{Cluster, Node},
     dev::Dev,
     http::{Client, Noise, Response, digest_of, empty, full, path_of, with_digest},
+    login::Login,
     stateless::Stateless,
     wait::PATIENCE,
     wait_for,
@@ -20,6 +22,7 @@ use flotilla_tests::{
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::Value;
+use std::sync::Arc;
 use tempfile::{NamedTempFile, TempDir};
 
 const MIB: u64 = 1 << 20;
@@ -31,6 +34,39 @@ fn users() -> (NamedTempFile, String) {
     std::fs::write(&passwords, format!("ann:{hash}\nbob:{hash}\n")).unwrap();
     let auth = format!("auth: {{htpasswd: {{realm: tests, path: {}}}}}\n", passwords.path().display());
     (passwords, auth)
+}
+
+/// Members and stateless nodes with TLS, tokens, and a policy that admits only the user of `login`.
+pub struct Secured {
+    pub cluster: Cluster,
+    pub stateless: Stateless,
+    pub login: Arc<Login>,
+    pub authority: Authority,
+    _passwords: NamedTempFile,
+}
+
+impl Secured {
+    pub async fn start(members: usize, stateless_nodes: usize) -> Self {
+        let authority = Authority::new().unwrap();
+        let (passwords, auth) = users();
+        let cluster = Cluster::builder().nodes(members).http_section(&authority.section()).sections(&auth);
+        let cluster = cluster.start().await.unwrap();
+        apply(&cluster.nodes[0], "rules: [{repositories: '**', users: ann, rights: [pull, push, delete]}]").await;
+
+        // A member gives out tokens as soon as it has the policy.
+        let stranger = Login::new(&authority, "bob", "secret").unwrap();
+        for member in &cluster.nodes {
+            wait_for("the policy", PATIENCE, || async {
+                let answer = member.client().with_login(&stranger).send(Method::GET, "/v2/app/tags/list").await.ok()?;
+                answer.expect(401).ok()
+            })
+            .await;
+        }
+
+        let stateless = Stateless::start_with_tls(&cluster.addresses(), stateless_nodes, &authority).await.unwrap();
+        let login = Login::new(&authority, "ann", "secret").unwrap();
+        Self { cluster, stateless, login, authority, _passwords: passwords }
+    }
 }
 
 async fn pull(node: &Node, path: &str) {
@@ -123,7 +159,7 @@ async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
 }
 
 #[tokio::test]
-async fn members_get_the_clients_scheme_but_no_forged_address() {
+async fn members_get_the_clients_scheme_and_its_real_address() {
     let cluster = Cluster::builder().nodes(1).http_section("  trustedproxies: [127.0.0.1]\n  prefix: /r/\n");
     let (_passwords, auth) = users();
     let cluster = cluster.sections(&format!("{auth}access: {{tokens: {{enabled: true}}, rules: []}}\n"));
@@ -138,6 +174,10 @@ async fn members_get_the_clients_scheme_but_no_forged_address() {
 
     let log = cluster.nodes[0].wait_log("/r/v2/").await;
     assert!(!log.contains("203.0.113.9"), "{log}");
+    node.wait_log(answer.header("x-request-id")).await;
+
+    let _connection = crate::crowds::send(&node.http, 77, "GET /r/v2/", "").await;
+    cluster.nodes[0].wait_log("127.0.0.77").await;
 }
 
 #[tokio::test]

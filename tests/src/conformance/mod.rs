@@ -21,12 +21,15 @@ mod tags;
 mod uploads;
 mod wire;
 
-use crate::http::Client;
+use crate::{http::Client, login::Login};
 use anyhow::Result;
 use parking_lot::Mutex;
 use std::{
     future::Future,
-    sync::atomic::{AtomicUsize, Ordering},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 use uploads::Way;
 
@@ -108,6 +111,11 @@ impl Suite {
             report: Mutex::default(),
             broken: Mutex::default(),
         }
+    }
+
+    /// The same suite with TLS and tokens.
+    pub fn with_login(self, login: &Arc<Login>) -> Self {
+        Self { client: self.client.with_login(login), ..self }
     }
 
     /// Runs every check, one after the other.

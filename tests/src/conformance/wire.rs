@@ -14,7 +14,7 @@ use http_body_util::{BodyExt, StreamBody};
 use serde_json::Value;
 use std::{convert::Infallible, time::Duration};
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::TcpStream,
 };
 
@@ -74,7 +74,8 @@ impl Suite {
             ensure!(location.starts_with('/'), "Location {location} is neither absolute nor a path");
             return Ok(location.to_owned());
         };
-        ensure!(scheme == "http", "Location {location} changes the scheme");
+        let own_scheme = if self.client.login.is_some() { "https" } else { "http" };
+        ensure!(scheme == own_scheme, "Location {location} changes the scheme");
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         ensure!(self.bases.iter().any(|base| base == host), "Location {location} leads to a server that was not asked");
         Ok(path.to_owned())
@@ -109,11 +110,22 @@ impl Suite {
     /// Sends raw bytes and reads the response at the same time, because it may arrive before all bytes are sent.
     pub(super) async fn raw(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Result<String> {
         let base = &self.bases[0];
-        let (mut reader, mut writer) = TcpStream::connect(base).await?.into_split();
-        let head = format!("{method} {path} HTTP/1.1\r\nHost: {base}\r\nConnection: close\r\n{headers}\r\n");
+        let head = format!("{method} {path} HTTP/1.1\r\nHost: {base}\r\nConnection: close\r\n{headers}");
+        match &self.client.login {
+            Some(login) => {
+                let head = format!("{head}Authorization: {}\r\n\r\n", login.authorization(base, path).await?);
+                Self::raw_on(login.connect(base).await?, &head, body).await
+            }
+            None => Self::raw_on(TcpStream::connect(base).await?, &format!("{head}\r\n"), body).await,
+        }
+    }
+
+    async fn raw_on(stream: impl AsyncRead + AsyncWrite, head: &str, body: &[u8]) -> Result<String> {
+        let (mut reader, mut writer) = tokio::io::split(stream);
         let write = async {
             writer.write_all(head.as_bytes()).await?;
-            writer.write_all(body).await
+            writer.write_all(body).await?;
+            writer.flush().await
         };
         let mut answer = Vec::new();
         let read = tokio::time::timeout(Duration::from_secs(60), reader.read_to_end(&mut answer));

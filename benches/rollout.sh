@@ -3,6 +3,7 @@
 # registry has sent, for registry:2, for a member of Flotilla, and for that member with a stateless node on each machine.
 #
 # Usage: benches/rollout.sh FLOTILLA [MACHINES...]      (needs root, curl, iproute2 and docker-registry)
+# With PLOT=FILE.svg, gnuplot also draws the times.
 #
 # Machines are network namespaces with 40 Mbit/s in both directions, and the registry has 120 Mbit/s. Nothing leaves them.
 set -euo pipefail
@@ -116,10 +117,30 @@ measure() {
     sent=$(($(bytes_from_registry) - sent))
 
     for host in $(seq "$2"); do cmp "$work/layer" "$work/data/pulled-$host"; done
-    awk "BEGIN { printf \"| $1 | $2 | %.1f | %.1f |\\n\", $ended - $began, $sent / $LAYER_BYTES }"
+    awk "BEGIN { printf \"| $1 | $2 | %.1f | %.1f |\\n\", $ended - $began, $sent / $LAYER_BYTES }" | tee --append "$work/rows-$1"
     stop_servers
     rm -rf "$work/data"
 }
+
+# Prints the rows of all setups as an SVG document.
+plot() (
+    cd "$work"
+    gnuplot <<GNUPLOT
+set terminal svg size 640,380 font "sans-serif,14" background "white"
+set datafile separator "|"
+set colorsequence podo
+set key top left reverse Left
+set grid
+set xlabel "machines"
+set ylabel "seconds until the last has the layer"
+plot [0:] [0:] for [setup in "${setups[*]}"] "rows-".setup using 3:4 with linespoints linewidth 2 title setup
+GNUPLOT
+)
+
+if [[ -n ${PLOT:-} ]] && ! command -v gnuplot >/dev/null; then
+    echo "rollout.sh: PLOT needs gnuplot" >&2
+    exit 3
+fi
 
 head --bytes "$LAYER_BYTES" /dev/urandom >"$work/layer"
 digest=sha256:$(sha256sum "$work/layer" | cut -d ' ' -f 1)
@@ -135,3 +156,4 @@ echo "|---|---:|---:|---:|"
 for setup in "${setups[@]}"; do
     for count in "${counts[@]}"; do measure "$setup" "$count"; done
 done
+[[ -z ${PLOT:-} ]] || plot >"$PLOT"

@@ -1,7 +1,7 @@
 //! A blob that a member has allowed this node to send, to a client or to a peer.
 
 use super::{
-    Error, StatelessNode,
+    Error, RelayedBody, StatelessNode,
     fetch::BlockFetcher,
     members::{AnswerBody, MemberRequest},
     protocol::{BlocksTarget, LAYOUT, Layout, STATELESS, Wants, ticket_header},
@@ -20,6 +20,8 @@ use tracing::debug;
 
 /// Time for which a ticket is accepted from peers after a member has confirmed it.
 const CONFIRMATION_LIFE: Duration = Duration::from_secs(30);
+/// The same if a peer asks for an object that the layout lacks. The blob may have moved to other objects.
+const DOUBTED_CONFIRMATION_LIFE: Duration = Duration::from_secs(1);
 /// Memory for confirmed tickets with their layouts.
 const CONFIRMATIONS_BYTES: u64 = 32 << 20;
 /// Memory of such a ticket besides its objects, and of an object besides its checksums.
@@ -33,6 +35,13 @@ pub(super) struct ConfirmedTickets(Cache<String, Confirmation, LayoutBytes>);
 struct Confirmation {
     layout: Arc<Layout>,
     at: Instant,
+}
+
+impl Confirmation {
+    fn is_outdated_for(&self, target: &BlocksTarget) -> bool {
+        let has_object = self.layout.objects.iter().any(|object| target.object_id.as_ref() == Some(&object.key));
+        self.at.elapsed() >= if has_object { CONFIRMATION_LIFE } else { DOUBTED_CONFIRMATION_LIFE }
+    }
 }
 
 #[derive(Clone)]
@@ -78,7 +87,7 @@ impl StatelessNode {
         ticket: &str,
     ) -> Result<RemoteBlob, Error> {
         let confirmed = &self.confirmed_tickets.0;
-        confirmed.remove_if(ticket, |confirmation| confirmation.at.elapsed() >= CONFIRMATION_LIFE);
+        confirmed.remove_if(ticket, |confirmation| confirmation.is_outdated_for(target));
         let Confirmation { layout, .. } = confirmed.get_or_insert_async(ticket, self.confirm(target, ticket)).await?;
 
         // The ticket may have been confirmed for another blob.
@@ -114,7 +123,8 @@ impl RemoteBlob {
     /// become the status of the response.
     pub(crate) async fn read(&self, range: Range<u64>) -> Result<ByteStream, blobstore::Error> {
         let source = Source::Cache(Box::new(self.cache_reader(range.clone())));
-        let mut reader = BlobReader { blob: self.clone(), rest: range, source, cache_failed_at: None };
+        let mut reader =
+            BlobReader { blob: self.clone(), rest: range, source, cache_failed_at: None, renewed_at: None };
         let first = reader.next_piece().await?;
 
         let others = stream::try_unfold(reader, async |mut reader| match reader.rest.is_empty() {
@@ -122,6 +132,23 @@ impl RemoteBlob {
             false => reader.next_piece().await.map(|piece| Some((piece, reader))),
         });
         Ok(stream::iter([Ok(first)]).chain(others).boxed())
+    }
+
+    /// The same blob for the same client, as a member describes it now.
+    async fn with_new_layout(&self) -> Option<Self> {
+        let request = self.client_request.as_ref()?;
+
+        // The ticket comes first, because it usually lasts longer than the client's token.
+        let Layout { repository, digest, ticket, .. } = &*self.layout;
+        let target = BlocksTarget { repository: repository.clone(), digest: *digest, object_id: None };
+        if let Ok(Confirmation { layout, .. }) = self.node.confirm(&target, ticket).await {
+            return Some(Self { layout, ..self.clone() });
+        }
+
+        match self.node.relay(MemberRequest::clone(request)).await.ok()?.body {
+            RelayedBody::Blob(renewed) => Some(renewed),
+            RelayedBody::Whole(_) | RelayedBody::Stream { .. } => None,
+        }
     }
 
     fn cache_reader(&self, range: Range<u64>) -> hot::Reader {
@@ -136,11 +163,13 @@ struct BlobReader {
     rest: Range<u64>,
     source: Source,
     cache_failed_at: Option<u64>,
+    /// The offset at which the layout was last asked for again.
+    renewed_at: Option<u64>,
 }
 
 enum Source {
     Cache(Box<hot::Reader>),
-    /// The cache has no room, the ticket has ended, or the blob has moved to other objects. So a member sends the rest.
+    /// The cache has failed twice at one offset. So a member sends the rest.
     Member(ByteStream),
 }
 
@@ -158,7 +187,7 @@ impl BlobReader {
                     }
                     Err(error) => {
                         debug!("no server has sent a block: {error}");
-                        self.source = self.rest_from_member().ok_or(error)?;
+                        self.source = Box::pin(self.source_after_failed_fetch()).await.ok_or(error)?;
                         continue;
                     }
                 },
@@ -176,6 +205,17 @@ impl BlobReader {
             return self.rest_from_member().ok_or_else(unavailable);
         }
         Ok(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))))
+    }
+
+    /// The ticket may have ended, or the blob may have moved to other objects. With a new layout the peers go on sharing it;
+    /// otherwise each node of a rollout would get all the rest from the members.
+    async fn source_after_failed_fetch(&mut self) -> Option<Source> {
+        let is_second_failure = self.renewed_at.replace(self.rest.start) == Some(self.rest.start);
+        if !is_second_failure && let Some(renewed) = self.blob.with_new_layout().await {
+            self.blob = renewed;
+            return Some(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))));
+        }
+        self.rest_from_member()
     }
 
     fn rest_from_member(&self) -> Option<Source> {

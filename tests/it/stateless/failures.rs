@@ -7,7 +7,12 @@ use flotilla_tests::{
 };
 use rustix::process::Signal;
 use serde_json::json;
-use std::{fs, os::unix::fs::FileExt as _, process::Command};
+use std::{
+    fs,
+    os::unix::fs::FileExt as _,
+    process::Command,
+    sync::atomic::{AtomicU32, Ordering},
+};
 
 /// Pulls a manifest and a blob through each of the nodes at once.
 async fn roll_out(nodes: &[Node], blob: &str) {
@@ -137,20 +142,32 @@ async fn members_of_an_earlier_release_do_not_disturb_the_blocks_of_a_new_one() 
 }
 
 #[tokio::test]
-async fn a_member_sends_the_rest_if_the_ticket_ends_during_a_download() {
+async fn a_download_whose_ticket_ends_gets_a_new_one_or_the_rest_from_a_member() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let address = cluster.nodes[0].http.clone();
-    let end_ticket_after_first_block = move |mut asked: Asked| {
-        if asked.uri().path().contains("_flotilla/blocks") && !header(&asked, "range").starts_with("bytes=0-") {
-            asked.headers_mut().insert("authorization", "Bearer ended".parse().unwrap());
-        }
-        forward(address.clone(), asked)
-    };
-    let member = Mock::start(end_ticket_after_first_block).await.unwrap();
-    let stateless = Stateless::start(std::slice::from_ref(&member.address), 1).await.unwrap();
+    let blob = push(&cluster.client(), 1, 4 * MIB).await;
 
-    pull(&stateless.nodes[0], &push(&cluster.client(), 1, 4 * MIB).await).await;
-    assert_eq!([stateless.fetched("member").await, stateless.fetched("relay").await], [MIB, 3 * MIB]);
+    for (ending_tickets, in_blocks, relayed) in [(1, 4 * MIB, 0), (u32::MAX, MIB, 3 * MIB)] {
+        let address = cluster.nodes[0].http.clone();
+        let tickets = AtomicU32::new(0);
+        let end_tickets_after_first_block = move |mut asked: Asked| {
+            if asked.uri().path().contains("/blobs/") {
+                tickets.fetch_add(1, Ordering::SeqCst);
+            }
+            let is_later_use =
+                asked.uri().path().contains("_flotilla/blocks") && !header(&asked, "range").starts_with("bytes=0-");
+            if is_later_use && tickets.load(Ordering::SeqCst) <= ending_tickets {
+                asked.headers_mut().insert("authorization", "Bearer ended".parse().unwrap());
+            }
+            forward(address.clone(), asked)
+        };
+        let member = Mock::start(end_tickets_after_first_block).await.unwrap();
+        let stateless = Stateless::start(std::slice::from_ref(&member.address), 1).await.unwrap();
+
+        pull(&stateless.nodes[0], &blob).await;
+        // A block that was fetched ahead is fetched again if its reader has ended before it arrived.
+        assert!(stateless.fetched("member").await >= in_blocks);
+        assert_eq!(stateless.fetched("relay").await, relayed);
+    }
 }
 
 #[tokio::test]

@@ -18,8 +18,8 @@
 
 use crate::blobstore::{Key, KeyError, Listed};
 use bytes::Bytes;
+use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use prost::Message;
-use sha2::{Digest as _, Sha256};
 
 /// First line of each object.
 const VERSION: &[u8] = b"flotilla archive 1\n";
@@ -186,14 +186,14 @@ impl Object {
 pub struct Content {
     pieces: Vec<Bytes>,
     open: Vec<u8>,
-    sum: Sha256,
+    sum: Hasher,
     /// Length so far, in bytes.
     pub length: usize,
 }
 
 impl Default for Content {
     fn default() -> Self {
-        Self { pieces: Vec::new(), open: VERSION.to_vec(), sum: Sha256::new(), length: VERSION.len() }
+        Self { pieces: Vec::new(), open: VERSION.to_vec(), sum: Hasher::new(Algorithm::Sha256), length: VERSION.len() }
     }
 }
 
@@ -216,7 +216,7 @@ impl Content {
     /// The bytes in order, and their SHA-256.
     pub fn finish(mut self) -> (Vec<Bytes>, String) {
         self.close_piece();
-        (self.pieces, hex::encode(self.sum.finalize()))
+        (self.pieces, self.sum.finish().hex())
     }
 
     fn close_piece(&mut self) {
@@ -239,7 +239,7 @@ pub enum Unusable {
 /// Encoded messages of an object. They share its memory. The name of the object contains the checksum of `content`.
 pub fn messages(key: &Key, content: &Bytes) -> Result<Vec<Bytes>, Unusable> {
     let sum = key.as_str().rsplit('-').nth(1);
-    if sum != Some(hex::encode(Sha256::digest(content)).as_str()) {
+    if sum != Some(Digest::of(Algorithm::Sha256, content).hex().as_str()) {
         return Err(Unusable::Damaged);
     }
     if !content.starts_with(VERSION) {

@@ -4,7 +4,7 @@
 use super::{Error, Image, Kind, Proxy};
 use crate::{
     blobstore::fs::spool::{Spool, Writer},
-    registry::{self, BodyError, Committed},
+    registry::{self, Body, BodyError, Committed},
 };
 use bytes::Bytes;
 use flotilla_proto::oci::Hasher;
@@ -14,7 +14,11 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use parking_lot::{Mutex, MutexGuard};
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 use tokio::{sync::watch, task::JoinHandle};
 use tracing::{debug, warn};
 
@@ -110,6 +114,9 @@ struct Download<'a> {
 struct Begun {
     size: u64,
     hasher: Hasher,
+    crc: u32,
+    /// The CRC-32C of the whole blob, once its digest is verified.
+    verified_crc: Arc<OnceLock<u32>>,
     writer: Writer,
 }
 
@@ -201,7 +208,10 @@ impl Download<'_> {
         if self.begun.is_none() {
             let writer = self.proxy.0.spools.open(size).await?;
             self.phase.send_replace(Phase::Arriving(size, writer.spool().clone()));
-            self.begun = Some(Begun { size, hasher: Hasher::new(self.digest.algorithm()), writer });
+            // An empty blob was verified above.
+            let verified_crc = Arc::new(if size == 0 { OnceLock::from(0) } else { OnceLock::new() });
+            self.begun =
+                Some(Begun { size, hasher: Hasher::new(self.digest.algorithm()), crc: 0, verified_crc, writer });
         }
         self.begun.as_mut().filter(|begun| begun.size == size).ok_or_else(|| Error::Wrong(upstream.name.clone()))
     }
@@ -218,6 +228,7 @@ impl Download<'_> {
             }
             let bytes = source.next().await.unwrap_or_else(|| Err(upstream.away(false, Duration::ZERO)))?;
             begun.hasher.update(&bytes);
+            begun.crc = crc32c::crc32c_append(begun.crc, &bytes);
             begun.writer.write(bytes).await?;
             if begun.writer.end() >= size {
                 let is_right = begun.writer.end() == size && begun.hasher.clone().finish() == digest;
@@ -225,6 +236,7 @@ impl Download<'_> {
                     warn!("received wrong bytes for blob {digest} of {}", upstream.name);
                     return Err(Error::Wrong(upstream.name.clone()));
                 }
+                begun.verified_crc.get_or_init(|| begun.crc);
             }
             begun.writer.release(begun.writer.end());
         }
@@ -247,8 +259,47 @@ impl Download<'_> {
             keeper.advance(at);
             Ok(Some((bytes, (at, spool, keeper))))
         });
+        let body = end_only_if_verified(body.boxed(), begun.verified_crc.clone());
         let (registry, grant, digest) = (self.proxy.0.parts.registry.clone(), self.image.grant.clone(), self.digest);
-        let upload = async move { registry.cache_blob(&grant, digest, body.boxed()).await };
+        let upload = async move { registry.cache_verified_blob(&grant, digest, body).await };
         Ok(Some(self.proxy.0.parts.lifecycle.spawn(upload)))
+    }
+}
+
+/// Ends `body` with an error unless it had the bytes whose digest was verified. They have been on the disk since then, and a CRC
+/// finds damage there for a small part of the cost of a second hash.
+fn end_only_if_verified(body: Body, verified_crc: Arc<OnceLock<u32>>) -> Body {
+    let next = move |(mut body, crc): (Body, u32)| {
+        let verified_crc = verified_crc.clone();
+        async move {
+            match body.try_next().await? {
+                Some(piece) => {
+                    let crc = crc32c::crc32c_append(crc, &piece);
+                    Ok(Some((piece, (body, crc))))
+                }
+                None if verified_crc.get() == Some(&crc) => Ok(None),
+                None => Err(BodyError::from("the download was damaged on the local disk")),
+            }
+        }
+    };
+    stream::try_unfold((body, 0), next).boxed()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_the_verified_bytes_reach_their_end() {
+        let crc = crc32c::crc32c(b"layer");
+        for (pieces, verified, ends) in [
+            (["la", "yer"], OnceLock::from(crc), true),
+            (["la", "ter"], OnceLock::from(crc), false),
+            (["la", "yer"], OnceLock::new(), false),
+        ] {
+            let body = stream::iter(pieces.map(|piece| Ok(Bytes::from(piece)))).boxed();
+            let read = end_only_if_verified(body, Arc::new(verified)).try_collect::<Vec<_>>().await;
+            assert_eq!(read.is_ok(), ends, "{pieces:?}");
+        }
     }
 }

@@ -18,11 +18,33 @@ impl Registry {
     /// Stores a blob of an upstream.
     pub async fn cache_blob(&self, grant: &Grant<Cache>, digest: Digest, body: Body) -> Result<Committed, Error> {
         let push: Grant<Push> = grant.to();
-        let mut stored = self.upload(&push, digest, Chunk { body, start: None }).await;
+        let stored = self.upload(&push, digest, Chunk { body, start: None }).await;
+        self.await_commit(&push, digest, stored).await
+    }
+
+    /// The same without hashing. The body must end with an error unless its bytes have this digest.
+    pub(crate) async fn cache_verified_blob(
+        &self,
+        grant: &Grant<Cache>,
+        digest: Digest,
+        body: Body,
+    ) -> Result<Committed, Error> {
+        let push: Grant<Push> = grant.to();
+        let stored = self.upload_verified(&push, digest, body).await;
+        self.await_commit(&push, digest, stored).await
+    }
+
+    /// Goes on waiting if the result of an upload says that its commit still runs.
+    async fn await_commit(
+        &self,
+        push: &Grant<Push>,
+        digest: Digest,
+        mut stored: Result<Committed, Error>,
+    ) -> Result<Committed, Error> {
         for _ in 0..COMMIT_WAITS {
             let Err(Error::CommitRunning(id)) = stored else { break };
             let nothing = Chunk { body: stream::empty().boxed(), start: None };
-            stored = self.finish_upload(&push, id, digest, nothing).await;
+            stored = self.finish_upload(push, id, digest, nothing).await;
         }
         stored
     }

@@ -14,6 +14,7 @@ mod commits;
 mod descriptions;
 mod error;
 mod guards;
+mod hashing;
 pub mod hot;
 mod image_state;
 mod manifests;
@@ -81,6 +82,8 @@ struct Inner {
     commits: Commits,
     /// Has a permit for each missing object that is looked for again.
     looks: Arc<Semaphore>,
+    /// Has a permit for each upload that hashes on another thread.
+    hash_threads: Arc<Semaphore>,
     rules: keeping::Latest,
     pulls: pulls::Noted,
     pull_counts: pulls::Counts,
@@ -121,6 +124,7 @@ impl Registry {
             objects,
             commits,
             looks,
+            hash_threads: Arc::new(Semaphore::new(hashing::OVERLAPPING_MAX)),
             rules,
             pulls,
             pull_counts: pulls::Counts::default(),

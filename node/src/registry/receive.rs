@@ -3,16 +3,17 @@
 use super::{
     Body, Error, Registry,
     blocks::Sums,
+    hashing::{HashPipeline, UploadHasher},
     hot::Copier,
     session::{Received, Session},
 };
 use crate::{
-    blobstore::{Key, ResumableHasher},
+    blobstore::{Key, ObjectWriter},
     metadata::Terms,
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
-use futures_util::StreamExt;
+use futures_util::{StreamExt, stream};
 use std::sync::atomic::Ordering;
 use tokio::time::{Instant, timeout};
 use tracing::debug;
@@ -20,34 +21,44 @@ use tracing::debug;
 /// Longest request in seconds (some stores drop multipart uploads after 24 h).
 const REQUEST_SECONDS_MAX: u64 = 20 * 3_600;
 
+/// What becomes [`Received`] at the end of the body.
+struct Progress {
+    object: Option<(Key, Box<dyn ObjectWriter>)>,
+    length: u64,
+    hasher: HashPipeline,
+    sums: Sums,
+}
+
 impl Registry {
     /// Receives `body` completely.
     pub(super) async fn receive(
         &self,
         session: &Session,
         mut body: Body,
-        hasher: ResumableHasher,
+        hasher: UploadHasher,
     ) -> Result<Received, Error> {
-        let mut received = Received { object: None, length: 0, hasher, sums: Sums::new(session.feature_level) };
-        match self.stream(session, &mut body, &mut received).await {
-            Ok(()) => Ok(received),
-            Err(error) => {
-                if let Some((_, writer)) = received.object.take() {
-                    writer.abort().await;
-                }
-                Err(error)
+        let hasher = HashPipeline::new(hasher, &self.0.hash_threads);
+        let mut progress = Progress { object: None, length: 0, hasher, sums: Sums::new(session.feature_level) };
+        let result = self.stream(session, &mut body, &mut progress).await;
+
+        let Progress { object, length, hasher, sums } = progress;
+        if let Err(error) = result {
+            if let Some((_, writer)) = object {
+                writer.abort().await;
             }
+            return Err(error);
         }
+        Ok(Received { object, length, hasher: hasher.finish().await, sums })
     }
 
-    async fn stream(&self, session: &Session, body: &mut Body, received: &mut Received) -> Result<(), Error> {
+    async fn stream(&self, session: &Session, body: &mut Body, received: &mut Progress) -> Result<(), Error> {
         let began = Instant::now();
         let mut touched = began;
         let mut seen = session.looked_up; // not `began`: reading bytes back may have taken long
         let mut copier = None;
         while let Some(bytes) = self.next(body).await? {
             received.length += bytes.len() as u64;
-            received.hasher.update(&bytes);
+            received.hasher.update(&bytes).await;
             received.sums.update(&bytes);
             self.still_open(session, &mut seen).await?;
             if received.object.is_none() {
@@ -90,8 +101,18 @@ impl Registry {
         Ok(())
     }
 
+    /// Waits for the first bytes of a body, and leaves them in it. Returns false if it is empty.
+    pub(super) async fn has_bytes(&self, body: &mut Body) -> Result<bool, Error> {
+        let first = self.next(body).await?;
+        let rest = std::mem::replace(body, stream::empty().boxed());
+        let Some(first) = first else { return Ok(false) };
+
+        *body = stream::iter([Ok(first)]).chain(rest).boxed();
+        Ok(true)
+    }
+
     /// The next bytes, never empty; `None` at the end of the body.
-    pub(super) async fn next(&self, body: &mut Body) -> Result<Option<Bytes>, Error> {
+    async fn next(&self, body: &mut Body) -> Result<Option<Bytes>, Error> {
         loop {
             let frame = timeout(self.0.settings.body_idle, body.next()).await;
             match frame.map_err(|_| Error::BodyIncomplete("the client stopped sending".into()))? {
@@ -135,7 +156,6 @@ mod tests {
         registry::{Chunk, Settings},
     };
     use flotilla_proto::oci::Algorithm;
-    use futures_util::stream;
     use std::{sync::Arc, time::Duration};
 
     #[tokio::test(start_paused = true)]

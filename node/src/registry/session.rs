@@ -1,7 +1,7 @@
 //! The recorded session of an upload, and a request body that was received for it.
 
-use super::{Error, blocks::Sums};
-use crate::blobstore::{Key, ObjectWriter, ResumableHasher};
+use super::{blocks::Sums, hashing::UploadHasher};
+use crate::blobstore::{Key, ObjectWriter};
 use flotilla_proto::{oci::Algorithm, wire::metadata as wire};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -21,15 +21,6 @@ impl Session {
     pub(super) fn algorithm(&self) -> Option<Algorithm> {
         u8::try_from(self.record.algorithm).ok().and_then(Algorithm::from_byte)
     }
-
-    /// A hasher over the bytes received so far.
-    pub(super) fn hasher(&self) -> Result<ResumableHasher, Error> {
-        if self.record.hash_state.is_empty() {
-            let algorithm = self.algorithm().ok_or_else(|| Error::Internal("unknown digest algorithm".into()))?;
-            return Ok(ResumableHasher::new(algorithm));
-        }
-        ResumableHasher::from_state(&self.record.hash_state).map_err(|error| Error::Internal(error.to_string()))
-    }
 }
 
 /// A completely received body. Dropping it discards the bytes.
@@ -39,7 +30,7 @@ pub(super) struct Received {
     /// Number of bytes in the body.
     pub(super) length: u64,
     /// Hasher over all bytes of the session, including these.
-    pub(super) hasher: ResumableHasher,
+    pub(super) hasher: UploadHasher,
     /// Block checksums of these bytes.
     pub(super) sums: Sums,
 }

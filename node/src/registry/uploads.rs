@@ -4,13 +4,14 @@
 
 use super::{
     Body, Error, Registry,
-    blobs::{key, linked},
+    blobs::linked,
     blocks::Sums,
+    hashing::UploadHasher,
     session::{Received, Session},
 };
 use crate::{
     auth::{Everything, Grant, Pull, Push},
-    blobstore::{Key, ObjectWriter, ResumableHasher, read_objects},
+    blobstore::{Key, ObjectWriter},
     clock::millis,
     metadata::RequestInfo,
 };
@@ -103,19 +104,35 @@ impl Registry {
 
     /// Uploads a whole blob in one request.
     pub async fn upload(&self, grant: &Grant<Push>, digest: Digest, chunk: Chunk) -> Result<Committed, Error> {
-        let Upload { id, .. } = self.open_upload(grant, digest.algorithm()).await?;
-        // No barrier is needed: this node has already applied the command that opened the session.
-        let found = self.session_in(&self.0.metadata.view()?, grant, id)?;
-        let result = match found {
-            SessionState::Open(session) => self.finish_session(grant, session, digest, chunk).await,
-            SessionState::Committed(_) | SessionState::Unknown => Err(Error::UploadUnknown(id)),
-        };
+        let session = self.open_new_session(grant, digest.algorithm()).await?;
+        let id = session.id;
+        let result = self.finish_session(grant, session, digest, chunk).await;
         if let Err(Error::DigestMismatch { .. }) = &result
             && let Err(error) = self.cancel_upload(grant, id).await
         {
             info!(upload.id = %id, %error, "could not cancel a failed upload; it will expire");
         }
         result
+    }
+
+    /// The same without hashing. The body must end with an error unless its bytes have this digest.
+    pub(super) async fn upload_verified(
+        &self,
+        grant: &Grant<Push>,
+        digest: Digest,
+        body: Body,
+    ) -> Result<Committed, Error> {
+        let session = self.open_new_session(grant, digest.algorithm()).await?;
+        self.receive_and_commit(grant, session, digest, body, UploadHasher::Verified(digest)).await
+    }
+
+    async fn open_new_session(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Session, Error> {
+        let Upload { id, .. } = self.open_upload(grant, algorithm).await?;
+        // No barrier is needed: this node has already applied the command that opened the session.
+        match self.session_in(&self.0.metadata.view()?, grant, id)? {
+            SessionState::Open(session) => Ok(session),
+            SessionState::Committed(_) | SessionState::Unknown => Err(Error::UploadUnknown(id)),
+        }
     }
 
     /// Writes content of the registry itself to the store. Returns the command that commits it.
@@ -129,7 +146,7 @@ impl Registry {
         let Upload { id, .. } = self.begin_session(&grant, digest.algorithm()).await?;
         let session = self.open_session(&grant, id).await?;
         let Received { object, length, sums, .. } =
-            self.receive(&session, stream::iter([Ok(bytes)]).boxed(), session.hasher()?).await?;
+            self.receive(&session, stream::iter([Ok(bytes)]).boxed(), UploadHasher::Verified(digest)).await?;
         let segment = self.store(object.ok_or(Error::Invalid("the content is empty"))?, length, sums).await?;
         Ok(wire::CommitBlob {
             session_id: id_bytes(id),
@@ -175,12 +192,17 @@ impl Registry {
     }
 
     /// Appends a chunk. Nothing is recorded if the body ends early.
-    pub async fn write_chunk(&self, grant: &Grant<Push>, id: Uuid, chunk: Chunk) -> Result<Upload, Error> {
+    pub async fn write_chunk(&self, grant: &Grant<Push>, id: Uuid, mut chunk: Chunk) -> Result<Upload, Error> {
         self.check_write(grant)?;
         let session = self.open_session(grant, id).await?;
         chunk.check(&session)?;
-        let received = self.receive(&session, chunk.body, session.hasher()?).await?;
         let from = session.record.offset;
+        // The hasher may have to read the earlier bytes back, which an empty chunk is not worth.
+        if !self.has_bytes(&mut chunk.body).await? {
+            return Ok(Upload { id, offset: from });
+        }
+        let hasher = self.hasher_for_chunk(&session, chunk.start.is_some()).await?;
+        let received = self.receive(&session, chunk.body, hasher).await?;
         let Some(object) = received.object else { return Ok(Upload { id, offset: from }) };
 
         let registry = self.clone();
@@ -189,7 +211,7 @@ impl Registry {
             let command = wire::RecordChunk {
                 session_id: id_bytes(id),
                 from,
-                hash_state: received.hasher.state().into(),
+                hash_state: received.hasher.into_state().into(),
                 segment: Some(segment),
                 idle_ms: registry.idle_ms(),
             };
@@ -262,15 +284,24 @@ impl Registry {
         digest: Digest,
         mut chunk: Chunk,
     ) -> Result<Committed, Error> {
-        if let Err(misplaced) = chunk.check(&session) {
-            // Some clients state the range of the whole blob in a request without bytes.
-            if self.next(&mut chunk.body).await?.is_some() {
-                return Err(misplaced);
-            }
-            chunk.body = stream::empty().boxed();
+        // Some clients state the range of the whole blob in a request without bytes.
+        let adds_bytes = self.has_bytes(&mut chunk.body).await?;
+        if adds_bytes {
+            chunk.check(&session)?;
         }
-        let hasher = self.hasher_for(&session, digest.algorithm()).await?;
-        let Received { object, length, hasher, sums } = self.receive(&session, chunk.body, hasher).await?;
+        let hasher = self.hasher_for_end(&session, digest.algorithm(), adds_bytes).await?;
+        self.receive_and_commit(grant, session, digest, chunk.body, hasher).await
+    }
+
+    async fn receive_and_commit(
+        &self,
+        grant: &Grant<Push>,
+        session: Session,
+        digest: Digest,
+        body: Body,
+        hasher: UploadHasher,
+    ) -> Result<Committed, Error> {
+        let Received { object, length, hasher, sums } = self.receive(&session, body, hasher).await?;
         let actual = hasher.finish();
         let verdict = match actual == digest {
             true => self.check_loose(grant, session.record.offset.saturating_add(length)),
@@ -378,28 +409,6 @@ impl Registry {
         }
         let ended = view.ended(id.as_bytes())?.filter(|ended| ended.repository == name.as_str());
         Ok(ended.as_ref().and_then(committed).map_or(SessionState::Unknown, SessionState::Committed))
-    }
-
-    /// A hasher for `algorithm` over the bytes of the session. Reads them back from the store if the session was hashed with
-    /// another algorithm.
-    async fn hasher_for(&self, session: &Session, algorithm: Algorithm) -> Result<ResumableHasher, Error> {
-        if session.algorithm() == Some(algorithm) {
-            return session.hasher();
-        }
-        let mut hasher = ResumableHasher::new(algorithm);
-        if session.record.offset == 0 {
-            return Ok(hasher);
-        }
-        let segments = self.0.metadata.view()?.segments(session.id.as_bytes(), session.record.segments)?;
-        let objects = segments.iter().map(|segment| Ok((key(segment)?, segment.length)));
-        let mut bytes = read_objects(self.0.blobs.clone(), objects.collect::<Result<_, Error>>()?);
-        while let Some(bytes) = bytes.next().await {
-            hasher.update(&bytes?);
-        }
-        if hasher.bytes() != session.record.offset {
-            return Err(Error::Internal(format!("reading back upload {} returned too few bytes", session.id)));
-        }
-        Ok(hasher)
     }
 
     pub(super) fn idle_ms(&self) -> u64 {

@@ -159,7 +159,9 @@ impl Target for Local {
         }
         // If the source fails, the chunk ends there, so that what has arrived is kept.
         let body = feed.open(upload.offset..feed.size).await?.filter_map(|piece| ready(piece.ok().map(Ok))).boxed();
-        registry.write_chunk(&grant, upload.id, Chunk { body, start: Some(upload.offset) }).await.map_err(failed)?;
+        // A first chunk without a position gets the fast hasher.
+        let start = Some(upload.offset).filter(|offset| *offset > 0);
+        registry.write_chunk(&grant, upload.id, Chunk { body, start }).await.map_err(failed)?;
         feed.check()?;
         self.uploads.lock().remove(&key);
         let end = Chunk { body: stream::empty().boxed(), start: None };

@@ -1,42 +1,40 @@
-//! Computes digests.
+//! Computes digests. ring has assembly for CPUs with and without SHA extensions; on the latter, `sha2` takes twice as long.
 
 use super::{Algorithm, Digest};
-use sha2::{Digest as _, Sha256, Sha512};
+use ring::digest::{Context, SHA256, SHA512};
+use std::fmt;
 
 /// Incremental digest of a stream.
-#[derive(Clone, Debug)]
-pub struct Hasher(Function);
-
-#[derive(Clone, Debug)]
-enum Function {
-    Sha256(Sha256),
-    Sha512(Sha512),
+#[derive(Clone)]
+pub struct Hasher {
+    algorithm: Algorithm,
+    context: Context,
 }
 
 impl Hasher {
     /// An empty hasher.
     pub fn new(algorithm: Algorithm) -> Self {
-        Self(match algorithm {
-            Algorithm::Sha256 => Function::Sha256(Sha256::new()),
-            Algorithm::Sha512 => Function::Sha512(Sha512::new()),
-        })
+        let function = match algorithm {
+            Algorithm::Sha256 => &SHA256,
+            Algorithm::Sha512 => &SHA512,
+        };
+        Self { algorithm, context: Context::new(function) }
     }
 
     /// Hashes the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
-        match &mut self.0 {
-            Function::Sha256(function) => function.update(bytes),
-            Function::Sha512(function) => function.update(bytes),
-        }
+        self.context.update(bytes);
     }
 
     /// Digest of all bytes.
     pub fn finish(self) -> Digest {
-        let digest = match self.0 {
-            Function::Sha256(function) => Digest::new(Algorithm::Sha256, &function.finalize()),
-            Function::Sha512(function) => Digest::new(Algorithm::Sha512, &function.finalize()),
-        };
-        digest.expect("a hash has its algorithm's length")
+        Digest::new(self.algorithm, self.context.finish().as_ref()).expect("a hash has its algorithm's length")
+    }
+}
+
+impl fmt::Debug for Hasher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Hasher").field(&self.algorithm).finish()
     }
 }
 

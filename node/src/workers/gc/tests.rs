@@ -1,3 +1,4 @@
+mod large_blobs;
 mod world;
 
 pub(crate) use world::settle;

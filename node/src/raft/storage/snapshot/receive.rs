@@ -9,8 +9,8 @@ use crate::raft::{
     },
     types::{Malformed, Vote, log_id_from_wire, stored_membership_from_wire},
 };
+use flotilla_proto::oci::{Algorithm, Hasher};
 use flotilla_proto::wire::cluster::{SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part};
-use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeSet, io, sync::Arc};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +21,7 @@ pub struct Staging {
     txn: redb::WriteTransaction,
     staged: Staged,
     last_key: Vec<u8>,
-    sum: Sha256,
+    sum: Hasher,
     pairs: u64,
 }
 
@@ -52,7 +52,7 @@ impl Staging {
         database.doom();
         let txn = database.begin_write(false)?;
         let staged = Staged { database, position, switch: files::Switch::new(&options.dir), _turn: turn };
-        Ok(Self { txn, staged, last_key: Vec::new(), sum: Sha256::new(), pairs: 0 })
+        Ok(Self { txn, staged, last_key: Vec::new(), sum: Hasher::new(Algorithm::Sha256), pairs: 0 })
     }
 
     /// Checks and stores the next frame.
@@ -98,7 +98,7 @@ impl Staging {
         if self.pairs != footer.pairs {
             return Err(Error::Damaged("number of pairs"));
         }
-        if self.sum.finalize().as_slice() != footer.sha256.as_ref() {
+        if self.sum.finish().raw() != footer.sha256.as_ref() {
             return Err(Error::Damaged("sha256"));
         }
         self.staged.position.save(&self.txn, &Position::default())?;

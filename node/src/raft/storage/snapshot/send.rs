@@ -10,11 +10,11 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use flotilla_proto::oci::{Algorithm, Hasher};
 use flotilla_proto::wire::{
     cluster::{SnapshotChunk, SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part},
     metadata as meta,
 };
-use sha2::{Digest as _, Sha256};
 use std::{io, sync::Arc};
 
 /// One consistent state with its metadata, read in the same transaction. It keeps old pages from being reused, so hold it for one
@@ -39,14 +39,14 @@ impl SnapshotView {
 
     /// SHA-256 over all pairs in key order, each as u32 key length, key, u32 value length, value (big-endian).
     pub fn hash(&self) -> io::Result<[u8; 32]> {
-        let (mut digest, mut raw) = (Sha256::new(), Vec::new());
+        let (mut digest, mut raw) = (Hasher::new(Algorithm::Sha256), Vec::new());
         for pair in self.tables.iter()? {
             let (key, value) = pair.map_err(io_error)?;
             raw.clear();
             push_pair(&mut raw, key.value(), value.value())?;
             digest.update(&raw);
         }
-        Ok(digest.finalize().into())
+        Ok(digest.finish().raw().try_into().expect("SHA-256 has 32 bytes"))
     }
 
     /// Messages for a peer: header, frames, footer. `vote` is the sender's vote. Each step reads from disk and compresses.
@@ -60,7 +60,7 @@ impl SnapshotView {
             history: Some(self.position.history.to_wire()),
         };
         let pairs = self.tables.iter()?;
-        let sum = Some(Sha256::new());
+        let sum = Some(Hasher::new(Algorithm::Sha256));
         Ok(Chunks { header: Some(header), pairs, left_over: Vec::new(), sum, sent: 0, erases: false })
     }
 
@@ -83,7 +83,7 @@ pub struct Chunks {
     /// Pair that did not fit into the previous frame.
     left_over: Vec<u8>,
     /// `None` once the footer has been returned.
-    sum: Option<Sha256>,
+    sum: Option<Hasher>,
     sent: u64,
     /// True for an archive, which must not contain secrets.
     erases: bool,
@@ -130,8 +130,8 @@ impl Iterator for Chunks {
         let part = match self.frame() {
             Ok(Some(frame)) => Part::Frame(frame),
             Ok(None) => {
-                let sha256 = self.sum.take()?.finalize();
-                Part::Footer(SnapshotFooter { pairs: self.sent, sha256: Bytes::copy_from_slice(&sha256) })
+                let sha256 = self.sum.take()?.finish();
+                Part::Footer(SnapshotFooter { pairs: self.sent, sha256: Bytes::copy_from_slice(sha256.raw()) })
             }
             Err(error) => {
                 self.sum = None;

@@ -1,0 +1,212 @@
+//! The digest of an upload.
+//!
+//! An upload in chunks may go on at any node, so its session stores the state of the hash. Only the slower of our two hashers can
+//! export one. Usual clients send all bytes in one request, and get the fast one; their session stores just the digest so far. If
+//! more bytes follow after all, the first ones are read back from the store.
+
+use super::{Error, Registry, blobs::key, session::Session};
+use crate::blobstore::{ResumableHasher, read_objects};
+use bytes::Bytes;
+use flotilla_proto::{
+    metadata::LARGE_BLOBS_LEVEL,
+    oci::{Algorithm, Digest, Hasher},
+};
+use futures_util::{
+    FutureExt as _, TryStreamExt as _,
+    future::{BoxFuture, ready},
+};
+use std::sync::Arc;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::spawn_blocking,
+};
+
+/// First byte of a stored state that is only a digest. The states of [`ResumableHasher`] begin with 1.
+const DIGEST_ONLY: u8 = 2;
+/// Number of uploads that hash on another thread at once. Each holds two batches.
+pub(super) const OVERLAPPING_MAX: usize = 8;
+/// A batch is worth a change of threads with this many bytes.
+const BATCH_BYTES: usize = 512 << 10;
+/// Largest number of pieces in a batch, for a client that sends tiny ones.
+const BATCH_PIECES_MAX: usize = 64;
+
+/// The hash over all bytes of an upload so far.
+pub(super) enum UploadHasher {
+    Resumable(ResumableHasher),
+    Fast(Hasher),
+    /// The digest of the whole upload is known, and bytes are not looked at.
+    Verified(Digest),
+}
+
+impl UploadHasher {
+    pub(super) fn fast(algorithm: Algorithm) -> Self {
+        Self::Fast(Hasher::new(algorithm))
+    }
+
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            Self::Resumable(hasher) => hasher.update(bytes),
+            Self::Fast(hasher) => hasher.update(bytes),
+            Self::Verified(_) => {}
+        }
+    }
+
+    pub(super) fn finish(self) -> Digest {
+        match self {
+            Self::Resumable(hasher) => hasher.finish(),
+            Self::Fast(hasher) => hasher.finish(),
+            Self::Verified(digest) => digest,
+        }
+    }
+
+    /// What the session stores for its next request.
+    pub(super) fn into_state(self) -> Vec<u8> {
+        match self {
+            Self::Resumable(hasher) => hasher.state(),
+            Self::Fast(_) | Self::Verified(_) => [vec![DIGEST_ONLY], self.finish().to_bytes()].concat(),
+        }
+    }
+}
+
+impl Session {
+    /// The digest of the bytes so far, if that is all that is stored of their hash.
+    fn stored_digest(&self) -> Option<Digest> {
+        Digest::from_bytes(self.record.hash_state.strip_prefix(&[DIGEST_ONLY])?)
+    }
+}
+
+impl Registry {
+    /// The hasher for a chunk that does not end the upload. Clients state a range if they plan to send several.
+    pub(super) async fn hasher_for_chunk(&self, session: &Session, has_range: bool) -> Result<UploadHasher, Error> {
+        let algorithm = session.algorithm().ok_or_else(|| Error::Internal("unknown digest algorithm".into()))?;
+        let is_likely_whole_blob = session.record.offset == 0 && !has_range;
+        let all_nodes_read_digests = session.feature_level >= LARGE_BLOBS_LEVEL;
+
+        if is_likely_whole_blob && all_nodes_read_digests {
+            return Ok(UploadHasher::fast(algorithm));
+        }
+        self.resume_hash(session, algorithm).await
+    }
+
+    /// The hasher for the request that ends the upload with a digest of this algorithm.
+    pub(super) async fn hasher_for_end(
+        &self,
+        session: &Session,
+        algorithm: Algorithm,
+        adds_bytes: bool,
+    ) -> Result<UploadHasher, Error> {
+        if session.record.offset == 0 {
+            return Ok(UploadHasher::fast(algorithm));
+        }
+        match session.stored_digest() {
+            Some(digest) if digest.algorithm() == algorithm && !adds_bytes => Ok(UploadHasher::Verified(digest)),
+            Some(_) | None => self.resume_hash(session, algorithm).await,
+        }
+    }
+
+    /// Continues the stored state. Without one for this algorithm, it reads the bytes of the session back.
+    async fn resume_hash(&self, session: &Session, algorithm: Algorithm) -> Result<UploadHasher, Error> {
+        let record = &session.record;
+        let has_state = !record.hash_state.is_empty() && session.stored_digest().is_none();
+        if has_state && session.algorithm() == Some(algorithm) {
+            let hasher = ResumableHasher::from_state(&record.hash_state);
+            return hasher.map(UploadHasher::Resumable).map_err(|error| Error::Internal(error.to_string()));
+        }
+
+        let segments = self.0.metadata.view()?.segments(session.id.as_bytes(), record.segments)?;
+        let objects = segments.iter().map(|segment| Ok((key(segment)?, segment.length)));
+        let mut pieces = read_objects(self.0.blobs.clone(), objects.collect::<Result<_, Error>>()?);
+
+        let mut hasher = ResumableHasher::new(algorithm);
+        while let Some(piece) = pieces.try_next().await? {
+            hasher.update(&piece);
+        }
+        if hasher.bytes() != record.offset {
+            return Err(Error::Internal(format!("reading back upload {} returned too few bytes", session.id)));
+        }
+        Ok(UploadHasher::Resumable(hasher))
+    }
+}
+
+/// Hashes one batch of a body on another thread while the next one is received and written. With many uploads at once the cores
+/// are busy anyway, and the further ones hash in their own tasks.
+pub(super) enum HashPipeline {
+    Inline(Box<UploadHasher>),
+    Overlapping {
+        /// Yields the hasher when it has taken the earlier batches.
+        earlier: BoxFuture<'static, Box<UploadHasher>>,
+        batch: Vec<Bytes>,
+        _permit: OwnedSemaphorePermit,
+    },
+}
+
+impl HashPipeline {
+    /// `permits` has one for each upload that may overlap.
+    pub(super) fn new(hasher: UploadHasher, permits: &Arc<Semaphore>) -> Self {
+        let has_work = !matches!(hasher, UploadHasher::Verified(_));
+        let hasher = Box::new(hasher);
+        match permits.clone().try_acquire_owned() {
+            Ok(permit) if has_work => {
+                Self::Overlapping { earlier: ready(hasher).boxed(), batch: Vec::new(), _permit: permit }
+            }
+            Ok(_) | Err(_) => Self::Inline(hasher),
+        }
+    }
+
+    pub(super) async fn update(&mut self, piece: &Bytes) {
+        let (earlier, batch) = match self {
+            Self::Inline(hasher) => return hasher.update(piece),
+            Self::Overlapping { earlier, batch, .. } => (earlier, batch),
+        };
+
+        batch.push(piece.clone());
+        let is_full = batch.len() >= BATCH_PIECES_MAX || batch.iter().map(Bytes::len).sum::<usize>() >= BATCH_BYTES;
+        if is_full {
+            let hasher = earlier.as_mut().await;
+            let batch = std::mem::take(batch);
+            let task = spawn_blocking(move || hash_batch(hasher, &batch));
+            *earlier = task.map(|done| done.expect("hashing cannot fail, and is never aborted")).boxed();
+        }
+    }
+
+    /// The hasher, after it has taken all pieces.
+    pub(super) async fn finish(self) -> UploadHasher {
+        match self {
+            Self::Inline(hasher) => *hasher,
+            Self::Overlapping { earlier, batch, .. } => *hash_batch(earlier.await, &batch),
+        }
+    }
+}
+
+fn hash_batch(mut hasher: Box<UploadHasher>, batch: &[Bytes]) -> Box<UploadHasher> {
+    batch.iter().for_each(|piece| hasher.update(piece));
+    hasher
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use sha2::Digest as _;
+
+    #[tokio::test]
+    async fn both_hashers_give_the_right_digest_on_either_thread() {
+        let content: Bytes = (0..3 * BATCH_BYTES + 7).map(|offset| (offset % 251) as u8).collect();
+        let expected = [
+            (Algorithm::Sha256, sha2::Sha256::digest(&content).to_vec()),
+            (Algorithm::Sha512, sha2::Sha512::digest(&content).to_vec()),
+        ];
+
+        for (algorithm, digest) in expected {
+            for (permits, piece_bytes) in [(0, 100_000), (1, 100_000), (1, 999)] {
+                for hasher in [UploadHasher::fast(algorithm), UploadHasher::Resumable(ResumableHasher::new(algorithm))]
+                {
+                    let mut pipeline = HashPipeline::new(hasher, &Arc::new(Semaphore::new(permits)));
+                    for piece in content.chunks(piece_bytes) {
+                        pipeline.update(&content.slice_ref(piece)).await;
+                    }
+                    assert_eq!(pipeline.finish().await.finish().raw(), digest);
+                }
+            }
+        }
+    }
+}

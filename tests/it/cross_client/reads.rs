@@ -73,7 +73,7 @@ async fn a_redirect_is_followed_without_credentials_and_keeps_the_range() {
         // HEAD is not redirected: the node knows the size, and no URL needs to be signed.
         let answer = client.send(Method::HEAD, &blob).await.unwrap().expect(200).unwrap();
         assert_eq!(answer.header("content-length"), "300000");
-        for range in [None, Some("bytes=100-199")] {
+        for range in [None, Some("bytes=100-289999")] {
             let headers: Vec<_> = range.map(|range| ("range", range)).into_iter().collect();
             let answer = client.send_body(Method::GET, &blob, &headers, empty()).await.unwrap().expect(307).unwrap();
             assert_eq!(answer.header("docker-content-digest"), digest);
@@ -93,8 +93,8 @@ async fn a_redirect_is_followed_without_credentials_and_keeps_the_range() {
             match range {
                 None => assert!(answer.status == 200 && answer.body == bytes, "{:?}", answer.status),
                 Some(_) => {
-                    assert_eq!(answer.header("content-range"), "bytes 100-199/300000");
-                    assert!(answer.status == 206 && answer.body == bytes[100..200], "{:?}", answer.status);
+                    assert_eq!(answer.header("content-range"), "bytes 100-289999/300000");
+                    assert!(answer.status == 206 && answer.body == bytes[100..290_000], "{:?}", answer.status);
                 }
             }
         }

@@ -23,7 +23,7 @@ section! {
         delete: bool = "storage.delete.enabled", "false";
         /// send blobs through the node; do not redirect clients to the store
         "storage.redirect.disable", "false";
-        /// [redirect](storage.md#redirects) only for blobs that are larger than this; `0B` for all
+        /// [redirect](storage.md#redirects) only for blobs and ranges that are larger than this; `0B` for all
         redirect_above: ByteCount = "storage.redirect.above", "256KiB";
         /// redirect only clients in these networks, and only for blobs of which the node has no copy. By default all clients
         redirect_networks: Option<Vec<Network>> = "storage.redirect.networks";

@@ -108,8 +108,12 @@ pub(in crate::http) enum Source {
 }
 
 impl Source {
-    async fn url(&self, client: Option<IpAddr>) -> Result<Option<String>, registry::Error> {
+    async fn url(&self, wanted: &Wanted, client: Option<IpAddr>) -> Result<Option<String>, registry::Error> {
+        let is_small_part = |registry: &Registry| matches!(wanted, Wanted::Part(part) if part.end - part.start <= registry.settings().redirect_above);
         match self {
+            // A lazy pull begins with two bytes, and sends its lists of ranges to where they came from. A store would answer each
+            // list with the whole blob.
+            Self::Store(registry, _) if is_small_part(registry) => Ok(None),
             Self::Store(registry, blob) => registry.blob_url(blob, client).await,
             Self::Upstream(_) | Self::Remote(_) => Ok(None),
         }
@@ -200,7 +204,7 @@ pub(in crate::http) async fn send(
         // No redirect: object stores return only one range per request.
         return several(source, size, parts).await;
     }
-    if may_redirect && let Some(url) = source.url(client).await? {
+    if may_redirect && let Some(url) = source.url(&wanted, client).await? {
         // Only for a GET: the store signs its URL for one method, and a HEAD needs no data from the store.
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
         response.headers_mut().insert(header::LOCATION, headers::value(url));

@@ -331,6 +331,9 @@ pub struct CompareResponse {
     /// `cluster.zone`; empty if it is not set.
     #[prost(string, tag = "29")]
     pub zone: ::prost::alloc::string::String,
+    /// True if a client has pushed or pulled at this node in the last seconds.
+    #[prost(bool, tag = "30")]
+    pub has_clients: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {

@@ -128,6 +128,15 @@ pub trait MetadataStore: Send + Sync + 'static {
     /// this node's state may be the wrong one.
     fn is_agreed(&self) -> bool;
 
+    /// Records that a client pushes or pulls at this node.
+    fn note_client(&self) {}
+
+    /// True if a client has pushed or pulled in the last seconds, at this node or at one that it compares itself with. Clients
+    /// wait while a change is applied, so background work then makes only small ones.
+    fn has_active_clients(&self) -> bool {
+        false
+    }
+
     /// Returns a consistent view of this node's current state, without a barrier. Never waits for writers.
     fn view(&self) -> Result<View, Error>;
 }

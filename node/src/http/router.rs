@@ -128,6 +128,11 @@ impl Front {
         origin: &Origin<'_>,
         who: &Who,
     ) -> Result<Response<Body>, Error> {
+        // The checks of load balancers name no repository.
+        if route.repository().is_some() {
+            self.registry().metadata().note_client();
+        }
+
         let call = || web::Call::new(self, head, body, origin, who);
         match route {
             Route::Nothing(error) => Err((*error).into()),

@@ -113,6 +113,14 @@ impl MetadataStore for Gate {
         self.outage.raft.fresh_age()
     }
 
+    fn note_client(&self) {
+        self.outage.raft.note_client();
+    }
+
+    fn has_active_clients(&self) -> bool {
+        self.outage.raft.has_active_clients()
+    }
+
     fn is_agreed(&self) -> bool {
         self.outage.raft.is_agreed() && self.degraded().is_none() && !self.outage.has_other_store()
     }

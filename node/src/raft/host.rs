@@ -55,6 +55,9 @@ pub struct Sources {
     pub store_owner: Option<String>,
 }
 
+/// Time after a request for which its client counts as active.
+const CLIENT_SECONDS: u64 = 10;
+
 /// Reason why a node has not started Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
@@ -121,6 +124,8 @@ pub struct Host {
     pub store_state: Slot<(Instant, wire::StoreState)>,
     /// Id in the marker of this node's second store; 0 if it is unknown.
     pub(crate) second_store: AtomicU64,
+    /// In seconds after `started`.
+    pub(crate) has_clients_until: AtomicU64,
     /// Latest answers of the other members, until `parts` is set.
     pub early_agreement: Agreement,
     /// The log and the state, while they are open. Other nodes compare their history with them even before `parts` is set.
@@ -190,6 +195,14 @@ impl Host {
     pub fn fence(&self) -> Option<String> {
         let fence = self.fence.get().or_else(|| self.conflict.get()).map(Arc::unwrap_or_clone);
         fence.or_else(|| self.parts()?.replica.agreement.dispute())
+    }
+
+    pub(crate) fn note_client(&self) {
+        self.has_clients_until.store(self.started.elapsed().as_secs() + CLIENT_SECONDS, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_clients(&self) -> bool {
+        self.started.elapsed().as_secs() < self.has_clients_until.load(Ordering::Relaxed)
     }
 
     /// Reason why this node has not started Raft, if it waits for the blob store, for an operator or for other voters.

@@ -148,6 +148,7 @@ pub async fn answer(
         store: Some(host.store_state()),
         second_store: host.second_store.load(Ordering::Relaxed),
         zone: host.cluster.as_ref().map(|cluster| cluster.zone.clone()).unwrap_or_default(),
+        has_clients: host.has_clients(),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),

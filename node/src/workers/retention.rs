@@ -6,7 +6,11 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Report, Worker, gc::Pace, pulls::LastPulls};
+use super::{
+    Report, Worker,
+    gc::{Pace, step_size},
+    pulls::LastPulls,
+};
 use crate::{
     keeping::{Fate, room_for_events},
     metadata::{self, View},
@@ -25,7 +29,7 @@ use tracing::info;
 /// Removed tags per second.
 const RATE: usize = 500;
 /// Maximum number of tags in one command.
-const STEP: u64 = 250;
+const STEP: u32 = 250;
 /// Number of repositories that are read at a time.
 const PAGE: usize = 1_000;
 /// Time after which every node has recorded a pull.
@@ -157,7 +161,8 @@ impl Retention {
         let due: Vec<_> = due.into_iter().rev().collect();
         let (mut rest, mut removed) = (due.as_slice(), 0);
         while !rest.is_empty() && began.elapsed() < PASS && self.pace.wait(stop).await {
-            let room = room_for_events(&metadata.view()?.cluster()?).min(STEP);
+            let step_began = Instant::now();
+            let room = room_for_events(&metadata.view()?.cluster()?).min(step_size(&**metadata, STEP).into());
             let is_untagged = rest[0].is_untagged();
             let step = rest.iter().take(usize::try_from(room)?).take_while(|fate| fate.is_untagged() == is_untagged);
             let sent = step.count();
@@ -175,7 +180,7 @@ impl Retention {
                 let tags = rest[..sent].iter().map(|fate| fate.tag.clone()).collect();
                 metadata.change(wire::RemoveTags { policy_version, repository, tags, document_version }).await?.count
             };
-            self.pace.spend(count);
+            self.pace.spend_since(step_began, count);
             if count == 0 {
                 break;
             }

@@ -144,6 +144,7 @@ impl RaftStore {
             rewriting: Default::default(),
             store_state: Default::default(),
             second_store: Default::default(),
+            has_clients_until: Default::default(),
             early_agreement: Default::default(),
             opened: Default::default(),
             damage: Default::default(),
@@ -404,6 +405,14 @@ impl MetadataStore for RaftStore {
 
     fn fresh_age(&self) -> Option<Duration> {
         self.host.parts()?.barrier.fresh_age()
+    }
+
+    fn note_client(&self) {
+        self.host.note_client();
+    }
+
+    fn has_active_clients(&self) -> bool {
+        self.host.has_clients() || self.host.parts().is_some_and(|parts| parts.replica.agreement.others_have_clients())
     }
 
     fn is_agreed(&self) -> bool {

@@ -99,6 +99,19 @@ async fn a_learner_asks_other_learners_only_on_demand_or_without_a_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_leader_knows_of_the_clients_of_another_node() {
+    let mut cluster = Cluster::started(1).await;
+    let learner = start_new(&mut cluster).await;
+    assert!(!cluster.store(0).has_active_clients());
+
+    until("the leader to know of clients", || {
+        cluster.store(learner).note_client();
+        cluster.store(0).has_active_clients().then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_an_address_of_its_own_joins_as_a_learner() {
     let mut cluster = Cluster::started(3).await;
     write(cluster.store(0), 1).await;

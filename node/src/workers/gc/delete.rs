@@ -1,7 +1,7 @@
 //! Deletes the objects that the state has queued for deletion. The keys are divided among the nodes by their hash; the leader
 //! also deletes keys that other nodes leave behind. A key is only reported as deleted after the store has confirmed it.
 
-use super::{STEP, Setup, keeps_everything, pace::Pace, share::Share};
+use super::{STEP, STEP_LIMIT, Setup, keeps_everything, pace::Pace, share::Share, step_size};
 use crate::{
     blobstore::Key,
     metadata::View,
@@ -89,18 +89,18 @@ impl Delete {
         Self { setup, pace, after: None, memory: Memory::default() }
     }
 
-    /// Keys to delete now, at most [`STEP`]; true if there may be more.
-    fn look(&mut self, view: &View, share: Share, now: Instant) -> anyhow::Result<(Vec<String>, bool)> {
+    /// Keys to delete now, at most `limit`; true if there may be more.
+    fn look(&mut self, view: &View, share: Share, now: Instant, limit: usize) -> anyhow::Result<(Vec<String>, bool)> {
         let mut mine = Vec::new();
         for _ in 0..PAGES {
-            let page = view.deleting(self.after.as_deref(), STEP)?;
+            let page = view.deleting(self.after.as_deref(), limit)?;
             if page.is_empty() && self.after.is_none() {
                 // Other nodes have deleted what failed here.
                 self.memory.failed.clear();
             }
-            let whole = page.len() == STEP;
+            let whole = page.len() == limit;
             for key in page {
-                if mine.len() == STEP {
+                if mine.len() == limit {
                     return Ok((mine, true));
                 }
                 if select(&key, share, now, &mut self.memory) {
@@ -167,7 +167,11 @@ impl Worker for Delete {
         if keeps_everything(&view)? {
             return Ok(Report::default());
         }
-        let (keys, more) = self.look(&view, share, Instant::now())?;
+        let began = Instant::now();
+        let step = step_size(&*self.setup.metadata, STEP_LIMIT) as usize;
+        // A bucket takes all keys in one request. In a directory, many deletes at once hold up the syncs of pushes.
+        let is_directory = self.setup.blobs.links();
+        let (keys, more) = self.look(&view, share, began, if is_directory { step } else { STEP })?;
         drop(view);
         if keys.is_empty() {
             return Ok(Report { done: 0, more });
@@ -176,10 +180,10 @@ impl Worker for Delete {
         let (gone, failure) = self.delete(&keys).await;
         let count = gone.len() as u64;
         // `gc.rate` is for the whole cluster, so each node uses its part of it.
-        self.pace.spend(count * share.of as u64);
-        if count > 0 {
-            self.setup.metrics.deleted.inc_by(count);
-            self.setup.metadata.change(wire::DeletesDone { keys: gone }).await?;
+        self.pace.spend_since(began, count * share.of as u64);
+        self.setup.metrics.deleted.inc_by(count);
+        for keys in gone.chunks(step) {
+            self.setup.metadata.change(wire::DeletesDone { keys: keys.to_vec() }).await?;
         }
         match failure {
             // The store itself seems to fail: return an error, so that the supervisor waits longer each time.

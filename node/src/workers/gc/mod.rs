@@ -22,7 +22,7 @@ mod tests;
 pub mod verify;
 
 pub use metrics::Metrics;
-pub(crate) use pace::{Pace, Rate};
+pub(crate) use pace::{Pace, Rate, step_size};
 pub use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;

@@ -1,3 +1,4 @@
+use crate::metadata::MetadataStore;
 use parking_lot::Mutex;
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -9,7 +10,16 @@ use tokio_util::sync::CancellationToken;
 /// Longest wait. No sensible rate needs a longer one.
 const WAIT_MAX: Duration = Duration::from_secs(86_400);
 
-/// Limits work to a rate, whatever the size of its steps. So steps can be large, which needs the fewest log entries.
+/// Number of items in a change while clients are active. It is applied within a few milliseconds.
+const SMALL_STEP: u32 = 50;
+
+/// Number of items for the next change of background work. The `largest` step needs the fewest log entries, but every push and
+/// pull waits while it is applied.
+pub(crate) fn step_size(metadata: &dyn MetadataStore, largest: u32) -> u32 {
+    if metadata.has_active_clients() { largest.min(SMALL_STEP) } else { largest }
+}
+
+/// Limits work to a rate, whatever the size of its steps.
 pub(crate) struct Pace {
     per_second: u64,
     next: Instant,
@@ -27,8 +37,13 @@ impl Pace {
 
     /// Counts `items` that were just processed.
     pub(crate) fn spend(&mut self, items: u64) {
+        self.spend_since(Instant::now(), items);
+    }
+
+    /// The same for a step whose own time counts. Otherwise each small step would lose the time of a commit.
+    pub(crate) fn spend_since(&mut self, began: Instant, items: u64) {
         let millis = items.saturating_mul(1_000) / self.per_second;
-        self.next = Instant::now() + Duration::from_millis(millis).min(WAIT_MAX);
+        self.next = began + Duration::from_millis(millis).min(WAIT_MAX);
     }
 }
 

@@ -83,6 +83,26 @@ async fn two_thousand_dead_blobs_cost_a_handful_of_entries_and_requests() {
 }
 
 #[tokio::test]
+async fn beside_clients_the_changes_are_small_and_the_requests_stay_large() {
+    let mut world = World::new().await;
+    for number in 0..200_u32 {
+        world.push(number.to_be_bytes().to_vec()).await;
+    }
+    world.log.has_clients.store(true, Relaxed);
+    world.spent();
+
+    world.advance(25 * HOUR);
+    assert_eq!(passes(&mut world.workers.collect).await, 200);
+    assert_eq!(world.spent(), (4, 0, 0));
+
+    world.advance(25 * HOUR);
+    assert_eq!(passes(&mut world.workers.start).await, 200);
+    assert_eq!(world.spent(), (4, 0, 0));
+    assert_eq!(passes(&mut world.workers.delete).await, 200);
+    assert_eq!(world.spent(), (4, 1, 0));
+}
+
+#[tokio::test]
 async fn what_reached_the_store_late_is_swept_and_the_hour_forgotten() {
     let mut world = World::new().await;
     let live = world.push("live").await;

@@ -181,6 +181,11 @@ impl Agreement {
         self.lately().values().any(|answer| answer.serves)
     }
 
+    /// True if another node has recently said that it has clients.
+    pub(in crate::raft) fn others_have_clients(&self) -> bool {
+        self.heard.lock().values().any(|(at, answer)| answer.has_clients && at.elapsed() < LATELY)
+    }
+
     /// True if any other node is known to be able to lead.
     pub fn any_could_lead(&self) -> bool {
         self.lately().values().any(|answer| answer.is_fit)

@@ -35,6 +35,7 @@ pub(super) struct Log {
     pub(super) lose_next: AtomicBool,
     /// True while no majority confirms the history of this node.
     pub(super) is_doubted: AtomicBool,
+    pub(super) has_clients: AtomicBool,
 }
 
 #[async_trait]
@@ -58,6 +59,10 @@ impl MetadataStore for Log {
 
     fn fresh_age(&self) -> Option<Duration> {
         self.store.fresh_age()
+    }
+
+    fn has_active_clients(&self) -> bool {
+        self.has_clients.load(Relaxed)
     }
 
     fn is_agreed(&self) -> bool {

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -220,6 +220,8 @@ pub mod command {
         ReleaseCopies(super::ReleaseCopies),
         #[prost(message, tag = "123")]
         SteerStores(super::SteerStores),
+        #[prost(message, tag = "124")]
+        MergeBlob(super::MergeBlob),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -338,6 +340,13 @@ pub struct CommitBlob {
     /// used if the repository does not exist yet
     #[prost(bytes = "bytes", tag = "6")]
     pub new_repository_id: ::prost::bytes::Bytes,
+}
+/// Replaces the objects of a blob by those of a session, which has a copy of its bytes. It links the blob nowhere, and is refused if
+/// the blob is gone.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MergeBlob {
+    #[prost(message, optional, tag = "1")]
+    pub commit: ::core::option::Option<CommitBlob>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CancelSession {

@@ -54,7 +54,7 @@ pub use sections::{
     proxy::{DOCKER_HUB, Login, Proxy, Upstream},
     replication::ReplicationRule,
     stateless::Stateless,
-    storage::{ByteCount, Driver, Filesystem, S3, Storage},
+    storage::{ByteCount, Driver, Filesystem, Merging, S3, Storage},
     tls::{ClientCertificates, HttpTls, LetsEncrypt, ServerCertificate, TlsVersion},
     validation::Validation,
     web::Web,
@@ -88,6 +88,8 @@ pub struct Config {
     pub adopt: bool,
     /// `blobcache`
     pub blob_cache: BlobCache,
+    /// `storage.redirect.mergerate`
+    pub merging: Merging,
     /// `validation`
     pub validation: Validation,
     /// `catalog` and `tags`

@@ -56,6 +56,7 @@ use crate::{
         audit_marks::{self, AuditMarks},
         blocks::{self, Blocks},
         gc::{self, Share, ShareOf, settings::Delays},
+        merge::BlobMerger,
         retention::Retention,
         settings::{self, Replicated},
         upload_reaper::UploadReaper,
@@ -301,6 +302,10 @@ impl Node {
         self.supervisor.run(UploadReaper::new(self.raft.clone()), REAP_INTERVAL);
         self.supervisor.run(operator::Rehearsal::new(self.registry.clone()), operator::Rehearsal::INTERVAL);
         self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
+        let merge_rate = self.config.merging.rate.0;
+        if merge_rate > 0 {
+            self.supervisor.run(BlobMerger::new(self.registry.clone(), merge_rate), BlobMerger::INTERVAL);
+        }
         let review = replication::PairingReview { registry: self.registry.clone(), access: self.access.clone() };
         self.supervisor.run(review, replication::PairingReview::INTERVAL);
         let remotes = self.remotes.clone();

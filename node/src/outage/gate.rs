@@ -56,6 +56,7 @@ impl Gate {
             command,
             Command::RecordChunk(_)
                 | Command::CommitBlob(_)
+                | Command::MergeBlob(_)
                 | Command::RecordReport(_)
                 | Command::MarkSuspect(_)
                 | Command::ClearSuspect(_)

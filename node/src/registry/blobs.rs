@@ -105,6 +105,12 @@ impl Registry {
         Ok(!segments.is_empty())
     }
 
+    /// Reads whole objects from the store, past the cache and without their checksums. The caller must compare a digest.
+    pub(super) fn read_segments(&self, segments: &[wire::Segment]) -> Result<ByteStream, Error> {
+        let objects = segments.iter().map(|segment| Ok((key(segment)?, segment.length)));
+        Ok(blobstore::read_objects(self.0.blobs.clone(), objects.collect::<Result<_, Error>>()?))
+    }
+
     /// The first `bytes` of a blob, or all if it has fewer.
     pub(super) async fn read_start(&self, blob: Blob, bytes: u64) -> Result<Vec<u8>, Error> {
         let end = blob.size.min(bytes);
@@ -115,8 +121,14 @@ impl Registry {
     /// A URL from which the client at this address can read the whole blob. `None` if this node sends it: because of the rules
     /// for redirects, because the store has no URLs, or because the blob does not consist of exactly one object.
     pub async fn blob_url(&self, blob: &Blob, client: Option<IpAddr>) -> Result<Option<String>, Error> {
-        let [segment] = blob.segments.as_slice() else { return Ok(None) };
-        self.object_url(segment, client).await
+        match blob.segments.as_slice() {
+            [] => Ok(None),
+            [segment] => self.object_url(segment, client).await,
+            _ => {
+                self.queue_merge(blob.digest, blob.size);
+                Ok(None)
+            }
+        }
     }
 
     /// The same for one object of a blob.

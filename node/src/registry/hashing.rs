@@ -4,8 +4,8 @@
 //! export one. Usual clients send all bytes in one request, and get the fast one; their session stores just the digest so far. If
 //! more bytes follow after all, the first ones are read back from the store.
 
-use super::{Error, Registry, blobs::key, session::Session};
-use crate::blobstore::{ResumableHasher, read_objects};
+use super::{Error, Registry, session::Session};
+use crate::blobstore::ResumableHasher;
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::LARGE_BLOBS_LEVEL,
@@ -114,8 +114,7 @@ impl Registry {
         }
 
         let segments = self.0.metadata.view()?.segments(session.id.as_bytes(), record.segments)?;
-        let objects = segments.iter().map(|segment| Ok((key(segment)?, segment.length)));
-        let mut pieces = read_objects(self.0.blobs.clone(), objects.collect::<Result<_, Error>>()?);
+        let mut pieces = self.read_segments(&segments)?;
 
         let mut hasher = ResumableHasher::new(algorithm);
         while let Some(piece) = pieces.try_next().await? {

@@ -18,6 +18,7 @@ mod hashing;
 pub mod hot;
 mod image_state;
 mod manifests;
+mod merge;
 mod missed;
 mod pulls;
 mod quotas;
@@ -84,6 +85,7 @@ struct Inner {
     looks: Arc<Semaphore>,
     /// Has a permit for each upload that hashes on another thread.
     hash_threads: Arc<Semaphore>,
+    merge_queue: merge::MergeQueue,
     rules: keeping::Latest,
     pulls: pulls::Noted,
     pull_counts: pulls::Counts,
@@ -125,6 +127,7 @@ impl Registry {
             commits,
             looks,
             hash_threads: Arc::new(Semaphore::new(hashing::OVERLAPPING_MAX)),
+            merge_queue: merge::MergeQueue::default(),
             rules,
             pulls,
             pull_counts: pulls::Counts::default(),

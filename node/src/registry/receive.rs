@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     blobstore::{Key, ObjectWriter},
+    clock::millis,
     metadata::Terms,
 };
 use bytes::Bytes;
@@ -73,7 +74,7 @@ impl Registry {
             if let Some((_, writer)) = &mut received.object {
                 writer.write(bytes).await.map_err(Error::NotStored)?;
             }
-            if touched.elapsed() >= self.0.settings.upload_idle / 4 {
+            if touched.elapsed() >= session.idle / 4 {
                 touched = Instant::now();
                 self.touch(session).await;
             }
@@ -135,7 +136,7 @@ impl Registry {
 
     /// Renews the session's lease while bytes arrive. A failure is ignored: the next renewal is still in time.
     async fn touch(&self, session: &Session) {
-        let idle_ms = self.idle_ms();
+        let idle_ms = millis(session.idle);
         let session_id = Bytes::copy_from_slice(session.id.as_bytes());
         let deadline = Instant::now() + self.0.settings.degraded_patience;
         let touch = wire::TouchSession { session_id, idle_ms };

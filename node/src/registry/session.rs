@@ -3,6 +3,7 @@
 use super::{blocks::Sums, hashing::UploadHasher};
 use crate::blobstore::{Key, ObjectWriter};
 use flotilla_proto::{oci::Algorithm, wire::metadata as wire};
+use std::time::Duration;
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -13,6 +14,8 @@ pub(super) struct Session {
     pub(super) store: wire::Store,
     /// Feature level of the cluster.
     pub(super) feature_level: u32,
+    /// Time without activity after which it ends.
+    pub(super) idle: Duration,
     /// Time at which the record was read, right after a barrier or a change.
     pub(super) looked_up: Instant,
 }

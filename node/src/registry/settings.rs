@@ -81,6 +81,11 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// False if the nodes send all blobs to all clients.
+    pub(super) fn redirects_anyone(&self) -> bool {
+        self.redirect && self.redirect_networks.as_ref().is_none_or(|networks| !networks.is_empty())
+    }
+
     /// Settings of a node with this configuration.
     pub fn of(config: &Config, upstreams: Option<Arc<dyn Upstreams>>) -> Self {
         let Config { storage, validation, pages, gc, .. } = config;

@@ -91,15 +91,18 @@ impl Registry {
 
     async fn begin_session(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
         let id = Uuid::new_v4();
-        let command = wire::OpenSession {
+        self.change(self.open_command(grant, id, algorithm)).await?;
+        Ok(Upload { id, offset: 0 })
+    }
+
+    pub(super) fn open_command(&self, grant: &Grant<Push>, id: Uuid, algorithm: Algorithm) -> wire::OpenSession {
+        wire::OpenSession {
             session_id: id_bytes(id),
             repository: grant.repository().to_string(),
             algorithm: algorithm as u32,
             idle_ms: self.idle_ms(),
             hard_ms: millis(self.0.settings.upload_age),
-        };
-        self.change(command).await?;
-        Ok(Upload { id, offset: 0 })
+        }
     }
 
     /// Uploads a whole blob in one request.
@@ -317,6 +320,7 @@ impl Registry {
             return Err(refusal);
         }
 
+        let has_several_objects = session.record.segments + u32::from(object.is_some()) > 1;
         let (id, at) = (session.id, session.record.offset);
         let (registry, running, request) = (self.clone(), self.0.commits.begin(id), grant.request());
         self.outlive(id, async move {
@@ -334,6 +338,11 @@ impl Registry {
             };
             let result = registry.commit(request.as_deref(), id, digest, commit).await;
             drop(running); // waiting requests now read the recorded result
+            if let Ok(committed) = &result
+                && has_several_objects
+            {
+                registry.queue_merge(digest, committed.size);
+            }
             result
         })
         .await
@@ -358,7 +367,7 @@ impl Registry {
     }
 
     /// Makes a received object durable. After a failure the object may exist anyway, so it is recorded as garbage.
-    async fn store(
+    pub(super) async fn store(
         &self,
         (key, writer): (Key, Box<dyn ObjectWriter>),
         length: u64,
@@ -390,7 +399,7 @@ impl Registry {
         }
     }
 
-    async fn open_session(&self, grant: &Grant<Push>, id: Uuid) -> Result<Session, Error> {
+    pub(super) async fn open_session(&self, grant: &Grant<Push>, id: Uuid) -> Result<Session, Error> {
         match self.session_in(&self.view().await?, grant, id)? {
             SessionState::Open(session) => Ok(session),
             SessionState::Committed(_) | SessionState::Unknown => Err(Error::UploadUnknown(id)),
@@ -405,13 +414,20 @@ impl Registry {
             }
             let wire::Cluster { store, feature_level, .. } = view.cluster()?;
             let store = store.ok_or_else(|| Error::Internal("the cluster has no blob store yet".into()))?;
-            return Ok(SessionState::Open(Session { id, record, store, feature_level, looked_up: Instant::now() }));
+            return Ok(SessionState::Open(Session {
+                id,
+                record,
+                store,
+                feature_level,
+                idle: self.0.settings.upload_idle,
+                looked_up: Instant::now(),
+            }));
         }
         let ended = view.ended(id.as_bytes())?.filter(|ended| ended.repository == name.as_str());
         Ok(ended.as_ref().and_then(committed).map_or(SessionState::Unknown, SessionState::Committed))
     }
 
-    pub(super) fn idle_ms(&self) -> u64 {
+    fn idle_ms(&self) -> u64 {
         millis(self.0.settings.upload_idle)
     }
 }
@@ -426,7 +442,7 @@ fn committed(ended: &wire::Ended) -> Option<Committed> {
     }
 }
 
-fn id_bytes(id: Uuid) -> Bytes {
+pub(super) fn id_bytes(id: Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
 

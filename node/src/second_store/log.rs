@@ -86,6 +86,7 @@ pub(super) fn named_objects(command: Kind, view: &View) -> anyhow::Result<Vec<wi
     let mut segments = match command {
         Kind::RecordChunk(chunk) => Vec::from_iter(chunk.segment),
         Kind::CommitBlob(commit) => Vec::from_iter(commit.segment),
+        Kind::MergeBlob(merge) => Vec::from_iter(merge.commit.and_then(|commit| commit.segment)),
         Kind::RecordReport(report) => Vec::from_iter(report.commit.and_then(|commit| commit.segment)),
         Kind::Adopt(adopt) => adopt.items.into_iter().flat_map(|item| item.blobs).filter_map(|it| it.segment).collect(),
         Kind::ClearSuspect(clear) => view.segments(&clear.segment_list, flotilla_proto::metadata::SEGMENTS_MAX)?,

@@ -8,6 +8,7 @@ pub mod audit_marks;
 pub(crate) mod blocks;
 pub(crate) mod credentials;
 pub mod gc;
+pub(crate) mod merge;
 mod metrics;
 pub mod people;
 pub mod pulls;

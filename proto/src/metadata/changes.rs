@@ -2,8 +2,8 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
-    NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL,
-    VOTERS_LEVEL, WEB_LEVEL,
+    LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL, STORES_LEVEL,
+    TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -147,6 +147,7 @@ changes! {
     TouchSession(1, Later, AnyNode) => TouchSessionOutcome { Done, SessionUnknown };
     RecordChunk(1, Later, AnyNode) => ChunkOutcome { ChunkRecorded, SessionUnknown, OffsetMismatch, SessionFull };
     CommitBlob(1, Awaited, AnyNode) => CommitOutcome { BlobCommitted, SessionUnknown, OffsetMismatch, SessionFull };
+    MergeBlob(LARGE_BLOBS_LEVEL, Later, AnyNode) => MergeOutcome { BlobCommitted, BlobUnknown, SessionUnknown, OffsetMismatch };
     CancelSession(1, Later, AnyNode) => CancelOutcome { Done, SessionUnknown };
     ExpireSessions(1, Later, AnyNode) => Done;
     DiscardObject(1, Later, AnyNode) => Done;

@@ -82,7 +82,7 @@ pub const IMPROVEMENTS: &[&str] = &[
      and `flotillactl store switch` moves to it",
     "the pairing with another site ends when its account loses the right to pair, and older pairings by accounts without that \
      right are reported; a standby that gets its access from the home refuses users' changes of robots and documents; \
-     docker's pushes take less CPU time",
+     docker's pushes take less CPU time, and blobs that came in chunks can be redirected",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -140,7 +140,8 @@ pub const SITES_LEVEL: u32 = 5;
 pub const STORES_LEVEL: u32 = 5;
 /// Feature level from which a pairing records its admission, whether it copies access, and the address of the other site.
 pub const ADMISSION_LEVEL: u32 = 6;
-/// Feature level from which an upload session may store a digest in place of the state of its hash.
+/// Feature level from which an upload session may store a digest in place of the state of its hash, and `MergeBlob` may be
+/// proposed.
 pub const LARGE_BLOBS_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;

@@ -295,6 +295,9 @@ fn commands() -> Vec<(&'static str, Command)> {
             repository: name(),
             description: Some(wire::Description { version: 1, text: "# App".to_owned() }),
         }),
+        Command::MergeBlob(wire::MergeBlob {
+            commit: Some(wire::CommitBlob { session_id: id(1), digest: digest(4), ..Default::default() }),
+        }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -305,6 +308,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::TouchSession(_) => "touch_session",
             Command::RecordChunk(_) => "record_chunk",
             Command::CommitBlob(_) => "commit_blob",
+            Command::MergeBlob(_) => "merge_blob",
             Command::CancelSession(_) => "cancel_session",
             Command::ExpireSessions(_) => "expire_sessions",
             Command::DiscardObject(_) => "discard_object",

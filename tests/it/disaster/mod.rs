@@ -3,6 +3,7 @@
 mod copy;
 mod healing;
 mod losses;
+mod merges;
 mod moves;
 mod restores;
 

@@ -69,6 +69,17 @@ impl Secured {
     }
 }
 
+/// Pushes a blob in chunks without ranges, and returns its path.
+pub async fn push_in_chunks(client: &Client, layer: &Bytes, chunk_bytes: usize) -> String {
+    let mut upload = client.open_upload("team/app").await.unwrap();
+    for chunk in layer.chunks(chunk_bytes) {
+        let answer = client.send_body(Method::PATCH, &upload, &[], full(layer.slice_ref(chunk))).await.unwrap();
+        upload = path_of(answer.expect(202).unwrap().header("location"));
+    }
+    client.send(Method::PUT, &with_digest(&upload, &digest_of(layer))).await.unwrap().expect(201).unwrap();
+    format!("/v2/team/app/blobs/{}", digest_of(layer))
+}
+
 async fn pull(node: &Node, path: &str) {
     assert!(path.ends_with(&digest_of(&node.client().get(path).await.unwrap().body)), "{path}");
 }
@@ -81,20 +92,14 @@ async fn get(node: &Node, path: &str, headers: &[(&str, &str)]) -> Response {
 #[ignore = "needs garage"]
 async fn the_bucket_sends_a_layer_once_for_all_nodes() {
     let mut store = garage().await;
-    let cluster = on_garage(&store).await.nodes(1).redirects().start().await.unwrap();
+    let mut cluster = on_garage(&store).await.nodes(1).redirects().prepare().unwrap();
+    cluster.nodes[0].environment.push(("REGISTRY_STORAGE_REDIRECT_MERGERATE".to_owned(), "off".to_owned()));
+    cluster.restart(0).await.unwrap();
     let stateless = Stateless::start(&cluster.addresses(), 7).await.unwrap();
 
     // Two objects, and the first one ends within a block.
-    let client = stateless.client();
     let layer = Bytes::from_iter((0..9 * MIB).map(|offset| (offset % 251) as u8));
-    let mut upload = client.open_upload("team/app").await.unwrap();
-    for chunk in layer.chunks(6_000_000) {
-        let answer = client.send_body(Method::PATCH, &upload, &[], full(layer.slice_ref(chunk))).await.unwrap();
-        upload = path_of(answer.expect(202).unwrap().header("location"));
-    }
-    client.send(Method::PUT, &with_digest(&upload, &digest_of(&layer))).await.unwrap().expect(201).unwrap();
-
-    let path = format!("/v2/team/app/blobs/{}", digest_of(&layer));
+    let path = push_in_chunks(&stateless.client(), &layer, 6_000_000).await;
     join_all(stateless.nodes.iter().map(|node| pull(node, &path))).await;
     let sources = join_all(["bucket", "peer", "member", "relay"].map(|source| stateless.fetched(source))).await;
     assert_eq!(sources, [9 * MIB, 6 * 9 * MIB, 0, 0]);

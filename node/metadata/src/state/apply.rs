@@ -137,6 +137,7 @@ impl Machine<'_> {
             Command::TouchSession(command) => self.touch_session(command),
             Command::RecordChunk(command) => self.record_chunk(command),
             Command::CommitBlob(command) => self.commit_blob(command),
+            Command::MergeBlob(command) => self.merge_blob(command),
             Command::CancelSession(command) => self.cancel_session(command),
             Command::ExpireSessions(command) => self.expire_sessions(command),
             Command::DiscardObject(command) => self.discard_object(command),

@@ -74,6 +74,17 @@ impl Machine<'_> {
         Ok(Outcome::BlobCommitted(committed))
     }
 
+    /// Swaps a copy in, as a second push of the blob would. The old objects are condemned, so their readers can finish.
+    pub(super) fn merge_blob(&mut self, command: &wire::MergeBlob) -> Applied {
+        let Some(commit) = &command.commit else { return Ok(UNSUPPORTED) };
+
+        // A blob that was collected during the copy would return without a link, and nothing would ever collect it again.
+        if self.blob(&commit.digest)?.is_none() && !self.broken(Mutant::MergeRemoved) {
+            return self.reject(commit.segment.as_ref(), BLOB_UNKNOWN);
+        }
+        self.commit_upload(commit, |machine, _, blob| machine.put_blob(&commit.digest, blob))
+    }
+
     /// True if the stored bytes of `blob` stay when `session` commits the same digest.
     fn keeps_bytes(&self, blob: &wire::Blob, session: &wire::Session) -> bool {
         let is_recent = blob.commit > session.commits || self.broken(Mutant::KeepUnproven);

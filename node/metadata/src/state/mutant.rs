@@ -46,6 +46,8 @@ pub(crate) enum Mutant {
     MarkAnyList,
     /// Clients can renew, mount and reference a suspect blob.
     UseSuspect,
+    /// `MergeBlob` does not check that the blob still exists.
+    MergeRemoved,
 }
 
 impl Machine<'_> {

@@ -20,7 +20,11 @@ use flotilla_client::{
     progress::{Done, Progress},
     words,
 };
-use flotilla_proto::{admin::stores::BrokenImage, oci::Digest, wire::metadata::command::Kind};
+use flotilla_proto::{
+    admin::stores::BrokenImage,
+    oci::Digest,
+    wire::metadata::{MergeBlob, command::Kind},
+};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -153,7 +157,7 @@ impl Damage {
                             manifests.entry((put.repository, digest)).or_insert(read.point.index);
                         }
                     }
-                    Kind::CommitBlob(commit)
+                    Kind::CommitBlob(commit) | Kind::MergeBlob(MergeBlob { commit: Some(commit) })
                         if Digest::from_bytes(&commit.digest).is_some_and(|it| self.blobs.contains(&it)) =>
                     {
                         lists.entry(commit.session_id).or_insert(read.point.index);

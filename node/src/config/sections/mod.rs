@@ -53,6 +53,7 @@ pub(super) const ALL: &[&[Key]] = &[
     clouds::KEYS,
     clouds::Gcs::KEYS,
     storage::Storage::KEYS,
+    storage::Merging::KEYS,
     storage::KEYS,
     &[key(
         "adopt.enabled",
@@ -136,6 +137,7 @@ impl Config {
             second_store,
             storage,
             adopt: loader.read("adopt.enabled"),
+            merging: storage::Merging::read(loader),
             blob_cache: blob_cache::BlobCache::read(loader),
             validation: Validation::read(loader),
             pages: Pages::read(loader),

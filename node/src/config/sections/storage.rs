@@ -40,6 +40,16 @@ section! {
     }
 }
 
+section! {
+    /// The merging of blobs that came in chunks.
+    #[derive(Clone, Copy, Debug)]
+    #[non_exhaustive]
+    pub struct Merging {
+        /// bytes per second at which a node [merges the chunks](storage.md#blobs-that-came-in-chunks) of a blob; `off` for never
+        rate: super::blob_cache::Room = "storage.redirect.mergerate", "128MiB";
+    }
+}
+
 /// A size in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ByteCount(pub u64);

@@ -37,7 +37,7 @@ impl Copier {
         // The end of a longer object would evict its start.
         let mut length_max = SMALL_MAX.max(hot.config.disk.0 / 2);
         // A copy would be of no use to clients that are redirected, or would end their redirects.
-        if settings.redirect && settings.redirect_networks.as_ref().is_none_or(|networks| !networks.is_empty()) {
+        if settings.redirects_anyone() {
             length_max = length_max.min(settings.redirect_above);
         }
         Some(Self { hot, key: key.clone(), length: 0, length_max, block: None })

@@ -274,6 +274,7 @@ impl Model {
             Command::Collect(c) => self.collect(c),
             Command::MarkSuspect(c) => self.set_suspect(&c.digest, &c.segment_list, true),
             Command::ClearSuspect(c) => self.set_suspect(&c.digest, &c.segment_list, false),
+            Command::MergeBlob(_) => unreachable!("the model stops below its feature level: `space::merges` covers it"),
             Command::SetChecksums(_) => unreachable!("the model has no checksums: `workers::gc::tests` covers them"),
             Command::TouchManifest(c) => self.touch_manifest(c, machine),
             Command::SweepManifests(c) => self.sweep(c, machine),

@@ -9,6 +9,7 @@
 mod deletes;
 mod links;
 mod manifests;
+mod merges;
 mod repositories;
 mod rot;
 mod sessions;
@@ -433,6 +434,11 @@ fn a_push_heals_a_rotten_blob() {
 }
 
 #[test]
+fn a_merge_loses_and_leaks_nothing() {
+    holds(merges::Merges);
+}
+
+#[test]
 fn every_mutant_dies_by_a_named_invariant() {
     dies(links::Links, Mutant::CollectReferenced, "S2");
     dies(links::Links, Mutant::RenewLate, "S7");
@@ -460,6 +466,7 @@ fn every_mutant_dies_by_a_named_invariant() {
     dies(rot::Rot, Mutant::KeepSuspect, "heal");
     dies(rot::Rot, Mutant::MarkAnyList, "heal");
     dies(rot::Rot, Mutant::UseSuspect, "heal");
+    dies(merges::Merges, Mutant::MergeRemoved, "S3");
 }
 
 // ---------------------------------------------------------------- commands of the scenes

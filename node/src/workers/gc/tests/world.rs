@@ -138,8 +138,8 @@ impl BlobStore for Store {
         self.memory.hazards().await
     }
 
-    async fn presign(&self, key: &Key, life: Duration) -> Result<Option<String>, Error> {
-        self.memory.presign(key, life).await
+    async fn presign(&self, key: &Key, _life: Duration) -> Result<Option<String>, Error> {
+        Ok(Some(format!("https://store.example/{key}")))
     }
 
     async fn read_marker(&self) -> Result<Option<Bytes>, Error> {

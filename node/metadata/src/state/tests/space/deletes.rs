@@ -24,7 +24,7 @@ pub(in super::super) enum DeletesAct {
 }
 
 const D: u64 = 2;
-const DIGEST: u8 = 1;
+pub(super) const DIGEST: u8 = 1;
 
 fn key_of(push: u8, broken: Broken) -> String {
     let push = if broken.worker == Some(Careless::ReusesKeys) { 0 } else { push };

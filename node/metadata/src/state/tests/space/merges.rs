@@ -1,0 +1,72 @@
+//! A node copies a blob into a new object and swaps that in, while clients read, delete and push the blob. The node may stop for
+//! ever after any step, and its session may end before the swap.
+
+use super::{
+    deletes::{DIGEST, Deletes, DeletesAct},
+    *,
+};
+
+#[derive(Clone)]
+pub(in super::super) struct Merges;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in super::super) enum MergesAct {
+    /// Opens the session, and writes the object.
+    Copy,
+    Swap,
+    EndSession,
+    /// A step of a client or of the collection.
+    Other(DeletesAct),
+}
+
+const SESSION: u8 = 9;
+const KEY: &str = "0/merged";
+
+impl Scene for Merges {
+    type Act = MergesAct;
+    const GOALS: &'static [&'static str] = &["swap", "reclaim"];
+    const UNTIL: u64 = 2;
+    const DELAYS: wire::GcDelays = Deletes::DELAYS;
+
+    fn begin(&self, world: &mut World) {
+        Deletes.act(world, Broken::default(), &DeletesAct::Push);
+    }
+
+    fn acts(&self, world: &World, broken: Broken, acts: &mut Vec<MergesAct>) {
+        match world.at("merge") {
+            0 => acts.push(MergesAct::Copy),
+            1 => acts.extend([MergesAct::Swap, MergesAct::EndSession]),
+            _ => {}
+        }
+
+        let mut others = Vec::new();
+        Deletes.acts(world, broken, &mut others);
+        acts.extend(others.into_iter().filter(|act| *act != DeletesAct::Lose).map(MergesAct::Other));
+    }
+
+    fn act(&self, world: &mut World, broken: Broken, act: &MergesAct) {
+        match act {
+            MergesAct::Copy => {
+                world.step("merge");
+                world.apply(broken, open_session(SESSION, 100));
+                world.store.insert(KEY.to_owned(), DIGEST);
+            }
+            MergesAct::Swap => {
+                world.step("merge");
+                let segment = wire::Segment { key: KEY.to_owned(), length: 1, ..wire::Segment::default() };
+                let Command::CommitBlob(commit) = commit(SESSION, 0, Some(segment), DIGEST) else { unreachable!() };
+                world.apply(broken, Command::MergeBlob(wire::MergeBlob { commit: Some(commit) }));
+
+                let blob = world.view().blob_anywhere(&digest(DIGEST)).expect("read");
+                if blob.is_some_and(|blob| blob.segment_list == id(SESSION)) {
+                    world.reached.insert("swap");
+                }
+            }
+            MergesAct::EndSession => {
+                let cancel = wire::CancelSession { session_id: id(SESSION), repository: name(0) };
+                world.apply(broken, Command::CancelSession(cancel));
+            }
+            MergesAct::Other(act) => Deletes.act(world, broken, act),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Merges the objects of a blob that came in chunks, because a redirect can lead to only one object.
+//!
+//! A node remembers such blobs when it commits them, and when it would have redirected a pull. So nothing walks the registry, and a
+//! blob that a restart has made it forget returns with its next pull.
+//!
+//! A merge is an upload whose bytes come from the store. It has a session, so collection removes what a killed node leaves behind,
+//! and its bytes are compared with the digest before they replace the old ones. They have to pass the node anyway, because the
+//! blocks of the new object begin at other offsets, and need new checksums.
+
+use super::{
+    Body, BodyError, Error, Inner, Registry,
+    blobs::key,
+    hashing::UploadHasher,
+    session::{Received, Session},
+    uploads::{id_bytes, new_id},
+};
+use crate::{auth::Grant, clock::millis, metadata::View};
+use flotilla_proto::{
+    metadata::changes::MergeOutcome,
+    oci::{Algorithm, Digest, RepositoryName},
+    wire::metadata as wire,
+};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
+use std::{collections::VecDeque, time::Duration};
+use tracing::debug;
+use uuid::Uuid;
+
+/// Number of blobs that wait for a merge at one node. Further ones wait for a later pull.
+const QUEUE_MAX: usize = 256;
+/// Time after which the session of a killed node ends, so that another node can try.
+const SESSION_IDLE: Duration = Duration::from_secs(5 * 60);
+/// Number of attempts for one blob within an hour, which is the time for which the state remembers an ended session.
+const ATTEMPTS_MAX: u8 = 3;
+/// A session must name a repository. A merge links nothing there, and does not create it.
+const SESSION_REPOSITORY: &str = "flotilla/merge";
+
+/// The blobs that this node would like to redirect, the oldest wish first.
+#[derive(Default)]
+pub(super) struct MergeQueue(Mutex<VecDeque<Digest>>);
+
+impl Registry {
+    /// Queues a blob that has several objects, if some client would be redirected to a single one.
+    pub(super) fn queue_merge(&self, digest: Digest, size: u64) {
+        let Inner { settings, blobs, merge_queue, .. } = &*self.0;
+        let is_directory = blobs.links();
+        let would_redirect = !is_directory && settings.redirects_anyone() && size > settings.redirect_above;
+        if !would_redirect || size > blobs.object_bytes_max() {
+            return;
+        }
+
+        let mut queue = merge_queue.0.lock();
+        if queue.len() < QUEUE_MAX && !queue.contains(&digest) {
+            queue.push_back(digest);
+        }
+    }
+
+    /// Takes the next blob from the queue.
+    pub(crate) fn next_to_merge(&self) -> Option<Digest> {
+        self.0.merge_queue.0.lock().pop_front()
+    }
+
+    /// Copies a blob into one object, and swaps that in. The bytes pass through `throttle`. Returns false if there was nothing to
+    /// do, or if another node does it.
+    pub(crate) async fn merge(&self, digest: Digest, throttle: impl FnOnce(Body) -> Body) -> Result<bool, Error> {
+        let Some(segments) = self.segments_to_merge(digest).await? else { return Ok(false) };
+        let Some(id) = free_session_id(&self.0.metadata.view()?, &segments[0])? else { return Ok(false) };
+        let body = throttle(self.read_segments(&segments)?.map_err(BodyError::from).boxed());
+
+        let repository: RepositoryName = SESSION_REPOSITORY.parse().expect("the name is valid");
+        let grant = Grant::of_operator(repository, None);
+        let idle = SESSION_IDLE.min(self.0.settings.upload_idle);
+        self.change(wire::OpenSession { idle_ms: millis(idle), ..self.open_command(&grant, id, digest.algorithm()) })
+            .await?;
+
+        let copy = async {
+            let session = Session { idle, ..self.open_session(&grant, id).await? };
+            self.copy_and_swap(&session, digest, body).await
+        };
+        let result = match copy.await {
+            // Another node has begun at the same moment, in the same session, and has ended it.
+            Err(Error::UploadUnknown(_)) => Ok(false),
+            result => result,
+        };
+
+        let is_committed = matches!(result, Ok(true));
+        if !is_committed && let Err(error) = self.cancel_upload(&grant, id).await {
+            debug!(upload.id = %id, %error, "the session of a merge is not cancelled; it has ended or will expire");
+        }
+        result
+    }
+
+    /// The objects of the blob, if it still has several, and if the store can sign URLs.
+    async fn segments_to_merge(&self, digest: Digest) -> Result<Option<Vec<wire::Segment>>, Error> {
+        let view = self.view().await?;
+        let Some(blob) = view.blob_anywhere(&digest)?.filter(|blob| blob.segments > 1 && !blob.suspect) else {
+            return Ok(None);
+        };
+        let segments = view.segments(&blob.segment_list, blob.segments)?;
+        drop(view);
+
+        let Some(first) = segments.first() else { return Ok(None) };
+        let store_has_urls = self.0.blobs.presign(&key(first)?, self.0.settings.url_life).await?.is_some();
+        Ok(store_has_urls.then_some(segments))
+    }
+
+    async fn copy_and_swap(&self, session: &Session, digest: Digest, body: Body) -> Result<bool, Error> {
+        let Received { object, length, hasher, sums } =
+            self.receive(session, body, UploadHasher::fast(digest.algorithm())).await?;
+        // Dropping the object aborts its write.
+        let object = object.filter(|_| hasher.finish() == digest).ok_or(Error::BlobDamaged(digest))?;
+
+        let commit = wire::CommitBlob {
+            session_id: id_bytes(session.id),
+            at: 0,
+            segment: Some(self.store(object, length, sums).await?),
+            digest: digest.to_bytes().into(),
+            size: length,
+            new_repository_id: new_id(),
+        };
+        match self.change_long(None, wire::MergeBlob { commit: Some(commit) }).await? {
+            MergeOutcome::BlobCommitted(_) => Ok(true),
+            MergeOutcome::BlobUnknown(_) | MergeOutcome::SessionUnknown(_) | MergeOutcome::OffsetMismatch(_) => {
+                Ok(false)
+            }
+        }
+    }
+}
+
+/// The id for the next attempt; `None` while one runs, and after too many. In a rollout all nodes queue the same blob. They derive
+/// the same ids from its first object, and so see each other's sessions.
+fn free_session_id(view: &View, first: &wire::Segment) -> Result<Option<Uuid>, Error> {
+    for attempt in 0..ATTEMPTS_MAX {
+        let hash = Digest::of(Algorithm::Sha256, format!("merge {attempt} {}", first.key).as_bytes());
+        let id = Uuid::from_bytes(*hash.raw().first_chunk().expect("SHA-256 has 32 bytes"));
+
+        if view.session(id.as_bytes())?.is_some() {
+            return Ok(None);
+        }
+        if view.ended(id.as_bytes())?.is_none() {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}

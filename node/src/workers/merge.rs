@@ -1,0 +1,85 @@
+//! Merges the blobs that this node has queued, one at a time. `registry::merge` says why and how.
+
+use super::{
+    Report, Scope, Worker,
+    gc::{Rate, collects},
+};
+use crate::registry::{Body, BodyError, Registry};
+use anyhow::Context as _;
+use async_trait::async_trait;
+use flotilla_proto::metadata::LARGE_BLOBS_LEVEL;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use std::{sync::Arc, time::Duration};
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+/// The rate is paid for in parts of this size. A timer for each piece would take longer than the piece.
+const PAYMENT_BYTES: u64 = 1 << 20;
+
+pub(crate) struct BlobMerger {
+    registry: Registry,
+    rate: Arc<Rate>,
+}
+
+impl BlobMerger {
+    /// Time between two looks at the queue.
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
+
+    pub(crate) fn new(registry: Registry, bytes_per_second: u64) -> Self {
+        Self { registry, rate: Arc::new(Rate::new(Some(bytes_per_second))) }
+    }
+
+    fn may_merge(&self) -> anyhow::Result<bool> {
+        let metadata = self.registry.metadata();
+        let view = metadata.view()?;
+        let can_write = !self.registry.settings().read_only && metadata.degraded().is_none();
+        // While collection is paused, the old objects would stay beside each copy.
+        Ok(can_write && view.cluster()?.feature_level >= LARGE_BLOBS_LEVEL && collects(&view)?)
+    }
+
+    /// Slows a body down to the rate. It fails when the node stops, so that the merge cleans up after itself.
+    fn throttle(&self, body: Body, stop: CancellationToken) -> Body {
+        let rate = self.rate.clone();
+        let mut unpaid: u64 = 0;
+
+        let throttled = body.and_then(move |piece| {
+            unpaid += piece.len() as u64;
+            let due = (unpaid >= PAYMENT_BYTES).then(|| std::mem::take(&mut unpaid));
+            let rate = rate.clone();
+            let stop = stop.clone();
+            async move {
+                if let Some(bytes) = due {
+                    stop.run_until_cancelled(rate.pay(bytes)).await.ok_or("the node is stopping")?;
+                }
+                Ok::<_, BodyError>(piece)
+            }
+        });
+        throttled.boxed()
+    }
+}
+
+#[async_trait]
+impl Worker for BlobMerger {
+    const NAME: &'static str = "blob_merge";
+    const SCOPE: Scope = Scope::EveryNode;
+    // One pass copies a whole blob, which can take an hour.
+    const IS_CONTINUOUS: bool = true;
+
+    async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
+        if !self.may_merge()? {
+            return Ok(Report::default());
+        }
+        let Some(digest) = self.registry.next_to_merge() else { return Ok(Report::default()) };
+
+        let result = self.registry.merge(digest, |body| self.throttle(body, stop.clone())).await;
+        if stop.is_cancelled() {
+            return Ok(Report::default());
+        }
+
+        let has_merged = result.with_context(|| format!("cannot merge the chunks of blob {digest}"))?;
+        if has_merged {
+            info!(oci.digest = %digest, "merged the chunks of a blob, so that its pulls can be redirected");
+        }
+        Ok(Report { done: has_merged.into(), more: true })
+    }
+}

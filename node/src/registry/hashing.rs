@@ -1,7 +1,7 @@
 //! The digest of an upload.
 //!
-//! An upload in chunks may go on at any node, so its session stores the state of the hash. Only the slower of our two hashers can
-//! export one. Usual clients send all bytes in one request, and get the fast one; their session stores just the digest so far. If
+//! An upload in chunks may go on at any node, so its session stores the state of the hash. Only the slow `ResumableHasher` can
+//! export one. Usual clients send all bytes in one request, and get the fast `Hasher`; their session stores just the digest so far. If
 //! more bytes follow after all, the first ones are read back from the store.
 
 use super::{Error, Registry, session::Session};
@@ -34,7 +34,7 @@ const BATCH_PIECES_MAX: usize = 64;
 pub(super) enum UploadHasher {
     Resumable(ResumableHasher),
     Fast(Hasher),
-    /// The digest of the whole upload is known, and bytes are not looked at.
+    /// No hasher: an earlier request or the caller has already hashed all bytes, with this result.
     Verified(Digest),
 }
 
@@ -80,9 +80,9 @@ impl Registry {
     pub(super) async fn hasher_for_chunk(&self, session: &Session, has_range: bool) -> Result<UploadHasher, Error> {
         let algorithm = session.algorithm().ok_or_else(|| Error::Internal("unknown digest algorithm".into()))?;
         let is_likely_whole_blob = session.record.offset == 0 && !has_range;
-        let all_nodes_read_digests = session.feature_level >= LARGE_BLOBS_LEVEL;
+        let may_store_digest_only = session.feature_level >= LARGE_BLOBS_LEVEL;
 
-        if is_likely_whole_blob && all_nodes_read_digests {
+        if is_likely_whole_blob && may_store_digest_only {
             return Ok(UploadHasher::fast(algorithm));
         }
         self.resume_hash(session, algorithm).await
@@ -129,51 +129,48 @@ impl Registry {
 
 /// Hashes one batch of a body on another thread while the next one is received and written. With many uploads at once the cores
 /// are busy anyway, and the further ones hash in their own tasks.
-pub(super) enum HashPipeline {
-    Inline(Box<UploadHasher>),
-    Overlapping {
-        /// Yields the hasher when it has taken the earlier batches.
-        earlier: BoxFuture<'static, Box<UploadHasher>>,
-        batch: Vec<Bytes>,
-        _permit: OwnedSemaphorePermit,
-    },
+pub(super) struct HashPipeline {
+    /// Yields the hasher when it has taken the earlier batches.
+    earlier: BoxFuture<'static, Box<UploadHasher>>,
+    batch: Vec<Bytes>,
+    permits: Arc<Semaphore>,
+    /// Set while pieces wait for the hasher.
+    permit: Option<OwnedSemaphorePermit>,
 }
 
 impl HashPipeline {
     /// `permits` has one for each upload that may overlap.
     pub(super) fn new(hasher: UploadHasher, permits: &Arc<Semaphore>) -> Self {
-        let has_work = !matches!(hasher, UploadHasher::Verified(_));
-        let hasher = Box::new(hasher);
-        match permits.clone().try_acquire_owned() {
-            Ok(permit) if has_work => {
-                Self::Overlapping { earlier: ready(hasher).boxed(), batch: Vec::new(), _permit: permit }
-            }
-            Ok(_) | Err(_) => Self::Inline(hasher),
-        }
+        Self { earlier: ready(Box::new(hasher)).boxed(), batch: Vec::new(), permits: permits.clone(), permit: None }
     }
 
     pub(super) async fn update(&mut self, piece: &Bytes) {
-        let (earlier, batch) = match self {
-            Self::Inline(hasher) => return hasher.update(piece),
-            Self::Overlapping { earlier, batch, .. } => (earlier, batch),
-        };
-
-        batch.push(piece.clone());
-        let is_full = batch.len() >= BATCH_PIECES_MAX || batch.iter().map(Bytes::len).sum::<usize>() >= BATCH_BYTES;
-        if is_full {
-            let hasher = earlier.as_mut().await;
-            let batch = std::mem::take(batch);
-            let task = spawn_blocking(move || hash_batch(hasher, &batch));
-            *earlier = task.map(|done| done.expect("hashing cannot fail, and is never aborted")).boxed();
+        self.batch.push(piece.clone());
+        self.permit = self.permit.take().or_else(|| self.permits.clone().try_acquire_owned().ok());
+        if self.permit.is_none() {
+            return self.flush().await;
         }
+
+        let batch_bytes: usize = self.batch.iter().map(Bytes::len).sum();
+        if batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_PIECES_MAX {
+            let hasher = self.earlier.as_mut().await;
+            let batch = std::mem::take(&mut self.batch);
+            let task = spawn_blocking(move || hash_batch(hasher, &batch));
+            self.earlier = task.map(|done| done.expect("hashing cannot fail, and is never aborted")).boxed();
+        }
+    }
+
+    /// Hashes the waiting pieces in this task, and leaves the permit to another upload.
+    pub(super) async fn flush(&mut self) {
+        let hasher = hash_batch(self.earlier.as_mut().await, &self.batch);
+        self.earlier = ready(hasher).boxed();
+        self.batch.clear();
+        self.permit = None;
     }
 
     /// The hasher, after it has taken all pieces.
     pub(super) async fn finish(self) -> UploadHasher {
-        match self {
-            Self::Inline(hasher) => *hasher,
-            Self::Overlapping { earlier, batch, .. } => *hash_batch(earlier.await, &batch),
-        }
+        *hash_batch(self.earlier.await, &self.batch)
     }
 }
 

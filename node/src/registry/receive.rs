@@ -15,12 +15,14 @@ use crate::{
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt, stream};
-use std::sync::atomic::Ordering;
+use std::{sync::atomic::Ordering, time::Duration};
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 /// Longest request in seconds (some stores drop multipart uploads after 24 h).
 const REQUEST_SECONDS_MAX: u64 = 20 * 3_600;
+/// A client that sends nothing for this time is slower than the hasher.
+const CLIENT_PAUSE: Duration = Duration::from_millis(20);
 
 /// What becomes [`Received`] at the end of the body.
 struct Progress {
@@ -57,7 +59,7 @@ impl Registry {
         let mut touched = began;
         let mut seen = session.looked_up; // not `began`: reading bytes back may have taken long
         let mut copier = None;
-        while let Some(bytes) = self.next(body).await? {
+        while let Some(bytes) = self.next_for(&mut received.hasher, body).await? {
             received.length += bytes.len() as u64;
             received.hasher.update(&bytes).await;
             received.sums.update(&bytes);
@@ -86,6 +88,15 @@ impl Registry {
             copier.finish();
         }
         self.still_open(session, &mut seen).await
+    }
+
+    /// Like [`Registry::next`]. An upload whose client pauses must not keep faster ones from overlapping their hashing.
+    async fn next_for(&self, hasher: &mut HashPipeline, body: &mut Body) -> Result<Option<Bytes>, Error> {
+        if let Ok(next) = timeout(CLIENT_PAUSE, self.next(body)).await {
+            return next;
+        }
+        hasher.flush().await;
+        self.next(body).await
     }
 
     /// Checks that the session is still open, unless it was checked recently. After a long pause of this process, the session may

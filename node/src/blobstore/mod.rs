@@ -156,6 +156,11 @@ pub trait BlobStore: Send + Sync + 'static {
         false
     }
 
+    /// False while there are two stores, and one of them lacks this object.
+    async fn is_replicated(&self, _key: &Key, _length: u64) -> Result<bool, Error> {
+        Ok(true)
+    }
+
     /// Length of the object in bytes; `None` if it does not exist.
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error>;
 

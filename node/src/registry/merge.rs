@@ -14,7 +14,8 @@ use super::{
     session::{Received, Session},
     uploads::{id_bytes, new_id},
 };
-use crate::{auth::Grant, clock::millis, metadata::View};
+use crate::{auth::Grant, blobstore::Key, clock::millis, metadata::View};
+use bytes::Bytes;
 use flotilla_proto::{
     metadata::changes::MergeOutcome,
     oci::{Algorithm, Digest, RepositoryName},
@@ -23,6 +24,7 @@ use flotilla_proto::{
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
 use std::{collections::VecDeque, time::Duration};
+use tokio::time::{sleep, timeout};
 use tracing::debug;
 use uuid::Uuid;
 
@@ -32,6 +34,9 @@ const QUEUE_MAX: usize = 256;
 const SESSION_IDLE: Duration = Duration::from_secs(5 * 60);
 /// Number of attempts for one blob within an hour, which is the time for which the state remembers an ended session.
 const ATTEMPTS_MAX: u8 = 3;
+/// Longest wait for the second store, and the first pause between two looks at it.
+const REPLICA_WAIT_MAX: Duration = Duration::from_secs(6 * 3_600);
+const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// A session must name a repository. A merge links nothing there, and does not create it.
 const SESSION_REPOSITORY: &str = "flotilla/merge";
 
@@ -64,7 +69,7 @@ impl Registry {
     /// do, or if another node does it.
     pub(crate) async fn merge(&self, digest: Digest, throttle: impl FnOnce(Body) -> Body) -> Result<bool, Error> {
         let Some(segments) = self.segments_to_merge(digest).await? else { return Ok(false) };
-        let Some(id) = free_session_id(&self.0.metadata.view()?, &segments[0])? else { return Ok(false) };
+        let Some(id) = next_session_id(&self.0.metadata.view()?, &segments[0])? else { return Ok(false) };
         let body = throttle(self.read_segments(&segments)?.map_err(BodyError::from).boxed());
 
         let repository: RepositoryName = SESSION_REPOSITORY.parse().expect("the name is valid");
@@ -77,11 +82,13 @@ impl Registry {
             let session = Session { idle, ..self.open_session(&grant, id).await? };
             self.copy_and_swap(&session, digest, body).await
         };
-        let result = match copy.await {
-            // Another node has begun at the same moment, in the same session, and has ended it.
-            Err(Error::UploadUnknown(_)) => Ok(false),
-            result => result,
-        };
+        let result = copy.await;
+
+        // Nodes that begin at the same moment share the session. The first to record its object goes on.
+        let has_lost_race = matches!(result, Err(Error::UploadUnknown(_) | Error::OffsetMismatch { .. }));
+        if has_lost_race {
+            return Ok(false);
+        }
 
         let is_committed = matches!(result, Ok(true));
         if !is_committed && let Err(error) = self.cancel_upload(&grant, id).await {
@@ -110,10 +117,15 @@ impl Registry {
         // Dropping the object aborts its write.
         let object = object.filter(|_| hasher.finish() == digest).ok_or(Error::BlobDamaged(digest))?;
 
+        // The leader copies an object to the second store as soon as the log names it.
+        let key = object.0.clone();
+        self.record_chunk(session, self.store(object, length, sums).await?, Bytes::new()).await?;
+        self.wait_for_replica(session, &key, length).await?;
+
         let commit = wire::CommitBlob {
             session_id: id_bytes(session.id),
-            at: 0,
-            segment: Some(self.store(object, length, sums).await?),
+            at: length,
+            segment: None,
             digest: digest.to_bytes().into(),
             size: length,
             new_repository_id: new_id(),
@@ -125,11 +137,27 @@ impl Registry {
             }
         }
     }
+
+    /// Waits until a second store has the new object, too. An earlier swap would leave an old image with a single copy.
+    async fn wait_for_replica(&self, session: &Session, key: &Key, length: u64) -> Result<(), Error> {
+        let wait = async {
+            let mut pause = FIRST_PAUSE;
+            while !matches!(self.0.blobs.is_replicated(key, length).await, Ok(true)) {
+                sleep(pause).await;
+                pause = (pause * 2).min(session.idle / 4);
+                self.touch(session).await;
+            }
+        };
+        match self.0.lifecycle.draining().run_until_cancelled(timeout(REPLICA_WAIT_MAX, wait)).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(_)) | None => Err(Error::Conflict("the second store has not got the new object".to_owned())),
+        }
+    }
 }
 
 /// The id for the next attempt; `None` while one runs, and after too many. In a rollout all nodes queue the same blob. They derive
 /// the same ids from its first object, and so see each other's sessions.
-fn free_session_id(view: &View, first: &wire::Segment) -> Result<Option<Uuid>, Error> {
+fn next_session_id(view: &View, first: &wire::Segment) -> Result<Option<Uuid>, Error> {
     for attempt in 0..ATTEMPTS_MAX {
         let hash = Digest::of(Algorithm::Sha256, format!("merge {attempt} {}", first.key).as_bytes());
         let id = Uuid::from_bytes(*hash.raw().first_chunk().expect("SHA-256 has 32 bytes"));

@@ -146,7 +146,7 @@ impl Registry {
     }
 
     /// Renews the session's lease while bytes arrive. A failure is ignored: the next renewal is still in time.
-    async fn touch(&self, session: &Session) {
+    pub(super) async fn touch(&self, session: &Session) {
         let idle_ms = millis(session.idle);
         let session_id = Bytes::copy_from_slice(session.id.as_bytes());
         let deadline = Instant::now() + self.0.settings.degraded_patience;

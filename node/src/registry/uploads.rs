@@ -100,7 +100,7 @@ impl Registry {
             session_id: id_bytes(id),
             repository: grant.repository().to_string(),
             algorithm: algorithm as u32,
-            idle_ms: self.idle_ms(),
+            idle_ms: millis(self.0.settings.upload_idle),
             hard_ms: millis(self.0.settings.upload_age),
         }
     }
@@ -211,21 +211,32 @@ impl Registry {
         let registry = self.clone();
         self.outlive(id, async move {
             let segment = registry.store(object, received.length, received.sums).await?;
-            let command = wire::RecordChunk {
-                session_id: id_bytes(id),
-                from,
-                hash_state: received.hasher.into_state().into(),
-                segment: Some(segment),
-                idle_ms: registry.idle_ms(),
-            };
-            match registry.change_long(None, command).await? {
-                ChunkOutcome::ChunkRecorded(recorded) => Ok(Upload { id, offset: recorded.offset }),
-                ChunkOutcome::SessionUnknown(_) => Err(Error::UploadUnknown(id)),
-                ChunkOutcome::OffsetMismatch(actual) => Err(Error::OffsetMismatch { id, offset: actual.offset }),
-                ChunkOutcome::SessionFull(_) => Err(Error::UploadFull(id)),
-            }
+            registry.record_chunk(&session, segment, received.hasher.into_state().into()).await
         })
         .await
+    }
+
+    /// Adds a stored object to the session.
+    pub(super) async fn record_chunk(
+        &self,
+        session: &Session,
+        segment: wire::Segment,
+        hash_state: Bytes,
+    ) -> Result<Upload, Error> {
+        let id = session.id;
+        let command = wire::RecordChunk {
+            session_id: id_bytes(id),
+            from: session.record.offset,
+            hash_state,
+            segment: Some(segment),
+            idle_ms: millis(session.idle),
+        };
+        match self.change_long(None, command).await? {
+            ChunkOutcome::ChunkRecorded(recorded) => Ok(Upload { id, offset: recorded.offset }),
+            ChunkOutcome::SessionUnknown(_) => Err(Error::UploadUnknown(id)),
+            ChunkOutcome::OffsetMismatch(actual) => Err(Error::OffsetMismatch { id, offset: actual.offset }),
+            ChunkOutcome::SessionFull(_) => Err(Error::UploadFull(id)),
+        }
     }
 
     /// Appends the last chunk and commits the upload as the blob `digest`. Repeating a successful call succeeds again.
@@ -425,10 +436,6 @@ impl Registry {
         }
         let ended = view.ended(id.as_bytes())?.filter(|ended| ended.repository == name.as_str());
         Ok(ended.as_ref().and_then(committed).map_or(SessionState::Unknown, SessionState::Committed))
-    }
-
-    fn idle_ms(&self) -> u64 {
-        millis(self.0.settings.upload_idle)
     }
 }
 

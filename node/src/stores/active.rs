@@ -44,6 +44,12 @@ impl BlobStore for Active {
         }
     }
 
+    async fn is_replicated(&self, key: &Key, length: u64) -> Result<bool, Error> {
+        let Some(pair) = self.stores.pair() else { return Ok(true) };
+        // After a switch, it may be the first one that lacks it.
+        Ok(pair.second.length(key).await? == Some(length) && pair.first.length(key).await? == Some(length))
+    }
+
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error> {
         self.stores.current().length(key).await
     }

@@ -13,8 +13,8 @@ use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-/// The rate is paid for in parts of this size. A timer for each piece would take longer than the piece.
-const PAYMENT_BYTES: u64 = 1 << 20;
+/// A timer for each piece of a body would take longer than the piece.
+const BYTES_BETWEEN_PAUSES: u64 = 1 << 20;
 
 pub(crate) struct BlobMerger {
     registry: Registry,
@@ -40,11 +40,11 @@ impl BlobMerger {
     /// Slows a body down to the rate. It fails when the node stops, so that the merge cleans up after itself.
     fn throttle(&self, body: Body, stop: CancellationToken) -> Body {
         let rate = self.rate.clone();
-        let mut unpaid: u64 = 0;
+        let mut since_pause: u64 = 0;
 
         let throttled = body.and_then(move |piece| {
-            unpaid += piece.len() as u64;
-            let due = (unpaid >= PAYMENT_BYTES).then(|| std::mem::take(&mut unpaid));
+            since_pause += piece.len() as u64;
+            let due = (since_pause >= BYTES_BETWEEN_PAUSES).then(|| std::mem::take(&mut since_pause));
             let rate = rate.clone();
             let stop = stop.clone();
             async move {

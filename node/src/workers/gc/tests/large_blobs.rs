@@ -136,3 +136,16 @@ async fn a_running_merge_keeps_others_away_and_does_not_bring_a_collected_blob_b
     world.collect().await;
     assert!(world.keys().is_empty() && world.view().blob_anywhere(&blob).unwrap().is_none());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_swap_waits_for_the_second_store() {
+    let (world, blob) = with_chunks().await;
+    world.store.second_store_lags.store(true, Relaxed);
+    let catch_up = async {
+        tokio::time::sleep(HOUR).await;
+        assert!(world.keys().len() == 3 && !is_redirected(&world, blob).await);
+        world.store.second_store_lags.store(false, Relaxed);
+    };
+    let (merged, ()) = tokio::join!(merge_queued(&world), catch_up);
+    assert!(merged == 1 && is_redirected(&world, blob).await);
+}

@@ -86,6 +86,7 @@ pub(super) struct Store {
     pub(super) stuck: Mutex<BTreeSet<Key>>,
     /// True if requests for the length of an object fail.
     pub(super) blind: AtomicBool,
+    pub(super) second_store_lags: AtomicBool,
 }
 
 #[async_trait]
@@ -96,6 +97,10 @@ impl BlobStore for Store {
 
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
         self.memory.read(key, range).await
+    }
+
+    async fn is_replicated(&self, _key: &Key, _length: u64) -> Result<bool, Error> {
+        Ok(!self.second_store_lags.load(Relaxed))
     }
 
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error> {

@@ -13,6 +13,7 @@ pub(in super::super) struct Merges;
 pub(in super::super) enum MergesAct {
     /// Opens the session, and writes the object.
     Copy,
+    Record,
     Swap,
     EndSession,
     /// A step of a client or of the collection.
@@ -35,13 +36,20 @@ impl Scene for Merges {
     fn acts(&self, world: &World, broken: Broken, acts: &mut Vec<MergesAct>) {
         match world.at("merge") {
             0 => acts.push(MergesAct::Copy),
-            1 => acts.extend([MergesAct::Swap, MergesAct::EndSession]),
+            1 => acts.extend([MergesAct::Record, MergesAct::EndSession]),
+            2 => acts.extend([MergesAct::Swap, MergesAct::EndSession]),
             _ => {}
         }
 
         let mut others = Vec::new();
         Deletes.acts(world, broken, &mut others);
-        acts.extend(others.into_iter().filter(|act| *act != DeletesAct::Lose).map(MergesAct::Other));
+        // The scene `Deletes` covers what the others do without a running merge.
+        let is_relevant = |act: &DeletesAct| match act {
+            DeletesAct::Lose => false,
+            DeletesAct::Push | DeletesAct::Read => world.at("merge") == 2,
+            _ => world.at("merge") >= 2,
+        };
+        acts.extend(others.into_iter().filter(is_relevant).map(MergesAct::Other));
     }
 
     fn act(&self, world: &mut World, broken: Broken, act: &MergesAct) {
@@ -51,10 +59,20 @@ impl Scene for Merges {
                 world.apply(broken, open_session(SESSION, 100));
                 world.store.insert(KEY.to_owned(), DIGEST);
             }
-            MergesAct::Swap => {
+            MergesAct::Record => {
                 world.step("merge");
                 let segment = wire::Segment { key: KEY.to_owned(), length: 1, ..wire::Segment::default() };
-                let Command::CommitBlob(commit) = commit(SESSION, 0, Some(segment), DIGEST) else { unreachable!() };
+                let chunk = wire::RecordChunk {
+                    session_id: id(SESSION),
+                    segment: Some(segment),
+                    idle_ms: 100,
+                    ..Default::default()
+                };
+                world.apply(broken, Command::RecordChunk(chunk));
+            }
+            MergesAct::Swap => {
+                world.step("merge");
+                let Command::CommitBlob(commit) = commit(SESSION, 1, None, DIGEST) else { unreachable!() };
                 world.apply(broken, Command::MergeBlob(wire::MergeBlob { commit: Some(commit) }));
 
                 let blob = world.view().blob_anywhere(&digest(DIGEST)).expect("read");

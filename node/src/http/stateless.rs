@@ -227,6 +227,8 @@ fn headers_for_member(head: &Parts, origin: &Origin<'_>) -> HeaderMap {
     remove_hop_by_hop(&mut fields);
     // The body states its own length.
     fields.remove(header::CONTENT_LENGTH);
+    // A proxy before the members would compress layouts, and drop the lengths by which a response can be continued.
+    fields.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     fields.insert(header::HOST, headers::value(origin.authority));
 
     let client = head.extensions.get::<Client>().map(|client| client.0);

@@ -40,7 +40,16 @@ pub(crate) enum RelayedBody {
 }
 
 impl StatelessNode {
-    pub(crate) async fn relay(self: &Arc<Self>, mut request: MemberRequest) -> Result<Relayed, Error> {
+    pub(crate) async fn relay(self: &Arc<Self>, request: MemberRequest) -> Result<Relayed, Error> {
+        let result = self.ask_members(request).await;
+        // The readiness names all other failures, but probes do not show this one.
+        if let Err(error @ Error::WrongAnswer(_)) = &result {
+            self.failure_warnings.warn(|| format!("a proxy may have changed the response of a member: {error}"));
+        }
+        result
+    }
+
+    async fn ask_members(self: &Arc<Self>, mut request: MemberRequest) -> Result<Relayed, Error> {
         request.headers.insert(STATELESS, Wants::Layout.header_value());
         let MemberAnswer { status, mut headers, body } = self.members.send(&request, FREE_BYTES_MAX).await?;
 

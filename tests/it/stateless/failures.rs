@@ -171,6 +171,19 @@ async fn a_download_whose_ticket_ends_gets_a_new_one_or_the_rest_from_a_member()
 }
 
 #[tokio::test]
+async fn a_proxy_before_the_members_is_not_asked_to_compress() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let address = cluster.nodes[0].http.clone();
+    let proxy = Mock::start(move |asked| forward(address.clone(), asked)).await.unwrap();
+    let stateless = Stateless::start(std::slice::from_ref(&proxy.address), 1).await.unwrap();
+
+    let blob = push(&cluster.client(), 1, 1_000).await;
+    get(&stateless.nodes[0], &blob, &[("accept-encoding", "gzip")]).await.expect(200).unwrap();
+    let for_layout = proxy.seen().into_iter().find(|asked| asked.uri().path() == blob).unwrap();
+    assert_eq!(header(&for_layout, "accept-encoding"), "identity");
+}
+
+#[tokio::test]
 #[ignore = "needs root"]
 async fn a_full_disk_fails_no_pull() {
     struct Mounted(std::path::PathBuf);

@@ -1,5 +1,6 @@
 //! HTTP/1.1 over a plain socket: sends any bytes, and parses one response at a time, as strictly as RFC 9112 requires.
 
+use crate::in_time;
 use anyhow::{Context, Result, bail, ensure};
 use std::{fmt::Display, panic::Location, time::Duration};
 use tokio::{
@@ -208,7 +209,9 @@ impl Wire {
 
     /// Sends a request and reads at the same time, because the response may arrive before the last byte is sent.
     pub async fn exchange(&mut self, request: &Request) -> Result<Answer> {
-        timeout(LIMIT, self.exchange_patiently(request)).await.context("no whole answer within 10 s")?
+        let limit = in_time(LIMIT);
+        let answer = timeout(limit, self.exchange_patiently(request)).await;
+        answer.with_context(|| format!("no whole answer within {limit:?}; {} bytes wait", self.received.len()))?
     }
 
     async fn exchange_patiently(&mut self, request: &Request) -> Result<Answer> {

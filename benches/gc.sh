@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Measures the cost of garbage collection.
 #
-#   benches/gc.sh [cost|load|theirs] [--quick] [--check] [--s3] [--dead N] [--live "N N ..."] [--pairs N]
+#   benches/gc.sh [cost|load|theirs] [--quick] [--check] [--s3] [--dead N] [--live "N N ..."] [--pairs N] [--nodes N] [--rate N]
 #
 # cost    collects DEAD (2,000) unreferenced blobs beside 10,000 and beside 1,000,000 live ones: log entries, requests to the
 #         store, CPU time, blobs per second. About nine minutes.
 # load    latency of the same load with collection paused and at its default rate, in five pairs. Four minutes.
+#         By default, one node gets 400 requests per second.
 # theirs  compares with Debian's docker-registry and its `garbage-collect` on the same data. Four minutes.
 #
 # --check  fails if a limit is violated. cost: log entries and delete requests of the last row within 5 % of the first row, CPU
@@ -24,7 +25,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-what=cost quick='' check='' s3='' dead=2000 lives='' pairs=5
+what=cost quick='' check='' s3='' dead=2000 lives='' pairs=5 nodes=1 rate=400
 while [ $# -gt 0 ]; do
   case $1 in
     cost | load | theirs) what=$1 ;;
@@ -34,7 +35,9 @@ while [ $# -gt 0 ]; do
     --dead) dead=$2; shift ;;
     --live) lives=$2; shift ;;
     --pairs) pairs=$2; shift ;;
-    *) sed -n '2,23s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    --rate) rate=$2; shift ;;
+    --nodes) nodes=$2; shift ;;
+    *) sed -n '2,24s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   esac
   shift
 done
@@ -48,7 +51,16 @@ done
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/flotilla-gc.XXXXXX")
 pid='' pusher=''
+# The nodes besides the first.
+other_pids=() other_ops=() other_urls=()
 stop() {
+  local other
+  for other in "${other_pids[@]}"; do
+    kill -9 "$other" 2>/dev/null || true
+    wait "$other" 2>/dev/null || true
+  done
+  other_pids=()
+
   [ -n "$pid" ] || return 0
   kill "$pid" 2>/dev/null || true
   wait "$pid" 2>/dev/null || true
@@ -108,6 +120,10 @@ YAML
   start
   stop
   "$tools/seed" metadata --config "$work/node.yml" "$@" >&2
+  if [ "$nodes" != 1 ]; then
+    # The seeded blobs are not in the log. After a recovery, a new node gets a snapshot instead.
+    "$bin/flotilla" recover --accept-loss --ignore-archive "$work/node.yml" >/dev/null
+  fi
   start
 }
 
@@ -122,6 +138,24 @@ start() {
   done
 }
 
+# add_node NAME: starts one more node, and waits until it has joined the first.
+add_node() {
+  local public debug cluster
+  public=127.0.0.1:$(free_port)
+  debug=127.0.0.1:$(free_port)
+  cluster=127.0.0.1:$(free_port)
+
+  REGISTRY_HTTP_ADDR=$public REGISTRY_HTTP_DEBUG_ADDR=$debug REGISTRY_CLUSTER_DATADIR=$data/$1 \
+    REGISTRY_CLUSTER_ADDR=$cluster REGISTRY_CLUSTER_ADVERTISE=$cluster \
+    "$bin/flotilla" serve "$work/node.yml" >>"$work/$1.log" 2>&1 &
+  other_pids+=($!)
+  other_ops+=("http://$debug/metrics")
+  other_urls+=(--url "http://$public")
+
+  curl -fs --retry 60 --retry-delay 1 --retry-connrefused "http://$debug/readyz" >/dev/null ||
+    fail "$1 has not joined: $(tail -n 20 "$work/$1.log")"
+}
+
 # gone: stops the node and deletes its data; fails if the scrub found missing objects.
 gone() {
   [ "$(metric flotilla_gc_objects_missing_total)" = 0 ] || fail 'the scrub checked live blobs whose objects were not seeded'
@@ -130,10 +164,11 @@ gone() {
 }
 
 flotillactl() { "$bin/flotillactl" "$@" --data "$data/node" >/dev/null; }
+voters() { "$bin/flotillactl" status --json --data "$data/node" | jq '[.members[] | select(.voter)] | length'; }
 due() { "$bin/flotillactl" gc status --json --data "$data/node" | jq '.queues[] | select(.name == "links") | .due'; }
 
-# metric REGEX: prints the sum of the matching series.
-metric() { curl -fs "http://$ops/metrics" | awk -v re="^$1" '$1 ~ re {sum += $NF} END {printf "%.0f", sum}'; }
+# metric REGEX: prints the sum of the matching series of all nodes.
+metric() { curl -fs "http://$ops/metrics" "${other_ops[@]}" | awk -v re="^$1" '$1 ~ re {sum += $NF} END {printf "%.0f", sum}'; }
 deleted() { metric flotilla_gc_objects_deleted_total; }
 
 # figures: prints ENTRIES DELETES LISTS OTHERS CPU-MS since the node started. ENTRIES leaves out clock ticks and swept hours.

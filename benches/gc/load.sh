@@ -1,27 +1,31 @@
 # shellcheck shell=bash disable=SC2154 # part of gc.sh
 # The seeded backlog lasts for all measurements: unless collection is paused, it deletes due blobs at the default rate.
 [ -z "$s3" ] || fail 'load is measured on a directory'
-seconds=10 rate=400
+seconds=10
 [ -z "$quick" ] || seconds=6
-found load 'unsafedelays: true, deletedelay: 1s, breaker: off' --live "${lives:-10000}" --dead $((pairs * (seconds + 15) * 1000))
+found load 'unsafedelays: true, deletedelay: 1s, breaker: off' --live "${lives:-10000}" --dead $((pairs * (seconds + 10 + 5 * nodes) * 1000))
+for number in $(seq 2 "$nodes"); do add_node "node$number"; done
+flotillactl cluster voters "$nodes"
+until [ "$(voters)" = "$nodes" ]; do sleep 0.2; done
 
 # window SIDE: prints the latencies p50 and p99 in µs, and operations per second.
 window() {
-  "$tools/flotilla-load" run --scenario mixed --url "$url" --size 65536 --concurrency 8 --rate $rate --seconds $seconds --warmup 2 \
+  "$tools/flotilla-load" run --scenario mixed --url "$url" "${other_urls[@]}" --size 65536 --concurrency 8 --rate "$rate" --seconds $seconds --warmup 2 \
     --repository "bench/load" >"$work/load.json" || fail "operations failed while collection was $1"
   jq -r '"\(.latency_us.p50) \(.latency_us.p99) \(.ops_per_second)"' "$work/load.json"
 }
 without() {
   flotillactl gc pause 'a bench'
-  # Deletions that have started continue after the pause.
-  until [ "$(metric flotilla_gc_deletes_started_total)" = "$(deleted)" ]; do sleep 0.2; done
+  # Deletions that have started continue after the pause, except in a recovered cluster, which several nodes are here.
+  until [ "$nodes" != 1 ] || [ "$(metric flotilla_gc_deletes_started_total)" = "$(deleted)" ]; do sleep 0.2; done
   window paused
 }
 with() {
   local began count
   flotillactl gc resume
   count=$(deleted)
-  until [ "$(deleted)" -gt "$count" ]; do sleep 0.1; done
+  # The workers of the nodes wake up one after the other.
+  until [ "$(deleted)" -gt $((count + (nodes - 1) * 1000)) ]; do sleep 0.1; done
   count=$(deleted) began=$(now)
   window on
   [ "$(due)" -gt 0 ] || fail 'the backlog was too small'

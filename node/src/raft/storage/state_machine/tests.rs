@@ -11,6 +11,7 @@ use crate::{
     },
 };
 use bytes::Bytes;
+use flotilla_proto::oci::{Algorithm, Digest};
 use flotilla_proto::wire::{
     cluster::{SnapshotChunk, SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part},
     metadata as commands,
@@ -232,6 +233,41 @@ async fn time_forces_a_checkpoint() {
     let mut durable = handle.durable();
     apply(&mut machine, [tick(0)]).await.unwrap();
     durable.wait_for(Option::is_some).await.unwrap();
+}
+
+/// Creates a repository for each name, with a manifest of 300 bytes.
+fn pushes(index: u64, names: impl IntoIterator<Item = String>) -> Entry {
+    let put = |repository: String| {
+        let body = format!("{repository:300}");
+        let digest = Digest::of(Algorithm::Sha256, body.as_bytes());
+        let put = commands::PutManifest {
+            repository,
+            digest: digest.to_bytes().into(),
+            media_type: "application/vnd.oci.image.manifest.v1+json".to_owned(),
+            body: body.into(),
+            new_repository_id: digest.raw()[..16].to_vec().into(),
+            ..Default::default()
+        };
+        let command = Some(commands::Command { kind: Some(commands::command::Kind::PutManifest(put)) });
+        commands::Operation { command, ..Default::default() }
+    };
+    normal(index, commands::Batch { operations: names.into_iter().map(put).collect() }.encode_to_vec())
+}
+
+#[tokio::test]
+async fn a_checkpoint_follows_each_writeback() {
+    let dir = TempDir::new().unwrap();
+    let options = Options::new(dir.path().join("state"), "cluster");
+    let (mut machine, handle) =
+        StateMachine::open(Options { checkpoint_every: Duration::from_millis(5), ..options }).unwrap();
+
+    for index in 0..2 {
+        apply(&mut machine, [pushes(index, (0..1_000).map(|number| format!("r{index}-{number}")))]).await.unwrap();
+        handle.durable().wait_for(|durable| *durable == Some(log_id(index))).await.unwrap();
+    }
+
+    let crashed = crash(dir.path());
+    assert_eq!(open(crashed.path()).1.view().unwrap().cluster().unwrap().repositories, 2_000);
 }
 
 #[tokio::test]

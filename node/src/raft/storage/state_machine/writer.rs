@@ -13,13 +13,19 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
+use futures_util::future::OptionFuture;
 use openraft::{EntryPayload, storage::EntryResponder};
 use prost::Message as _;
-use std::{collections::BTreeSet, io, sync::Arc};
-use tokio::sync::{mpsc, oneshot};
+use std::{collections::BTreeSet, fs::File, io, sync::Arc};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinHandle,
+};
 
 /// Number of keys that may change during a rewrite. No entry is applied while they are copied.
 const CHANGED_KEYS_MAX: usize = 100_000;
+/// Size of the changes, in bytes, from which a periodic checkpoint begins with a writeback.
+const WRITEBACK_BYTES_MIN: u64 = 256 << 10;
 
 type Answer<T> = oneshot::Sender<io::Result<T>>;
 
@@ -61,11 +67,20 @@ impl Writer {
         let every = self.shared.options.checkpoint_every;
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + every, every);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut writeback: Option<JoinHandle<io::Result<()>>> = None;
         loop {
             let task = tokio::select! {
                 task = tasks.recv() => task,
-                _ = ticks.tick() => {
-                    self.on_tick();
+                _ = ticks.tick(), if writeback.is_none() => {
+                    writeback = self.begin_writeback();
+                    if writeback.is_none() {
+                        self.on_tick(Ok(()));
+                    }
+                    continue;
+                }
+                Some(written) = OptionFuture::from(writeback.as_mut()) => {
+                    writeback = None;
+                    self.on_tick(written.map_err(io::Error::other).flatten());
                     continue;
                 }
             };
@@ -92,11 +107,24 @@ impl Writer {
         reply(answer, result);
     }
 
-    fn on_tick(&mut self) {
+    /// Syncs the file on another thread, if much has changed. No entry is applied during a checkpoint, and most of its time would
+    /// go into writing these scattered pages.
+    fn begin_writeback(&self) -> Option<JoinHandle<io::Result<()>>> {
+        if self.failed || self.changed_bytes? < WRITEBACK_BYTES_MIN {
+            return None;
+        }
+
+        // The kernel reports a failed write once for each `open`. So this sync hides no error from that of a checkpoint.
+        let file = File::open(&self.shared.database().path).ok()?;
+        Some(self.shared.options.threads.block(move || file.sync_data()))
+    }
+
+    /// Makes a periodic checkpoint, which fails if its `writeback` has.
+    fn on_tick(&mut self, writeback: io::Result<()>) {
         let _work = self.shared.work.begin();
         if !self.failed
             && self.changed_bytes.is_some()
-            && let Err(error) = self.attempt(Self::checkpoint)
+            && let Err(error) = self.attempt(|writer| writeback.and_then(|()| writer.checkpoint()))
         {
             tracing::error!(%error, "checkpoint failed; the metadata state accepts no more changes");
         }

@@ -31,6 +31,8 @@ pub(super) struct Delete {
     /// Last key of the previous pass. The next one continues after it, so that keys that cannot be deleted do not block the
     /// others.
     after: Option<String>,
+    /// Number of objects that were deleted since `after` was last at the start of the queue.
+    deleted_in_round: u64,
     memory: Memory,
 }
 
@@ -86,7 +88,7 @@ impl Memory {
 impl Delete {
     pub(super) fn new(setup: Setup) -> Self {
         let pace = Pace::new(setup.rate);
-        Self { setup, pace, after: None, memory: Memory::default() }
+        Self { setup, pace, after: None, deleted_in_round: 0, memory: Memory::default() }
     }
 
     /// Keys to delete now, at most `limit`; true if there may be more.
@@ -111,7 +113,9 @@ impl Delete {
             if !whole {
                 self.after = None;
                 self.memory.prune(now);
-                return Ok((mine, false));
+                // During a long round, new keys have arrived before its position. A pause would let the queue grow.
+                let was_long = std::mem::take(&mut self.deleted_in_round) >= limit as u64;
+                return Ok((mine, was_long));
             }
         }
         Ok((mine, true))
@@ -182,6 +186,7 @@ impl Worker for Delete {
         // `gc.rate` is for the whole cluster, so each node uses its part of it.
         self.pace.spend_since(began, count * share.of as u64);
         self.setup.metrics.deleted.inc_by(count);
+        self.deleted_in_round += count;
         for keys in gone.chunks(step) {
             self.setup.metadata.change(wire::DeletesDone { keys: keys.to_vec() }).await?;
         }

@@ -44,8 +44,12 @@ impl<Q: Queue> Worker for Shorten<Q> {
     const NAME: &'static str = Q::NAME;
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
+        if !self.pace.wait(stop).await {
+            return Ok(Report::default());
+        }
+
         let limit = step_size(&*self.setup.metadata, Q::LIMIT_MAX);
-        if !self.pace.wait(stop).await || !Q::is_due(&self.setup.metadata.view()?, limit)? {
+        if !Q::is_due(&self.setup.metadata.view()?, limit)? {
             return Ok(Report::default());
         }
         let began = Instant::now();

@@ -103,6 +103,22 @@ async fn beside_clients_the_changes_are_small_and_the_requests_stay_large() {
 }
 
 #[tokio::test]
+async fn keys_that_arrive_during_a_long_round_are_deleted_without_a_pause() {
+    let mut world = World::new().await;
+    for number in 0..1_300_u32 {
+        world.push(number.to_be_bytes().to_vec()).await;
+    }
+    world.advance(25 * HOUR);
+    passes(&mut world.workers.collect).await;
+    world.advance(25 * HOUR);
+
+    world.apply(Command::StartDelete(wire::StartDelete { limit: 1_100 }));
+    assert_eq!(world.workers.delete.pass(&CancellationToken::new()).await.unwrap().done, 1_000);
+    assert_eq!(passes(&mut world.workers.start).await, 200);
+    assert_eq!(passes(&mut world.workers.delete).await, 300);
+}
+
+#[tokio::test]
 async fn what_reached_the_store_late_is_swept_and_the_hour_forgotten() {
     let mut world = World::new().await;
     let live = world.push("live").await;

@@ -14,8 +14,10 @@ use std::{
 
 /// Protected blocks leave this fraction of the capacity to the others.
 const PROBATION_DIVISOR: u64 = 4;
-/// Evicted blocks are remembered up to this multiple of the capacity.
+/// Evicted blocks are remembered up to this multiple of the capacity, or up to this number if that is more. The second read of a
+/// forgotten block counts as its first, so no part of an image beyond both limits is ever protected.
 const REMEMBERED_FACTOR: u64 = 2;
+const REMEMBERED_BLOCKS: usize = 1 << 15;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Rank {
@@ -122,7 +124,9 @@ impl<K: Copy + Eq + Hash, V> Ranking<K, V> {
                 self.put(key, Entry { rank: Rank::Evicted, ..entry });
             }
         }
-        while self.size_of(Rank::Evicted) / REMEMBERED_FACTOR > self.capacity {
+        while self.size_of(Rank::Evicted) / REMEMBERED_FACTOR > self.capacity
+            && self.queues[Rank::Evicted as usize].len() > REMEMBERED_BLOCKS
+        {
             self.take_oldest(Rank::Evicted);
         }
         evicted
@@ -163,7 +167,7 @@ mod tests {
                 ranking.offer(*block, 1, (), None);
             }
             ranking.offer(*block, 1, (), Some(0..10));
-            assert!(ranking.bytes() <= 100 && ranking.entries.len() <= 301);
+            assert!(ranking.bytes() <= 100 && ranking.entries.len() <= 100 + REMEMBERED_BLOCKS);
             is_missing
         };
         blocks.filter(misses).count()
@@ -198,6 +202,12 @@ mod tests {
     #[test]
     fn a_part_of_an_image_that_is_too_large_is_kept() {
         let mut ranking = Ranking::new(100);
-        assert_eq!([(); 4].map(|()| pull(&mut ranking, 0..150))[2..], [75, 75]);
+        pull(&mut ranking, 100_000..200_000);
+
+        // Each image meets a cache that is full of the one before.
+        for size in [150, 500, 5_000] {
+            let hits = [(); 4].map(|()| size - pull(&mut ranking, size..2 * size) as u64);
+            assert_eq!(hits[2..], [75, 75], "{size} blocks");
+        }
     }
 }

@@ -12,14 +12,34 @@ section! {
     pub struct BlobCache {
         /// memory for [copies](storage.md#hot-blobs) of blobs of up to 256 KiB, with a bucket; `off` for none
         memory: Room = "blobcache.memory", "32MiB";
-        /// room in the data directory for copies of larger ones; `off` for none
-        disk: Room = "blobcache.disk", "2GiB";
+        /// room in the data directory for copies of larger ones; `auto` follows the disk, from 2 to 64 GiB; `off` for none
+        "blobcache.disk", "auto";
+        fn(loader) {
+            /// `blobcache.disk`; `u64::MAX` for `auto`.
+            disk: Room = loader.read::<RoomOrAuto>("blobcache.disk").0;
+        }
     }
 }
 
 /// A size in bytes; 0 for `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room(pub u64);
+
+impl Room {
+    /// A size that follows the disk.
+    pub(crate) const AUTO: Self = Self(u64::MAX);
+}
+
+struct RoomOrAuto(Room);
+
+impl Kind for RoomOrAuto {
+    fn parse(value: &Value) -> Result<Self, Wrong> {
+        if value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("auto")) {
+            return Ok(Self(Room::AUTO));
+        }
+        Room::parse(value).map(Self)
+    }
+}
 
 impl Kind for Room {
     fn parse(value: &Value) -> Result<Self, Wrong> {

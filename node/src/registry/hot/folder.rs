@@ -1,9 +1,8 @@
 //! The folder of the cache, with a file for each block. It shares the disk with the Raft log, and leaves it room.
 
-use super::{OVERHEAD, block::Id};
-use crate::{registry::blocks::BLOCK, telemetry::Throttle};
+use super::{OVERHEAD, block::Id, space::DiskSpace};
+use crate::{config::Room, registry::blocks::BLOCK, telemetry::Throttle};
 use parking_lot::Mutex;
-use rustix::fs::statvfs;
 use std::{
     collections::VecDeque,
     fmt,
@@ -19,9 +18,6 @@ use std::{
 };
 use tokio::{runtime::Handle, task::spawn_blocking, time::Instant};
 
-/// The cache leaves this part of the disk free, as a divisor, or else [`SPARE_MAX`] bytes.
-const SPARE_SHARE: u64 = 4;
-const SPARE_MAX: u64 = 16 << 30;
 /// Time without new files after a write has failed.
 const PAUSE: Duration = Duration::from_secs(10);
 
@@ -83,7 +79,7 @@ pub(super) struct CacheFile {
 
 impl Folder {
     /// Also returns the files of the last run, the oldest first. Blocks.
-    pub(super) fn open(data_dir: &Path, capacity: u64) -> (Arc<Self>, Vec<CacheFile>) {
+    pub(super) fn open(data_dir: &Path, wanted: Room) -> (Arc<Self>, Vec<CacheFile>) {
         let folder = Arc::new(Self { data_dir: data_dir.to_owned(), ..Self::default() });
         let mut names = Vec::new();
         for entry in fs::read_dir(folder.path()).into_iter().flatten().map_while(Result::ok) {
@@ -98,7 +94,7 @@ impl Folder {
         let used = names.iter().map(|name| name.length + OVERHEAD).sum();
         folder.used.store(used, Relaxed);
         folder.next_serial.store(names.last().map_or(0, |name| name.serial.wrapping_add(1)), Relaxed);
-        folder.set_capacity(capacity, used);
+        folder.set_capacity(wanted, used);
         let files = names.into_iter().map(|name| CacheFile { folder: folder.clone(), name }).collect();
         (folder, files)
     }
@@ -125,7 +121,7 @@ impl Folder {
         if self.paused_until.lock().is_some_and(|end| Instant::now() < end) {
             return None;
         }
-        let capacity = self.capacity.load(Relaxed);
+        let capacity = self.capacity();
         let used_max = capacity + capacity / if need == Need::Now { 2 } else { 4 };
         self.used
             .fetch_update(Relaxed, Relaxed, |used| Some(used + length + OVERHEAD).filter(|used| *used <= used_max))
@@ -137,23 +133,18 @@ impl Folder {
     }
 
     /// Sets the capacity to `wanted`, or to what the disk allows, and returns it. The cache has `held` bytes now.
-    pub(super) async fn fit(self: &Arc<Self>, wanted: u64, held: u64) -> u64 {
+    pub(super) async fn fit(self: &Arc<Self>, wanted: Room, held: u64) -> u64 {
         let folder = self.clone();
         _ = spawn_blocking(move || folder.set_capacity(wanted, held)).await;
+        self.capacity()
+    }
+
+    fn set_capacity(&self, wanted: Room, held: u64) {
+        self.capacity.store(DiskSpace::of(&self.data_dir).capacity(wanted, held), Relaxed);
+    }
+
+    pub(super) fn capacity(&self) -> u64 {
         self.capacity.load(Relaxed)
-    }
-
-    fn set_capacity(&self, wanted: u64, held: u64) {
-        // A third is for the excess that `reserve` allows.
-        self.capacity.store(wanted.min(self.room(held) / 3 * 2), Relaxed);
-    }
-
-    /// Bytes that new files could take if `held` bytes were deleted. Blocks.
-    fn room(&self, held: u64) -> u64 {
-        // The directory of a stateless node may be deleted while it runs.
-        let Some(disk) = self.data_dir.ancestors().find_map(|dir| statvfs(dir).ok()) else { return 0 };
-        let spare = (disk.f_blocks * disk.f_frsize / SPARE_SHARE).min(SPARE_MAX);
-        (disk.f_bavail * disk.f_frsize + held).saturating_sub(spare)
     }
 
     fn delete(&self, name: Name) {
@@ -192,7 +183,7 @@ impl CacheFile {
     pub(super) fn create(&self, fill: impl FnOnce(File) -> io::Result<()>) -> io::Result<()> {
         let folder = &self.folder;
         folder.help_deleting(self.name.length);
-        let created = if folder.room(0) < self.name.length {
+        let created = if DiskSpace::of(&folder.data_dir).usable() < self.name.length {
             Err(io::ErrorKind::StorageFull.into())
         } else {
             let create_folder = || fs::DirBuilder::new().recursive(true).mode(0o700).create(folder.path());

@@ -13,6 +13,7 @@ mod push;
 mod ranking;
 mod reader;
 mod source;
+mod space;
 #[cfg(test)]
 mod tests;
 
@@ -102,9 +103,9 @@ impl Hot {
         metrics: Metrics,
         lifecycle: &Lifecycle,
     ) -> anyhow::Result<Arc<Self>> {
-        let (folder, files) = Folder::open(data_dir, config.disk.0);
+        let (folder, files) = Folder::open(data_dir, config.disk);
         let index = Arc::<Index>::default();
-        let mut disk = Ranking::new(config.disk.0);
+        let mut disk = Ranking::new(folder.capacity());
         for file in files {
             let block = Block::new(file.name.id, file.name.length, &index);
             block.settle(Ok(Content::File(file)));
@@ -131,7 +132,7 @@ impl Hot {
     async fn follow_free_space(self: Arc<Self>) {
         while self.lifecycle.draining().run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
             let held = self.disk.lock().bytes();
-            let capacity = self.folder.fit(self.config.disk.0, held).await;
+            let capacity = self.folder.fit(self.config.disk, held).await;
             let _evicted = self.disk.lock().resize(capacity);
         }
     }

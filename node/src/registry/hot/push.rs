@@ -35,7 +35,7 @@ impl Copier {
     pub(in crate::registry) fn new(settings: &Settings, key: &Key) -> Option<Self> {
         let hot = settings.hot.clone()?;
         // The end of a longer object would evict its start.
-        let mut length_max = SMALL_MAX.max(hot.config.disk.0 / 2);
+        let mut length_max = SMALL_MAX.max(hot.folder.capacity() / 2);
         // A copy would be of no use to clients that are redirected, or would end their redirects.
         if settings.redirects_anyone() {
             length_max = length_max.min(settings.redirect_above);

@@ -525,14 +525,18 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
         (0..lists.len()).map(|list| quantile(times.iter().copied().skip(list).step_by(lists.len()).collect(), 99));
     let list_ms = each.fold(0.0, f64::max);
     let name_ms = quantile(read_pages(&client, &searches, 200).await, 99);
+    let tag_ms = quantile(read_pages(&client, &searches[searches.len() - 1..], 50).await, 50);
     let digest_ms = quantile(read_pages(&client, &for_both(&digests), 12).await, 99);
     // Each of the following turns pushes images, and these would count too.
     results.add("MiB of further memory", mib(&mut site.cluster.nodes[0]) - before, 25.0);
 
     let get_ms = manifest_get_ms(&mut site.cluster.nodes[0]).await;
-    println!("ms: list {list_ms:.0}, name {name_ms:.0}, digest {digest_ms:.0}, manifest GET {get_ms:.3}");
+    println!(
+        "ms: list {list_ms:.0}, name {name_ms:.0}, tag {tag_ms:.1}, digest {digest_ms:.0}, manifest GET {get_ms:.3}"
+    );
     results.add("p99 of the slowest list, in manifest GETs", list_ms / get_ms, 2_500.0);
     results.add("p99 of a search for a name, in manifest GETs", name_ms / get_ms, 2_500.0);
+    results.add("median of a search for a tag, in manifest GETs", tag_ms / get_ms, 150.0);
     results.add("slowest search for a digest, in manifest GETs", digest_ms / get_ms, 5_000.0);
 
     let (mut pages, mut ratios) = ([lists, searches].concat(), Vec::new());

@@ -149,12 +149,14 @@ impl From<TablesError> for Error {
 #[derive(Clone)]
 pub struct View {
     tables: Arc<dyn Tables + Send + Sync>,
+    /// Set by [`View::searching`].
+    searched: Option<Arc<str>>,
 }
 
 impl View {
     /// Wraps a snapshot of the tables.
     pub fn new(tables: Arc<dyn Tables + Send + Sync>) -> Self {
-        Self { tables }
+        Self { tables, searched: None }
     }
 
     /// Tables that the view reads.

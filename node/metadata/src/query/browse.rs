@@ -30,6 +30,13 @@ impl Listed {
 }
 
 impl View {
+    /// The same state, for a search. Its lists of repositories and tags are faster, because they may leave out names that do not
+    /// contain `text` in any letter case. The caller must still filter them.
+    #[must_use]
+    pub fn searching(&self, text: &str) -> Self {
+        Self { tables: self.tables.clone(), searched: Some(text.into()) }
+    }
+
     /// True if lists in [`Order::Pushed`] are complete.
     pub fn has_push_order(&self) -> Result<bool, Error> {
         let cluster = self.cluster()?;
@@ -91,7 +98,8 @@ impl View {
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Listed>, Error> {
         let (start, mut found) = (keys::after([&prefix[..fixed], after].concat()), Vec::new());
-        self.tables.keys(prefix.max(&start), &prefix_end(prefix), &mut |entry| {
+        let searched = self.searched.as_deref().unwrap_or_default();
+        self.tables.search_keys(prefix.max(&start), &prefix_end(prefix), searched, &mut |entry| {
             if let Some(name) =
                 entry.get(fixed + time..).and_then(text).filter(|name| found.len() < limit && wanted(name))
             {

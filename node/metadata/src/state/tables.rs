@@ -26,6 +26,18 @@ pub trait Tables {
         }
         Ok(())
     }
+
+    /// Like [`Tables::keys`], for a search among repositories or tags. It may skip the keys whose names do not contain the text in
+    /// any letter case.
+    fn search_keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        _text: &str,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), TablesError> {
+        self.keys(start, end, visit)
+    }
 }
 
 /// Writes to an ordered key-value space. Later reads of the same value see them.

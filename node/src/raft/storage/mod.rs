@@ -5,6 +5,7 @@ pub(super) mod disk;
 pub(super) mod history;
 pub(super) mod identity;
 pub mod log;
+mod name_cache;
 pub mod snapshot;
 pub mod standing;
 mod state_file;

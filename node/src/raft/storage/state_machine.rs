@@ -140,9 +140,7 @@ impl StateMachine {
 impl StateHandle {
     /// A view of the current state. Never waits for the writer.
     pub fn view(&self) -> Result<metadata::View, metadata::Error> {
-        let database = self.shared.database();
-        let tables = database.begin_read().and_then(|txn| ReadTables::new(database.clone(), &txn));
-        match tables {
+        match ReadTables::searchable(self.shared.database()) {
             Ok(tables) => Ok(metadata::View::new(Arc::new(tables))),
             Err(error) => Err(metadata::Error::Storage(Arc::new(error))),
         }

@@ -3,6 +3,7 @@
 
 use super::{
     history::{Hash, History},
+    name_cache::{NameCache, Search, Version, list_prefix},
     snapshot::SnapshotMeta,
     state_file::StateFile,
 };
@@ -62,6 +63,7 @@ pub(crate) struct Database {
     doomed: AtomicBool,
     /// First damage found by a read.
     damage: OnceLock<String>,
+    pub(super) names: NameCache,
 }
 
 /// Appends the checksum to a value.
@@ -128,7 +130,7 @@ impl Database {
 
     fn at(path: &Path, redb: Result<redb::Database, redb::DatabaseError>) -> io::Result<Self> {
         let (redb, path) = (redb.map_err(io_error)?, path.to_owned());
-        Ok(Self { redb, path, doomed: AtomicBool::new(false), damage: OnceLock::new() })
+        Ok(Self { redb, path, doomed: AtomicBool::new(false), damage: OnceLock::new(), names: NameCache::new() })
     }
 
     /// First damage found while reading the file, if any.
@@ -244,12 +246,21 @@ pub(crate) struct ReadTables {
     table: ReadOnlyTable<&'static [u8], &'static [u8]>,
     // Dropped after the table, because this closes the file and may delete it.
     database: Arc<Database>,
+    /// `None` if searches do not use the name cache.
+    names_version: Option<Version>,
 }
 
 impl ReadTables {
     /// Opens the tables in `txn`, a read transaction of `database`.
     pub(crate) fn new(database: Arc<Database>, txn: &ReadTransaction) -> io::Result<Self> {
-        Ok(Self { table: txn.open_table(METADATA).map_err(io_error)?, database })
+        Ok(Self { table: txn.open_table(METADATA).map_err(io_error)?, database, names_version: None })
+    }
+
+    /// Opens the current state, with fast searches. All later changes of `database` must go through [`NameCache::commit`].
+    pub(super) fn searchable(database: Arc<Database>) -> io::Result<Self> {
+        let names_version = Some(database.names.version());
+        let txn = database.begin_read()?;
+        Ok(Self { names_version, ..Self::new(database, &txn)? })
     }
 
     /// Records the first damage. The node stops because of it.
@@ -291,6 +302,19 @@ impl Tables for ReadTables {
         }
         Ok(())
     }
+
+    fn search_keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        text: &str,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), TablesError> {
+        match self.names_version {
+            Some(version) => Search { cache: &self.database.names, view: self, version, text }.run(start, end, visit),
+            None => self.keys(start, end, visit),
+        }
+    }
 }
 
 /// Write access to the state. Counts and hashes all changes.
@@ -301,12 +325,14 @@ pub(crate) struct WriteTables<'txn> {
     changes: Sha256,
     /// Collects the changed keys, if it is set.
     pub(crate) changed_keys: Option<BTreeSet<Vec<u8>>>,
+    /// Collects the added and removed keys for the [`NameCache`], if it is set.
+    pub(super) changed_names: Option<Vec<Vec<u8>>>,
 }
 
 impl<'txn> WriteTables<'txn> {
     pub(crate) fn new(txn: &'txn WriteTransaction) -> io::Result<Self> {
         let table = txn.open_table(METADATA).map_err(io_error)?;
-        Ok(Self { table, changed_bytes: 0, changes: Sha256::new(), changed_keys: None })
+        Ok(Self { table, changed_bytes: 0, changes: Sha256::new(), changed_keys: None, changed_names: None })
     }
 
     /// Hash over all changes since the last call, and over `also`.
@@ -319,6 +345,14 @@ impl<'txn> WriteTables<'txn> {
     pub(crate) fn put_sealed(&mut self, key: &[u8], sealed: &[u8]) -> io::Result<()> {
         unseal(key, sealed)?;
         self.table.insert(key, sealed).map(drop).map_err(io_error)
+    }
+
+    fn note_name(&mut self, key: &[u8]) {
+        if let Some(names) = &mut self.changed_names
+            && list_prefix(key).is_some()
+        {
+            names.push(key.to_vec());
+        }
     }
 
     /// Counts and hashes a change. `kind` tells a removal from an empty value, and the lengths separate key and value.
@@ -348,11 +382,16 @@ impl Tables for WriteTables<'_> {
 impl TablesMut for WriteTables<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
         self.changed(b'+', key, value);
-        self.table.insert(key, seal(key, value).as_slice()).map(drop).map_err(tables_error)
+        let is_new = self.table.insert(key, seal(key, value).as_slice()).map_err(tables_error)?.is_none();
+        if is_new {
+            self.note_name(key);
+        }
+        Ok(())
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), TablesError> {
         self.changed(b'-', key, &[]);
+        self.note_name(key);
         self.table.remove(key).map(drop).map_err(tables_error)
     }
 }

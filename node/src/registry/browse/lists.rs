@@ -32,7 +32,8 @@ impl Browser {
         let (scope, sees_all) = (listing.scope(), listing.everything().is_some());
         let registry = self.registry.clone();
         self.read(move |view| {
-            let (names, order) = (Names { view, scope: &scope }, selection.order(view)?);
+            let names = Names { view: &view.searching(&selection.text), scope: &scope };
+            let order = selection.order(view)?;
             let wanted = |name: &str| selection.matches(name);
             let bytes = |name: usize| 2 * name;
             let number = |name: &str| match name.parse() {
@@ -87,6 +88,9 @@ impl Browser {
                     by_digest.extend(tags_of(view, id, &digest, SAME_MAX)?);
                 }
             }
+            let matches_only_names = by_digest.is_empty();
+            let view = if matches_only_names { &view.searching(&selection.text) } else { view };
+
             let folds = selection.folds && !selection.text.starts_with("sha256-");
             let wanted = |tag: &str| {
                 (selection.matches(tag) || by_digest.contains(tag)) && !(folds && belongs_to_image(view, id, tag))

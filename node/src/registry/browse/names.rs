@@ -32,6 +32,12 @@ impl Names<'_> {
         Ok(listed)
     }
 
+    /// The first names that contain a text.
+    pub(super) fn containing(&self, text: &str, limit: usize) -> Result<Vec<Listed>, Error> {
+        let searched = Names { view: &self.view.searching(text), scope: self.scope };
+        searched.by_name("", &[], limit, &|name| name.contains(text))
+    }
+
     pub(super) fn by_time(
         &self,
         folder: &str,

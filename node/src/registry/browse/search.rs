@@ -41,7 +41,7 @@ impl Browser {
             // The repositories of the pull-through cache begin with a host.
             if let Some((host, rest)) = name.split_once('/')
                 && (host.contains('.') || host == "localhost")
-                && names.by_name("", &[], 1, &|other| other.contains(&name))?.is_empty()
+                && names.containing(&name, 1)?.is_empty()
             {
                 name = rest.to_owned();
             }
@@ -80,7 +80,7 @@ fn tagged(names: &Names<'_>, text: &str, start: &str) -> Result<Holders, Error> 
     let (view, mut images) = (names.view, Vec::new());
     let mut listed = names.by_name(text, &[], 1, &|_| true)?;
     listed.retain(|exact| exact.name == text);
-    listed.extend(names.by_name("", &[], HOLDERS_MAX + 1, &|name| name.contains(text) && name != text)?);
+    listed.extend(names.containing(text, HOLDERS_MAX + 1)?.into_iter().filter(|other| other.name != text));
     for name in listed.iter().flat_map(|listed| listed.name.parse()) {
         let id = repository(view, &name)?.id;
         let wanted = |tag: &str| start.starts_with("sha256-") || !belongs_to_image(view, id, tag);

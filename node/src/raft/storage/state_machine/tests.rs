@@ -55,10 +55,13 @@ fn log_id(index: u64) -> LogId {
 }
 
 fn tick(index: u64) -> Entry {
-    let kind = commands::command::Kind::Tick(commands::Tick { elapsed_ms: 10, term: 1 });
-    let command = Some(commands::Command { kind: Some(kind) });
-    let operation = commands::Operation { command, ..Default::default() };
-    normal(index, commands::Batch { operations: vec![operation] }.encode_to_vec())
+    entry(index, [commands::command::Kind::Tick(commands::Tick { elapsed_ms: 10, term: 1 })])
+}
+
+fn entry(index: u64, kinds: impl IntoIterator<Item = commands::command::Kind>) -> Entry {
+    let operation =
+        |kind| commands::Operation { command: Some(commands::Command { kind: Some(kind) }), ..Default::default() };
+    normal(index, commands::Batch { operations: kinds.into_iter().map(operation).collect() }.encode_to_vec())
 }
 
 fn normal(index: u64, bytes: Vec<u8>) -> Entry {
@@ -248,10 +251,9 @@ fn pushes(index: u64, names: impl IntoIterator<Item = String>) -> Entry {
             new_repository_id: digest.raw()[..16].to_vec().into(),
             ..Default::default()
         };
-        let command = Some(commands::Command { kind: Some(commands::command::Kind::PutManifest(put)) });
-        commands::Operation { command, ..Default::default() }
+        commands::command::Kind::PutManifest(put)
     };
-    normal(index, commands::Batch { operations: names.into_iter().map(put).collect() }.encode_to_vec())
+    entry(index, names.into_iter().map(put))
 }
 
 #[tokio::test]
@@ -268,6 +270,33 @@ async fn a_checkpoint_follows_each_writeback() {
 
     let crashed = crash(dir.path());
     assert_eq!(open(crashed.path()).1.view().unwrap().cluster().unwrap().repositories, 2_000);
+}
+
+#[tokio::test]
+async fn a_search_skips_most_names_and_follows_pushes_and_deletes() {
+    let dir = TempDir::new().unwrap();
+    let (mut machine, handle) = open(dir.path());
+    let search = |view: &metadata::View| {
+        let compared = std::cell::Cell::new(0);
+        let is_wanted = |name: &str| {
+            compared.set(compared.get() + 1);
+            name.contains("999")
+        };
+        let found =
+            view.searching("999").list_repositories(metadata::query::Order::Name, "", &[], 9, &is_wanted).unwrap();
+        assert!(compared.get() < 600, "{compared:?}");
+        Vec::from_iter(found.into_iter().map(|listed| listed.name))
+    };
+
+    apply(&mut machine, [pushes(0, (0..2_000).map(|number| format!("r{number}")))]).await.unwrap();
+    let earlier = handle.view().unwrap();
+    assert_eq!(search(&earlier), ["r1999", "r999"]);
+
+    let delete = commands::DeleteRepository { repository: "r999".to_owned(), ..Default::default() };
+    let delete = entry(2, [commands::command::Kind::DeleteRepository(delete)]);
+    apply(&mut machine, [pushes(1, ["r5999".to_owned()]), delete]).await.unwrap();
+    assert_eq!(search(&handle.view().unwrap()), ["r1999", "r5999"]);
+    assert_eq!(search(&earlier), ["r1999", "r999"]);
 }
 
 #[tokio::test]

@@ -152,6 +152,7 @@ impl Writer {
         let txn = database.begin_write(true)?;
         let mut tables = WriteTables::new(&txn)?;
         tables.changed_keys = self.changed_keys.take();
+        tables.changed_names = Some(Vec::new());
         for (entry, responder) in entries {
             let reply = apply_entry(&mut tables, &mut position, entry, self.shared.options.skip);
             let reply = reply.inspect_err(|error| _ = self.shared.refusal.set(error.to_string()))?;
@@ -159,9 +160,10 @@ impl Writer {
         }
         let changed_bytes = tables.changed_bytes;
         self.changed_keys = tables.changed_keys.take().filter(|keys| keys.len() <= CHANGED_KEYS_MAX);
+        let changed_names = tables.changed_names.take().unwrap_or_default();
         drop(tables);
         position.save(&txn, &self.position)?;
-        txn.commit().map_err(io_error)?;
+        database.names.commit(changed_names, || txn.commit().map_err(io_error))?;
         self.position = position;
         self.shared.applied.send_replace(self.position.applied);
         for (responder, reply) in answers {

@@ -9,7 +9,6 @@ use super::{
 use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
-    config::Network,
     marker,
     metadata::{self, View},
 };
@@ -125,7 +124,9 @@ impl Registry {
             [] => Ok(None),
             [segment] => self.object_url(segment, client).await,
             _ => {
-                self.queue_merge(blob.digest, blob.size);
+                if self.0.settings.may_redirect(client) {
+                    self.queue_merge(blob.digest, blob.size);
+                }
                 Ok(None)
             }
         }
@@ -138,11 +139,9 @@ impl Registry {
         client: Option<IpAddr>,
     ) -> Result<Option<String>, Error> {
         let settings = &self.0.settings;
-        let is_inside = |networks: &[Network]| client.is_some_and(|ip| networks.iter().any(|one| one.contains(ip)));
-        let has_copy = || self.0.hot().is_some_and(|hot| hot.has(segment));
-        let redirects = settings.redirect
-            && segment.length > settings.redirect_above
-            && settings.redirect_networks.as_deref().is_none_or(|networks| is_inside(networks) && !has_copy());
+        let sends_own_copy =
+            || settings.redirect_networks.is_some() && self.0.hot().is_some_and(|hot| hot.has(segment));
+        let redirects = settings.may_redirect(client) && segment.length > settings.redirect_above && !sends_own_copy();
         Ok(if redirects { self.0.blobs.presign(&key(segment)?, settings.url_life).await? } else { None })
     }
 

@@ -59,7 +59,7 @@ impl UploadHasher {
         }
     }
 
-    /// What the session stores for its next request.
+    /// The state that the session stores for its next request.
     pub(super) fn into_state(self) -> Vec<u8> {
         match self {
             Self::Resumable(hasher) => hasher.state(),
@@ -134,17 +134,30 @@ pub(super) struct HashPipeline {
     earlier: BoxFuture<'static, Box<UploadHasher>>,
     batch: Vec<Bytes>,
     permits: Arc<Semaphore>,
-    /// Set while pieces wait for the hasher.
+    /// Held from the first piece that gets one until the next flush.
     permit: Option<OwnedSemaphorePermit>,
+    /// True if the hasher needs no bytes.
+    is_verified: bool,
 }
 
 impl HashPipeline {
     /// `permits` has one for each upload that may overlap.
     pub(super) fn new(hasher: UploadHasher, permits: &Arc<Semaphore>) -> Self {
-        Self { earlier: ready(Box::new(hasher)).boxed(), batch: Vec::new(), permits: permits.clone(), permit: None }
+        let is_verified = matches!(hasher, UploadHasher::Verified(_));
+        Self {
+            earlier: ready(Box::new(hasher)).boxed(),
+            batch: Vec::new(),
+            permits: permits.clone(),
+            permit: None,
+            is_verified,
+        }
     }
 
     pub(super) async fn update(&mut self, piece: &Bytes) {
+        if self.is_verified {
+            return;
+        }
+
         self.batch.push(piece.clone());
         self.permit = self.permit.take().or_else(|| self.permits.clone().try_acquire_owned().ok());
         if self.permit.is_none() {

@@ -70,6 +70,12 @@ impl Registry {
     pub(crate) async fn merge(&self, digest: Digest, throttle: impl FnOnce(Body) -> Body) -> Result<bool, Error> {
         let Some(segments) = self.segments_to_merge(digest).await? else { return Ok(false) };
         let Some(id) = next_session_id(&self.0.metadata.view()?, &segments[0])? else { return Ok(false) };
+
+        // Some stores need a request to sign a URL, so this comes after the cheap checks.
+        let store_has_urls = self.0.blobs.presign(&key(&segments[0])?, self.0.settings.url_life).await?.is_some();
+        if !store_has_urls {
+            return Ok(false);
+        }
         let body = throttle(self.read_segments(&segments)?.map_err(BodyError::from).boxed());
 
         let repository: RepositoryName = SESSION_REPOSITORY.parse().expect("the name is valid");
@@ -97,30 +103,27 @@ impl Registry {
         result
     }
 
-    /// The objects of the blob, if it still has several, and if the store can sign URLs.
+    /// The objects of the blob, if it still has several.
     async fn segments_to_merge(&self, digest: Digest) -> Result<Option<Vec<wire::Segment>>, Error> {
         let view = self.view().await?;
         let Some(blob) = view.blob_anywhere(&digest)?.filter(|blob| blob.segments > 1 && !blob.suspect) else {
             return Ok(None);
         };
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        drop(view);
-
-        let Some(first) = segments.first() else { return Ok(None) };
-        let store_has_urls = self.0.blobs.presign(&key(first)?, self.0.settings.url_life).await?.is_some();
-        Ok(store_has_urls.then_some(segments))
+        Ok((!segments.is_empty()).then_some(segments))
     }
 
     async fn copy_and_swap(&self, session: &Session, digest: Digest, body: Body) -> Result<bool, Error> {
         let Received { object, length, hasher, sums } =
             self.receive(session, body, UploadHasher::fast(digest.algorithm())).await?;
         // Dropping the object aborts its write.
-        let object = object.filter(|_| hasher.finish() == digest).ok_or(Error::BlobDamaged(digest))?;
+        let (new_key, writer) = object.filter(|_| hasher.finish() == digest).ok_or(Error::BlobDamaged(digest))?;
 
         // The leader copies an object to the second store as soon as the log names it.
-        let key = object.0.clone();
-        self.record_chunk(session, self.store(object, length, sums).await?, Bytes::new()).await?;
-        self.wait_for_replica(session, &key, length).await?;
+        let segment = self.store((new_key.clone(), writer), length, sums).await?;
+        let no_hash_state = Bytes::new();
+        self.record_chunk(session, segment, no_hash_state).await?;
+        self.wait_for_replica(session, &new_key, length).await?;
 
         let commit = wire::CommitBlob {
             session_id: id_bytes(session.id),

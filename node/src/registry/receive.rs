@@ -24,7 +24,7 @@ const REQUEST_SECONDS_MAX: u64 = 20 * 3_600;
 /// A client that sends nothing for this time is slower than the hasher.
 const CLIENT_PAUSE: Duration = Duration::from_millis(20);
 
-/// What becomes [`Received`] at the end of the body.
+/// The parts that become [`Received`] at the end of the body.
 struct Progress {
     object: Option<(Key, Box<dyn ObjectWriter>)>,
     length: u64,

@@ -2,7 +2,7 @@
 
 use super::{LayerUrls, Upstreams, hot::Hot};
 use crate::config::{Config, Network};
-use std::{sync::Arc, time::Duration};
+use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// Options set by the operator, and time limits.
 #[derive(Clone, Debug)]
@@ -84,6 +84,12 @@ impl Settings {
     /// False if the nodes send all blobs to all clients.
     pub(super) fn redirects_anyone(&self) -> bool {
         self.redirect && self.redirect_networks.as_ref().is_none_or(|networks| !networks.is_empty())
+    }
+
+    /// False if the nodes send all blobs to the client at this address.
+    pub(super) fn may_redirect(&self, client: Option<IpAddr>) -> bool {
+        let is_inside = |networks: &[Network]| client.is_some_and(|ip| networks.iter().any(|one| one.contains(ip)));
+        self.redirect && self.redirect_networks.as_deref().is_none_or(is_inside)
     }
 
     /// Settings of a node with this configuration.

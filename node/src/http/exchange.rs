@@ -1,4 +1,4 @@
-//! What members and stateless nodes both do around the handler of a request: they refuse a flawed head, deal with the unread rest of
+//! The steps around the handler of a request, on members and stateless nodes: they refuse a flawed head, deal with the unread rest of
 //! the body, and decide if the connection can carry another request.
 
 use super::{
@@ -29,7 +29,7 @@ pub(super) struct Exchange<'a> {
     must_close: bool,
 }
 
-/// How a request has ended, for the metrics and the access log.
+/// The outcome of a request, for the metrics and the access log.
 #[derive(Clone, Copy)]
 pub(super) struct Outcome {
     pub(super) status: u16,

@@ -42,7 +42,7 @@ pub struct Agreement {
     differing: Mutex<BTreeMap<u64, bool>>,
     /// Their delays and clocks.
     pub measures: Measures,
-    /// Which of them are asked.
+    /// Selects those that are asked.
     pub(in crate::raft) scope: Scope,
 }
 

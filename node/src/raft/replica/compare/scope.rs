@@ -1,4 +1,4 @@
-//! Which members a node asks in a round of comparisons.
+//! Selects the members that a node asks in a round of comparisons.
 //!
 //! A voter asks all, because it may have to lead. A learner usually skips the other learners, so that its traffic does not grow
 //! with their number. It asks them in two cases: while no voter serves, because they may then know of a leader or have newer

@@ -34,13 +34,14 @@ async fn one_node_conforms() {
 #[tokio::test]
 async fn three_nodes_behind_round_robin_conform() {
     let cluster = Cluster::builder().start().await.unwrap();
-    conforms("three nodes", &cluster.addresses(), &BOTH).await;
+    conforms("three nodes", &cluster.addresses(), &[Version::V1_1]).await;
+    conforms_with("chunks of the size that nodes ask for", &cluster.addresses(), &[Version::Dev], |suite| suite).await;
 }
 
 #[tokio::test]
 async fn stateless_nodes_conform_with_tls_tokens_and_a_policy() {
     let site = Secured::start(1, 2).await;
-    let log_in = |suite: Suite| suite.with_login(&site.login);
+    let log_in = |suite: Suite| suite.with_login(&site.login).with_small_chunks();
     conforms_with("stateless nodes", &site.stateless.addresses(), &[Version::Dev], log_in).await;
 }
 
@@ -92,7 +93,7 @@ async fn the_suite_tells_what_dockers_registry_lacks() {
 
 /// Runs the suite for these versions; fails with a list of all failed checks.
 async fn conforms(what: &str, addresses: &[String], versions: &[Version]) {
-    conforms_with(what, addresses, versions, |suite| suite).await;
+    conforms_with(what, addresses, versions, Suite::with_small_chunks).await;
 }
 
 async fn conforms_with(what: &str, addresses: &[String], versions: &[Version], change: impl Fn(Suite) -> Suite) {

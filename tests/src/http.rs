@@ -7,11 +7,11 @@ use crate::{
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
+use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt, Full, combinators::BoxBody};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use sha2::{Digest, Sha256};
 use std::{
     convert::Infallible,
     pin::Pin,
@@ -223,7 +223,7 @@ pub fn full(bytes: Bytes) -> AnyBody {
 
 /// SHA-256 digest (`sha256:…`) of some bytes.
 pub fn digest_of(bytes: &[u8]) -> String {
-    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
+    Digest::of(Algorithm::Sha256, bytes).to_string()
 }
 
 /// The path and query of a `Location`, which may be absolute.
@@ -272,11 +272,11 @@ impl Noise {
     /// Digest of all remaining bytes.
     pub fn digest(&self) -> String {
         let mut copy = self.clone();
-        let mut hash = Sha256::new();
+        let mut hash = Hasher::new(Algorithm::Sha256);
         while let Some(bytes) = copy.take() {
             hash.update(&bytes);
         }
-        format!("sha256:{}", hex::encode(hash.finalize()))
+        hash.finish().to_string()
     }
 
     /// A body without a declared length, as docker sends layers.

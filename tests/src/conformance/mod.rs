@@ -82,6 +82,8 @@ pub struct Suite {
     version: Version,
     /// Chunk size in bytes: the minimum required by the registry, at least 1024.
     chunk: usize,
+    /// True if chunks have 1024 bytes, whatever the registry asks for.
+    has_small_chunks: bool,
     /// Upload methods that passed their own check.
     ways: Mutex<Vec<Way>>,
     turn: AtomicUsize,
@@ -106,6 +108,7 @@ impl Suite {
             other: other.to_owned(),
             version,
             chunk: 1024,
+            has_small_chunks: false,
             ways: Mutex::default(),
             turn: AtomicUsize::new(0),
             report: Mutex::default(),
@@ -116,6 +119,11 @@ impl Suite {
     /// The same suite with TLS and tokens.
     pub fn with_login(self, login: &Arc<Login>) -> Self {
         Self { client: self.client.with_login(login), ..self }
+    }
+
+    /// The same checks for a registry that accepts smaller chunks than it asks for. With chunks of 16 MiB, a run hashes gigabytes.
+    pub fn with_small_chunks(self) -> Self {
+        Self { has_small_chunks: true, ..self }
     }
 
     /// Runs every check, one after the other.

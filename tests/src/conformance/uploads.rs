@@ -140,6 +140,10 @@ impl Suite {
     /// Minimum chunk size, from the response to a POST.
     pub(super) async fn chunk_bytes(&self) -> usize {
         const LEAST: usize = 1024;
+        if self.has_small_chunks {
+            return LEAST;
+        }
+
         let path = format!("/v2/{}/blobs/uploads/", self.repository);
         let Ok(answer) = self.send_nothing(Method::POST, &path).await else { return LEAST };
         if let Ok(location) = self.location(&answer) {

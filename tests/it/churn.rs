@@ -4,7 +4,7 @@ use crate::garage;
 use flotilla_tests::{
     bucket::Store,
     churn::{self, Ended, GC_SECTION, Plan, faults, report::Report, site::Site, worker::GIVEN_UP},
-    cluster::{Cluster, Storage},
+    cluster::{Cluster, Node, Storage},
     faulty_s3::{Fault, FaultyS3, Rates, operation::Operation},
     garage::Garage,
     haproxy::Haproxy,
@@ -69,6 +69,15 @@ pub async fn start(site: &mut Site) {
     .await;
 }
 
+/// Makes the nodes merge each blob that comes in chunks. No client of the test is in the network that is redirected.
+fn merge_chunks(site: &mut Site) {
+    for node in &mut site.cluster.nodes {
+        for (key, value) in [("DISABLE", "false"), ("ABOVE", "0B"), ("NETWORKS", "[192.0.2.0/24]")] {
+            node.environment.push((format!("REGISTRY_STORAGE_REDIRECT_{key}"), value.to_owned()));
+        }
+    }
+}
+
 /// Runs the plan on a started site and checks the result.
 pub async fn churn(
     plan: Plan,
@@ -93,6 +102,9 @@ pub async fn churn(
         0,
         "nothing was lost, but the run did too little; see \"still lacks\" above"
     );
+    let should_merge = |node: &Node| node.environment.iter().any(|(key, _)| key.ends_with("REDIRECT_NETWORKS"));
+    let has_merged = |node: &Node| node.log_text().contains("merged the chunks");
+    assert_eq!(site.cluster.nodes.iter().any(has_merged), site.cluster.nodes.iter().any(should_merge));
     ended
 }
 
@@ -196,6 +208,7 @@ async fn fragile(garage: &Garage) -> (Site, Store) {
     site.join(network);
     site.add_disks().unwrap();
     site.add_clocks();
+    merge_chunks(&mut site);
     start(&mut site).await;
     (site, store)
 }

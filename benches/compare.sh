@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Compares our registry with Debian's docker-registry, each a single node on its own directory, in alternating runs.
 #
-#   benches/compare.sh [--cluster | --distant] [--tls | --http2] [--tokens] [--quick] [--check] [--rows REGEX] [--rounds N] [--out FILE]
+#   benches/compare.sh [--cluster | --distant] [--features] [--tls | --http2] [--tokens] [--quick] [--check] [--rows REGEX] [--rounds N] [--out FILE]
 #
 # Prints a markdown table of medians, ratios (ours to theirs) and every round; writes JSON lines to --out.
 # --check  fails if a limit is violated (benches/src/report.rs).    --quick  one short round.
 # --cluster  three nodes of each side on MinIO (FLOTILLA_MINIO), without redirects. It has no limits.
 # --distant  the same with MinIO 30 ms away, and RATE MB/s (default: 80) for each connection: cold reads and a rollout.
+# --features  other rows, without limits: the cache, a model in chunks, and a collection; with --cluster, only the model.
 # --tls  clients use TLS.    --http2  TLS and HTTP/2.    --tokens  each request has a token of a token server.
 # Environment: BIN, a folder with the built binaries (default: build them with the profile dist);
 # OURS and THEIRS, commands that take the path of a configuration file; TMPDIR, parent of the data directories;
@@ -15,12 +16,13 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-rounds=5 seconds=4 warmup=0.5 pushes=24 check='' rows='.' out='' cluster='' distant='' tls='' tokens='' client=()
+rounds=5 seconds=4 warmup=0.5 pushes=24 check='' rows='.' out='' cluster='' distant='' features='' tls='' tokens='' client=()
 while [ $# -gt 0 ]; do
   case $1 in
     --quick) rounds=1 seconds=1.5 warmup=0.3 pushes=8 ;;
     --cluster) cluster=yes rounds=3 ;;
     --distant) cluster=yes distant=yes rounds=3 ;;
+    --features) features=yes ;;
     --tls) tls=yes ;;
     --http2) tls=yes client=(--http2) ;;
     --tokens) tokens=yes ;;
@@ -28,7 +30,7 @@ while [ $# -gt 0 ]; do
     --rows) rows=$2; shift ;;
     --rounds) rounds=$2; shift ;;
     --out) out=$2; shift ;;
-    *) sed -n '2,13s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
+    *) sed -n '2,14s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
   esac
   shift
 done
@@ -91,11 +93,12 @@ if [ -n "$tokens" ]; then
   client+=(--token "$(make_token "$work")")
 fi
 
-# serve SIDE COMMAND SECTIONS: starts a server; adds to pids and targets.
+# serve SIDE COMMAND SECTIONS: starts a server; adds to pids and targets, and sets config.
 serve() {
   local port
   port=$(free_port)
-  cat >"$work/$port.yml" <<YAML
+  config=$work/$port.yml
+  cat >"$config" <<YAML
 version: 0.1
 log: {level: info, formatter: text, accesslog: {disabled: $disabled}}
 http: {addr: "127.0.0.1:$port", secret: shared$tls_section}
@@ -103,13 +106,14 @@ $auth_section
 $3
 YAML
   # shellcheck disable=SC2086 # the command may include arguments
-  AWS_EC2_METADATA_DISABLED=true env -u AWS_CA_BUNDLE $2 "$work/$port.yml" >>"$work/$1.log" 2>&1 &
+  AWS_EC2_METADATA_DISABLED=true env -u AWS_CA_BUNDLE $2 "$config" >>"$work/$1.log" 2>&1 &
   pids+=($!) targets+=(--url "$scheme://127.0.0.1:$port" --pid $!)
 }
 
 # start SIDE COMMAND: starts one server, or a store and three.
 start() {
-  local common='cache: {blobdescriptor: inmemory}, delete: {enabled: true}' peers=() peer sections endpoint
+  local common='cache: {blobdescriptor: inmemory}, delete: {enabled: true}' peers=() peer sections endpoint no_redirects=true
+  [ -z "${redirects:-}" ] || no_redirects=false
   targets=()
   mkdir -p "$work/data"
   [ -n "$cluster" ] || { serve "$1" "$2" "storage: {filesystem: {rootdirectory: $work/data}, $common}" && return; }
@@ -125,7 +129,7 @@ start() {
   fi
   for _ in 1 2 3; do peers+=("127.0.0.1:$(free_port)"); done
   for peer in "${peers[@]}"; do
-    sections="storage: {$common, redirect: {disable: true}, s3: {bucket: plain-1, rootdirectory: /registry, region: us-east-1,
+    sections="storage: {$common, redirect: {disable: $no_redirects}, s3: {bucket: plain-1, rootdirectory: /registry, region: us-east-1,
   regionendpoint: 'http://127.0.0.1:$endpoint', forcepathstyle: true, accesskey: testkey, secretkey: testsecret123}}"
     [ "$1" = theirs ] || sections+="
 cluster: {datadir: '$work/data/$peer', addr: '$peer', peers: '${peers[*]}', bootstrapexpect: 3}"
@@ -141,12 +145,13 @@ store_figures() {
 }
 
 # once ROW ROUND SIDE COMMAND LOAD-ARGUMENTS...: measures one side. With `cold`, the first node only takes the pushes.
+# `starter` names a function that takes the place of `start`. An empty `warmup` measures from the first operation on.
 once() {
   local row=$1 round=$2 side=$3 command=$4
   shift 4
-  start "$side" "$command"
+  "${starter:-start}" "$side" "$command" "$@"
   [ -z "${cold:-}" ] || targets[0]=--push-url
-  [ -n "$distant" ] && targets+=(--no-warmup) || targets+=(--warmup "$warmup")
+  [ -z "$warmup" ] && targets+=(--no-warmup) || targets+=(--warmup "$warmup")
   if ! "$target/flotilla-load" run "${targets[@]}" "${client[@]}" --wait 20 --timeout 600 --seconds "$seconds" \
     --label "row=$row" --label "round=$round" --label "side=$side" "$@" >>"$out"; then
     echo "compare.sh: '$row' failed on $side; end of its log:" >&2
@@ -178,8 +183,12 @@ row() {
 }
 
 KiB=1024 MiB=$((1024 * 1024))
-if [ -n "$distant" ]; then
-  seconds=600
+if [ -n "$features" ]; then
+  # shellcheck source=benches/features.sh
+  source benches/features.sh
+  feature_rows
+elif [ -n "$distant" ]; then
+  seconds=600 warmup=''
   cold=yes row 'cold layer of 1 GiB' --scenario blob-get --size 1GiB --objects 1 --concurrency 1 --count 1
   # Few ranges in a large blob, so that they rarely meet in a part that a node has kept.
   cold=yes row 'cold range of 64 KiB' --scenario blob-range --size 1GiB --objects 1 --concurrency 1 --count 16
@@ -194,8 +203,9 @@ elif [ -n "$cluster" ]; then
   seconds=60 row 'push 64 MiB' --scenario push --size $((64 * MiB)) --concurrency 2 --count $((pushes / 2))
   row 'image push' --scenario image-push --layers 6 --size $((256 * KiB)) --concurrency 4
 fi
-if [ -n "$cluster" ]; then
+if [ -n "$cluster$features" ]; then
   "$target/flotilla-load" report "$out"
+  [ -n "$cluster" ] || exit 0
   printf '\nThe store, including its start, the setup and the warm-up:\n\n'
   printf '| row | round | side | measured operations | requests | CPU (ms) |\n|---|---:|---|---:|---:|---:|\n'
   cat "$work/store.md"

@@ -14,6 +14,7 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, b
 use std::{
     fs,
     io::{self, Write as _},
+    num::NonZeroUsize,
     path::PathBuf,
     process::ExitCode,
     sync::Arc,
@@ -90,6 +91,9 @@ struct Run {
     /// Size of a blob or layer, such as 4096 or 64MiB.
     #[arg(long, default_value = "4096", value_parser = size)]
     size: usize,
+    /// Push each blob in requests of this size, as ollama does with models.
+    #[arg(long, value_name = "SIZE", value_parser = chunk_size)]
+    chunk: Option<NonZeroUsize>,
     /// Layers of an image.
     #[arg(long, default_value_t = 10, value_parser = RangedU64ValueParser::<usize>::new().range(..=10_000))]
     layers: usize,
@@ -150,6 +154,10 @@ fn size(text: &str) -> Result<usize> {
     let bytes =
         units.iter().find_map(|(unit, bytes)| text.strip_suffix(unit)?.parse::<usize>().ok()?.checked_mul(*bytes));
     bytes.context("expected a size, such as 4096, 256KiB, 64MiB or 1GiB")
+}
+
+fn chunk_size(text: &str) -> Result<NonZeroUsize> {
+    NonZeroUsize::new(size(text)?).context("a chunk needs at least one byte")
 }
 
 fn label(text: &str) -> Result<(String, String)> {
@@ -236,7 +244,9 @@ async fn run_one(args: &Run) -> Result<()> {
         None => registry.clone(),
     };
     let scenario =
-        Scenario::prepare(args.scenario, shape, pusher, target.repository.clone(), &plan).await?.through(registry);
+        Scenario::prepare_in_chunks(args.scenario, shape, pusher, target.repository.clone(), &plan, args.chunk)
+            .await?
+            .through(registry);
     let outcome = run::run(&Arc::new(scenario), &plan, args.labels.iter().cloned().collect()).await?;
     print(&serde_json::to_string(&outcome)?)?;
     ensure!(outcome.errors.is_empty(), "operations failed: {:?}", outcome.errors);

@@ -7,6 +7,7 @@ use flotilla_client::{http::Body, registry::digest_of};
 use flotilla_proto::oci::{Algorithm, Digest};
 use rand::{Rng, RngCore, SeedableRng, rngs::StdRng};
 use sha2::{Digest as _, Sha256};
+use std::ops::Range;
 
 /// Prime, so that content shifted by a round number of bytes does not compare equal.
 const PERIOD: usize = 1_000_003;
@@ -79,19 +80,25 @@ impl Pattern {
 
     /// The whole blob as a body of unknown length, in pieces of at most `piece` bytes, without copying.
     pub fn chunked(&self, blob: &Blob, piece: usize) -> Body {
+        self.part(blob, 0..blob.size, piece, None)
+    }
+
+    /// The same for a range of the blob, with or without a `Content-Length`.
+    pub(crate) fn part(&self, blob: &Blob, range: Range<usize>, piece: usize, length: Option<u64>) -> Body {
         let (pattern, blob) = (self.clone(), blob.clone());
-        let mut at = 0;
+        let mut at = range.start;
         let pieces = std::iter::from_fn(move || {
             let end = blob.size - blob.tail.len();
-            let bytes = match at {
+            let mut bytes = match at {
+                at if at >= range.end => return None,
                 at if at < end => pattern.slice(at, end.min(at + piece)),
-                at if at < blob.size => blob.tail.slice(at - end..),
-                _ => return None,
+                at => blob.tail.slice(at - end..),
             };
+            bytes.truncate(range.end - at);
             at += bytes.len();
             Some(Ok(bytes))
         });
-        Body::stream(futures_util::stream::iter(pieces), None)
+        Body::stream(futures_util::stream::iter(pieces), length)
     }
 
     /// True if `bytes` are the content of `blob` from offset `at`.

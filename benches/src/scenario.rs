@@ -12,6 +12,7 @@ use flotilla_proto::oci::{Digest, Reference, RepositoryName};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use serde_json::json;
+use std::num::NonZeroUsize;
 
 /// Chunk size of the PATCH body: docker copies layers in pieces of this size.
 const PATCH_PIECE: usize = 32 << 10;
@@ -116,6 +117,8 @@ pub struct Scenario {
     layers: usize,
     blobs: Vec<Blob>,
     manifests: Vec<Stored>,
+    /// Size of the chunks of a push; `None` for a single one.
+    chunk: Option<NonZeroUsize>,
 }
 
 impl Scenario {
@@ -127,10 +130,22 @@ impl Scenario {
         repository: RepositoryName,
         plan: &Plan,
     ) -> anyhow::Result<Self> {
+        Self::prepare_in_chunks(kind, shape, registry, repository, plan, None).await
+    }
+
+    /// The same for a scenario that may push each blob in several requests.
+    pub(crate) async fn prepare_in_chunks(
+        kind: Kind,
+        shape: Shape,
+        registry: Registry,
+        repository: RepositoryName,
+        plan: &Plan,
+        chunk: Option<NonZeroUsize>,
+    ) -> anyhow::Result<Self> {
         let pattern = Pattern::new(plan.seed);
         let (recipe, small) = (pattern.recipe(shape.size), pattern.recipe(1024));
         let (blobs, manifests, layers) = (Vec::new(), Vec::new(), shape.layers);
-        let mut this = Self { kind, registry, repository, pattern, recipe, layers, blobs, manifests };
+        let mut this = Self { kind, registry, repository, pattern, recipe, layers, blobs, manifests, chunk };
         let rng = &mut StdRng::seed_from_u64(plan.seed ^ 1);
         let shared: Vec<Blob> = (0..layers).map(|_| small.fresh(rng)).collect();
         for _ in 0..shape.objects {
@@ -245,13 +260,28 @@ impl Scenario {
         }
     }
 
-    /// Pushes a blob with the same requests as docker.
+    /// Pushes a blob with the same requests as docker, or in chunks.
     async fn push(&self, blob: &Blob) -> Result<u64, Failure> {
         self.head_blob(&blob.digest, false).await?;
-        let body = self.pattern.chunked(blob, PATCH_PIECE);
-        self.registry.push_blob_chunked(&self.repository, &blob.digest, body).await?;
+        if let Some(chunk) = self.chunk {
+            self.push_chunks(blob, chunk.get()).await?;
+        } else {
+            let body = self.pattern.chunked(blob, PATCH_PIECE);
+            self.registry.push_blob_chunked(&self.repository, &blob.digest, body).await?;
+        }
         self.head_blob(&blob.digest, true).await?;
         Ok(blob.size as u64)
+    }
+
+    async fn push_chunks(&self, blob: &Blob, chunk: usize) -> Result<(), Error> {
+        let mut upload = self.registry.start_upload(&self.repository).await?;
+        for start in (0..blob.size).step_by(chunk) {
+            let length = chunk.min(blob.size - start);
+            let content_range = format!("{start}-{}", start + length - 1);
+            let body = self.pattern.part(blob, start..start + length, PATCH_PIECE, Some(length as u64));
+            self.registry.patch_upload(&mut upload, Some(&content_range), body).await?;
+        }
+        self.registry.finish_upload(&upload, &blob.digest, ().into()).await
     }
 
     async fn push_all(&self, blobs: &[Blob]) -> Result<u64, Failure> {

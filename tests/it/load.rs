@@ -36,6 +36,10 @@ async fn every_scenario_of_the_load_generator_runs() {
             // Larger than a range, or each would begin at the first byte.
             command.args(["--size", "256KiB"]);
         }
+        if scenario == "mixed" {
+            // The last chunk has only a few bytes.
+            command.args(["--chunk", "2045"]);
+        }
         let line = run(&mut command, LIMIT).await.unwrap();
         let outcome: serde_json::Value = serde_json::from_str(&line).unwrap();
         assert!(outcome["ops"].as_u64() > Some(0), "{line}");

@@ -31,7 +31,7 @@ stage_clippy() { cargo clippy --locked --release --workspace "${ALL_TARGETS[@]}"
 stage_shellcheck() {
     needs shellcheck
     shellcheck --external-sources --check-sourced .ci/run .cargo/rustc.sh tests/run.sh tests/lib/released-paths.sh \
-        benches/secure.sh benches/rollout.sh
+        benches/secure.sh benches/rollout.sh benches/features.sh
 }
 
 # check_advisories CONFIG: fetches the advisory database, a git repository, and checks the dependencies against it.

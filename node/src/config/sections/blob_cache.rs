@@ -37,7 +37,9 @@ impl Kind for RoomOrAuto {
         if value.as_str().is_some_and(|text| text.eq_ignore_ascii_case("auto")) {
             return Ok(Self(Room::AUTO));
         }
-        Room::parse(value).map(Self)
+        Room::parse(value)
+            .map(Self)
+            .map_err(|_| wrong("expected a size", "write a size, like `10GiB`, or `auto` or `off`"))
     }
 }
 

@@ -4,7 +4,7 @@ use crate::config::Room;
 use rustix::fs::statvfs;
 use std::path::Path;
 
-/// The cache leaves this part of the disk free, as a divisor, or else [`SPARE_MAX`] bytes.
+/// The cache leaves free the disk's size divided by this number, or [`SPARE_MAX`] bytes if that is less.
 const SPARE_SHARE: u64 = 4;
 const SPARE_MAX: u64 = 16 << 30;
 /// Bounds of the size `auto`. The upper one limits the memory of the index, and the number of files.
@@ -19,7 +19,7 @@ pub(super) struct DiskSpace {
 }
 
 impl DiskSpace {
-    /// The disk of a directory; an empty one if it is unknown. Blocks.
+    /// The disk of a directory; one of size zero if it is unknown. Blocks.
     pub(super) fn of(directory: &Path) -> Self {
         // The directory of a stateless node may be deleted while it runs.
         let Some(disk) = directory.ancestors().find_map(|dir| statvfs(dir).ok()) else { return Self::default() };
@@ -40,7 +40,7 @@ impl DiskSpace {
         wanted.min(without_cache.usable() / 3 * 2)
     }
 
-    /// This spares the whole share even of a large disk: alerts and the evictions of Kubernetes go by percent.
+    /// [`SPARE_MAX`] does not count here, because alerts and the evictions of Kubernetes go by percent.
     fn automatic_size(self) -> u64 {
         let surplus = self.free.saturating_sub(self.total / SPARE_SHARE);
         (surplus / 2).clamp(AUTO_MIN, AUTO_MAX)

@@ -78,6 +78,18 @@ async fn a_merged_blob_is_redirected_copied_and_restored() {
     assert!(answer.unwrap().body == layer);
     assert_eq!(stateless.fetched("relay").await, 0);
 
+    // The store would answer these in another way.
+    let etag = format!("\"{}\"", digest_of(&layer));
+    for (fields, status) in [
+        (vec![("if-match", etag.as_str())], 200),
+        (vec![("range", "bytes=9-"), ("if-range", etag.as_str())], 206),
+        (vec![("range", "bytes=9-"), ("if-range", "\"other\"")], 200),
+        (vec![("range", "bytes=99999999-")], 416),
+    ] {
+        let answer = member.client().send_body(Method::GET, &path, &fields, full(Bytes::new())).await.unwrap();
+        assert_eq!(answer.status, status, "{fields:?}");
+    }
+
     let copy = wait_for("the copy in the second store", LIMIT, || object(second.path(), LAYER_BYTES)).await;
     assert!(fs::read(copy).unwrap() == layer);
 

@@ -171,7 +171,10 @@ async fn respond(
         // The address of a proxy says nothing about the network of its client.
         let client = client.filter(|client| !request.front.setup().origins.trusts(*client));
         // The clients of a stateless node may be unable to reach the store.
-        let may_redirect = !ollama::asks_for_location(fields) && Wants::of(fields).is_none();
+        let is_direct = Wants::of(fields).is_none();
+        // The client would repeat these at the store, which compares them with an entity tag of its own.
+        let needs_our_etag = fields.contains_key(header::IF_MATCH) || fields.contains_key(header::IF_RANGE);
+        let may_redirect = is_direct && !needs_our_etag && !ollama::asks_for_location(fields);
         send(source, size, wanted(fields, digest, size), client, may_redirect).await?
     } else {
         // `Range` has no meaning for a HEAD (RFC 9110 §14.2).
@@ -204,7 +207,11 @@ pub(in crate::http) async fn send(
         // No redirect: object stores return only one range per request.
         return several(source, size, parts).await;
     }
-    if may_redirect && let Some(url) = source.url(&wanted, client).await? {
+    let is_satisfiable = !matches!(wanted, Wanted::Nothing);
+    if may_redirect
+        && is_satisfiable
+        && let Some(url) = source.url(&wanted, client).await?
+    {
         // Only for a GET: the store signs its URL for one method, and a HEAD needs no data from the store.
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
         response.headers_mut().insert(header::LOCATION, headers::value(url));

@@ -15,6 +15,11 @@ fn order(module: &str) -> Vec<&'static str> {
     rest.split_once("```").unwrap().0.split_whitespace().collect()
 }
 
+/// The position of the part that contains `path`. A part may be a submodule, like `stores::marker`.
+fn position(parts: &[&str], path: &[&str]) -> Option<usize> {
+    parts.iter().position(|part| path.starts_with(&Vec::from_iter(part.split("::"))))
+}
+
 /// All paths into this crate in the source of the module `me`, from the root of the crate.
 fn paths<'a>(source: &'a str, me: &[&'a str]) -> Vec<Vec<&'a str>> {
     let token = Regex::new(r#"//.*|"(?:\\(?s:.)|[^"\\])*"|'"'|pub\([^)]*\)|::|\w+|\S"#).unwrap();
@@ -65,7 +70,7 @@ fn upward(source: &str, me: &[&str]) -> Vec<String> {
     wrong.retain(|path| *path != ["released", me[me.len() - 1], "*"]);
     wrong.retain(|path| {
         let (depth, parts) = if me[0] == "raft" && path[0] == "raft" { (1, order("raft")) } else { (0, order("node")) };
-        let place = |path: &[&str]| parts.iter().position(|part| Some(part) == path.get(depth));
+        let place = |path: &[&str]| position(&parts, path.get(depth..)?);
         // `raft/mod.rs` exports all parts, so they must not import from it.
         me.len() > depth && place(path).zip(place(me)).is_none_or(|(theirs, mine)| theirs > mine)
     });
@@ -87,7 +92,8 @@ fn no_import_runs_upwards() {
     for file in files {
         let Some(name) = file.strip_prefix(&root).unwrap().to_str().unwrap().strip_suffix(".rs") else { continue };
         let me: Vec<&str> = name.split('/').filter(|part| *part != "mod").collect();
-        assert!(order("node").contains(&me[0]), "add {} to the order in docs/ARCHITECTURE.md", me[0]);
+        let has_place = me == ["stores"] || position(&order("node"), &me).is_some();
+        assert!(has_place, "add {name} to the order in docs/ARCHITECTURE.md");
         wrong.extend(upward(&fs::read_to_string(&file).unwrap(), &me));
     }
     assert!(wrong.is_empty(), "against the order in docs/ARCHITECTURE.md: {wrong:#?}");

@@ -5,7 +5,6 @@ mod admission;
 pub mod adopt;
 pub mod audit;
 pub mod auth;
-pub mod backup;
 pub mod blobstore;
 pub mod clock;
 pub mod command;
@@ -20,11 +19,8 @@ pub mod http;
 mod imports;
 pub mod keeping;
 pub mod lifecycle;
-mod marker;
 pub mod node;
 pub mod operator;
-mod outage;
-pub mod ownership;
 #[cfg(test)]
 #[path = "../../tests/src/ports.rs"]
 mod ports;
@@ -36,7 +32,6 @@ pub mod raft;
 pub mod registry;
 mod released;
 pub mod replication;
-mod second_store;
 mod stateless;
 mod stores;
 pub mod telemetry;
@@ -46,3 +41,4 @@ pub mod workers;
 
 #[doc(inline)]
 pub use flotilla_metadata as metadata;
+pub use stores::{archive as backup, ownership};

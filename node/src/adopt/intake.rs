@@ -1,12 +1,14 @@
 //! The cluster as the target of a pass, and the worker that runs the passes.
 
-use super::pass::Pass;
-use super::target::{Change, Item, Refusal, Target};
+use super::{
+    pass::Pass,
+    target::{Change, Item, Refusal, Target},
+};
 use crate::{
     blobstore::{BlobStore, Key},
-    marker::ensure_ours,
     metadata::View,
     registry::{Registry, new_id, put_command},
+    stores::marker::ensure_ours,
     workers::{Report, Worker},
 };
 use anyhow::{Context as _, Result, bail, ensure};

@@ -7,10 +7,10 @@ use crate::{
     auth::{Access, Grant},
     blobstore::{self, BlobStore, fs::Filesystem},
     lifecycle::Lifecycle,
-    marker::Marker,
     metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants},
     operator::Desk,
     registry::{Registry, Settings},
+    stores::marker::Marker,
     workers::{Worker as _, gc::verify::verify_copy},
 };
 use flotilla_client::progress::Progress;

@@ -1,23 +1,25 @@
 //! `flotilla recover`: makes a new cluster of one node, after most nodes of the old one are lost.
 
 use crate::{
-    backup::{
-        format::Place,
-        lineage::{self, Parent},
-        restore::CHECK_ACCESS,
-    },
     blobstore::{self, BlobStore},
     clock,
     config::{Config, Driver},
     lifecycle::Lifecycle,
-    marker::{Kind, Marker, Role},
-    ownership::{self, call::Caller},
     raft::{
         self,
         offline::{Found, Survivor},
         replica::witness::{Finding, Unread},
     },
-    stores::Stores,
+    stores::{
+        archive::{
+            format::Place,
+            lineage::{self, Parent},
+            restore::CHECK_ACCESS,
+        },
+        marker::{Kind, Marker, Role},
+        ownership::{self, call::Caller},
+        roles::Stores,
+    },
 };
 use anyhow::{Context, bail, ensure};
 use std::{fmt::Write as _, sync::Arc, time::Duration};

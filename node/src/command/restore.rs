@@ -6,20 +6,22 @@ mod whole;
 
 use super::recover::{SETTLE, open_store, open_stores, settle};
 use crate::{
-    backup::{
-        drill::{self, Drill, drill},
-        format::Place,
-        lineage::Lineage,
-        read::{Archive, Moment, Point},
-        restore::{HOLD, Source, Successor},
-    },
     blobstore::BlobStore,
     clock,
     config::{Config, ServerCertificate},
-    marker::{Marker, Role, Unchecked},
-    ownership::{self, NOTICE, call::Caller},
     raft::offline::Vacant,
-    second_store::ensure_unused,
+    stores::{
+        archive::{
+            drill::{self, Drill, drill},
+            format::Place,
+            lineage::Lineage,
+            read::{Archive, Moment, Point},
+            restore::{HOLD, Source, Successor},
+        },
+        marker::{Marker, Role, Unchecked},
+        ownership::{self, NOTICE, call::Caller},
+        secondary::ensure_unused,
+    },
 };
 use access::Later;
 use anyhow::{Context, ensure};
@@ -301,7 +303,8 @@ async fn open_chosen(config: &Config, options: Options) -> anyhow::Result<Arc<dy
     if !options.second {
         return open_store(config).await;
     }
-    let second = open_stores(config).await?.pair().context("--second needs backup.store in the configuration")?.second;
+    let second =
+        open_stores(config).await?.pair().context("--second needs backup.store in the configuration")?.secondary;
     let is_first = Marker::read(&*second).await?.is_some_and(|marker| !marker.role.is_copy());
     ensure!(!is_first, "{} is not a second store: set `storage` to it, and leave out --second", second.describe());
     Ok(second)

@@ -1,7 +1,7 @@
 //! `flotilla config check --running`: checks that a new configuration leads to the store of a cluster that runs.
 
 use super::recover::open_stores;
-use crate::{blobstore::BlobStore, config::Config, marker::Marker};
+use crate::{blobstore::BlobStore, config::Config, stores::marker::Marker};
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use flotilla_client::http::{Client, Settings};
@@ -55,9 +55,9 @@ pub async fn check_running(config: &Config, ops: &str) -> anyhow::Result<String>
     );
     if let Some(pair) = stores.pair()
         && let Some(other) =
-            read_marker(&*pair.second).await?.filter(|other| !other.is_related(&marker) && !other.role.is_copy())
+            read_marker(&*pair.secondary).await?.filter(|other| !other.is_related(&marker) && !other.role.is_copy())
     {
-        let second = pair.second.describe();
+        let second = pair.secondary.describe();
         return Ok(format!("# warning: {second} has the marker of cluster {}: check backup.store\n", other.cluster_id));
     }
     Ok(format!("# {name} is the store of the running cluster\n"))

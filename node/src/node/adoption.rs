@@ -5,7 +5,7 @@ use crate::{
     adopt::{self, Adopter},
     lifecycle::Readiness,
     metadata::MetadataStore,
-    ownership::establish,
+    stores::ownership::establish,
 };
 use flotilla_client::words::count;
 use flotilla_proto::{

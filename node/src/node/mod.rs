@@ -30,17 +30,13 @@ use crate::{
     admission::{self, Admission},
     audit::Audit,
     auth::Access,
-    backup::{self, Archiver},
     blobstore::BlobStore,
-    config::Limits,
-    config::{Config, Gc, Reloadable},
+    config::{Config, Gc, Limits, Reloadable},
     events::{namespace::Dispatcher, settings::EventSettings},
     health::Health,
     http,
     lifecycle::{Lifecycle, Readiness},
     operator,
-    outage::Outage,
-    ownership::{Ownership, establish},
     proxy::CurrentNames,
     raft::{self, RaftStore, offline::Aside},
     registry::{
@@ -48,8 +44,13 @@ use crate::{
         hot::{self, Hot},
     },
     replication,
-    second_store::{Keeper, RepairObjects, RepairSuspects},
-    stores::Stores,
+    stores::{
+        archive::{self, Archiver},
+        outage::Outage,
+        ownership::{Ownership, establish},
+        roles::Stores,
+        secondary::{RepairObjects, RepairSuspects, SecondaryStore},
+    },
     telemetry,
     workers::{
         Supervisor,
@@ -145,9 +146,9 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
     raft.serve_load(admission.clone());
     metrics.register_collector(Box::new(admission::Metrics(admission.clone())));
-    let keeper = Keeper::new(&config, raft.clone(), outage.content(), opened.stores.clone(), &mut metrics);
+    let secondary = SecondaryStore::new(&config, raft.clone(), outage.content(), opened.stores.clone(), &mut metrics);
     let node = Node {
-        keeper,
+        secondary,
         stores: opened.stores.clone(),
         admission,
         health: Health::new(&mut metrics),
@@ -170,7 +171,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
         opener: Arc::new(opener),
         remotes: Arc::new(RwLock::new(remotes)),
     };
-    let (gc_metrics, backup_metrics) = (gc::Metrics::register(&mut metrics), backup::Metrics::register(&mut metrics));
+    let (gc_metrics, backup_metrics) = (gc::Metrics::register(&mut metrics), archive::Metrics::register(&mut metrics));
     metrics.register_collector(Box::new(operator::StateMetrics::new(node.raft.clone())));
     let readiness = metrics::ReadinessMetrics { readiness: node.readiness.subscribe(), health: node.health.clone() };
     metrics.register_collector(Box::new(readiness));
@@ -185,7 +186,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     node.register_problems(&opened);
     services.spawn(count_problems);
     services.spawn(node.outage.clone().run());
-    services.spawn(node.keeper.clone().watch());
+    services.spawn(node.secondary.clone().watch());
     services.spawn(readiness::keep_reading(node.raft.clone()));
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
@@ -281,7 +282,7 @@ struct Node {
     stores: Stores,
     /// The first of them.
     blobs: Arc<dyn BlobStore>,
-    keeper: Arc<Keeper>,
+    secondary: Arc<SecondaryStore>,
     registry: Registry,
     access: Arc<Access>,
     file: Option<Reloadable>,
@@ -320,8 +321,8 @@ impl Node {
         }
         self.warn_of_hazards();
         if self.config.second_store.is_some() {
-            self.supervisor.run(RepairObjects(self.keeper.clone()), RepairObjects::INTERVAL);
-            self.supervisor.run(RepairSuspects::new(self.keeper.clone()), RepairSuspects::INTERVAL);
+            self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);
+            self.supervisor.run(RepairSuspects::new(self.secondary.clone()), RepairSuspects::INTERVAL);
         }
         let Gc { rate, rehash, recount, scrub, .. } = self.config.gc;
         let (blobs, share) = (self.blobs.clone(), share_of(self.raft.clone()));
@@ -364,7 +365,7 @@ impl Node {
         opened: Opened,
         running: &mut Running,
         gc_metrics: gc::Metrics,
-        backup_metrics: backup::Metrics,
+        backup_metrics: archive::Metrics,
     ) -> anyhow::Result<Infallible> {
         let mut settings_of_gc = Replicated::new(self.raft.clone(), Delays::of(&self.config.gc));
         let mut settings_of_events = Replicated::new(self.raft.clone(), EventSettings::of(&self.config));
@@ -385,15 +386,15 @@ impl Node {
                 };
             }
         }
-        running.archiver = backup::open_in(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
+        running.archiver = archive::open_in(&self.config, &self.raft, self.stores.clone(), backup_metrics)?;
         self.say(Readiness::Ready);
         self.start_workers(settings_of_gc, gc_metrics);
         self.supervisor.run(Dispatcher::new(self.raft.clone())?, Dispatcher::INTERVAL);
         self.run_remotes(settings_of_events);
         if let Some(archiver) = &running.archiver {
-            backup::run(archiver, &mut running.services, &self.supervisor);
+            archive::run(archiver, &mut running.services, &self.supervisor);
         }
-        running.services.spawn(self.keeper.clone().run(running.archiver.clone()));
+        running.services.spawn(self.secondary.clone().run(running.archiver.clone()));
         tokio::select! {
             never = self.watch_readiness(true) => Ok(never),
             failed = self.try_each_new_store() => failed,

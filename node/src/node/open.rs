@@ -13,9 +13,8 @@ use crate::{
     health,
     http::{AccessLog, connection::tls},
     lifecycle::Lifecycle,
-    ownership::establish,
     raft,
-    stores::Stores,
+    stores::{ownership::establish, roles::Stores},
 };
 use anyhow::Context;
 use prometheus_client::registry::Registry;
@@ -69,7 +68,7 @@ impl Opened {
             .await
             .context("blob store")?;
         let stores = Stores::open(config, storage, lifecycle, &blob_metrics).await?;
-        let blobs = stores.first();
+        let blobs = stores.primary();
         info!("storing blobs in {}, and metadata in {}", blobs.describe(), config.data_dir.display());
         if config.backup.is_none() {
             volume::warn_if_temporary(config, &blobs.describe());

@@ -61,7 +61,7 @@ impl Node {
         );
         self.publish(self.remotes(), &operators);
         operators.set_addresses(self.addresses());
-        operators.set_keeper(self.keeper.clone());
+        operators.set_secondary(self.secondary.clone());
         self.raft.serve_operators(operator::at_port(&operators));
         let at_socket = operators.clone();
         let answer = move |from, json| at_socket.clone().answer(from, json);

@@ -5,8 +5,8 @@ use crate::{
     events::settings::EventSettings,
     lifecycle::Readiness,
     metadata::MetadataStore as _,
-    ownership::establish,
     proxy, replication,
+    stores::ownership::establish,
     workers::{gc::settings::Delays, settings::Replicated},
 };
 use flotilla_proto::wire::metadata as wire;
@@ -78,7 +78,7 @@ impl Node {
         }
         self.await_level().await?;
         // `verify` would otherwise take what a former copy has kept for differences. After a failure, the leader does this.
-        if let Err(error) = self.keeper.record_generation().await {
+        if let Err(error) = self.secondary.record_generation().await {
             warn!("cannot record the change of the blob store yet: {error:#}");
         }
         self.create_token_key(&cluster_id).await;

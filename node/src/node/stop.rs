@@ -1,10 +1,10 @@
 //! The steps in which a node stops.
 
 use super::Node;
-use crate::workers::Worker as _;
 use crate::{
-    backup::Archiver,
     lifecycle::{Lifecycle, Readiness},
+    stores::archive::Archiver,
+    workers::Worker as _,
 };
 use std::time::Duration;
 use tokio::{task::JoinHandle, time::Instant};

@@ -2,8 +2,8 @@
 
 use super::Node;
 use crate::{
-    backup::format::Place,
     blobstore::{self, Key},
+    stores::archive::format::Place,
     telemetry::Throttle,
 };
 use std::{convert::Infallible, time::Duration};

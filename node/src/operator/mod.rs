@@ -44,14 +44,12 @@ use crate::{
     acme,
     audit::Audit,
     auth::Access,
-    backup,
     lifecycle::Lifecycle,
     metadata::{self, MetadataStore, RequestInfo},
-    ownership::Ownership,
     proxy::Proxy,
     raft::{self, RaftStore},
     registry::broken,
-    second_store::Keeper,
+    stores::{archive, ownership::Ownership, secondary::SecondaryStore},
 };
 use access::refused;
 use anyhow::Context as _;
@@ -159,7 +157,7 @@ pub struct Operators {
     places: Arc<Semaphore>,
     places_of_users: Arc<Semaphore>,
     addresses: OnceLock<Addresses>,
-    keeper: OnceLock<Arc<Keeper>>,
+    secondary: OnceLock<Arc<SecondaryStore>>,
 }
 
 impl Operators {
@@ -190,7 +188,7 @@ impl Operators {
             places,
             places_of_users: Arc::new(Semaphore::new(REQUESTS_MAX)),
             addresses: OnceLock::new(),
-            keeper: OnceLock::new(),
+            secondary: OnceLock::new(),
         })
     }
 
@@ -200,12 +198,12 @@ impl Operators {
     }
 
     /// Sets the part of the node that answers requests about its stores, once.
-    pub(crate) fn set_keeper(&self, keeper: Arc<Keeper>) {
-        self.keeper.get_or_init(|| keeper);
+    pub(crate) fn set_secondary(&self, secondary: Arc<SecondaryStore>) {
+        self.secondary.get_or_init(|| secondary);
     }
 
-    fn keeper(&self) -> anyhow::Result<&Keeper> {
-        Ok(self.keeper.get().context("the node is starting")?)
+    fn secondary(&self) -> anyhow::Result<&SecondaryStore> {
+        Ok(self.secondary.get().context("the node is starting")?)
     }
 
     /// Answers a request with an HTTP status and JSON, and writes changes to the audit log. Continues if the client disconnects,
@@ -321,14 +319,14 @@ impl Operators {
             Ask::UpgradeCluster(UpgradeCluster { dry_run }) => {
                 reply::<UpgradeCluster>(upgrade::upgrade(&self.raft, dry_run).await?)
             }
-            Ask::GetBackup(_) => reply::<GetBackup>(backup::status(&*self.raft, self.verifier.store()).await?),
+            Ask::GetBackup(_) => reply::<GetBackup>(archive::status(&*self.raft, self.verifier.store()).await?),
             Ask::TakeStore(_) => reply::<TakeStore>(Decided { message: self.ownership.take(&self.raft).await? }),
             Ask::YieldStore(YieldStore { force }) => reply::<YieldStore>(Decided {
                 message: self.ownership.give_up(&self.raft, &self.lifecycle, force).await?,
             }),
-            Ask::GetStores(_) => reply::<GetStores>(self.keeper()?.status().await?),
-            Ask::SwitchStore(asked) => reply::<SwitchStore>(self.keeper()?.switch(asked.accept_loss).await?),
-            Ask::ReplaceStore(_) => reply::<ReplaceStore>(self.keeper()?.replace().await?),
+            Ask::GetStores(_) => reply::<GetStores>(self.secondary()?.status().await?),
+            Ask::SwitchStore(asked) => reply::<SwitchStore>(self.secondary()?.switch(asked.accept_loss).await?),
+            Ask::ReplaceStore(_) => reply::<ReplaceStore>(self.secondary()?.replace().await?),
             Ask::ListBrokenImages(asked) => {
                 self.raft.catch_up().await?;
                 let view = self.raft.view()?;

@@ -9,8 +9,8 @@ use super::{
 use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
-    marker,
     metadata::{self, View},
+    stores::marker,
 };
 use bytes::Bytes;
 use flotilla_proto::{

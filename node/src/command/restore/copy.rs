@@ -1,6 +1,10 @@
 //! Checks before a restore from a second store.
 
-use crate::{backup::read::Archive, blobstore::BlobStore, clock, marker::Marker, second_store::SILENCE};
+use crate::{
+    blobstore::BlobStore,
+    clock,
+    stores::{archive::read::Archive, marker::Marker, secondary::SILENCE},
+};
 use anyhow::ensure;
 use flotilla_client::progress::{Done, Progress};
 use std::{sync::Arc, time::Duration};

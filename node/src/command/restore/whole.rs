@@ -1,17 +1,19 @@
 //! Finds the images that a restore could not serve, and the newest moment without any.
 
 use crate::{
-    backup::{
-        drill::Temporary,
-        read::{self, Moment, Point},
-        restore::Source,
-    },
     blobstore::BlobStore,
     metadata::View,
     registry::broken,
-    second_store::{
-        compare::Comparison,
-        transfer::{self, COPIES},
+    stores::{
+        archive::{
+            drill::Temporary,
+            read::{self, Moment, Point},
+            restore::Source,
+        },
+        repair::{
+            comparison::Comparison,
+            transfer::{self, COPIES},
+        },
     },
     workers::gc::Rate,
 };

@@ -1,4 +1,4 @@
-//! Reads of the log and the state for the archive of the metadata (`backup`).
+//! Reads of the log and the state for the archive of the metadata (`stores::archive`).
 
 use super::RaftStore;
 use crate::{

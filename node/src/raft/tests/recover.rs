@@ -8,12 +8,12 @@ use crate::{
     blobstore::{BlobStore, memory::Memory},
     command::recover::{Choices, accept_loss},
     lifecycle::Lifecycle,
-    marker::Kind,
     metadata::{Command, Error, MetadataStore as _},
     raft::{
         self, Options, RaftStore,
         offline::{self, Survivor},
     },
+    stores::marker::Kind,
 };
 use flotilla_proto::wire::metadata as meta;
 use prometheus_client::registry::Registry;

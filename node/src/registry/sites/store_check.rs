@@ -1,6 +1,6 @@
 //! Tells if this site can use its blob store. A replica that cannot is not up to date, and must not become the home.
 
-use crate::{marker, registry::Registry};
+use crate::{registry::Registry, stores::marker};
 use anyhow::Context as _;
 use bytes::Bytes;
 use parking_lot::Mutex;

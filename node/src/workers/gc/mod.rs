@@ -31,8 +31,8 @@ use super::Supervisor;
 use crate::{
     blobstore::BlobStore,
     config,
-    marker::ensure_ours,
     metadata::{MetadataStore, View},
+    stores::marker::ensure_ours,
 };
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use queues::Shorten;

@@ -6,7 +6,6 @@ use super::{Rate, reading::Pass};
 use crate::{
     blobstore::{BlobStore, Key},
     lifecycle::Lifecycle,
-    marker::ensure_ours,
     metadata::{
         MetadataStore, View,
         query::Blob,
@@ -15,6 +14,7 @@ use crate::{
             tables::{Pair, Tables, TablesError},
         },
     },
+    stores::marker::ensure_ours,
 };
 use anyhow::Context;
 use flotilla_client::progress::Progress;

@@ -1,0 +1,66 @@
+//! Archive of the metadata in the blob store, so that the store alone is enough to restore the registry (`docs/backup.md`).
+//!
+//! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. `worker` archives the log, `snapshots`
+//! the state. `restore` has the steps of a restore, and `lineage` links the archives of a registry. Read `format` next.
+
+mod archiver;
+pub(crate) mod drill;
+pub mod format;
+pub(crate) mod lineage;
+mod metrics;
+pub(crate) mod progress;
+pub mod read;
+pub(crate) mod restore;
+mod snapshots;
+mod status;
+#[cfg(test)]
+mod tests;
+pub(crate) mod write;
+
+pub use archiver::Archiver;
+pub(crate) use archiver::{IDLE, is_idle};
+pub use metrics::Metrics;
+pub use status::status;
+
+use crate::{
+    blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, stores::roles::Stores, workers::Supervisor,
+};
+use snapshots::{Expiry, Snapshots};
+use std::{sync::Arc, time::Duration};
+use tokio::task::JoinSet;
+
+/// Time between two checks if a snapshot is due.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
+/// Limits of the time between two searches for old parts.
+const EXPIRY_INTERVAL: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+
+/// Opens the archive of a node that belongs to a cluster, unless the archive is disabled.
+pub fn open(
+    config: &Config,
+    raft: &Arc<RaftStore>,
+    blobs: &Arc<dyn BlobStore>,
+    metrics: Metrics,
+) -> anyhow::Result<Option<Arc<Archiver>>> {
+    open_in(config, raft, Stores::single(blobs.clone()), metrics)
+}
+
+/// Like [`open`], in whichever store is the first one.
+pub(crate) fn open_in(
+    config: &Config,
+    raft: &Arc<RaftStore>,
+    stores: Stores,
+    metrics: Metrics,
+) -> anyhow::Result<Option<Arc<Archiver>>> {
+    config.backup.map(|backup| Archiver::of(raft.clone(), stores, backup.window, metrics)).transpose()
+}
+
+/// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].
+pub fn run(archiver: &Arc<Archiver>, services: &mut JoinSet<()>, supervisor: &Supervisor) {
+    services.spawn(archiver.clone().run());
+    // Weak, because Raft has the list of problems, and the archiver uses Raft.
+    let weak = Arc::downgrade(archiver);
+    supervisor.problems().register(kinds::ARCHIVE, move || weak.upgrade()?.problem());
+    supervisor.run(Snapshots::new(archiver.clone()), SNAPSHOT_INTERVAL);
+    let (shortest, longest) = EXPIRY_INTERVAL;
+    supervisor.run(Expiry::new(archiver.clone()), (archiver.window / 8).clamp(shortest, longest));
+}

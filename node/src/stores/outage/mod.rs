@@ -1,0 +1,156 @@
+//! Keeps pulls going without a leader, and keeps clients away from a node that lacks the cluster's blob store
+//! (`docs/outages.md`).
+//!
+//! `rules` decides if a node without a leader serves. `watch` gathers the facts: the leader's `beacon` in the store, and the
+//! `newest` state. `stores` compares the stores of the nodes. Requests see the results through a `gate`. This module does not know
+//! HTTP. Read `rules` next.
+
+mod gate;
+mod heartbeat;
+#[cfg(test)]
+mod model;
+mod newest;
+mod rules;
+mod sharing;
+mod watch;
+
+pub(crate) use rules::{QUIET, Verdict};
+
+use crate::{
+    blobstore::{self, BlobStore},
+    config::Config,
+    metadata::{MetadataStore as _, View},
+    problems::kinds,
+    raft::{RaftStore, Soundness},
+    stores::{
+        archive::format::Place,
+        ownership::{Ownership, place_of},
+        roles::Stores,
+    },
+};
+use flotilla_proto::wire::metadata as wire;
+use parking_lot::{Mutex, RwLock};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::time::{Instant, sleep};
+
+/// A node follows a leader while its last confirmed read is younger than this.
+pub(crate) const FRESH: Duration = Duration::from_millis(1200);
+/// Time between two looks at values in memory.
+const POLL: Duration = Duration::from_millis(100);
+
+/// Knowledge of a node about outages of the leader and of the blob store.
+pub(crate) struct Outage {
+    raft: Arc<RaftStore>,
+    stores: Stores,
+    requests: blobstore::Metrics,
+    ownership: Ownership,
+    has_archive: bool,
+    is_read_only: bool,
+    /// `cluster.stricttags`
+    has_strict_tags: bool,
+    /// Findings since the loss of the leader.
+    evidence: Mutex<Option<watch::Evidence>>,
+    /// The last decision.
+    verdict: Mutex<Verdict>,
+    /// Set while the node may serve without a leader.
+    permit: RwLock<Option<Permit>>,
+    /// A state that is newer than that of Raft, with the index of its last entry.
+    newest: RwLock<Option<(u64, View)>>,
+    store: Mutex<sharing::Condition>,
+    /// Set after a push, and when another node seems to have another store.
+    wants_proof: Arc<AtomicBool>,
+    /// Set when the start has come far enough for writes.
+    is_writable: AtomicBool,
+}
+
+/// Permission to serve without a leader.
+#[derive(Clone, Copy)]
+struct Permit {
+    /// Time of the decision. A process that was paused must not use an old one.
+    given: Instant,
+    /// Last entry that Raft had applied then. A later one comes from a new leader.
+    applied: u64,
+    /// Age of the state at that time.
+    age: Duration,
+}
+
+impl Outage {
+    /// `requests` counts the requests to the first store.
+    pub(crate) fn new(
+        config: &Config,
+        raft: Arc<RaftStore>,
+        stores: Stores,
+        requests: blobstore::Metrics,
+        ownership: Ownership,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            raft,
+            stores,
+            requests,
+            ownership,
+            has_archive: config.backup.is_some(),
+            is_read_only: config.storage.read_only,
+            has_strict_tags: config.cluster.as_ref().is_some_and(|cluster| cluster.strict_tags),
+            evidence: Mutex::default(),
+            verdict: Mutex::new(Verdict::Wait),
+            permit: RwLock::default(),
+            newest: RwLock::default(),
+            store: Mutex::default(),
+            wants_proof: Arc::default(),
+            is_writable: AtomicBool::new(false),
+        })
+    }
+
+    /// Runs while the node does, and never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let weak = Arc::downgrade(&self);
+        self.raft.problems().register(kinds::STORE, move || weak.upgrade()?.store_problem());
+        let record = loop {
+            match self.raft.store_record() {
+                Some(record) => break record,
+                None => sleep(POLL / 5).await,
+            }
+        };
+        let store = Store { blobs: self.stores.primary(), place: place_of(&record), record };
+        tokio::join!(self.write_beacons(&store), self.gather_evidence(&store), self.compare_stores(&store));
+    }
+
+    /// Lets clients write from now on.
+    pub(crate) fn allow_writes(&self) {
+        self.is_writable.store(true, Ordering::Relaxed);
+    }
+
+    /// Reason why a node with a sound disk serves no pulls without a leader.
+    pub(crate) fn objection(&self) -> Option<&'static str> {
+        let Verdict::StepAside(reason) = *self.verdict.lock() else { return None };
+        (self.raft.soundness() != Soundness::Doubted).then_some(reason)
+    }
+
+    /// Reason why a degraded node takes no writes.
+    pub(crate) fn cause(&self) -> &'static str {
+        if self.has_leader() {
+            self.awaited_proof().unwrap_or("the node is still starting")
+        } else {
+            "there is no leader"
+        }
+    }
+
+    /// True if a leader has just confirmed a read.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.raft.fresh_age().is_some_and(|age| age < FRESH)
+    }
+}
+
+/// The blob store of a cluster that has written its marker.
+#[derive(Clone)]
+struct Store {
+    blobs: Arc<dyn BlobStore>,
+    record: wire::Store,
+    place: Place,
+}

@@ -1,0 +1,194 @@
+//! Checks if the cluster of a node with metadata may use the blob store, and opens its archive for `raft::replica::witness`.
+
+use super::{
+    Ownership,
+    call::{ANSWER_WAIT, Caller, Line},
+    rules::{Found, Standing, standing},
+};
+use crate::{
+    blobstore::{BlobStore, Key},
+    raft::replica::witness::{Objection, Testimony, Unread, Witness},
+    stores::{
+        archive::{
+            format::Place,
+            lineage::{self, Lineage},
+            read::{self, Archive},
+        },
+        marker::Marker,
+    },
+};
+use async_trait::async_trait;
+use flotilla_proto::wire::metadata as wire;
+use futures_util::StreamExt as _;
+use std::sync::Arc;
+use tracing::warn;
+
+/// Advice for a cluster with a second store whose first one may be lost.
+pub(super) const SWITCH: &str = "To continue with the second store, run `flotillactl store switch --accept-loss`";
+
+#[async_trait]
+impl Witness for Ownership {
+    async fn consult(&self, store: &wire::Store) -> Result<Option<Testimony>, Objection> {
+        let away = |error: anyhow::Error| Objection::Away(away(&error));
+        self.0.stores.expect(store.clone());
+        let position = Position::find(self.blobs(), store).await.map_err(away)?;
+        let is_unmarked = position.marker.as_ref().is_none_or(|marker| marker.role.is_copy());
+        match (position.standing, position.advice(self.blobs(), store)) {
+            // Pulls can use the second store meanwhile.
+            (Standing::WrongStore | Standing::Unmarked, Some(advice))
+                if is_unmarked && self.0.stores.pair().is_some() =>
+            {
+                Err(Objection::Away(format!("{advice}. {SWITCH}")))
+            }
+            (Standing::WrongStore, Some(advice)) if position.marker.is_none() => Err(Objection::Wait(advice)),
+            (Standing::WrongStore, Some(advice)) => Err(Objection::Fail(advice)),
+            (_, Some(advice)) => Err(Objection::Wait(advice)),
+            (_, None) if self.0.has_archive => testimony(&self.0.blobs, place_of(store)).await.map_err(away),
+            (_, None) => Ok(None),
+        }
+    }
+
+    async fn ensure_alone(&self, store: &wire::Store) -> Result<(), String> {
+        let (line, caller) =
+            (Line { store: self.blobs(), place: place_of(store) }, Caller::new("a copy of a node of this cluster"));
+        let answered = line.is_answered(&caller, ANSWER_WAIT).await;
+        // A store that is full, or refuses writes, still serves pulls.
+        if !answered
+            .inspect_err(|error| warn!("cannot find out if a copy of this node runs: {error:#}"))
+            .unwrap_or(false)
+        {
+            return Ok(());
+        }
+        Err("this data directory is a copy, and its cluster runs elsewhere with the same blob store: stop this node, or give it a \
+             store and a data directory of its own"
+            .to_owned())
+    }
+}
+
+fn away(error: &anyhow::Error) -> String {
+    format!("cannot compare the metadata with the blob store, so nothing can be pushed until it answers: {error:#}")
+}
+
+/// Place of the archive of the cluster with the record `store`.
+pub(crate) fn place_of(store: &wire::Store) -> Place {
+    Place { cluster_id: store.cluster_id.clone(), incarnation: store.incarnation.clone() }
+}
+
+/// The archive at `place` as a witness. `None` if it is empty.
+pub(crate) async fn testimony(blobs: &Arc<dyn BlobStore>, place: Place) -> anyhow::Result<Option<Testimony>> {
+    let archive = Archive::open(blobs, place).await?;
+    let Some(end) = archive.end().await? else { return Ok(None) };
+    let unread = |error: read::Error| match error {
+        read::Error::Store(_) => Unread::Away(away(&error.into())),
+        read::Error::Gap { last, .. } => Unread::Lacks { reason: error.to_string(), until: Some(last) },
+        _ => Unread::Lacks { reason: error.to_string(), until: None },
+    };
+    let entries =
+        move |after| archive.entries(after).map(move |read| read.map(|read| read.entry).map_err(unread)).boxed();
+    Ok(Some(Testimony { end, entries: Box::new(entries) }))
+}
+
+/// Reads the marker, and compares it with the record `store`.
+pub(crate) async fn look(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<(Found, Option<Marker>)> {
+    let Some(marker) = Marker::read_intact(blobs).await? else { return Ok((Found::Missing, None)) };
+    let found = if marker.is_of(store) {
+        Found::Ours
+    } else if marker == store.clone().into()
+        || marker.is_earlier(store) && !lineage::replaced_by(blobs, &(&marker).into()).await?.contains(&place_of(store))
+    {
+        Found::Earlier
+    } else {
+        // An earlier cluster may have taken the store back.
+        Found::Foreign
+    };
+    Ok((found, Some(marker)))
+}
+
+/// True if the store has any object of the cluster with the record `store`.
+pub(super) async fn has_objects(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<bool> {
+    for prefix in [place_of(store).prefix(), Key::prefix(&store.cluster_id, &store.incarnation)] {
+        if !blobs.list(&prefix, None).await?.objects.is_empty() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Relation of a cluster to the store, with the other clusters that have a part in it.
+pub(super) struct Position {
+    pub(super) standing: Standing,
+    pub(super) marker: Option<Marker>,
+    pub(super) lineage: Lineage,
+    /// The last cluster that has run after this one.
+    pub(super) successor: Option<Place>,
+}
+
+impl Position {
+    /// Finds the position of the cluster with the record `store`.
+    pub(super) async fn find(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<Self> {
+        let ((found, marker), place) = (look(blobs, store).await?, place_of(store));
+        let has_objects = found == Found::Ours || has_objects(blobs, store).await?;
+        let lineage = Lineage::read(blobs).await?;
+        let successor = lineage.successor(blobs, &place).await?;
+        Ok(Self { standing: standing(found, has_objects, successor.is_some()), marker, lineage, successor })
+    }
+
+    /// Cause and next step, unless the cluster may serve.
+    pub(super) fn advice(&self, blobs: &dyn BlobStore, store: &wire::Store) -> Option<String> {
+        let (place, ours) = (blobs.describe(), &store.cluster_id);
+        Some(match (self.standing, &self.marker) {
+            (Standing::Owns, _) => return None,
+            (Standing::WrongStore, Some(found)) => wrong_owner(&place, found, &store.clone().into()),
+            (Standing::WrongStore, None) => no_marker(&place, ours),
+            (Standing::Displaced, found) => displaced(found.as_ref().map_or("", |found| &found.cluster_id)),
+            (Standing::Unmarked, found) => unmarked(&place, found.as_ref(), ours),
+            (Standing::Outdated, _) => format!(
+                "this data directory and flotilla.json are outdated: cluster {} has replaced cluster {ours}. To continue with that \
+                 one, run `flotillactl store yield` on every node. To continue with these disks, run `flotillactl store take`",
+                self.successor.as_ref().map_or("", |place| &place.cluster_id)
+            ),
+        })
+    }
+}
+
+/// Advice for a cluster whose store has the marker of cluster `other`.
+pub(super) fn displaced(other: &str) -> String {
+    format!(
+        "the blob store now belongs to cluster {other}. To take it back, stop that cluster and run `flotillactl store take`. If \
+         that is this registry after a recovery or a restore, run `flotillactl store yield` on this node. Otherwise check that \
+         storage names the right bucket or directory; see docs/backup.md"
+    )
+}
+
+/// Advice for cluster `ours`, whose store has no marker, or an outdated one.
+pub(super) fn unmarked(place: &str, found: Option<&Marker>, ours: &str) -> String {
+    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours) {
+        return format!(
+            "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
+             serves, `flotillactl store status` shows it"
+        );
+    }
+    let state = found
+        .map_or("is missing or damaged".to_owned(), |found| format!("names the earlier cluster {}", found.cluster_id));
+    format!(
+        "the marker flotilla.json of {place} {state}. If that is the right store and it has all objects, run `flotillactl store \
+         take` to write the marker again. If it has lost them, see docs/disaster-recovery.md"
+    )
+}
+
+/// Advice for a node whose store has never been that of its cluster.
+pub(super) fn wrong_owner(place: &str, found: &Marker, ours: &Marker) -> String {
+    format!(
+        "{place} belongs to cluster {} (incarnation {}), the metadata to cluster {} (incarnation {}): check that storage names \
+         the right bucket or directory. If it does, and this data directory is outdated, see docs/backup.md",
+        found.cluster_id, found.incarnation, ours.cluster_id, ours.incarnation
+    )
+}
+
+/// Advice for a node whose store is empty, although cluster `ours` has written a marker.
+pub(super) fn no_marker(place: &str, ours: &str) -> String {
+    format!(
+        "{place} has no marker flotilla.json, but cluster {ours} has written one: every node must see the same bucket or shared \
+         directory. If the store is lost for good, `flotillactl store replace --accept-loss` continues with this empty one"
+    )
+}

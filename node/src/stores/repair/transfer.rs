@@ -1,0 +1,177 @@
+//! Copies one object between two stores, and checks its bytes on the way. A copy with wrong bytes never becomes visible.
+
+use crate::{
+    blobstore::{BlobStore, ByteStream, Error, Key},
+    registry::blocks::Check,
+    workers::gc::Rate,
+};
+use anyhow::Context as _;
+use bytes::Bytes;
+use flotilla_proto::{
+    metadata::OLD_TREE,
+    oci::{Digest, Hasher},
+    wire::metadata::Segment,
+};
+use futures_util::StreamExt as _;
+
+/// Number of objects that are copied at the same time.
+pub(crate) const COPIES: usize = 16;
+/// Size in bytes above which it pays to ask first if the target has the object.
+const LARGE: u64 = 8 << 20;
+
+/// Result of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Copied {
+    /// Both stores have the object.
+    Done,
+    /// The source lacks the object, has damaged it, or refuses to read it.
+    SourceLost,
+}
+
+enum Failure {
+    SourceLost,
+    Store(Error),
+}
+
+impl Failure {
+    fn of_source(error: Error) -> Self {
+        match error {
+            Error::NotFound { .. } | Error::Refused { .. } => Self::SourceLost,
+            error => Self::Store(error),
+        }
+    }
+}
+
+/// Makes sure that `to` has the object.
+pub(crate) async fn copy(
+    from: &dyn BlobStore,
+    to: &dyn BlobStore,
+    segment: &Segment,
+    rate: &Rate,
+) -> anyhow::Result<Copied> {
+    let key = key_of(segment)?;
+    if segment.length <= LARGE && write(from, to, &key, segment, rate).await.is_ok() {
+        return Ok(Copied::Done);
+    }
+    match to.length(&key).await? {
+        Some(length) if length == segment.length => {
+            let has_source = from.length(&key).await? == Some(length);
+            return Ok(if has_source { Copied::Done } else { Copied::SourceLost });
+        }
+        Some(_) => return replace(from, to, segment, rate).await,
+        None => abort_unfinished(to, &key).await,
+    }
+    outcome(write(from, to, &key, segment, rate).await, &key)
+}
+
+/// Writes the object although `to` has one under its key. That one stays if the source is not intact.
+pub(crate) async fn replace(
+    from: &dyn BlobStore,
+    to: &dyn BlobStore,
+    segment: &Segment,
+    rate: &Rate,
+) -> anyhow::Result<Copied> {
+    let key = key_of(segment)?;
+    // A bucket replaces an object in one step, but a directory refuses to.
+    if to.links() && to.length(&key).await?.is_some() {
+        if !is_intact(from, segment).await? {
+            return Ok(Copied::SourceLost);
+        }
+        to.delete(vec![key.clone()]).await.into_iter().try_for_each(|deleted| deleted.result)?;
+    }
+    if to.links() {
+        abort_unfinished(to, &key).await;
+    }
+    outcome(write(from, to, &key, segment, rate).await, &key)
+}
+
+/// True if the store has the object with its length and its checksums.
+pub(crate) async fn is_intact(store: &dyn BlobStore, segment: &Segment) -> anyhow::Result<bool> {
+    let key = key_of(segment)?;
+    let read = async {
+        let mut source = Source::open(store, &key, segment).await?;
+        while source.next().await?.is_some() {}
+        Ok(())
+    };
+    Ok(outcome(read.await, &key)? == Copied::Done && store.length(&key).await? == Some(segment.length))
+}
+
+pub(crate) fn key_of(segment: &Segment) -> anyhow::Result<Key> {
+    segment.key.parse().with_context(|| format!("invalid object key in the metadata: {}", segment.key))
+}
+
+fn outcome(result: Result<(), Failure>, key: &Key) -> anyhow::Result<Copied> {
+    match result {
+        Ok(()) => Ok(Copied::Done),
+        Err(Failure::SourceLost) => Ok(Copied::SourceLost),
+        Err(Failure::Store(error)) => Err(error).with_context(|| format!("object {key}")),
+    }
+}
+
+/// Removes what an interrupted copy has left. Credentials without the right to do so leave it to a lifecycle rule.
+async fn abort_unfinished(store: &dyn BlobStore, key: &Key) {
+    let folder = key.as_str().trim_end_matches(|letter| letter != '/');
+    for upload in store.uploads(folder).await.unwrap_or_default().iter().filter(|upload| upload.key == *key) {
+        _ = store.abort(upload).await;
+    }
+}
+
+async fn write(
+    from: &dyn BlobStore,
+    to: &dyn BlobStore,
+    key: &Key,
+    segment: &Segment,
+    rate: &Rate,
+) -> Result<(), Failure> {
+    let mut source = Source::open(from, key, segment).await?;
+    let mut writer = to.writer(key.clone()).await.map_err(Failure::Store)?;
+    let pour = async {
+        while let Some(piece) = source.next().await? {
+            rate.pay(piece.len() as u64).await;
+            writer.write(piece).await.map_err(Failure::Store)?;
+        }
+        Ok(())
+    };
+    match pour.await {
+        Ok(()) => writer.finish().await.map(drop).map_err(Failure::Store),
+        Err(failure) => {
+            writer.abort().await;
+            Err(failure)
+        }
+    }
+}
+
+/// The bytes of an object. They end with an error unless they are those of its record.
+struct Source {
+    pieces: ByteStream,
+    left: u64,
+    check: Check,
+    /// For a file of registry:2, which has no checksums: the digest in its key.
+    digest: Option<(Digest, Hasher)>,
+}
+
+impl Source {
+    async fn open(store: &dyn BlobStore, key: &Key, segment: &Segment) -> Result<Self, Failure> {
+        let (check, range) = Check::new(segment, 0..segment.length);
+        let digest = segment.key.strip_prefix(OLD_TREE).and_then(Key::old_digest).filter(|_| segment.crcs.is_empty());
+        Ok(Self {
+            pieces: store.read(key, range).await.map_err(Failure::of_source)?,
+            left: segment.length,
+            check,
+            digest: digest.map(|digest| (digest, Hasher::new(digest.algorithm()))),
+        })
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        let Some(piece) = self.pieces.next().await.transpose().map_err(Failure::of_source)? else {
+            let has_digest = self.digest.take().is_none_or(|(digest, hasher)| hasher.finish() == digest);
+            return if self.left == 0 && has_digest { Ok(None) } else { Err(Failure::SourceLost) };
+        };
+        self.left = self.left.checked_sub(piece.len() as u64).ok_or(Failure::SourceLost)?;
+        self.check.update(&piece).map_err(|_| Failure::SourceLost)?;
+        if let Some((_, hasher)) = &mut self.digest {
+            hasher.update(&piece);
+        }
+        Ok(Some(piece))
+    }
+}

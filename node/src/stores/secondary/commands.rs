@@ -1,0 +1,138 @@
+//! `flotillactl store switch` and `store replace`. With a lost first store they only write a marker, so they also work on a node
+//! whose start waits for the store.
+
+use super::SecondaryStore;
+use crate::{
+    blobstore::{BlobStore, Key},
+    metadata::MetadataStore as _,
+    stores::marker::{Marker, Role, Unchecked},
+};
+use anyhow::{Context as _, bail, ensure};
+use flotilla_proto::{
+    admin::{Refused, stores::StoreChange},
+    wire::{cluster::store_state::Sharing, metadata::steer_stores::Step},
+};
+use std::time::Duration;
+use tokio::time::timeout;
+use tracing::warn;
+
+/// Longest wait for a first store that is said to be lost.
+const LOST_WAIT: Duration = Duration::from_secs(5);
+
+fn refused(reason: impl std::fmt::Display) -> Refused {
+    Refused(format!("{reason}. Nothing was changed"))
+}
+
+fn change(generation: u64, message: String) -> StoreChange {
+    let mut change = StoreChange::default();
+    change.generation = generation;
+    change.message = message;
+    change
+}
+
+impl SecondaryStore {
+    /// Begins to make the second store the first one.
+    pub(crate) async fn switch(&self, accept_loss: bool) -> anyhow::Result<StoreChange> {
+        self.stores.refresh().await;
+        let pair = self.stores.pair().ok_or_else(|| refused("this node has no second store: set backup.store"))?;
+        let record = self.store_record()?;
+        let found = timeout(LOST_WAIT, Marker::read(&*pair.primary)).await.ok().and_then(|found| found.ok()?);
+        if !found.as_ref().is_some_and(|found| found.is_of(&record)) {
+            let advice =
+                "If it is lost, add --accept-loss: images whose blobs were not copied yet must be pushed again";
+            let state = format!("{} does not answer, or lacks the marker of this cluster", pair.primary.describe());
+            ensure!(accept_loss, refused(format!("{state}. {advice}")));
+            // The operator may have swapped the two sections already.
+            let is_copy = found.is_some_and(|found| found.role.is_copy());
+            return self.promote(if is_copy { &*pair.primary } else { &*pair.secondary }).await;
+        }
+        self.raft.catch_up().await?;
+        let obstacles = self.describe_second(&pair).await?.obstacles;
+        ensure!(
+            obstacles.is_empty(),
+            refused(format!("{}. See `flotillactl store status --wait`", obstacles.join("; ")))
+        );
+        let trial = Key::archived(&format!("{}trial/{:016x}", self.place()?.prefix(), rand::random::<u64>()))?;
+        if let Err(error) = pair.secondary.try_requests(&trial).await {
+            bail!(refused(format!(
+                "the first store must take writes and deletes, but the second one does not: {error}"
+            )));
+        }
+        let generation = self.store_record()?.generation + 1;
+        ensure!(self.steer(Step::AskSwitch(generation)).await?, refused("the stores have just changed"));
+        warn!("an operator has asked to make {} the first store", pair.secondary.describe());
+        let message = format!(
+            "{} is the first store now, and {} has the copy. Before you give up the old store, run `flotillactl verify --hash`. {}",
+            pair.secondary.describe(),
+            pair.primary.describe(),
+            self.advice_on_files(!self.stores.is_swapped())
+        );
+        Ok(change(generation, message))
+    }
+
+    /// `is_swapped` is true if the first store will be the one in `backup.store`.
+    fn advice_on_files(&self, is_swapped: bool) -> String {
+        if !is_swapped {
+            return "The configuration of this node has them in this order.".to_owned();
+        }
+        format!(
+            "At your leisure, swap the drivers of `storage` and `backup.store` on each node, or leave out the old store. Keep the \
+             data directory: on this node, cluster.datadir must be {}.",
+            self.data_dir.display()
+        )
+    }
+
+    /// Makes the copy the first store, without the old one.
+    async fn promote(&self, copy: &dyn BlobStore) -> anyhow::Result<StoreChange> {
+        let record = self.store_record()?;
+        let found = Marker::read(copy).await.with_context(|| format!("cannot read {}", copy.describe()))?;
+        let is_ours = |found: &Marker| *found == record.clone().into() || found.is_earlier(&record);
+        let Some(found) = found.filter(|found| found.role.is_copy() && is_ours(found)) else {
+            bail!(refused(format!("{} has no copy of this cluster; see `flotillactl store replace`", copy.describe())));
+        };
+        let generation = self.begin_anew(copy, Some(&found)).await?;
+        let message = format!(
+            "{} is the first store now. `flotillactl broken` lists the images that must be pushed again. If the old store returns, \
+             they are repaired from it. {}",
+            copy.describe(),
+            self.advice_on_files(self.stores.is_swapped())
+        );
+        Ok(change(generation, message))
+    }
+
+    /// Continues with the first store, although it has lost its content.
+    pub(crate) async fn replace(&self) -> anyhow::Result<StoreChange> {
+        let first = self.stores.primary();
+        let name = first.describe();
+        if let Some(found) = Marker::read_intact(&*first).await.with_context(|| format!("cannot read {name}"))? {
+            bail!(refused(format!("{name} is not empty: it has the marker of cluster {}", found.cluster_id)));
+        }
+        let generation = self.begin_anew(&*first, None).await?;
+        let repairs =
+            if self.settings.is_some() { " Those whose blobs the second store has are repaired from it." } else { "" };
+        let message = format!(
+            "{name} is the store of this cluster now. `flotillactl broken` lists the images that must be pushed again.{repairs}"
+        );
+        Ok(change(generation, message))
+    }
+
+    /// Writes the marker of a first store that may lack objects, and returns its generation. `found` is its present marker.
+    async fn begin_anew(&self, store: &dyn BlobStore, found: Option<&Marker>) -> anyhow::Result<u64> {
+        self.raft.hear_all_members().await;
+        let answers = self.raft.members().map(|members| members.answers).unwrap_or_default();
+        for (id, (_, answer)) in answers {
+            let works = answer.store.is_some_and(|store| store.sharing() == Sharing::Proven && !store.fails);
+            let advice = "if it was lost a moment ago, try again; otherwise check the configuration of this node";
+            ensure!(!works, refused(format!("the first store works for node {id}: {advice}")));
+        }
+        let ours = Marker::from(self.store_record()?).of_kind(self.kind);
+        let before = found.map(|found| found.role.clone()).unwrap_or_default();
+        let generation = 1 + ours.role.generation.max(before.generation).max(self.stores.generation());
+        let role = Role { generation, registry: before.registry, copy: None, unchecked: Some(Unchecked::Loss) };
+        Marker { role, ..ours }.write(store).await?;
+        warn!("an operator has made {} the first store, after the loss of the old one", store.describe());
+        self.stores.refresh().await;
+        self.stores.primary().read_marker().await?;
+        Ok(generation)
+    }
+}

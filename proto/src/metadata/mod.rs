@@ -82,7 +82,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      and `flotillactl store switch` moves to it",
     "the pairing with another site ends when its account loses the right to pair, and older pairings by accounts without that \
      right are reported; a standby that gets its access from the home refuses users' changes of robots and documents; \
-     docker's pushes take less CPU time, and blobs that came in chunks can be redirected",
+     docker's pushes take less CPU time, and blobs that came in chunks can be redirected; one node and the second store \
+     serve pulls, and the leader's heartbeats no longer slow down a versioned bucket",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -143,6 +144,10 @@ pub const ADMISSION_LEVEL: u32 = 6;
 /// Feature level from which an upload session may store a digest in place of the state of its hash, and `MergeBlob` may be
 /// proposed.
 pub const LARGE_BLOBS_LEVEL: u32 = 6;
+/// Feature level from which the leader's heartbeats go to both stores, in folders that change.
+pub const HEARTBEAT_LEVEL: u32 = 6;
+/// Feature level from which a second push of a blob leaves its bytes in place if the cluster has a second store.
+pub const KEPT_COPIES_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

@@ -11,7 +11,13 @@ impl View {
     pub fn site_id(&self) -> Result<String, Error> {
         let wire::Cluster { origin, store, .. } = self.cluster()?;
         let first = if origin.is_empty() { store.unwrap_or_default().cluster_id } else { origin };
-        Ok(hex::encode(&Sha256::digest(first)[..6]))
+        Ok(Self::site_id_of(&first))
+    }
+
+    /// The id of the site that was founded by the cluster with this id.
+    #[doc(hidden)]
+    pub fn site_id_of(founder: &str) -> String {
+        hex::encode(&Sha256::digest(founder)[..6])
     }
 
     #[doc(hidden)]

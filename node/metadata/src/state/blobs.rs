@@ -7,10 +7,18 @@ use super::repositories::is_name;
 use super::tables::TablesError;
 use crate::Outcome;
 use bytes::Bytes;
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{metadata::KEPT_COPIES_LEVEL, wire::metadata as wire};
 use wire::{EventKind, ended::Result as End};
 
 pub(super) const BLOB_UNKNOWN: Outcome = Outcome::BlobUnknown(wire::BlobUnknown {});
+
+/// The origin of an upload.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Upload {
+    Push,
+    /// Its object is in both stores before the commit.
+    Merge,
+}
 
 impl Machine<'_> {
     pub(super) fn blob(&self, digest: &[u8]) -> Result<Option<wire::Blob>, TablesError> {
@@ -23,9 +31,9 @@ impl Machine<'_> {
 
     /// Commits an upload. If several uploads of a digest run at the same time, the first commit wins, and the bytes of the
     /// others become garbage. An upload that was opened after the last commit replaces the stored bytes: its bytes were just
-    /// compared with the digest, whereas the stored ones may have been damaged since.
+    /// compared with the digest, whereas the stored ones may have been damaged since. With a second store, it does not.
     pub(super) fn commit_blob(&mut self, command: &wire::CommitBlob) -> Applied {
-        self.commit_upload(command, |machine, session, blob| {
+        self.commit_upload(command, Upload::Push, |machine, session, blob| {
             let repository = machine.link(&session.repository, &command.new_repository_id, &command.digest, blob)?;
             machine.put_blob(&command.digest, blob)?;
             machine.note_upload(&repository.id, &command.digest)?;
@@ -38,6 +46,7 @@ impl Machine<'_> {
     pub(super) fn commit_upload(
         &mut self,
         command: &wire::CommitBlob,
+        upload: Upload,
         hold: impl FnOnce(&mut Self, &wire::Session, &mut wire::Blob) -> Result<(), TablesError>,
     ) -> Applied {
         let id = command.session_id.as_ref();
@@ -62,7 +71,7 @@ impl Machine<'_> {
         self.append_to(id, &mut session, segment)?;
         self.cluster.commits += 1;
         let mut blob = match known {
-            Some(blob) if self.keeps_bytes(&blob, &session) => {
+            Some(blob) if self.keeps_bytes(&blob, &session, upload) => {
                 self.list_to_garbage(id, session.segments)?;
                 blob
             }
@@ -82,13 +91,19 @@ impl Machine<'_> {
         if self.blob(&commit.digest)?.is_none() && !self.broken(Mutant::MergeRemoved) {
             return self.reject(commit.segment.as_ref(), BLOB_UNKNOWN);
         }
-        self.commit_upload(commit, |machine, _, blob| machine.put_blob(&commit.digest, blob))
+        self.commit_upload(commit, Upload::Merge, |machine, _, blob| machine.put_blob(&commit.digest, blob))
     }
 
     /// True if the stored bytes of `blob` stay when `session` commits the same digest.
-    fn keeps_bytes(&self, blob: &wire::Blob, session: &wire::Session) -> bool {
+    fn keeps_bytes(&self, blob: &wire::Blob, session: &wire::Session, upload: Upload) -> bool {
         let is_recent = blob.commit > session.commits || self.broken(Mutant::KeepUnproven);
-        is_recent && (!blob.suspect || self.broken(Mutant::KeepSuspect))
+
+        // New bytes reach the second store only after its lag. Until then, the loss of the first would break all old images with this
+        // blob. And the stored bytes need no replacement, as damage is repaired from their copy.
+        let has_second_store = self.cluster.feature_level >= KEPT_COPIES_LEVEL && self.cluster.second_store.is_some();
+        let relies_on_copy = has_second_store && upload == Upload::Push;
+
+        (is_recent || relies_on_copy) && (!blob.suspect || self.broken(Mutant::KeepSuspect))
     }
 
     /// The blob with this digest, unless it is suspect.

@@ -5,6 +5,7 @@
 //! scope. Equal results share one report.
 
 use super::apply::{Applied, Machine, UNSUPPORTED};
+use super::blobs::Upload;
 use super::keys::{Table, key, prefix_end, queued};
 use super::records::scan;
 use super::tables::TablesError;
@@ -69,7 +70,7 @@ impl Machine<'_> {
             return Ok(UNSUPPORTED);
         };
         let report = &commit.digest;
-        self.commit_upload(commit, |machine, _, blob| {
+        self.commit_upload(commit, Upload::Push, |machine, _, blob| {
             if machine.tables.get(&key(Table::Report, &[report]))?.is_none() {
                 blob.links += 1;
                 machine.put(&key(Table::Report, &[report]), &wire::Report::default())?;

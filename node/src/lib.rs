@@ -29,6 +29,7 @@ mod problems;
 pub mod program;
 pub mod proxy;
 pub mod raft;
+mod rate;
 pub mod registry;
 mod released;
 pub mod replication;

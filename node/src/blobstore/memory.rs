@@ -24,6 +24,7 @@ struct Objects {
     /// Keys for which [`BlobStore::length`] and [`BlobStore::read`] fail.
     refused: BTreeSet<Key>,
     marker: Option<Bytes>,
+    allows_overwrites: bool,
 }
 
 impl Memory {
@@ -40,6 +41,12 @@ impl Memory {
     /// Lets [`BlobStore::length`] and [`BlobStore::read`] fail for exactly these keys from now on.
     pub fn refuse(&self, keys: impl IntoIterator<Item = Key>) {
         self.lock().refused = keys.into_iter().collect();
+    }
+
+    /// Lets a write replace an object, as a repair does.
+    #[cfg(test)]
+    pub(crate) fn allow_overwrites(&self) {
+        self.lock().allows_overwrites = true;
     }
 
     fn lock(&self) -> MutexGuard<'_, Objects> {
@@ -162,8 +169,8 @@ impl ObjectWriter for Writer {
             return refused("was aborted");
         }
         match held.objects.insert(key.clone(), bytes.freeze()) {
-            None => Ok(length),
-            Some(_) => refused("was written before"),
+            Some(_) if !held.allows_overwrites => refused("was written before"),
+            _ => Ok(length),
         }
     }
 

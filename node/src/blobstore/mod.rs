@@ -16,6 +16,7 @@ mod metrics;
 mod open;
 pub(crate) mod pieces;
 mod resumable;
+pub(crate) mod resume;
 pub mod s3;
 
 pub use budget::Budget;
@@ -71,7 +72,7 @@ pub enum Error {
 
 impl Error {
     /// [`Error::Unavailable`] without a cause.
-    fn unavailable(context: impl Into<String>) -> Self {
+    pub(crate) fn unavailable(context: impl Into<String>) -> Self {
         Self::Unavailable { context: context.into(), source: None }
     }
 
@@ -151,10 +152,23 @@ pub trait BlobStore: Send + Sync + 'static {
     /// has finished (strong consistency).
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error>;
 
+    /// Like [`BlobStore::read`], for a caller that resumes by itself. The stream may break off or stall.
+    async fn read_once(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
+        self.read(key, range).await
+    }
+
+    /// The store that has the copies of this one's objects, if there is one.
+    fn secondary(&self) -> Option<Arc<dyn BlobStore>> {
+        None
+    }
+
     /// Reports an object as damaged. Returns true if a second store has one of this length, from which it is read from now on.
     async fn use_copy(&self, _key: &Key, _length: u64) -> bool {
         false
     }
+
+    /// Reports that an object was replaced by its copy, so that it is read from this store again.
+    fn note_repair(&self, _key: &Key) {}
 
     /// False while there are two stores, and one of them lacks this object.
     async fn is_replicated(&self, _key: &Key, _length: u64) -> Result<bool, Error> {
@@ -191,6 +205,11 @@ pub trait BlobStore: Send + Sync + 'static {
 
     /// Warnings for operators about settings of the store that delete our objects, or keep deleted ones.
     async fn hazards(&self) -> Result<Vec<String>, Error> {
+        Ok(Vec::new())
+    }
+
+    /// The part of [`BlobStore::hazards`] that deletes our objects, or makes them unreadable.
+    async fn harmful_rules(&self) -> Result<Vec<String>, Error> {
         Ok(Vec::new())
     }
 

@@ -1,6 +1,6 @@
 //! `flotilla adopt check`.
 
-use super::recover::open_store;
+use super::stores::primary_without_metadata;
 use crate::{
     adopt::{self, Rehearsed},
     config::Config,
@@ -14,7 +14,7 @@ use flotilla_client::{
 
 /// Says what an adoption of the store would take over, and what it would leave behind. Writes nothing.
 pub async fn check_adoption(config: &Config) -> anyhow::Result<String> {
-    let store = open_store(config).await?;
+    let store = primary_without_metadata(config).await?;
     let Rehearsed { report, blobs, garbage } =
         adopt::rehearse(&*store, proxy::upstreams(config), &Progress::shown()).await?;
     let counts =

@@ -8,6 +8,7 @@ pub(crate) mod recover;
 mod repair;
 mod restore;
 mod running;
+mod stores;
 
 pub use adopt::check_adoption;
 pub use check::{Checked, check};

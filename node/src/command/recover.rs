@@ -1,10 +1,10 @@
 //! `flotilla recover`: makes a new cluster of one node, after most nodes of the old one are lost.
 
+use super::stores::{SWITCH_FIRST, has_copy, stores_for_recovery, warning_of_missed_switch};
 use crate::{
     blobstore::{self, BlobStore},
     clock,
-    config::{Config, Driver},
-    lifecycle::Lifecycle,
+    config::Config,
     raft::{
         self,
         offline::{Found, Survivor},
@@ -18,7 +18,6 @@ use crate::{
         },
         marker::{Kind, Marker, Role},
         ownership::{self, call::Caller},
-        roles::Stores,
     },
 };
 use anyhow::{Context, bail, ensure};
@@ -60,15 +59,24 @@ pub async fn recover(config: &Config, accept: bool, choices: &Choices) -> anyhow
         choices.ignore_archive || !survivor.needs_nobody(),
         "this node is the only voter of its cluster, so it needs no other node: start it"
     );
-    let blobs = open_store(config).await.context(NO_STORE);
-    if accept {
-        return accept_loss(survivor, &blobs?, ownership::kind_of(config), choices).await;
-    }
-    let (archive, marker) = match blobs {
-        Ok(blobs) => (describe_archive(&survivor, &blobs).await, read_marker(&*blobs).await),
-        Err(error) => (String::new(), Err(error)),
+
+    let stores = match stores_for_recovery(config, survivor.found.store.clone()).await.context(NO_STORE) {
+        Err(error) if !accept => return Ok(describe(&survivor, "", Err(error))),
+        stores => stores?,
     };
-    Ok(describe(&survivor, &archive, marker))
+    let primary = stores.current();
+    let warning = warning_of_missed_switch(&stores).await.unwrap_or_default();
+    if !accept {
+        let archive = describe_archive(&survivor, primary).await;
+        return Ok(describe(&survivor, &archive, read_marker(&**primary).await) + &warning);
+    }
+
+    match accept_loss(survivor, primary, ownership::kind_of(config), choices).await {
+        Err(error) if error.is::<blobstore::Error>() && has_copy(&stores).await => {
+            bail!("{error:#}. To continue with the second store instead, {SWITCH_FIRST}")
+        }
+        page => Ok(page? + &warning),
+    }
 }
 
 /// Place of the archive of the survivor's cluster. `None` if its state already belongs to the new one.
@@ -116,27 +124,6 @@ async fn catch_up(survivor: &mut Survivor, blobs: &Arc<dyn BlobStore>) -> anyhow
     }
 }
 
-/// The stores of a configuration, with their roles. Creates no directory.
-pub(super) async fn open_stores(config: &Config) -> anyhow::Result<Stores> {
-    let metrics = blobstore::Metrics::default();
-    let lifecycle = Lifecycle::new();
-    let storage =
-        blobstore::connect(&config.storage.driver, lifecycle.clone(), metrics.clone(), config.data_dir.join("spill"))?;
-    Stores::open(config, storage, &lifecycle, &metrics).await
-}
-
-/// The first store.
-pub(super) async fn open_store(config: &Config) -> anyhow::Result<Arc<dyn BlobStore>> {
-    let stores = open_stores(config).await?;
-    if let Driver::Filesystem(driver) = &config.storage.driver
-        && !stores.is_swapped()
-    {
-        let root = &driver.root_directory;
-        ensure!(root.is_dir(), "{} is missing: check that the directory is mounted", root.display());
-    }
-    Ok(stores.current().clone())
-}
-
 /// Recovers the cluster. Can be repeated after a failure at any point.
 pub(crate) async fn accept_loss(
     mut survivor: Survivor,
@@ -176,7 +163,13 @@ pub(crate) async fn accept_loss(
     // The marker comes before the metadata: it stops the old cluster.
     if !is_planned {
         let parent = old_place(&survivor).filter(|_| !choices.ignore_archive);
-        link(blobs, &Place::from(&ours), parent, &Place::from(&present)).await.context(NO_STORE)?;
+        if let Err(error) = link(blobs, &Place::from(&ours), parent, &Place::from(&present)).await {
+            // Without a plan, the node can start again and serve pulls. That of an earlier attempt stays: its marker may be written.
+            if planned.is_none() {
+                survivor.withdraw()?;
+            }
+            return Err(error.context(NO_STORE));
+        }
         let now = read_marker(blobs).await?;
         ensure!(now == present, "{}", taken(&now));
         ours.write(blobs).await.context(NO_STORE)?;

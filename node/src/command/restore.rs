@@ -4,7 +4,10 @@ mod access;
 mod copy;
 mod whole;
 
-use super::recover::{SETTLE, open_store, open_stores, settle};
+use super::{
+    recover::{SETTLE, settle},
+    stores::{pair_for_restore, primary_without_metadata, read_marker},
+};
 use crate::{
     blobstore::BlobStore,
     clock,
@@ -20,6 +23,7 @@ use crate::{
         },
         marker::{Marker, Role, Unchecked},
         ownership::{self, NOTICE, call::Caller},
+        repair::comparison::sample_refusal,
         secondary::ensure_unused,
     },
 };
@@ -35,6 +39,9 @@ const OUTDATED_SECONDS: u64 = 600;
 
 const NO_CERTIFICATE: &str = "the archive has no keys, so clients cannot connect until Let's Encrypt has issued a new certificate. \
     If the names lead here only after the start, run `flotillactl certificate retry` then";
+
+const NO_TARGET: &str = "--second copies the blobs to the first store. If that is lost, put an empty one in its place, or restore \
+    the second store in place; see docs/disaster-recovery.md";
 
 /// Metadata to restore.
 #[derive(Clone, Debug, Default)]
@@ -86,8 +93,8 @@ pub async fn restore_with(
 ) -> anyhow::Result<String> {
     let mut vacant = Vacant::open(config, allowed.set_aside)?;
     let (archived_in, archive_owner, source) = open(config, wanted, options).await?;
-    let blobs = if options.second { open_stores(config).await?.current().clone() } else { archived_in.clone() };
-    let owner = if options.second { Marker::read(&*blobs).await? } else { archive_owner.clone() };
+    let blobs = if options.second { pair_for_restore(config).await?.primary } else { archived_in.clone() };
+    let owner = if options.second { read_marker(&*blobs).await.context(NO_TARGET)? } else { archive_owner.clone() };
     if let Some(other) = owner.as_ref().filter(|owner| archive_owner.as_ref().is_none_or(|it| !it.is_related(owner))) {
         anyhow::bail!("{} belongs to cluster {}: set `storage` to an empty store", blobs.describe(), other.cluster_id);
     }
@@ -133,7 +140,7 @@ pub async fn restore_with(
         ensure_whole(&damage, "The other blobs were copied, and need not be copied again").await?;
         role.generation = role.generation.max(owner.as_ref().map_or(0, |owner| owner.role.generation));
     }
-    drop(view);
+    let refusal = sample_refusal(view, &*blobs).await?;
     role.unchecked = match damage.blobs.is_empty() {
         true if options.second => Some(Unchecked::Switch),
         true => None,
@@ -153,6 +160,7 @@ pub async fn restore_with(
         settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
         let loaded = source.advance(loaded).await?;
         let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
+        notes.extend(refusal);
         if let Some(later) = later {
             notes.extend(later.carry_over(&loaded.state)?);
         }
@@ -276,14 +284,16 @@ pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options
     if options.second {
         broken += &damage.advise_repair(&drilled.view)?;
     }
+    let refusal = sample_refusal(drilled.view.clone(), &*store).await?;
     let Drill { reached, sha256, mut notes, took, found, .. } = drilled;
     let Verification { differences, differences_all, suspects, blobs, bytes, .. } = found;
+    notes.extend(refusal);
     let age = clock::wall_ms().saturating_sub(reached.wall_ms) / 1_000;
     if wanted.at.is_none() && wanted.cluster.is_none() && age > OUTDATED_SECONDS {
         notes.push("the archive is outdated: if the cluster runs, the log of its leader has the reason".to_owned());
     }
     if let Some(owner) = owner.filter(|_| options.second && wanted.cluster.is_none()) {
-        notes.extend(copy::other_owner(&**open_stores(config).await?.current(), &owner).await);
+        notes.extend(copy::other_owner(&*pair_for_restore(config).await?.primary, &owner).await);
     }
     let page = format!(
         "{}{}{broken}restored cluster {} up to {reached} in {} ms; the last entry is {age} s old\nstate: sha256:{}\n{differences_all} \
@@ -301,11 +311,10 @@ pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options
 /// The store to read from.
 async fn open_chosen(config: &Config, options: Options) -> anyhow::Result<Arc<dyn BlobStore>> {
     if !options.second {
-        return open_store(config).await;
+        return primary_without_metadata(config).await;
     }
-    let second =
-        open_stores(config).await?.pair().context("--second needs backup.store in the configuration")?.secondary;
-    let is_first = Marker::read(&*second).await?.is_some_and(|marker| !marker.role.is_copy());
+    let second = pair_for_restore(config).await?.secondary;
+    let is_first = read_marker(&*second).await?.is_some_and(|marker| !marker.role.is_copy());
     ensure!(!is_first, "{} is not a second store: set `storage` to it, and leave out --second", second.describe());
     Ok(second)
 }

@@ -1,6 +1,6 @@
 //! `flotilla config check --running`: checks that a new configuration leads to the store of a cluster that runs.
 
-use super::recover::open_stores;
+use super::stores::open_stores;
 use crate::{blobstore::BlobStore, config::Config, stores::marker::Marker};
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;

@@ -15,6 +15,7 @@ use crate::{
     blobstore::BlobStore,
     config::{self, Pace},
     lifecycle::Lifecycle,
+    stores::monitor::Monitors,
 };
 use metrics::Metrics;
 use parking_lot::{Mutex, MutexGuard};
@@ -67,7 +68,21 @@ impl Checks {
     /// # Errors
     /// If the settings of an HTTP check are invalid.
     pub fn new(config: &config::Health, driver: &str, blobs: &Arc<dyn BlobStore>) -> anyhow::Result<Self> {
-        let storage = |pace| (format!("storagedriver_{driver}"), Probe::Storage(blobs.clone()), pace);
+        Self::with_storage_probe(config, driver, |_| Probe::Storage(blobs.clone()))
+    }
+
+    /// The same for a node, whose monitors read the store anyway.
+    pub(crate) fn monitored(config: &config::Health, driver: &str, monitors: &Monitors) -> anyhow::Result<Self> {
+        // With half the interval, no report counts twice towards the threshold.
+        Self::with_storage_probe(config, driver, |pace| Probe::Monitored(monitors.clone(), pace.interval / 2))
+    }
+
+    fn with_storage_probe(
+        config: &config::Health,
+        driver: &str,
+        probe: impl Fn(Pace) -> Probe,
+    ) -> anyhow::Result<Self> {
+        let storage = |pace| (format!("storagedriver_{driver}"), probe(pace), pace);
         let mut checks: Vec<_> = config.storage.map(storage).into_iter().collect();
         for check in &config.checks {
             checks.push((check.name.clone(), Probe::new(check)?, check.pace));

@@ -49,7 +49,7 @@ use crate::{
         outage::Outage,
         ownership::{Ownership, establish},
         roles::Stores,
-        secondary::{RepairObjects, RepairSuspects, SecondaryStore},
+        secondary::{RepairObjects, SecondaryStore},
     },
     telemetry,
     workers::{
@@ -106,7 +106,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     if let Some((_, folder)) = &aside {
         warn!("moved the metadata of this node to {}", folder.display());
     }
-    let ownership = Ownership::of(&config, opened.stores.clone(), aside.map(|(cause, _)| cause));
+    let ownership = Ownership::of(&config, opened.monitors.clone(), aside.map(|(cause, _)| cause));
     let store_owner = match config.cluster {
         Some(_) => establish::named_cluster(&*opened.blobs).await,
         None => None,
@@ -121,8 +121,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
         let raft = raft.clone();
         Arc::new(move || raft.is_leader())
     };
-    let outage =
-        Outage::new(&config, raft.clone(), opened.stores.clone(), opened.blob_metrics.clone(), ownership.clone());
+    let outage = Outage::new(&config, raft.clone(), opened.blob_metrics.clone(), opened.monitors.clone());
     let hot_metrics = hot::Metrics::register(&mut metrics);
     let has_bucket =
         config.storage.driver.is_bucket() || config.second_store.as_ref().is_some_and(|it| it.driver.is_bucket());
@@ -146,7 +145,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     let admission = Admission::new(memory.map(|memory| memory.0), spill.0, requests);
     raft.serve_load(admission.clone());
     metrics.register_collector(Box::new(admission::Metrics(admission.clone())));
-    let secondary = SecondaryStore::new(&config, raft.clone(), outage.content(), opened.stores.clone(), &mut metrics);
+    let secondary = SecondaryStore::new(&config, raft.clone(), opened.monitors.clone(), outage.clone(), &mut metrics);
     let node = Node {
         secondary,
         stores: opened.stores.clone(),
@@ -186,7 +185,6 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
     node.register_problems(&opened);
     services.spawn(count_problems);
     services.spawn(node.outage.clone().run());
-    services.spawn(node.secondary.clone().watch());
     services.spawn(readiness::keep_reading(node.raft.clone()));
     let (ownership, raft, lifecycle) = (node.ownership.clone(), node.raft.clone(), node.lifecycle.clone());
     services.spawn(async move {
@@ -319,10 +317,8 @@ impl Node {
         if let Some(marks) = self.audit_marks() {
             self.supervisor.run(marks, audit_marks::INTERVAL);
         }
-        self.warn_of_hazards();
         if self.config.second_store.is_some() {
             self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);
-            self.supervisor.run(RepairSuspects::new(self.secondary.clone()), RepairSuspects::INTERVAL);
         }
         let Gc { rate, rehash, recount, scrub, .. } = self.config.gc;
         let (blobs, share) = (self.blobs.clone(), share_of(self.raft.clone()));

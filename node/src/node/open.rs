@@ -14,7 +14,7 @@ use crate::{
     http::{AccessLog, connection::tls},
     lifecycle::Lifecycle,
     raft,
-    stores::{ownership::establish, roles::Stores},
+    stores::{monitor::Monitors, ownership::establish, roles::Stores},
 };
 use anyhow::Context;
 use prometheus_client::registry::Registry;
@@ -24,6 +24,7 @@ use tracing::info;
 
 /// Files, stores and ports of a node.
 pub(super) struct Opened {
+    pub(super) monitors: Monitors,
     pub(super) stores: Stores,
     /// The first of them.
     pub(super) blobs: Arc<dyn BlobStore>,
@@ -73,7 +74,8 @@ impl Opened {
         if config.backup.is_none() {
             volume::warn_if_temporary(config, &blobs.describe());
         }
-        let checks = health::Checks::new(&config.health, config.storage.driver.name(), &blobs)?;
+        let monitors = Monitors::new(stores.clone());
+        let checks = health::Checks::monitored(&config.health, config.storage.driver.name(), &monitors)?;
         let ops = match &config.http.debug_addr {
             Some(address) => Some(listen::bind(address).await.context("http.debug.addr")?),
             None => None,
@@ -92,7 +94,20 @@ impl Opened {
         let audit = audit.transpose().context("audit")?;
         let access_log = AccessLog::open(config.log.access_log).context("log.accesslog")?;
         Ok((
-            Self { stores, blobs, blob_metrics, checks, access_log, audit, ops, public, tls, ordered, refusals },
+            Self {
+                monitors,
+                stores,
+                blobs,
+                blob_metrics,
+                checks,
+                access_log,
+                audit,
+                ops,
+                public,
+                tls,
+                ordered,
+                refusals,
+            },
             access,
         ))
     }

@@ -40,6 +40,8 @@ impl Node {
         problems.register(kinds::STORE, move || refusal.lock().clone());
         let ownership = self.ownership.clone();
         problems.register(kinds::STORE, move || ownership.problems());
+        let monitors = opened.monitors.clone();
+        problems.register(kinds::HAZARD, move || monitors.report(monitors.stores().primary_id()).hazards);
         if let Some(served) = opened.ordered.as_ref().map(|ordered| ordered.served.clone()) {
             problems.register(kinds::LETS_ENCRYPT, move || served.problem());
         }

@@ -7,8 +7,8 @@ use crate::{
     adopt,
     lifecycle::Readiness,
     metadata::MetadataStore as _,
-    raft::{Health, RaftStore},
-    stores::outage::{FRESH, QUIET, Verdict},
+    raft::{FRESH, Health, RaftStore},
+    stores::outage::{QUIET, Verdict},
 };
 use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep};

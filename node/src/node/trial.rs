@@ -11,7 +11,7 @@ use tokio::{
     sync::oneshot,
     time::{sleep, timeout},
 };
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 /// Longest time for which the start waits for the trial.
 const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -55,22 +55,8 @@ impl Node {
     pub(super) async fn try_each_new_store(&self) -> anyhow::Result<Infallible> {
         loop {
             let generation = self.stores.generation();
-            while self.stores.generation() == generation {
-                sleep(super::readiness::INTERVAL).await;
-            }
+            self.stores.wait_until(|roles| roles.primary.generation != generation).await;
             self.try_store().await?;
-            self.warn_of_hazards();
         }
-    }
-
-    /// Logs warnings about settings of the store that would delete blobs. Runs in the background.
-    pub(super) fn warn_of_hazards(&self) {
-        let blobs = self.blobs.clone();
-        self.lifecycle.spawn(async move {
-            match blobs.hazards().await {
-                Ok(hazards) => hazards.iter().for_each(|hazard| warn!("{hazard}")),
-                Err(error) => info!("cannot check the store's settings for rules that delete blobs: {error}"),
-            }
-        });
     }
 }

@@ -25,6 +25,7 @@ kinds! {
     SETTINGS = "settings", Warning, "compare the output of flotilla config check on the nodes; see docs/members.md";
     MISSPELT = "settings", Warning, "correct the configuration file and restart the node, or remove the key; see docs/config.md";
     SECOND_STORE = "copy", Warning, "run flotillactl store status; see docs/second-store.md";
+    HAZARD = "store", Warning, "correct the lifecycle rules or the storage class of the bucket; see docs/storage.md";
     CACHE = "cache", Warning, "add the names to proxy.local, or run flotillactl repository delete; see docs/pull-through.md";
     EXPIRING = "certificates", Warning, "follow docs/runbooks/certificates.md";
     LETS_ENCRYPT = "letsencrypt", Warning, "check the DNS names and port 443; see docs/lets-encrypt.md";

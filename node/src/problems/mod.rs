@@ -84,6 +84,13 @@ impl Problems {
         record
     }
 
+    /// The same for a worker whose owner reports its failures as a problem of another kind.
+    pub(crate) fn add_unreported_worker(&self, name: &str) -> Record {
+        let record = Record::unreported(name);
+        self.workers.lock().push((self.group, record.clone()));
+        record
+    }
+
     /// The current problems: the critical ones first, then in the order of their registration.
     pub(crate) fn list(&self) -> Vec<Problem> {
         let finders = self.finders.lock().clone();

@@ -11,57 +11,75 @@ const FAILURES: u32 = 3;
 
 /// The results of one worker. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Record(Arc<Mutex<Worker>>);
+pub(crate) struct Record {
+    results: Arc<Mutex<Worker>>,
+    /// True if a row of failures is a problem.
+    is_reported: bool,
+}
 
 impl Record {
     pub(super) fn new(name: &str) -> Self {
         let mut worker = Worker::default();
         name.clone_into(&mut worker.name);
-        Self(Arc::new(Mutex::new(worker)))
+        Self { results: Arc::new(Mutex::new(worker)), is_reported: true }
+    }
+
+    pub(super) fn unreported(name: &str) -> Self {
+        Self { is_reported: false, ..Self::new(name) }
     }
 
     /// Records that the work is now the task of another node, and so are its failures.
     pub(crate) fn stand_by(&self) {
-        let mut worker = self.0.lock();
+        let mut worker = self.results.lock();
         worker.standby = true;
         worker.failures = 0;
     }
 
     /// Records the start of a pass.
     pub(crate) fn begin(&self) {
-        let mut worker = self.0.lock();
+        let mut worker = self.results.lock();
         worker.standby = false;
         worker.running_since = now();
     }
 
     /// Records the end of a pass.
     pub(crate) fn end(&self) {
-        self.0.lock().running_since = None;
+        self.results.lock().running_since = None;
     }
 
     /// Records a success, which ends the row of failures.
     pub(crate) fn succeed(&self) {
-        let mut worker = self.0.lock();
+        let mut worker = self.results.lock();
         worker.last_success = now();
         worker.failures = 0;
     }
 
     /// Records an error. Unless it `counts`, it is only shown, because its cause is another problem.
     pub(crate) fn fail(&self, error: String, counts: bool) {
-        let mut worker = self.0.lock();
+        let mut worker = self.results.lock();
         worker.last_failure = now();
         worker.last_error = Some(shortened(error));
         worker.failures = worker.failures.saturating_add(counts.into());
     }
 
+    /// Records the result of one step of a task that has no passes.
+    pub(crate) fn report(&self, error: Option<String>) {
+        self.results.lock().standby = false;
+        match error {
+            Some(error) => self.fail(error, true),
+            None => self.succeed(),
+        }
+    }
+
     pub(super) fn results(&self) -> Worker {
-        self.0.lock().clone()
+        self.results.lock().clone()
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        let worker = self.0.lock();
+        let worker = self.results.lock();
         let error = worker.last_error.as_ref()?;
-        (worker.failures >= FAILURES).then(|| format!("the worker {} keeps failing: {error}", worker.name))
+        (self.is_reported && worker.failures >= FAILURES)
+            .then(|| format!("the worker {} keeps failing: {error}", worker.name))
     }
 }
 

@@ -12,7 +12,7 @@ use super::{
     replica::{
         Replica,
         barrier::Barrier,
-        compare::Agreement,
+        compare::{Agreement, LATELY},
         opened::{Opened, Soundness},
         propose::Proposer,
         witness::Witness,
@@ -27,7 +27,10 @@ use crate::{
     config,
     problems::{Problems, kinds},
 };
-use flotilla_proto::{admin, wire::cluster as wire};
+use flotilla_proto::{
+    admin,
+    wire::{cluster as wire, metadata as meta},
+};
 use futures_util::FutureExt as _;
 use parking_lot::RwLock;
 use std::{
@@ -244,6 +247,18 @@ impl Host {
             Some((checked, state)) => wire::StoreState { age_ms: millis(checked.elapsed()), ..*state },
             None => wire::StoreState { sharing: wire::store_state::Sharing::Unproven.into(), ..Default::default() },
         }
+    }
+
+    pub(crate) fn store_record(&self) -> Option<meta::Store> {
+        let opened = self.opened.get()?;
+        let applied = opened.state.view().and_then(|view| view.cluster()).ok().and_then(|cluster| cluster.store);
+        applied.filter(|store| store.marked).or_else(|| opened.store.clone())
+    }
+
+    pub(crate) fn has_sound_leader(&self) -> bool {
+        let Some(parts) = self.parts() else { return false };
+        let leader = parts.replica.live_leader().and_then(|leader| parts.replica.agreement.last(leader));
+        leader.is_some_and(|(since, answer)| since < LATELY && answer.problem.is_empty())
     }
 
     /// Name of the cluster.

@@ -42,17 +42,21 @@ pub use handlers::{Answerer, Call, Content, Handler};
 pub use host::Sources;
 pub use measures::{CLOCK_TOLERANCE_MS, SLOW};
 pub use members::{ChangeError, NodeChange};
-pub use net::link::{Accepted, Connection, Link, Users};
-pub use net::tls::check as check_tls;
+pub use net::{
+    link::{Accepted, Connection, Link, Users},
+    tls::check as check_tls,
+};
 pub use options::Options;
 pub use replica::archive::{Archived, StateCopy};
 pub(crate) use replica::opened::Soundness;
 pub use status::{Node, Status};
-pub use storage::dir::make_dir;
-pub use storage::log::tail::Loss;
-pub(crate) use store::Members;
-pub(crate) use store::shrink::Shrink;
+pub use storage::{dir::make_dir, log::tail::Loss};
 pub use store::{Health, Measured, RaftStore, Vitals};
+pub(crate) use store::{
+    Members,
+    shrink::Shrink,
+    watch::{ClusterState, FRESH},
+};
 pub use threads::Threads;
 
 #[doc(hidden)]

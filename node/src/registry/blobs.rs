@@ -2,7 +2,7 @@
 
 use super::{
     Error, Inner, Registry, Served,
-    blocks::{self, BLOCK, Check},
+    blocks::{BLOCK, Check},
     hot,
     read::Read,
 };
@@ -88,20 +88,10 @@ impl Registry {
         };
         let found = self.find(Read::Immutable, find).await?.ok_or(Error::BlobUnknown(digest))?;
         let (segments, blob) = found.value;
-        if blob.suspect && !self.use_copies(&segments).await? {
+        if blob.suspect {
             return Err(Error::BlobDamaged(digest));
         }
         Ok(Served { value: Blob { digest, size: blob.size, segments }, degraded: found.degraded })
-    }
-
-    /// True if the second store has all objects of a suspect blob, and their checksums can show that they are intact.
-    async fn use_copies(&self, segments: &[wire::Segment]) -> Result<bool, Error> {
-        for segment in segments {
-            if !blocks::has_sums(segment) || !self.0.blobs.use_copy(&key(segment)?, segment.length).await {
-                return Ok(false);
-            }
-        }
-        Ok(!segments.is_empty())
     }
 
     /// Reads whole objects from the store, past the cache and without their checksums. The caller must compare a digest.
@@ -492,6 +482,11 @@ async fn reads_wrong(
 
 /// Marks a blob as suspect, so that it counts as absent, if it still has this segment.
 async fn mark_suspect(registry: &Inner, digest: &Digest, segment: &wire::Segment) {
+    // With two stores, the read has queued the object for the healer, which looks at both.
+    if registry.blobs.secondary().is_some() {
+        return;
+    }
+
     let list = || -> Result<Option<Bytes>, metadata::Error> {
         let view = registry.metadata.view()?;
         let Some(blob) = view.blob_anywhere(digest)? else { return Ok(None) };

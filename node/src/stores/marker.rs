@@ -2,12 +2,14 @@
 
 use crate::{
     blobstore::{BlobStore, Key},
-    metadata::MetadataStore,
+    metadata::{MetadataStore, View},
 };
 use anyhow::Context;
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// The content of `flotilla.json`. Markers of one owner are equal, whatever its kind and the role of the store.
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
@@ -22,7 +24,7 @@ pub(crate) struct Marker {
     pub(crate) role: Role,
 }
 
-/// The part of a store among those that its registry has had (`stores`).
+/// The part of a store among those that its registry has had (`roles`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Role {
@@ -42,7 +44,7 @@ pub(crate) struct Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Unchecked {
-    /// The last ones may only be in the second store.
+    /// Some may only be in the second store: the last ones after a switch, and many while a replaced store is refilled.
     Switch,
     /// They may be lost. No manifest is accepted until it is known which.
     #[serde(other)]
@@ -104,12 +106,33 @@ impl Marker {
 
     /// True for the first store of the cluster with the record `store`.
     pub(crate) fn is_of(&self, store: &wire::Store) -> bool {
-        *self == store.clone().into() && !self.role.is_copy() && self.role.generation >= store.generation
+        self.names_owner_of(store) && !self.role.is_copy() && self.role.generation >= store.generation
     }
 
     /// True if both are of one registry, though perhaps from before and after a restore.
     pub(crate) fn is_related(&self, other: &Self) -> bool {
-        self == other || !self.role.registry.is_empty() && self.role.registry == other.role.registry
+        let has_same_name = !self.role.registry.is_empty() && self.role.registry == other.role.registry;
+        self == other
+            || has_same_name
+            || other.descends_from(&self.to_record())
+            || self.descends_from(&other.to_record())
+    }
+
+    /// True if it names the cluster with this record, whatever the role of the store.
+    pub(crate) fn names_owner_of(&self, record: &wire::Store) -> bool {
+        *self == record.clone().into()
+    }
+
+    /// True if its registry was founded by the cluster with this record, or by one that this cluster was restored from.
+    pub(crate) fn descends_from(&self, record: &wire::Store) -> bool {
+        let mut founders = record.earlier.iter().map(|place| &place.cluster_id).chain([&record.cluster_id]);
+        founders.any(|founder| View::site_id_of(founder) == self.role.registry)
+    }
+
+    /// The record that its owner has, as far as the marker shows it.
+    pub(crate) fn to_record(&self) -> wire::Store {
+        let Self { cluster_id, incarnation, token, role, .. } = self.clone();
+        wire::Store { cluster_id, incarnation, token, generation: role.generation, marked: true, earlier: Vec::new() }
     }
 
     /// Writes the marker to a store and replaces the present one.
@@ -140,6 +163,39 @@ impl From<wire::Store> for Marker {
     fn from(store: wire::Store) -> Self {
         let role = Role { generation: store.generation, ..Role::default() };
         Self { cluster_id: store.cluster_id, incarnation: store.incarnation, token: store.token, kind: None, role }
+    }
+}
+
+/// The right of a cluster to write to its secondary store. Clones share it.
+#[derive(Clone)]
+pub(crate) struct Claim {
+    pub(crate) store: Arc<dyn BlobStore>,
+    /// The id of the copy in its marker.
+    pub(crate) copy_id: u64,
+    owner: Marker,
+    lost: CancellationToken,
+}
+
+impl Claim {
+    pub(crate) const LOST: &str = "its marker flotilla.json is gone or has changed";
+
+    pub(crate) fn new(store: Arc<dyn BlobStore>, owner: Marker, copy_id: u64) -> Self {
+        Self { store, copy_id, owner, lost: CancellationToken::new() }
+    }
+
+    /// Reads the marker, and fails unless it is still that of this claim. Call it before writes and deletes.
+    pub(crate) async fn ensure_holds(&self) -> anyhow::Result<()> {
+        let found = Marker::read_intact(&*self.store).await?;
+        if found.is_some_and(|found| found == self.owner && found.role.copy == Some(self.copy_id)) {
+            return Ok(());
+        }
+        self.lost.cancel();
+        anyhow::bail!(Self::LOST)
+    }
+
+    /// Waits until any holder of the claim has found another marker.
+    pub(crate) async fn lost(&self) {
+        self.lost.cancelled().await;
     }
 }
 

@@ -1,9 +1,53 @@
-//! The blob stores of a cluster.
+//! The blob stores of a cluster: whose they are, what they hold besides blobs, and what happens when they or the nodes fail.
+//!
+//! # Terms
+//!
+//! - The **primary** store takes the pushes. An optional **secondary** store has a copy. The manual and all messages call them the
+//!   first and the second store.
+//! - Each store has a **marker**, which names the cluster that owns it, and its role. The primary is the one with the highest
+//!   *generation* that is no copy.
+//! - Each store has an **archive**: snapshots of the metadata, and the log after them. A store is *whole* if it also has all
+//!   objects that its archive names. The **lag** is the age of the oldest change that could not be restored from it.
+//! - The leader writes a **heartbeat** to each store while it misses a member.
+//! - A node whose **fence** is closed changes and confirms nothing.
+//!
+//! # Promises
+//!
+//! 1. One node and one whole store serve pulls. A node that sees a heartbeat leaves them to that leader.
+//! 2. One whole store is enough to restore the registry, up to its lag.
+//! 3. A blob is lost only if no store has it. A store that refuses or hangs has lost nothing.
+//! 4. Only one cluster changes a store. Silence is no proof that its owner has stopped.
+//!
+//! `tests/it/disaster/table` checks the first two for every combination of failures.
+//!
+//! # Parts
+//!
+//! Each uses only those above it. The first three do not know Raft, so that the registry and collection can use them.
+//!
+//! | part | job | runs on |
+//! |---|---|---|
+//! | `marker` | the format of the marker, and the check before a write or a delete | |
+//! | `roles` | which store is the primary; reads that use both | every node |
+//! | `repair` | the comparison of state and listing, and the healer | whoever finds damage |
+//! | `task` | results and retries of the tasks below | |
+//! | `archive` | the format, one archiver for each store, and the restore | the leader |
+//! | `monitor` | one for each store: its owner, its failures and its hazards | every node |
+//! | `ownership` | who may use or take the primary; the fence | every node |
+//! | `outage` | heartbeats, and pulls without a leader | every node |
+//! | `secondary` | the copy of the objects, late deletes, and the switch | the leader |
+//!
+//! # Waiting
+//!
+//! Tasks wait on three watch channels: `RaftStore::wait_until` for the leader, the term and the record of the store;
+//! `Stores::wait_until` for the roles; and the reports of the monitors. A task of the leader runs in a `select!` beside the wait
+//! for the end of its term, so it must be safe to cancel at every `await`, as it is at a crash.
 
 pub mod archive;
 pub(crate) mod marker;
+pub(crate) mod monitor;
 pub(crate) mod outage;
 pub mod ownership;
 pub(crate) mod repair;
 pub(crate) mod roles;
 pub(crate) mod secondary;
+mod task;

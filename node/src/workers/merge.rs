@@ -1,10 +1,10 @@
 //! Merges the blobs that this node has queued, one at a time. `registry::merge` says why and how.
 
-use super::{
-    Report, Scope, Worker,
-    gc::{Rate, collects},
+use super::{Report, Scope, Worker, gc::collects};
+use crate::{
+    rate::Rate,
+    registry::{Body, BodyError, Registry},
 };
-use crate::registry::{Body, BodyError, Registry};
 use anyhow::Context as _;
 use async_trait::async_trait;
 use flotilla_proto::metadata::LARGE_BLOBS_LEVEL;

@@ -52,6 +52,12 @@ pub struct Stores {
     pub is_switching: bool,
     /// True after such a change, until the leader has looked for all blobs in the first store.
     pub is_checking: bool,
+    /// True while that check only copies blobs from the second store. Pushes do not wait for it.
+    #[serde(default)]
+    pub is_refilling: bool,
+    /// True if too few voters answer the node. Without a leader, no check ends.
+    #[serde(default)]
+    pub lacks_majority: bool,
     /// True if the first store is the one in `backup.store` of this node.
     pub is_swapped: bool,
     /// The copy, if the node has `backup.store`.

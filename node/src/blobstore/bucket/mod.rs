@@ -8,7 +8,7 @@ mod writer;
 
 pub(super) use body::{Body, hash};
 pub(super) use pages::{Entry, Listing, PAGE, list, old_files};
-pub(super) use reader::read;
+pub(super) use reader::{read, read_once};
 pub(super) use writer::{OBJECT_BYTES_MAX, Writer, trial};
 
 use super::{Budget, Error, Key, Metrics, Operation, budget::Payload};

@@ -1,107 +1,116 @@
+//! Reads a range of an object in a bucket.
+
 use super::{Bucket, Content};
-use crate::admission::{Charge, Pass};
-use crate::blobstore::{ByteStream, Error, Key, Operation};
+use crate::{
+    admission::{Charge, Pass},
+    blobstore::{
+        ByteStream, Error, Key, Operation,
+        resume::{Reopen, STALL_MAX, resuming},
+    },
+};
+use async_trait::async_trait;
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt as _, stream};
 use std::{ops::Range, sync::Arc, time::Duration};
 
-/// Longest wait for the next bytes of a response body.
-const SILENCE: Duration = Duration::from_secs(20);
-/// Consecutive interruptions without new bytes that a read tolerates.
-const BREAKS_MAX: u32 = 5;
-
-struct ObjectReader {
-    bucket: Arc<dyn Bucket>,
-    path: String,
-    key: String,
-    /// Remaining range. After `open`, it ends within the object.
-    rest: Range<u64>,
-    body: Option<Content>,
-    breaks: u32,
-    /// For the buffers of the connection, if a client sets the pace.
-    _memory: Option<Charge>,
-}
-
-/// Streams a range. If the response body is interrupted, the stream resumes at the same offset; it fails after too many
-/// interruptions without new bytes.
+/// Streams a range, and resumes in the same bucket if the response is interrupted.
 pub(in crate::blobstore) async fn read(
     bucket: Arc<dyn Bucket>,
     key: &Key,
     range: Range<u64>,
 ) -> Result<ByteStream, Error> {
-    if range.is_empty() {
-        return Ok(stream::empty().boxed());
-    }
-    let memory = match Pass::current() {
-        Some(pass) => pass
-            .read_from_bucket(range.end - range.start)
-            .await
-            .map_err(|refusal| Error::unavailable(refusal.to_string()))?,
-        None => None,
-    };
-    let mut reader = ObjectReader {
-        _memory: memory,
-        path: bucket.base().path(key),
-        bucket,
-        key: key.to_string(),
-        rest: range,
-        body: None,
-        breaks: 0,
-    };
-    reader.open().await?;
-    if reader.rest.is_empty() {
-        return Ok(stream::empty().boxed());
-    }
-    Ok(stream::unfold(Some(reader), |reader| async { reader?.next().await }).fuse().boxed())
+    let response = Object::open(bucket, key, &range).await?.get(range.clone()).await?;
+    let existing = range.start..range.start + response.bytes_left;
+    Ok(resuming(response.object.clone(), response.into_stream(), existing))
 }
 
-impl ObjectReader {
-    /// Requests the remaining range and limits it to the object's length.
-    async fn open(&mut self) -> Result<(), Error> {
-        let Range { start, end } = self.rest;
-        let found = match self.bucket.get(&self.path, start..end).await {
-            Err(Error::NotFound { .. }) => return Err(Error::NotFound { key: self.key.clone() }),
-            other => other?,
+/// Streams a range with a single request.
+pub(in crate::blobstore) async fn read_once(
+    bucket: Arc<dyn Bucket>,
+    key: &Key,
+    range: Range<u64>,
+) -> Result<ByteStream, Error> {
+    Ok(Object::open(bucket, key, &range).await?.get(range).await?.into_stream())
+}
+
+struct Object {
+    bucket: Arc<dyn Bucket>,
+    key: Key,
+    path: String,
+    /// For the buffers of the connection, if a client sets the pace.
+    _memory: Option<Charge>,
+}
+
+impl Object {
+    /// Waits for the memory that a read of `range` needs.
+    async fn open(bucket: Arc<dyn Bucket>, key: &Key, range: &Range<u64>) -> Result<Arc<Self>, Error> {
+        let memory = match Pass::current() {
+            Some(pass) => pass
+                .read_from_bucket(range.end.saturating_sub(range.start))
+                .await
+                .map_err(|refusal| Error::unavailable(refusal.to_string()))?,
+            None => None,
         };
-        self.rest.end = end.min(start + found.as_ref().map_or(0, |(length, _)| *length));
-        self.body = found.map(|(_, body)| body);
-        Ok(())
+        Ok(Arc::new(Self { path: bucket.base().path(key), bucket, key: key.clone(), _memory: memory }))
     }
 
-    async fn next(mut self) -> Option<(Result<Bytes, Error>, Option<Self>)> {
-        while !self.rest.is_empty() {
-            let broken = match &mut self.body {
-                Some(body) => match tokio::time::timeout(SILENCE, body.next()).await {
-                    Ok(Some(Ok(bytes))) if bytes.is_empty() => continue,
-                    Ok(Some(Ok(mut bytes))) => {
-                        let wanted = self.rest.end - self.rest.start;
-                        bytes.truncate(usize::try_from(wanted).unwrap_or(usize::MAX));
-                        self.rest.start += bytes.len() as u64;
-                        self.bucket.base().metrics.read.inc_by(bytes.len() as u64);
-                        self.breaks = 0;
-                        return Some((Ok(bytes), Some(self)));
-                    }
-                    Ok(Some(Err(error))) => error,
-                    Ok(None) => "the body ended early".to_owned(),
-                    Err(_) => format!("no data for {} s", SILENCE.as_secs()),
-                },
-                None => "not open".to_owned(),
-            };
-            self.body = None;
-            self.breaks += 1;
-            if self.breaks > BREAKS_MAX {
-                return Some((Err(Error::unavailable(format!("GET {}: {broken}", self.path))), None));
+    /// Requests the part of `range` that lies within the object.
+    async fn get(self: Arc<Self>, range: Range<u64>) -> Result<Response, Error> {
+        let found = if range.is_empty() { Ok(None) } else { self.bucket.get(&self.path, range.clone()).await };
+        match found {
+            Ok(Some((length, body))) => {
+                Ok(Response { object: self, body, bytes_left: length.min(range.end - range.start) })
             }
-            self.bucket.base().metrics.retried(Operation::Read);
-            tokio::time::sleep(Duration::from_millis(u64::from(rand::random_range(0..=50 * self.breaks)))).await;
-            let end = self.rest.end;
-            if let Err(error) = self.open().await {
-                return Some((Err(error), None));
-            }
-            if self.rest.end != end {
-                return Some((Err(Error::refused(format!("GET {}: the object became shorter", self.path))), None));
-            }
+            Ok(None) => Ok(Response { object: self, body: stream::empty().boxed(), bytes_left: 0 }),
+            Err(Error::NotFound { .. }) => Err(Error::NotFound { key: self.key.to_string() }),
+            Err(error) => Err(error),
         }
-        None
+    }
+}
+
+#[async_trait]
+impl Reopen for Arc<Object> {
+    const STALL_LIMIT: Duration = STALL_MAX;
+
+    fn name(&self) -> &str {
+        &self.path
+    }
+
+    async fn reopen(&mut self, rest: Range<u64>) -> Result<ByteStream, Error> {
+        self.bucket.base().metrics.retried(Operation::Read);
+        let response = self.clone().get(rest.clone()).await?;
+        if response.bytes_left != rest.end - rest.start {
+            return Err(Error::refused(format!("GET {}: the object became shorter", self.path)));
+        }
+        Ok(response.into_stream())
+    }
+}
+
+struct Response {
+    object: Arc<Object>,
+    body: Content,
+    bytes_left: u64,
+}
+
+impl Response {
+    fn into_stream(self) -> ByteStream {
+        let next = |mut response: Self| async move { Ok(response.next().await?.map(|piece| (piece, response))) };
+        stream::try_unfold(self, next).fuse().boxed()
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Error> {
+        while self.bytes_left > 0 {
+            let piece = self.body.next().await.unwrap_or_else(|| Err("the body ended early".to_owned()));
+            let mut piece = piece.map_err(|cause| Error::unavailable(format!("GET {}: {cause}", self.object.path)))?;
+            if piece.is_empty() {
+                continue;
+            }
+
+            piece.truncate(usize::try_from(self.bytes_left).unwrap_or(usize::MAX));
+            self.bytes_left -= piece.len() as u64;
+            self.object.bucket.base().metrics.read.inc_by(piece.len() as u64);
+            return Ok(Some(piece));
+        }
+        Ok(None)
     }
 }

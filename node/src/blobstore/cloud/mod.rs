@@ -80,6 +80,10 @@ impl BlobStore for Cloud {
         bucket::read(self.0.clone(), key, range).await
     }
 
+    async fn read_once(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
+        bucket::read_once(self.0.clone(), key, range).await
+    }
+
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error> {
         self.0.head(&self.0.base.path(key)).await
     }

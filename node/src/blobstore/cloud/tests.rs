@@ -1,6 +1,7 @@
 #[path = "../../../../tests/src/azurite.rs"]
 mod azurite;
 #[path = "../../../../tests/src/gcs.rs"]
+#[expect(dead_code, reason = "the integration tests use the rest")]
 mod google;
 
 use super::*;

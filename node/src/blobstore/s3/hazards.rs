@@ -22,6 +22,12 @@ impl Shared {
         }
     }
 
+    /// Only the warnings about rules.
+    pub(super) async fn harmful_rules(&self) -> Result<Vec<String>, Error> {
+        let has_versions = false;
+        Ok(warnings(&self.rules().await?, has_versions, &self.config.bucket, &self.base.prefix))
+    }
+
     async fn has_versions(&self) -> Result<bool, Error> {
         let bucket = &self.config.bucket;
         let request = self.client.get_bucket_versioning().bucket(bucket).send();
@@ -50,6 +56,7 @@ impl Shared {
 fn warnings(rules: &[LifecycleRule], has_versions: bool, bucket: &str, root: &str) -> Vec<String> {
     let applies = |rule: &&LifecycleRule| {
         *rule.status() == ExpirationStatus::Enabled
+            && !needs_tag(rule)
             && (root.starts_with(prefix(rule)) || prefix(rule).starts_with(root))
     };
     let is_cold = |transition: &Transition| {
@@ -77,6 +84,11 @@ fn warnings(rules: &[LifecycleRule], has_versions: bool, bucket: &str, root: &st
         ));
     }
     warnings
+}
+
+/// True if the rule only concerns objects with a tag. We set none.
+fn needs_tag(rule: &LifecycleRule) -> bool {
+    rule.filter().is_some_and(|filter| filter.tag().is_some() || filter.and().is_some_and(|all| !all.tags().is_empty()))
 }
 
 fn prefix(rule: &LifecycleRule) -> &str {
@@ -111,6 +123,9 @@ mod tests {
             assert_eq!(told(deleting(prefix, None), false), "", "{prefix}");
         }
         assert_eq!(told(deleting("logs/", Some(30)), false), "");
+
+        let tag = aws_sdk_s3::types::Tag::builder().key("temporary").value("yes").build().unwrap();
+        assert_eq!(told(deleting("", Some(30)).filter(LifecycleRuleFilter::builder().tag(tag).build()), false), "");
     }
 
     #[test]

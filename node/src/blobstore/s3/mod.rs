@@ -167,6 +167,10 @@ impl BlobStore for S3 {
         bucket::read(self.0.clone(), key, range).await
     }
 
+    async fn read_once(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {
+        bucket::read_once(self.0.clone(), key, range).await
+    }
+
     async fn length(&self, key: &Key) -> Result<Option<u64>, Error> {
         self.0.head(&self.0.base.path(key)).await
     }
@@ -197,6 +201,10 @@ impl BlobStore for S3 {
 
     async fn hazards(&self) -> Result<Vec<String>, Error> {
         self.0.hazards().await
+    }
+
+    async fn harmful_rules(&self) -> Result<Vec<String>, Error> {
+        self.0.harmful_rules().await
     }
 
     async fn try_requests(&self, key: &Key) -> Result<(), Error> {

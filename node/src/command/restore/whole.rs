@@ -3,6 +3,7 @@
 use crate::{
     blobstore::BlobStore,
     metadata::View,
+    rate::Rate,
     registry::broken,
     stores::{
         archive::{
@@ -15,7 +16,6 @@ use crate::{
             transfer::{self, COPIES},
         },
     },
-    workers::gc::Rate,
 };
 use bytes::Bytes;
 use flotilla_client::{
@@ -50,7 +50,7 @@ pub(super) struct Damage {
 impl Damage {
     /// Compares the state with the listing of the store.
     pub(super) async fn find(view: &View, store: &dyn BlobStore, progress: &Progress) -> anyhow::Result<Self> {
-        let mut comparison = Comparison::new(view, &[])?;
+        let mut comparison = Comparison::new(view)?;
         let mut lists = BTreeSet::new();
         while let Some(page) = comparison.page(view.clone(), store).await? {
             lists.extend(page.missing.iter().map(|object| object.list.clone()));
@@ -201,7 +201,7 @@ pub(super) async fn copy_blobs(
     to: &dyn BlobStore,
     progress: &Progress,
 ) -> anyhow::Result<()> {
-    let mut comparison = Comparison::new(view, &[])?;
+    let mut comparison = Comparison::new(view)?;
     let rate = Rate::new(None);
     while let Some(page) = comparison.page(view.clone(), to).await? {
         let paid = rate.paid();

@@ -2,12 +2,13 @@
 
 use super::RaftStore;
 use crate::{
-    metadata,
+    clock, metadata,
     raft::{
         error::not_yet,
         replica::{
             Replica,
             archive::{Archived, StateCopy, without_secrets},
+            witness::{self, Failure, Finding, Testimony, Unread},
         },
     },
 };
@@ -33,6 +34,23 @@ impl RaftStore {
     /// Progress of the archive. `None` before this node belongs to a cluster.
     pub fn archived(&self) -> Option<&Archived> {
         self.host.parts().map(|parts| &parts.replica.archived)
+    }
+
+    /// The time that a proposal would get now, in Unix milliseconds.
+    pub(crate) fn wall_ms(&self) -> u64 {
+        let agreed = self.host.parts().map(|parts| parts.replica.wall_ms());
+        agreed.filter(|agreed| *agreed > 0).unwrap_or_else(clock::wall_ms)
+    }
+
+    /// Compares the log of this node with an archive. Also works before Raft has started.
+    pub(crate) async fn compare_with(&self, archive: &Testimony) -> anyhow::Result<Finding> {
+        let opened = self.host.opened.get().ok_or_else(not_yet)?;
+        let applied = opened.state.position()?.applied;
+        match witness::examine(&opened.log, applied, archive).await {
+            Ok(finding) => Ok(finding),
+            Err(Failure::Archive(Unread::Away(reason) | Unread::Lacks { reason, .. })) => anyhow::bail!(reason),
+            Err(Failure::Local(error)) => Err(error.into()),
+        }
     }
 
     async fn read_for_archive<T: Send + 'static>(

@@ -7,6 +7,7 @@ mod outage;
 pub(crate) mod shrink;
 mod status;
 mod transfer;
+pub(super) mod watch;
 
 pub(crate) use outage::Members;
 pub use status::{Measured, Vitals};
@@ -40,11 +41,12 @@ use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use std::{
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 use tokio::{
     runtime::{Handle, Runtime},
+    sync::watch::Receiver,
     time::Instant,
 };
 use tracing::Instrument as _;
@@ -60,6 +62,7 @@ pub struct RaftStore {
     pub(super) host: Arc<Host>,
     /// Runtime for Raft and the cluster port, unless they use the caller's.
     runtime: Mutex<Option<Runtime>>,
+    cluster_states: OnceLock<Receiver<watch::ClusterState>>,
 }
 
 /// Health of a node, as it sees itself.
@@ -161,7 +164,8 @@ impl RaftStore {
             refused_snapshot: Default::default(),
             parts: Default::default(),
         });
-        let store = Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime) });
+        let store =
+            Arc::new(Self { host: host.clone(), runtime: Mutex::new(runtime), cluster_states: OnceLock::new() });
         if let (Some(owner), Some(member)) = (&host.sources.store_owner, host.identity.get().member)
             && *owner != member.cluster_id
         {
@@ -243,9 +247,7 @@ impl RaftStore {
 
     /// Record of the blob store, if this node has metadata. It is known before Raft starts.
     pub fn store_record(&self) -> Option<meta::Store> {
-        let opened = self.host.opened.get()?;
-        let applied = opened.state.view().and_then(|view| view.cluster()).ok().and_then(|cluster| cluster.store);
-        applied.filter(|store| store.marked).or_else(|| opened.store.clone())
+        self.host.store_record()
     }
 
     /// True if the blob store or the archive has objected to this node or to another member, so that an operator may have to decide.

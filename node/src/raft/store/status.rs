@@ -158,9 +158,7 @@ impl RaftStore {
 
     /// True if another node leads, and has just reported that it has no problem.
     pub fn has_sound_leader(&self) -> bool {
-        let Some(parts) = self.host.parts() else { return false };
-        let leader = parts.replica.live_leader().and_then(|leader| parts.replica.agreement.last(leader));
-        leader.is_some_and(|(since, answer)| since < compare::LATELY && answer.problem.is_empty())
+        self.host.has_sound_leader()
     }
 
     /// Measures of a member, which may be this node.

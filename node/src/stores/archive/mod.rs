@@ -1,31 +1,33 @@
 //! Archive of the metadata in the blob store, so that the store alone is enough to restore the registry (`docs/backup.md`).
 //!
-//! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. `worker` archives the log, `snapshots`
-//! the state. `restore` has the steps of a restore, and `lineage` links the archives of a registry. Read `format` next.
+//! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. The `archiver` keeps the archive of a
+//! store up to date. `restore` has the steps of a restore, and `lineage` links the archives of a registry. Read `format` next.
 
 mod archiver;
 pub(crate) mod drill;
+mod expiry;
 pub mod format;
 pub(crate) mod lineage;
+pub(crate) mod log;
 mod metrics;
 pub(crate) mod progress;
 pub mod read;
 pub(crate) mod restore;
-mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
 pub(crate) mod write;
 
 pub use archiver::Archiver;
-pub(crate) use archiver::{IDLE, is_idle};
+pub(crate) use archiver::{Destination, Held, IDLE, Lag};
 pub use metrics::Metrics;
 pub use status::status;
 
 use crate::{
     blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, stores::roles::Stores, workers::Supervisor,
 };
-use snapshots::{Expiry, Snapshots};
+use archiver::Snapshots;
+use expiry::Expiry;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
@@ -51,7 +53,7 @@ pub(crate) fn open_in(
     stores: Stores,
     metrics: Metrics,
 ) -> anyhow::Result<Option<Arc<Archiver>>> {
-    config.backup.map(|backup| Archiver::of(raft.clone(), stores, backup.window, metrics)).transpose()
+    config.backup.map(|backup| Archiver::for_primary(raft.clone(), stores, backup.window, metrics)).transpose()
 }
 
 /// Starts all tasks of the archive. The one in `services` runs until [`Archiver::close`].

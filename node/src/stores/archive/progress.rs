@@ -1,6 +1,6 @@
 //! Progress of the archive, as the leader knows it.
 
-use super::format::SnapshotName;
+use super::{format::SnapshotName, read::Point};
 
 /// Cost of reading one more object during a restore, in bytes.
 pub(crate) const OBJECT_COST: u64 = 16 << 10;
@@ -10,14 +10,14 @@ const LOG_COST_MIN: u64 = 32 << 20;
 /// Content of the archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// Term in which this node has read the archive.
-    pub(crate) term: u64,
-    /// Generation of the store then.
+    /// Generation of the store when this node has read the archive.
     pub(crate) generation: u64,
     /// Index of the last archived entry.
     pub(crate) last: u64,
     /// Term of this entry; 0 if it is unknown.
     pub(crate) last_term: u64,
+    /// Latest time in the archive, in Unix milliseconds.
+    pub(crate) wall_ms: u64,
     /// All entries from this index up to `last` are archived.
     pub(crate) since: u64,
     /// The newest snapshot, and its length in bytes.
@@ -27,6 +27,16 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
+    /// An archive without a snapshot, whose log begins after this index.
+    pub(super) fn starting_after(index: u64) -> Self {
+        Self { last: index, since: index + 1, ..Self::default() }
+    }
+
+    /// The last moment that can be restored.
+    pub(super) fn restorable(&self) -> Option<Point> {
+        Some(Point { index: self.reach()?, wall_ms: self.wall_ms })
+    }
+
     /// Last entry up to which the cluster can be restored. `None` until there is a snapshot after the last hole. Entries that only
     /// the snapshot has do not count: a restore that has begun with an earlier one reads them from the log.
     pub(crate) fn reach(&self) -> Option<u64> {
@@ -48,7 +58,7 @@ mod tests {
 
     fn progress(since: u64, last: u64, snapshot: Option<(u64, u64)>) -> Progress {
         let snapshot = snapshot.map(|(index, bytes)| (SnapshotName::new(index, 1, 1_000, 0), bytes));
-        Progress { term: 1, generation: 0, last, last_term: 1, since, snapshot, log_cost: 0 }
+        Progress { wall_ms: 0, generation: 0, last, last_term: 1, since, snapshot, log_cost: 0 }
     }
 
     #[test]

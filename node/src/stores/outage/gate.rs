@@ -67,7 +67,7 @@ impl Gate {
         let needs_blobs = matches!(command, Command::PutManifest(_) | Command::MountBlob(_));
         loop {
             let is_writable = outage.is_writable.load(Ordering::Relaxed);
-            let awaits_check = needs_blobs && outage.stores.role().unchecked == Some(Unchecked::Loss);
+            let awaits_check = needs_blobs && outage.stores.roles().primary.unchecked == Some(Unchecked::Loss);
             if is_writable && !awaits_check && (outage.is_proven() || !needs_proof && !outage.has_other_store()) {
                 return Ok(());
             }

@@ -1,18 +1,18 @@
 //! Keeps pulls going without a leader, and keeps clients away from a node that lacks the cluster's blob store
 //! (`docs/outages.md`).
 //!
-//! `rules` decides if a node without a leader serves. `watch` gathers the facts: the leader's `beacon` in the store, and the
-//! `newest` state. `stores` compares the stores of the nodes. Requests see the results through a `gate`. This module does not know
-//! HTTP. Read `rules` next.
+//! `rules` decides if a node without a leader serves. Its `evidence` comes from a `search` for the leader's `heartbeat` and for the
+//! `newest` state, in both stores. `sharing` compares the primary stores of the nodes. Requests see the results through a `gate`.
 
+mod evidence;
 mod gate;
 mod heartbeat;
 #[cfg(test)]
 mod model;
 mod newest;
 mod rules;
+mod search;
 mod sharing;
-mod watch;
 
 pub(crate) use rules::{QUIET, Verdict};
 
@@ -21,14 +21,14 @@ use crate::{
     config::Config,
     metadata::{MetadataStore as _, View},
     problems::kinds,
-    raft::{RaftStore, Soundness},
+    raft::{FRESH, RaftStore, Soundness},
     stores::{
-        archive::format::Place,
-        ownership::{Ownership, place_of},
+        monitor::{Monitors, place_of},
         roles::Stores,
     },
 };
 use flotilla_proto::wire::metadata as wire;
+use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use std::{
     sync::{
@@ -37,10 +37,8 @@ use std::{
     },
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-/// A node follows a leader while its last confirmed read is younger than this.
-pub(crate) const FRESH: Duration = Duration::from_millis(1200);
 /// Time between two looks at values in memory.
 const POLL: Duration = Duration::from_millis(100);
 
@@ -49,13 +47,15 @@ pub(crate) struct Outage {
     raft: Arc<RaftStore>,
     stores: Stores,
     requests: blobstore::Metrics,
-    ownership: Ownership,
+    monitors: Monitors,
     has_archive: bool,
+    /// False with `backup.deletedelay: never`.
+    deletes_in_secondary: bool,
     is_read_only: bool,
     /// `cluster.stricttags`
     has_strict_tags: bool,
     /// Findings since the loss of the leader.
-    evidence: Mutex<Option<watch::Evidence>>,
+    evidence: Mutex<Option<evidence::Evidence>>,
     /// The last decision.
     verdict: Mutex<Verdict>,
     /// Set while the node may serve without a leader.
@@ -85,15 +85,15 @@ impl Outage {
     pub(crate) fn new(
         config: &Config,
         raft: Arc<RaftStore>,
-        stores: Stores,
         requests: blobstore::Metrics,
-        ownership: Ownership,
+        monitors: Monitors,
     ) -> Arc<Self> {
         Arc::new(Self {
             raft,
-            stores,
+            stores: monitors.stores().clone(),
             requests,
-            ownership,
+            monitors,
+            deletes_in_secondary: config.second_store.as_ref().is_some_and(|store| store.delete_delay.is_some()),
             has_archive: config.backup.is_some(),
             is_read_only: config.storage.read_only,
             has_strict_tags: config.cluster.as_ref().is_some_and(|cluster| cluster.strict_tags),
@@ -111,14 +111,12 @@ impl Outage {
     pub(crate) async fn run(self: Arc<Self>) {
         let weak = Arc::downgrade(&self);
         self.raft.problems().register(kinds::STORE, move || weak.upgrade()?.store_problem());
-        let record = loop {
-            match self.raft.store_record() {
-                Some(record) => break record,
-                None => sleep(POLL / 5).await,
-            }
-        };
-        let store = Store { blobs: self.stores.primary(), place: place_of(&record), record };
-        tokio::join!(self.write_beacons(&store), self.gather_evidence(&store), self.compare_stores(&store));
+        let record = self.raft.wait_for_store_record().await;
+        let store = Store { blobs: self.stores.primary(), record };
+        let place = place_of(&store.record);
+
+        let heartbeats = join_all(self.stores.ids().iter().copied().map(|id| self.write_heartbeats(id, &place)));
+        tokio::join!(heartbeats, self.gather_evidence(&place), self.compare_stores(&store));
     }
 
     /// Lets clients write from now on.
@@ -152,5 +150,4 @@ impl Outage {
 struct Store {
     blobs: Arc<dyn BlobStore>,
     record: wire::Store,
-    place: Place,
 }

@@ -2,7 +2,9 @@
 //! elections and failures elsewhere, outages of the store and the network, pauses of the process, and takeovers of the store. A
 //! mutant hides one fact from the rules.
 
-use super::rules::{BEACON, Facts, QUIET, Reading, VALID, Verdict, decide};
+mod two_stores;
+
+use super::rules::{Facts, HEARTBEAT_INTERVAL, QUIET, Reading, VALID, Verdict, decide};
 use crate::raft::Soundness;
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 use std::time::Duration;
@@ -117,7 +119,7 @@ impl World {
             self.beacon_in -= 1;
             if self.beacon_in == 0 {
                 self.has_new_beacon = true;
-                self.beacon_in = BEACON.as_secs() as u8;
+                self.beacon_in = HEARTBEAT_INTERVAL.as_secs() as u8;
             }
         }
     }
@@ -128,10 +130,11 @@ impl World {
             self.seen_for = 0;
         }
         let reading = Reading {
+            age: Duration::ZERO,
             is_foreign: self.is_foreign,
             is_removed: self.flaw == Flaw::Removed,
             is_ahead: self.flaw == Flaw::GapInArchive,
-            has_beacons: self.flaw != Flaw::OldLeader,
+            gets_heartbeats: self.flaw != Flaw::OldLeader,
             has_changed: self.reading.is_some_and(|(before, _)| is_new || before.has_changed),
             unchanged_for: seconds(self.seen_for),
         };
@@ -150,19 +153,20 @@ impl Rules {
             others_serve: world.others_serve(),
             alone_for: seconds(world.alone_for),
             majority_is_silent: !world.reaches_peers,
-            reading: world.reading.map(|(reading, age)| (reading, seconds(age))),
+            primary: world.reading.map(|(reading, age)| Reading { age: seconds(age), ..reading }),
+            secondary: None,
             has_caught_up: world.has_caught_up,
         };
-        match (self.0, &mut facts.reading) {
+        match (self.0, &mut facts.primary) {
             (Some(Mutant::IgnoresPeers), _) => facts.others_serve = false,
-            (Some(Mutant::DoesNotWaitForBeacon), Some((reading, _))) => reading.unchanged_for += QUIET - BEACON,
-            (Some(Mutant::IgnoresChangedBeacon), Some((reading, _))) => reading.has_changed = false,
-            (Some(Mutant::KeepsOldReading), Some((_, age))) => *age = Duration::ZERO,
+            (Some(Mutant::DoesNotWaitForBeacon), Some(reading)) => reading.unchanged_for += QUIET - HEARTBEAT_INTERVAL,
+            (Some(Mutant::IgnoresChangedBeacon), Some(reading)) => reading.has_changed = false,
+            (Some(Mutant::KeepsOldReading), Some(reading)) => reading.age = Duration::ZERO,
             (Some(Mutant::ServesInTheDark), None) => facts.majority_is_silent = false,
-            (Some(Mutant::TrustsOldVersions), Some((reading, _))) => reading.has_beacons = true,
-            (Some(Mutant::IgnoresOwner), Some((reading, _))) => reading.is_foreign = false,
-            (Some(Mutant::IgnoresRemoval), Some((reading, _))) => reading.is_removed = false,
-            (Some(Mutant::IgnoresGap), Some((reading, _))) => reading.is_ahead = false,
+            (Some(Mutant::TrustsOldVersions), Some(reading)) => reading.gets_heartbeats = true,
+            (Some(Mutant::IgnoresOwner), Some(reading)) => reading.is_foreign = false,
+            (Some(Mutant::IgnoresRemoval), Some(reading)) => reading.is_removed = false,
+            (Some(Mutant::IgnoresGap), Some(reading)) => reading.is_ahead = false,
             (Some(Mutant::SkipsArchive), _) => facts.has_caught_up = true,
             (Some(Mutant::TrustsDisk), _) => facts.disk = Soundness::Sound,
             (Some(Mutant::NeedsPeers), reading) => *reading = None,
@@ -231,7 +235,9 @@ impl Model for Rules {
                 world.led_for = world.led_for.xor(Some(0));
                 world.beacon_in = 1;
             }
-            Act::Elect if world.is_steady() && seconds(world.beacon_in) == BEACON => world.beacon_in += ELECTION,
+            Act::Elect if world.is_steady() && seconds(world.beacon_in) == HEARTBEAT_INTERVAL => {
+                world.beacon_in += ELECTION
+            }
             Act::Elect => return None,
             Act::ToggleStore => world.reaches_store ^= true,
             Act::TogglePeers => world.reaches_peers ^= true,

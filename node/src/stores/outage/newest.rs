@@ -1,11 +1,11 @@
 //! The newest state that a node without a leader can get: its own, with the later committed entries of its log, of the archive and
 //! of other members. They are applied in memory, so Raft finds its log and state unchanged when a leader returns.
 
-use super::Store;
 use crate::{
+    blobstore::BlobStore,
     metadata::{View, overlay::Overlay, state::keys::Table},
     raft::{Members, RaftStore},
-    stores::archive::read::Archive,
+    stores::archive::{format::Place, read::Archive},
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::wire::{
@@ -29,6 +29,8 @@ const SECRET: &[Table] = &[Table::TokenKey, Table::Acme];
 pub(super) struct Newest {
     /// Index of the last entry.
     pub(super) index: u64,
+    /// True once the archive of the secondary store is known to have the same history.
+    pub(super) matches_secondary: bool,
     /// `None` after an entry has failed.
     overlay: Option<Arc<Overlay>>,
 }
@@ -37,7 +39,7 @@ impl Newest {
     /// The state that Raft has applied.
     pub(super) fn of(raft: &RaftStore) -> anyhow::Result<Self> {
         let (index, view) = raft.indexed_view()?;
-        Ok(Self { index, overlay: Some(Arc::new(Overlay::new(view))) })
+        Ok(Self { index, matches_secondary: false, overlay: Some(Arc::new(Overlay::new(view))) })
     }
 
     /// `None` if an entry could not be applied.
@@ -75,8 +77,8 @@ impl Newest {
     }
 
     /// Adds the entries of the archive. Fails unless that reaches its end.
-    pub(super) async fn add_archive(&mut self, store: &Store) -> anyhow::Result<()> {
-        let archive = Archive::open(&store.blobs, store.place.clone()).await?;
+    pub(super) async fn add_archive(&mut self, store: &Arc<dyn BlobStore>, place: &Place) -> anyhow::Result<()> {
+        let archive = Archive::open(store, place.clone()).await?;
         let mut batches = archive.entries(self.index).ready_chunks(BATCH);
         while let Some(batch) = batches.next().await {
             let entries = batch.into_iter().map(|read| read.map(|read| read.entry)).collect::<Result<_, _>>()?;
@@ -118,7 +120,11 @@ mod tests {
     };
 
     fn empty() -> Newest {
-        Newest { index: 0, overlay: Some(Arc::new(Overlay::new(View::new(Arc::new(MemoryTables::new()))))) }
+        Newest {
+            index: 0,
+            matches_secondary: false,
+            overlay: Some(Arc::new(Overlay::new(View::new(Arc::new(MemoryTables::new()))))),
+        }
     }
 
     fn new_key(index: u8, secret: u8) -> Entry {

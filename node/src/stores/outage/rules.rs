@@ -3,14 +3,14 @@
 use crate::raft::Soundness;
 use std::time::Duration;
 
-/// Time between two beacons of a leader while a member does not follow it.
-pub(super) const BEACON: Duration = Duration::from_secs(2);
-/// Time without a sign of a leader after which there is none. It covers an election between two beacons.
+/// Time between two heartbeats of a leader while a member does not follow it.
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// Time without a sign of a leader after which there is none. It covers an election between two heartbeats.
 pub(crate) const QUIET: Duration = Duration::from_secs(6);
 /// Time for which a reading of the store counts.
 pub(super) const VALID: Duration = Duration::from_secs(7);
 /// Time for which a node stays in service while it waits for its first reading.
-const FIRST_READING: Duration = Duration::from_secs(2);
+pub(super) const FIRST_READING: Duration = Duration::from_secs(2);
 
 /// Knowledge of a node without a leader.
 #[derive(Clone, Copy, Debug)]
@@ -22,26 +22,29 @@ pub(super) struct Facts {
     pub(super) alone_for: Duration,
     /// True if the voters that do not answer could elect a leader.
     pub(super) majority_is_silent: bool,
-    /// The last reading of the store, and the time since it began.
-    pub(super) reading: Option<(Reading, Duration)>,
+    /// The last reading of each store.
+    pub(super) primary: Option<Reading>,
+    pub(super) secondary: Option<Reading>,
     /// True if the node has read the newer entries of all sources that answer.
     pub(super) has_caught_up: bool,
 }
 
-/// Content of the store.
+/// Content of a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Reading {
+    /// Time since the reading began.
+    pub(super) age: Duration,
     /// True if the marker names another cluster.
     pub(super) is_foreign: bool,
-    /// True if the beacon says that this node is no longer a member.
+    /// True if the heartbeat says that this node is no longer a member.
     pub(super) is_removed: bool,
     /// True if the store shows changes that this node cannot get.
     pub(super) is_ahead: bool,
-    /// True if every voter would write beacons as the leader.
-    pub(super) has_beacons: bool,
-    /// True if the beacon has changed since this node lost its leader.
+    /// True if every voter would write heartbeats to this store as the leader.
+    pub(super) gets_heartbeats: bool,
+    /// True if a heartbeat has arrived since this node lost its leader.
     pub(super) has_changed: bool,
-    /// Time for which the beacon has been the same.
+    /// Time for which none has arrived.
     pub(super) unchanged_for: Duration,
 }
 
@@ -64,31 +67,73 @@ pub(super) fn decide(facts: Facts) -> Verdict {
     if facts.others_serve {
         return StepAside("cannot reach the leader, but other nodes can");
     }
+
+    if let Some(reason) = lasting_objection(&facts) {
+        return StepAside(reason);
+    }
+
     let is_settled = facts.alone_for >= QUIET && facts.has_caught_up;
-    match facts.reading {
-        // These three stay true when the store stops answering.
-        Some((Reading { is_foreign: true, .. }, _)) => StepAside("the blob store now belongs to another cluster"),
-        Some((Reading { is_removed: true, .. }, _)) => StepAside("this node was removed from the cluster"),
-        Some((Reading { is_ahead: true, .. }, _)) => StepAside(
-            "no majority, and this node cannot catch up from the archive: see its log, and start another node",
-        ),
-        Some((reading, age)) if age < VALID => {
-            let is_quiet = reading.unchanged_for >= QUIET;
-            if reading.has_changed && !is_quiet {
-                StepAside(
-                    "cannot reach the leader, which serves elsewhere: check the cluster port and its certificates",
-                )
-            } else if facts.majority_is_silent && !reading.has_beacons {
-                StepAside("no majority answers, and the store cannot tell if a leader of an older version serves")
-            } else if is_quiet && is_settled && facts.disk == Soundness::Sound {
-                Serve
-            } else {
-                Wait
-            }
+    let valid = || facts.readings().filter(Reading::is_valid);
+    if valid().next().is_none() {
+        let awaits_first_reading = facts.readings().next().is_none() && facts.alone_for < FIRST_READING;
+        if facts.majority_is_silent && !awaits_first_reading {
+            return StepAside("no majority answers, and neither does the blob store");
         }
-        None if facts.alone_for < FIRST_READING => Wait,
-        _ if facts.majority_is_silent => StepAside("no majority answers, and neither does the blob store"),
-        _ if is_settled => Serve,
-        _ => Wait,
+        return if is_settled { Serve } else { Wait };
+    }
+
+    // The leader may reach only one store. So a heartbeat in either counts, and silence only counts in all that answer.
+    if facts.has_heartbeat() {
+        return StepAside(
+            "cannot reach the leader, which serves elsewhere: check the cluster port and its certificates",
+        );
+    }
+    if facts.majority_is_silent && !valid().any(|reading| reading.gets_heartbeats) {
+        return StepAside("no majority answers, and the store cannot tell if a leader of an older version serves");
+    }
+
+    // The start compares the disk with the primary if that answers. The comparison with the secondary is part of catching up.
+    let awaits_disk_check = facts.disk != Soundness::Sound && facts.has_primary();
+    if valid().all(|reading| reading.is_quiet()) && is_settled && !awaits_disk_check { Serve } else { Wait }
+}
+
+/// A finding that stays true when its store stops answering.
+fn lasting_objection(facts: &Facts) -> Option<&'static str> {
+    // A secondary of another cluster is only a mistake in the configuration.
+    if facts.primary.is_some_and(|primary| primary.is_foreign) {
+        return Some("the blob store now belongs to another cluster");
+    }
+    if facts.readings().any(|reading| reading.is_removed) {
+        return Some("this node was removed from the cluster");
+    }
+
+    // A damaged archive in the secondary does no harm while the primary has the changes.
+    let is_behind_primary = facts.primary.is_some_and(|primary| primary.is_ahead);
+    let is_behind_secondary = facts.secondary.is_some_and(|secondary| secondary.is_ahead) && !facts.has_primary();
+    (is_behind_primary || is_behind_secondary)
+        .then_some("no majority, and this node cannot catch up from the archive: see its log, and start another node")
+}
+
+impl Facts {
+    pub(super) fn has_heartbeat(&self) -> bool {
+        self.readings().any(|reading| reading.is_valid() && reading.has_changed && !reading.is_quiet())
+    }
+
+    fn readings(&self) -> impl Iterator<Item = Reading> {
+        self.primary.into_iter().chain(self.secondary)
+    }
+
+    fn has_primary(&self) -> bool {
+        self.primary.as_ref().is_some_and(Reading::is_valid)
+    }
+}
+
+impl Reading {
+    pub(super) fn is_valid(&self) -> bool {
+        self.age < VALID
+    }
+
+    fn is_quiet(&self) -> bool {
+        self.unchanged_for >= QUIET
     }
 }

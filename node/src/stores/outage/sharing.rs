@@ -7,7 +7,7 @@ use super::{Outage, POLL, Store};
 use crate::{
     blobstore::Error,
     raft::Members,
-    stores::ownership::{Found, look},
+    stores::monitor::{Found, look},
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::wire::cluster::{StoreState, store_state::Sharing};
@@ -120,14 +120,15 @@ impl Outage {
                     .to_owned(),
             );
         }
-        // The watch of the marker reports the same failure.
-        let failure = self.store.lock().failure.clone().filter(|it| it.count > 1 && !self.ownership.is_troubled())?;
-        Some(format!("cannot {} the blob store: {}", if failure.can_read { "write to" } else { "read" }, failure.cause))
+        // Failed reads are the business of the monitor.
+        let failure = self.store.lock().failure.clone().filter(|failure| failure.count > 1 && failure.can_read)?;
+        Some(format!("cannot write to the blob store: {}", failure.cause))
     }
 
     /// Checks the store whenever there is a reason. Never returns.
     pub(super) async fn compare_stores(&self, store: &Store) {
         self.serve_proofs(store);
+        let worker = self.raft.problems().add_unreported_worker("store_sharing");
         let mut limit = WAIT_MIN;
         let mut failed_requests = self.requests.failures();
         let mut renewed = Instant::now();
@@ -147,6 +148,7 @@ impl Outage {
                 Some(failure) if failure.count == 1 => limit,
                 _ => (began.elapsed() * 2).clamp(WAIT_MIN, WAIT_MAX),
             };
+            worker.report(condition.failure.as_ref().map(|failure| failure.cause.clone()));
             *self.store.lock() = condition;
             self.raft.set_lacks_store(self.has_other_store() || self.worse_store().is_some());
             failed_requests = self.requests.failures();
@@ -157,7 +159,7 @@ impl Outage {
     fn is_check_due(&self, members: &Members, has_failed: bool) -> bool {
         let Condition { sharing, failure, term, .. } = self.store.lock().clone();
         let is_confirmed = !is_other(sharing) && term == Some(self.raft.status().term);
-        let is_suspect = has_failed || self.ownership.is_troubled() || self.stores.is_outdated();
+        let is_suspect = has_failed || self.monitors.primary_problem().is_some() || self.stores.is_outdated();
         failure.is_some() || is_suspect || !is_confirmed && self.has_leader() || stores(members).any(|(_, it)| it.fails)
     }
 
@@ -169,6 +171,9 @@ impl Outage {
         let is_local = before.as_ref().is_some_and(|failure| failure.spares_another(members));
         let read = within(limit, store.ensure_marked()).await;
         let can_read = read.is_ok();
+        if !can_read {
+            self.monitors.wake(self.stores.primary_id());
+        }
         if self.stores.is_outdated() != condition.is_outdated {
             condition.is_outdated = !condition.is_outdated;
             condition.sharing = if condition.is_outdated { Sharing::Apart } else { Sharing::Unproven };
@@ -230,7 +235,7 @@ impl Outage {
         if condition.sharing != Sharing::Proven || condition.term != term {
             let (sharing, is_confirmed) = self.prove(id, condition.sharing, limit).await;
             if is_other(sharing) {
-                self.stores.refresh().await;
+                self.stores.refresh_roles().await;
             }
             // During a switch, the proof may have gone to the other store.
             let counts = self.stores.generation() == generation;

@@ -105,28 +105,17 @@ impl Line<'_> {
         Ok(false)
     }
 
-    /// Answers calls unless the node `is_relieved`, and tells `called` who has made them, and `failed` why the last look has
+    /// Answers calls, and tells `called` who has made them, and `failed` why the last look has
     /// failed. Never returns. In a directory, or with `always_lists`, each look is a listing.
     pub(super) async fn answer(
         &self,
         always_lists: bool,
-        is_relieved: impl Fn() -> bool + Send + Sync,
         called: impl Fn(&str) + Send + Sync,
         failed: impl Fn(Option<String>) + Send + Sync,
     ) {
-        let nothing = || Known { next: None, called: Instant::now(), listed: None, is_busy: true };
-        let (mut known, mut limit) = (nothing(), LOOK_MAX.0);
-        let mut location = self.store.describe();
+        let mut known = Known { next: None, called: Instant::now(), listed: None, is_busy: true };
+        let mut limit = LOOK_MAX.0;
         loop {
-            // After a switch, the other store has calls of its own.
-            if std::mem::replace(&mut location, self.store.describe()) != location {
-                known = nothing();
-            }
-            while is_relieved() {
-                known = nothing();
-                failed(None);
-                sleep(POLL).await;
-            }
             let begun = Instant::now();
             let looked = timeout(limit, self.look(always_lists || self.store.links(), &mut known, &called)).await;
             // A look with an answer takes several requests.
@@ -261,7 +250,7 @@ mod tests {
                 assert!(line.is_answered(&caller, ANSWER_WAIT).await.unwrap());
             };
             tokio::select! {
-                () = line.answer(is_directory, || false, |who| callers.lock().push(who.to_owned()), drop) => {}
+                () = line.answer(is_directory, |who| callers.lock().push(who.to_owned()), drop) => {}
                 () = scene => {}
             }
             let callers = callers.into_inner();
@@ -282,7 +271,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = line.answer(false, || false, |_| {}, drop) => {}
+            () = line.answer(false, |_| {}, drop) => {}
             () = scene => {}
         }
         for kind in [CALLS, ANSWERS] {

@@ -3,8 +3,8 @@
 use super::{
     Ownership,
     call::{ANSWER_WAIT_LONG, Caller, Line},
-    rules::{Found, Standing, may_replace},
-    standing::{Position, look, place_of},
+    rules::{Standing, may_replace},
+    standing::Position,
 };
 use crate::{
     blobstore::BlobStore,
@@ -18,6 +18,7 @@ use crate::{
             read::{self, Archive},
         },
         marker::{Marker, Role},
+        monitor::{Found, look, place_of},
     },
 };
 use anyhow::{Context, bail, ensure};
@@ -56,7 +57,7 @@ pub(crate) async fn ensure_silent(
 pub(crate) async fn while_answering<T>(blobs: &dyn BlobStore, marker: &Marker, work: impl Future<Output = T>) -> T {
     let line = Line { store: blobs, place: marker.into() };
     let answer = async {
-        line.answer(true, || false, |_| {}, drop).await;
+        line.answer(true, |_| {}, drop).await;
         std::future::pending().await
     };
     tokio::select! {

@@ -5,9 +5,7 @@ use super::{
     Ownership,
     call::{ANSWER_WAIT, Caller, Line},
     decisions::ensure_silent,
-    rules::Found,
     standing::{self, displaced, no_marker, wrong_owner},
-    watch::HEDGE,
 };
 use crate::{
     blobstore::{BlobStore, Key, MARKER},
@@ -18,6 +16,7 @@ use crate::{
             lineage,
         },
         marker::{Kind, Marker},
+        monitor::{self, Found, HEDGE},
     },
 };
 use anyhow::{anyhow, bail, ensure};
@@ -180,7 +179,7 @@ impl Ownership {
                     Err(error) => wait(away("read", error)).await,
                 },
                 Step::Wait => tokio::time::sleep(POLL).await,
-                Step::Outdated => wait(standing::unmarked(&place, found.as_ref(), cluster_id)).await,
+                Step::Outdated => wait(monitor::unmarked(&place, found.as_ref(), cluster_id)).await,
                 Step::Create => {
                     let id = || Uuid::new_v4().simple().to_string();
                     let create =
@@ -258,7 +257,7 @@ pub(crate) struct Moved {
 /// Compares the marker with the one that this cluster has written. Fails if the marker or the state cannot be read.
 pub(crate) async fn moved(metadata: &dyn MetadataStore, blobs: &dyn BlobStore) -> anyhow::Result<Option<Moved>> {
     let Some(store) = metadata.view()?.cluster()?.store.filter(|store| store.marked) else { return Ok(None) };
-    let (Found::Foreign, Some(other)) = standing::look(blobs, &store).await? else { return Ok(None) };
+    let (Found::Foreign, Some(other)) = monitor::look(blobs, &store).await? else { return Ok(None) };
     Ok(Some(match standing::has_objects(blobs, &store).await? {
         true => Moved { reason: displaced(&other.cluster_id), is_wrong_store: false },
         false => Moved { reason: wrong_owner(&blobs.describe(), &other, &store.into()), is_wrong_store: true },

@@ -17,15 +17,14 @@ mod watch;
 pub(crate) use decisions::{ensure_silent, while_answering};
 #[cfg(test)]
 pub(crate) use origin::SILENCE;
-pub(crate) use rules::Found;
-pub(crate) use standing::{look, place_of, testimony};
+pub(crate) use standing::testimony;
 pub(crate) use watch::NOTICE;
 
 use crate::{
     blobstore::BlobStore,
     config::Config,
     raft::offline::Aside,
-    stores::{marker::Kind, roles::Stores},
+    stores::{marker::Kind, monitor::Monitors, roles::Stores},
 };
 use parking_lot::{Mutex, MutexGuard};
 use std::{fmt, path::PathBuf, sync::Arc};
@@ -36,6 +35,7 @@ use tokio::{runtime::Handle, sync::Notify};
 pub struct Ownership(Arc<Inner>);
 
 struct Inner {
+    monitors: Monitors,
     stores: Stores,
     /// The first of them.
     blobs: Arc<dyn BlobStore>,
@@ -66,13 +66,15 @@ struct Seen {
 impl Ownership {
     /// Uses the runtime of the caller. `aside` is the cause for which this start has set the metadata aside.
     pub fn new(config: &Config, blobs: Arc<dyn BlobStore>, aside: Option<Aside>) -> Self {
-        Self::of(config, Stores::single(blobs), aside)
+        Self::of(config, Monitors::new(Stores::single(blobs)), aside)
     }
 
-    pub(crate) fn of(config: &Config, stores: Stores, aside: Option<Aside>) -> Self {
+    pub(crate) fn of(config: &Config, monitors: Monitors, aside: Option<Aside>) -> Self {
+        let stores = monitors.stores().clone();
         Self(Arc::new(Inner {
             blobs: stores.primary(),
             stores,
+            monitors,
             runtime: Handle::current(),
             data_dir: config.data_dir.clone(),
             kind: kind_of(config),

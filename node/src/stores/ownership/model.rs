@@ -2,13 +2,13 @@
 //! store in their configuration. The checker tries every order of pushes, outages, stops, lost and old disks, old markers and
 //! commands. A mutant hides one fact from the rules.
 
-use super::rules::{Empty, Found, Heard, Standing, may_replace, may_restore, standing, steps_back};
+use super::rules::{Empty, Heard, Standing, may_replace, may_restore, standing, steps_back};
 use crate::{
     raft::{
         replica::step::{Log, Role, Step, step},
         types::{LeaderId, LogId},
     },
-    stores::marker::Kind,
+    stores::{marker::Kind, monitor::Found},
 };
 use stateright::{Checker as _, HasDiscoveries, Model, Property};
 

@@ -2,7 +2,7 @@
 //!
 //! Silence proves nothing: an owner that does not answer may only have lost its way to the store.
 
-use crate::stores::marker::Kind;
+use crate::stores::{marker::Kind, monitor::Found};
 
 /// Knowledge of a node without metadata about the store that it would restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,19 +69,6 @@ pub(crate) fn may_restore(node: Empty) -> Result<(), Refusal> {
 /// Decides if a command of an operator, or `cluster.newstore`, replaces the owner.
 pub(crate) fn may_replace(owner_answers: bool, is_forced: bool) -> bool {
     !owner_answers || is_forced
-}
-
-/// The marker, as a node with metadata sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
-    /// It names this cluster.
-    Ours,
-    /// It names a cluster that this one has replaced, or the store is no longer the first one.
-    Earlier,
-    /// It names another cluster.
-    Foreign,
-    /// There is none, or it is damaged.
-    Missing,
 }
 
 /// Relation of a cluster to the store in its configuration.

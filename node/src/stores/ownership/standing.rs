@@ -3,7 +3,7 @@
 use super::{
     Ownership,
     call::{ANSWER_WAIT, Caller, Line},
-    rules::{Found, Standing, standing},
+    rules::{Standing, standing},
 };
 use crate::{
     blobstore::{BlobStore, Key},
@@ -11,10 +11,11 @@ use crate::{
     stores::{
         archive::{
             format::Place,
-            lineage::{self, Lineage},
+            lineage::Lineage,
             read::{self, Archive},
         },
         marker::Marker,
+        monitor::{Found, look, place_of, unmarked},
     },
 };
 use async_trait::async_trait;
@@ -30,7 +31,12 @@ pub(super) const SWITCH: &str = "To continue with the second store, run `flotill
 impl Witness for Ownership {
     async fn consult(&self, store: &wire::Store) -> Result<Option<Testimony>, Objection> {
         let away = |error: anyhow::Error| Objection::Away(away(&error));
-        self.0.stores.expect(store.clone());
+        // Our successor may run on the secondary store, while the primary still has our marker.
+        self.0.stores.set_record(store.clone());
+        if self.0.stores.pair().is_some() {
+            self.0.stores.refresh_roles().await;
+        }
+
         let position = Position::find(self.blobs(), store).await.map_err(away)?;
         let is_unmarked = position.marker.as_ref().is_none_or(|marker| marker.role.is_copy());
         match (position.standing, position.advice(self.blobs(), store)) {
@@ -69,11 +75,6 @@ fn away(error: &anyhow::Error) -> String {
     format!("cannot compare the metadata with the blob store, so nothing can be pushed until it answers: {error:#}")
 }
 
-/// Place of the archive of the cluster with the record `store`.
-pub(crate) fn place_of(store: &wire::Store) -> Place {
-    Place { cluster_id: store.cluster_id.clone(), incarnation: store.incarnation.clone() }
-}
-
 /// The archive at `place` as a witness. `None` if it is empty.
 pub(crate) async fn testimony(blobs: &Arc<dyn BlobStore>, place: Place) -> anyhow::Result<Option<Testimony>> {
     let archive = Archive::open(blobs, place).await?;
@@ -86,22 +87,6 @@ pub(crate) async fn testimony(blobs: &Arc<dyn BlobStore>, place: Place) -> anyho
     let entries =
         move |after| archive.entries(after).map(move |read| read.map(|read| read.entry).map_err(unread)).boxed();
     Ok(Some(Testimony { end, entries: Box::new(entries) }))
-}
-
-/// Reads the marker, and compares it with the record `store`.
-pub(crate) async fn look(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<(Found, Option<Marker>)> {
-    let Some(marker) = Marker::read_intact(blobs).await? else { return Ok((Found::Missing, None)) };
-    let found = if marker.is_of(store) {
-        Found::Ours
-    } else if marker == store.clone().into()
-        || marker.is_earlier(store) && !lineage::replaced_by(blobs, &(&marker).into()).await?.contains(&place_of(store))
-    {
-        Found::Earlier
-    } else {
-        // An earlier cluster may have taken the store back.
-        Found::Foreign
-    };
-    Ok((found, Some(marker)))
 }
 
 /// True if the store has any object of the cluster with the record `store`.
@@ -157,22 +142,6 @@ pub(super) fn displaced(other: &str) -> String {
         "the blob store now belongs to cluster {other}. To take it back, stop that cluster and run `flotillactl store take`. If \
          that is this registry after a recovery or a restore, run `flotillactl store yield` on this node. Otherwise check that \
          storage names the right bucket or directory; see docs/backup.md"
-    )
-}
-
-/// Advice for cluster `ours`, whose store has no marker, or an outdated one.
-pub(super) fn unmarked(place: &str, found: Option<&Marker>, ours: &str) -> String {
-    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours) {
-        return format!(
-            "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
-             serves, `flotillactl store status` shows it"
-        );
-    }
-    let state = found
-        .map_or("is missing or damaged".to_owned(), |found| format!("names the earlier cluster {}", found.cluster_id));
-    format!(
-        "the marker flotilla.json of {place} {state}. If that is the right store and it has all objects, run `flotillactl store \
-         take` to write the marker again. If it has lost them, see docs/disaster-recovery.md"
     )
 }
 

@@ -1,74 +1,35 @@
-//! Watches the marker, and answers calls, while a node with metadata runs.
+//! Guards the primary store while a node with metadata runs: answers calls, and closes the fence if another cluster takes it.
 
-use super::{
-    Ownership,
-    call::Line,
-    rules::{Found, steps_back},
-    standing::{displaced, look, place_of, unmarked},
-};
+use super::{Ownership, call::Line, rules::steps_back, standing::displaced};
 use crate::{
     lifecycle::Lifecycle,
-    raft::{RaftStore, offline::Aside},
+    raft::{ClusterState, RaftStore, offline::Aside},
     stores::{
         archive::lineage::Lineage,
         marker::{Kind, Marker},
+        monitor::{Found, INTERVAL_URGENT, Report, place_of},
     },
 };
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tracing::{debug, error, info, warn};
+use tracing::{error, info, warn};
 
-/// Time between two reads of the marker.
-const WATCH: Duration = Duration::from_secs(3);
-/// The same if requests cost money.
-const WATCH_BILLED: Duration = Duration::from_secs(6);
-/// The same while the leader watches for this node. Every change passes the fence of the leader.
-const WATCH_RELIEVED: Duration = Duration::from_secs(30);
-/// The same after a read that did not find this cluster's marker.
-const WATCH_AGAIN: Duration = Duration::from_secs(1);
-/// Time between two looks for the record of the store, until the node has one.
-const POLL: Duration = Duration::from_millis(100);
 /// Time within which a running node notices that another cluster owns the store. From then on, it changes and deletes nothing.
 pub(crate) const NOTICE: Duration = Duration::from_secs(10);
-/// Time after which a second read begins if the first one has not ended.
-pub(super) const HEDGE: Duration = Duration::from_secs(3);
 /// Time after its last call for which a caller is reported.
 const CALLED: Duration = Duration::from_secs(20);
 
 /// Findings of a running node.
 #[derive(Default)]
 pub(super) struct Watched {
-    /// Start of the read of the marker that is under way.
-    reading: Option<Instant>,
-    /// Problem that the last two reads have found.
-    trouble: Option<String>,
-    /// True once the marker was that of this cluster.
-    has_owned: bool,
     /// Reason why the last look for calls has failed.
     unanswered: Option<String>,
     /// The last caller, and the time of its call.
     caller: Option<(String, Instant)>,
 }
 
-impl Watched {
-    fn failure(&self) -> Option<String> {
-        let hangs = self.reading.is_some_and(|since| since.elapsed() > HEDGE * 2);
-        if hangs { Some(away("it does not answer")) } else { self.trouble.clone() }
-    }
-}
-
 impl Ownership {
-    /// True while the marker is missing, or cannot be read.
-    pub(crate) fn is_troubled(&self) -> bool {
-        self.seen().watched.failure().is_some()
-    }
-
-    /// True once the marker was that of this cluster.
-    pub(crate) fn has_owned(&self) -> bool {
-        self.seen().watched.has_owned
-    }
-
     /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
         self.problems().into_iter().next()
@@ -76,108 +37,80 @@ impl Ownership {
 
     /// Problem of the store or its marker, and the process that asks for the store.
     pub(crate) fn problems(&self) -> Vec<String> {
-        let watched = &self.seen().watched;
-        let Watched { caller, unanswered, .. } = watched;
+        let trouble = self.0.monitors.primary_problem();
+        let Watched { caller, unanswered } = &self.seen().watched;
         let caller = caller.as_ref().filter(|(_, at)| at.elapsed() < CALLED);
-        let failure = watched.failure().or_else(|| unanswered.clone());
-        failure.into_iter().chain(caller.map(|(who, _)| asks(who))).collect()
+        trouble.or_else(|| unanswered.clone()).into_iter().chain(caller.map(|(who, _)| asks(who))).collect()
     }
 
-    /// Runs while the node does, and never returns. `fence` gets a reason when another cluster owns the store, and `None` when the
-    /// marker is ours again.
+    /// Runs the monitors of the stores, and acts on their reports. Never returns. `fence` gets a reason when another cluster owns
+    /// the store, and `None` when the marker is ours again.
     pub async fn watch(&self, raft: &RaftStore, lifecycle: &Lifecycle, fence: impl Fn(Option<String>) + Send + Sync) {
-        let store = loop {
-            match raft.store_record() {
-                Some(store) => break store,
-                None => sleep(POLL).await,
-            }
-        };
-        let called = |who: &str| {
-            let before = self.seen().watched.caller.replace((who.to_owned(), Instant::now()));
-            if before.is_none_or(|(before, at)| before != who || at.elapsed() >= CALLED) {
-                warn!("{}", asks(who));
-            }
-        };
-        let line = Line { store: self.blobs(), place: place_of(&store) };
-        // Where requests cost money, the leader does the work of its followers.
-        let is_relieved = || self.blobs().is_billed() && raft.has_sound_leader();
-        // As the problem of a leader, this makes its followers answer.
-        let failed = |failure: Option<String>| match failure {
-            Some(failure) if !self.blobs().is_billed() => debug!("{failure}"),
-            failure => self.seen().watched.unanswered = failure,
-        };
+        let store = raft.wait_for_store_record().await;
         let step_back = async {
-            // A node that serves reads nothing more from the store for this.
-            while !(raft.obstacle().is_some() && self.step_back(raft, &store, lifecycle).await) {
-                sleep(WATCH_AGAIN).await;
+            loop {
+                self.0.monitors.wait_for_primary(|report| report.found() == Some(Found::Foreign)).await;
+                if raft.obstacle().is_some() && self.step_back(raft, &store, lifecycle).await {
+                    return;
+                }
+                sleep(INTERVAL_URGENT).await;
             }
         };
-        let answer = async {
-            // Before Raft starts, the node may call to find out if it is a copy. And nothing is written to a wrong store.
-            while raft.cluster_id().is_none() || !self.has_owned() {
-                sleep(POLL).await;
-            }
-            line.answer(false, is_relieved, called, failed).await;
-        };
-        tokio::join!(answer, self.watch_marker(&store, is_relieved, fence), step_back);
+        tokio::join!(self.0.monitors.run(raft), self.answer_calls(raft, &store), self.operate_fence(fence), step_back);
     }
 
     /// Closes the fence after two reads that found the marker of another cluster. A marker that is missing, outdated or cannot be
     /// read changes nothing: an outage of the store must not stop changes of the metadata.
-    async fn watch_marker(
-        &self,
-        store: &wire::Store,
-        is_relieved: impl Fn() -> bool + Send,
-        fence: impl Fn(Option<String>) + Send,
-    ) {
-        let (mut is_foreign, mut is_closed, mut trouble) = (false, false, None::<String>);
+    async fn operate_fence(&self, fence: impl Fn(Option<String>) + Send) {
+        let is_taken = |report: &Report| {
+            report.found.as_ref().is_some_and(|found| found.latest == Found::Foreign && found.length >= INTERVAL_URGENT)
+        };
         loop {
-            self.seen().watched.reading = Some(Instant::now());
-            let found = hedged(|| look(self.blobs(), store)).await;
-            let now = match &found {
-                Ok((Found::Ours | Found::Foreign, _)) => None,
-                Ok((Found::Earlier | Found::Missing, marker)) => {
-                    Some(unmarked(&self.blobs().describe(), marker.as_ref(), &store.cluster_id))
-                }
-                Err(error) => Some(away(&format!("{error:#}"))),
+            let owner = self.0.monitors.wait_for_primary(is_taken).await.marker;
+            let reason = displaced(&owner.map(|owner| owner.cluster_id).unwrap_or_default());
+            error!("refusing all changes: {reason}");
+            fence(Some(reason));
+
+            self.0.monitors.wait_for_primary(|report| report.found() == Some(Found::Ours)).await;
+            info!("the blob store belongs to this cluster again: accepting changes");
+            fence(None);
+        }
+    }
+
+    /// Never returns.
+    async fn answer_calls(&self, raft: &RaftStore, store: &wire::Store) {
+        let worker = raft.problems().add_unreported_worker("store_calls");
+        // Before Raft starts, the node may call to find out if it is a copy. And nothing is written to a wrong store.
+        raft.wait_until(|cluster| cluster.has_started).await;
+        self.0.monitors.wait_for_primary(|report| report.found() == Some(Found::Ours)).await;
+
+        let line = Line { store: self.blobs(), place: place_of(store) };
+        loop {
+            let swaps = self.0.stores.roles().swaps;
+            let is_billed = self.blobs().is_billed();
+            // Where requests cost money, the leader answers for its followers. If that fails, its problem makes them answer.
+            let is_relieved = |cluster: &ClusterState| is_billed && cluster.has_sound_leader;
+            let note_failure = |failure: Option<String>| {
+                worker.report(failure.clone());
+                self.seen().watched.unanswered = failure.filter(|_| is_billed);
             };
-            match found {
-                Ok((Found::Ours, _)) => {
-                    self.seen().watched.has_owned = true;
-                    if is_closed {
-                        info!("the blob store belongs to this cluster again: accepting changes");
-                        fence(None);
-                    }
-                    (is_foreign, is_closed) = (false, false);
-                }
-                Ok((Found::Foreign, Some(other))) => {
-                    if is_foreign && !is_closed {
-                        let reason = displaced(&other.cluster_id);
-                        error!("refusing all changes: {reason}");
-                        fence(Some(reason));
-                        is_closed = true;
-                    }
-                    is_foreign = true;
-                }
-                _ => {}
+
+            let was_relieved = is_relieved(&raft.cluster_state());
+            self.seen().watched.unanswered = None;
+            worker.stand_by();
+            tokio::select! {
+                () = line.answer(false, |who| self.note_caller(who), note_failure), if !was_relieved => {}
+                _ = raft.wait_until(|cluster| is_relieved(cluster) != was_relieved) => {}
+                // The other store has calls of its own.
+                _ = self.0.stores.wait_until(|roles| roles.swaps != swaps) => {}
             }
-            if let (None, Some(now)) = (&trouble, &now) {
-                warn!("{now}");
-            }
-            {
-                let watched = &mut self.seen().watched;
-                (watched.reading, watched.trouble) = (None, trouble.and(now.clone()));
-            }
-            trouble = now;
-            if is_foreign || trouble.is_some() {
-                sleep(WATCH_AGAIN).await;
-                continue;
-            }
-            let read = Instant::now();
-            sleep(if self.blobs().is_billed() { WATCH_BILLED } else { WATCH }).await;
-            while is_relieved() && read.elapsed() < WATCH_RELIEVED {
-                sleep(POLL).await;
-            }
+        }
+    }
+
+    fn note_caller(&self, who: &str) {
+        let before = self.seen().watched.caller.replace((who.to_owned(), Instant::now()));
+        if before.is_none_or(|(before, at)| before != who || at.elapsed() >= CALLED) {
+            warn!("{}", asks(who));
         }
     }
 
@@ -198,7 +131,7 @@ impl Ownership {
             );
             self.restart_empty(Aside::Displaced, lifecycle).await.map(|_| true)
         };
-        // `watch_marker` reports a store that fails.
+        // The monitor reports a store that fails.
         kind == Kind::Ephemeral && step.await.unwrap_or(false)
     }
 }
@@ -207,23 +140,6 @@ fn asks(who: &str) -> String {
     format!(
         "{who} asks for the blob store of this cluster: unless it is to replace this cluster, stop it and correct its storage"
     )
-}
-
-fn away(cause: &str) -> String {
-    format!("cannot read the marker flotilla.json of the blob store, so pushes and pulls of blobs can fail: {cause}")
-}
-
-/// Result of `read`. If it takes long, a second read begins, and the first result counts: after a failure of the network, a
-/// request on an old connection may hang.
-async fn hedged<T, F: Future<Output = T>>(read: impl Fn() -> F) -> T {
-    let mut first = std::pin::pin!(read());
-    match tokio::time::timeout(HEDGE, &mut first).await {
-        Ok(result) => result,
-        Err(_) => tokio::select! {
-            result = first => result,
-            result = read() => result,
-        },
-    }
 }
 
 #[cfg(test)]
@@ -235,8 +151,10 @@ mod tests {
         stores::archive::lineage,
     };
     use bytes::Bytes;
-    use std::{cell::Cell, sync::Arc};
+    use std::sync::Arc;
     use tokio::sync::mpsc;
+
+    const WATCH: Duration = Duration::from_secs(3);
 
     fn marker(cluster: &str) -> Marker {
         Marker {
@@ -246,23 +164,6 @@ mod tests {
             kind: None,
             role: Default::default(),
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_read_that_hangs_does_not_delay_the_next_one() {
-        let reads = Cell::new(0);
-        let read = || {
-            let number = reads.replace(reads.get() + 1);
-            async move {
-                if number == 0 {
-                    std::future::pending::<()>().await;
-                }
-                number
-            }
-        };
-        let begun = Instant::now();
-        assert_eq!(hedged(read).await, 1);
-        assert!(begun.elapsed() < HEDGE * 2);
     }
 
     #[tokio::test(start_paused = true)]
@@ -281,7 +182,14 @@ mod tests {
         };
         ours.write(&*blobs).await.expect("written");
         let (sender, mut fences) = mpsc::channel(8);
-        let watching = ownership.watch_marker(&store, || false, move |reason| sender.try_send(reason).expect("room"));
+        let watching = ownership.operate_fence(move |reason| sender.try_send(reason).expect("room"));
+        let cluster = ClusterState { store: Some(store), ..ClusterState::default() };
+        let monitor = async {
+            loop {
+                ownership.0.monitors.check(ownership.0.stores.primary_id(), &cluster).await;
+                sleep(INTERVAL_URGENT).await;
+            }
+        };
         let scene = async {
             sleep(WATCH * 2).await;
             assert_eq!(ownership.problem(), None);
@@ -309,6 +217,7 @@ mod tests {
         };
         tokio::select! {
             () = watching => {}
+            () = monitor => {}
             () = scene => {}
         }
     }

@@ -2,8 +2,8 @@
 
 use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key},
+    rate::Rate,
     registry::blocks::Check,
-    workers::gc::Rate,
 };
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -24,7 +24,7 @@ const LARGE: u64 = 8 << 20;
 pub(crate) enum Copied {
     /// Both stores have the object.
     Done,
-    /// The source lacks the object, has damaged it, or refuses to read it.
+    /// The source lacks the object, or has damaged it.
     SourceLost,
 }
 
@@ -36,7 +36,7 @@ enum Failure {
 impl Failure {
     fn of_source(error: Error) -> Self {
         match error {
-            Error::NotFound { .. } | Error::Refused { .. } => Self::SourceLost,
+            Error::NotFound { .. } => Self::SourceLost,
             error => Self::Store(error),
         }
     }

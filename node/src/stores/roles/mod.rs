@@ -1,16 +1,18 @@
-//! The stores in `storage` and `backup.store`, and which of them is the first one now.
+//! The stores in `storage` and `backup.store`, and which of them is the primary now.
 //!
-//! The markers decide that, and not the configuration: the first store has the highest generation and is no copy. So a switch is
-//! one write, and a node whose file still has the old order does no harm. The rest of the node uses the first store through
-//! [`Stores::primary`], and pulls through [`Stores::serving`]. This module copies nothing; `second_store` does. Read `active` next.
+//! The markers decide that, and not the configuration (`rules`). So a switch is one write, and a node whose file still has the old
+//! order does no harm. Writes and collection use [`Stores::primary`]. Pulls use [`Stores::serving`], which `reads` from both.
 
+#[cfg(test)]
+mod model;
 mod primary;
 mod reads;
+mod rules;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use crate::{
-    blobstore::{self, BlobStore, Key},
+    blobstore::{self, BlobStore},
     config::Config,
     lifecycle::Lifecycle,
     stores::marker::{Marker, Role},
@@ -21,8 +23,9 @@ use flotilla_proto::wire::metadata as wire;
 use parking_lot::Mutex;
 use primary::Primary;
 use prometheus_client::metrics::counter::Counter;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::time::{Instant, timeout};
+use reads::ReadFaults;
+use std::{sync::Arc, time::Duration};
+use tokio::{sync::watch, time::timeout};
 use tracing::warn;
 
 /// Longest wait for a marker when the roles are looked up. A store that hangs must not hold up a start.
@@ -35,31 +38,47 @@ pub(crate) struct Stores(Arc<Inner>);
 struct Inner {
     storage: Arc<dyn BlobStore>,
     others: Option<Others>,
-    seen: Mutex<Seen>,
-    /// Reads that the second store has answered.
-    second_reads: Counter,
+    roles: watch::Sender<Roles>,
+    /// The store according to the metadata, once there is any.
+    record: Mutex<Option<wire::Store>>,
+    read_faults: Mutex<ReadFaults>,
+    secondary_reads: Counter,
+    repairs: Counter,
 }
 
 /// Each store is opened once for each role. So the metrics follow the role, and the copy takes no buffers from the pushes.
 struct Others {
-    backup_as_second: Arc<dyn BlobStore>,
-    backup_as_first: Arc<dyn BlobStore>,
-    storage_as_second: Arc<dyn BlobStore>,
+    backup_as_secondary: Arc<dyn BlobStore>,
+    backup_as_primary: Arc<dyn BlobStore>,
+    storage_as_secondary: Arc<dyn BlobStore>,
 }
 
-#[derive(Default)]
-struct Seen {
-    /// Number of times that the stores have changed roles. While it is even, `storage` is the first store.
-    swaps: u64,
-    /// The marker according to the metadata, once there is any.
-    expected: Option<Marker>,
-    /// The role in the last marker that was read from the first store.
-    role: Role,
-    is_outdated: bool,
-    /// Objects that the first store lacks or has damaged. They are read from the second until they are repaired.
-    damaged: BTreeSet<Key>,
-    /// Until this time, reads do not wait for the first store before they ask the second.
-    doubted_until: Option<Instant>,
+/// Names a store by its section of the configuration, which a switch does not change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum StoreId {
+    Storage,
+    Backup,
+}
+
+impl StoreId {
+    /// The start of the names of its workers.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Storage => "storage",
+            Self::Backup => "backup_store",
+        }
+    }
+}
+
+/// The roles as this node last found them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Roles {
+    /// Number of times that the stores have changed roles. While it is even, `storage` is the primary.
+    pub(crate) swaps: u64,
+    /// From the marker of the primary.
+    pub(crate) primary: Role,
+    /// True if the cluster has a primary store that this node lacks.
+    pub(crate) is_outdated: bool,
 }
 
 /// Both stores, in the roles that they had at one moment.
@@ -71,16 +90,24 @@ pub(crate) struct Pair {
 }
 
 impl Stores {
-    /// A store without a second one.
+    /// A primary store without a secondary.
     pub(crate) fn single(storage: Arc<dyn BlobStore>) -> Self {
         Self::new(storage, None)
     }
 
     fn new(storage: Arc<dyn BlobStore>, others: Option<Others>) -> Self {
-        Self(Arc::new(Inner { storage, others, seen: Mutex::default(), second_reads: Counter::default() }))
+        Self(Arc::new(Inner {
+            storage,
+            others,
+            roles: watch::Sender::default(),
+            record: Mutex::default(),
+            read_faults: Mutex::default(),
+            secondary_reads: Counter::default(),
+            repairs: Counter::default(),
+        }))
     }
 
-    /// Adds `backup.store` to the opened `storage`, and looks up their roles. `metrics` are those of the first store.
+    /// Adds `backup.store` to the opened `storage`, and looks up their roles. `metrics` are those of the primary.
     pub(crate) async fn open(
         config: &Config,
         storage: Arc<dyn BlobStore>,
@@ -91,156 +118,172 @@ impl Stores {
         let open =
             |driver, metrics| blobstore::connect(driver, lifecycle.clone(), metrics, config.data_dir.join("spill"));
         let others = Others {
-            backup_as_second: open(&backup.driver, blobstore::Metrics::default()).context("backup.store")?,
-            backup_as_first: open(&backup.driver, metrics.clone()).context("backup.store")?,
-            storage_as_second: open(&config.storage.driver, blobstore::Metrics::default())?,
+            backup_as_secondary: open(&backup.driver, blobstore::Metrics::default()).context("backup.store")?,
+            backup_as_primary: open(&backup.driver, metrics.clone()).context("backup.store")?,
+            storage_as_secondary: open(&config.storage.driver, blobstore::Metrics::default())?,
         };
+
         let stores = Self::new(storage, Some(others));
-        stores.refresh().await;
+        stores.refresh_roles().await;
         Ok(stores)
     }
 
-    /// Whichever store is the first one at the time of each request.
+    /// Whichever store is the primary at the time of each request.
     pub(crate) fn primary(&self) -> Arc<dyn BlobStore> {
         Arc::new(Primary { stores: self.clone(), falls_back: false })
     }
 
-    /// Like [`Stores::primary`], but blobs that it cannot supply are read from the second store.
+    /// Like [`Stores::primary`], but blobs that it cannot supply are read from the secondary.
     pub(crate) fn serving(&self) -> Arc<dyn BlobStore> {
         Arc::new(Primary { stores: self.clone(), falls_back: true })
     }
 
-    /// The store that is the first one now.
+    /// The store that is the primary now.
     pub(crate) fn current(&self) -> &Arc<dyn BlobStore> {
-        match &self.0.others {
-            Some(others) if self.is_swapped() => &others.backup_as_first,
-            _ => &self.0.storage,
+        self.get(self.primary_id())
+    }
+
+    /// The stores that this node has.
+    pub(crate) fn ids(&self) -> &'static [StoreId] {
+        if self.0.others.is_some() { &[StoreId::Storage, StoreId::Backup] } else { &[StoreId::Storage] }
+    }
+
+    pub(crate) fn get(&self, id: StoreId) -> &Arc<dyn BlobStore> {
+        let Some(others) = &self.0.others else { return &self.0.storage };
+        let is_primary = id == self.primary_id();
+        match id {
+            StoreId::Storage if is_primary => &self.0.storage,
+            StoreId::Storage => &others.storage_as_secondary,
+            StoreId::Backup if is_primary => &others.backup_as_primary,
+            StoreId::Backup => &others.backup_as_secondary,
         }
     }
 
-    /// `None` without a second store.
+    pub(crate) fn primary_id(&self) -> StoreId {
+        if self.is_swapped() { StoreId::Backup } else { StoreId::Storage }
+    }
+
+    pub(crate) fn secondary_id(&self) -> Option<StoreId> {
+        let primary = self.primary_id();
+        self.ids().iter().copied().find(|id| *id != primary)
+    }
+
+    /// `None` without a secondary.
     pub(crate) fn pair(&self) -> Option<Pair> {
         let others = self.0.others.as_ref()?;
-        let swaps = self.0.seen.lock().swaps;
+        let swaps = self.0.roles.borrow().swaps;
         Some(match swaps.is_multiple_of(2) {
-            true => Pair { primary: self.0.storage.clone(), secondary: others.backup_as_second.clone(), swaps },
-            false => {
-                Pair { primary: others.backup_as_first.clone(), secondary: others.storage_as_second.clone(), swaps }
-            }
+            true => Pair { primary: self.0.storage.clone(), secondary: others.backup_as_secondary.clone(), swaps },
+            false => Pair {
+                primary: others.backup_as_primary.clone(),
+                secondary: others.storage_as_secondary.clone(),
+                swaps,
+            },
         })
     }
 
-    /// True if `backup.store` is the first store.
+    /// True if `backup.store` is the primary.
     pub(crate) fn is_swapped(&self) -> bool {
-        !self.0.seen.lock().swaps.is_multiple_of(2)
+        !self.0.roles.borrow().swaps.is_multiple_of(2)
     }
 
-    /// The role of the first store, as its marker had it last.
-    pub(crate) fn role(&self) -> Role {
-        self.0.seen.lock().role.clone()
+    pub(crate) fn roles(&self) -> Roles {
+        self.0.roles.borrow().clone()
     }
 
-    /// The generation in that role.
+    /// Waits until the roles meet a condition, and returns them.
+    pub(crate) async fn wait_until(&self, condition: impl FnMut(&Roles) -> bool) -> Roles {
+        self.0.roles.subscribe().wait_for(condition).await.expect("`self` has the sender").clone()
+    }
+
+    /// The generation in the marker of the primary.
     pub(crate) fn generation(&self) -> u64 {
-        self.0.seen.lock().role.generation
+        self.0.roles.borrow().primary.generation
     }
 
-    /// True if the cluster has a first store that this node lacks.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.0.seen.lock().is_outdated
+        self.0.roles.borrow().is_outdated
     }
 
-    pub(crate) fn second_reads(&self) -> &Counter {
-        &self.0.second_reads
+    /// Counts the reads that the secondary has answered.
+    pub(crate) fn secondary_reads(&self) -> &Counter {
+        &self.0.secondary_reads
     }
 
-    /// Tells which cluster the stores should belong to.
-    pub(crate) fn expect(&self, record: wire::Store) {
-        self.0.seen.lock().expected = Some(record.into());
+    /// Counts the objects that were copied from the secondary to the primary.
+    pub(crate) fn repairs(&self) -> &Counter {
+        &self.0.repairs
+    }
+
+    /// Tells what the metadata says about the store. That decides the roles while only one marker can be read.
+    pub(crate) fn set_record(&self, record: wire::Store) {
+        *self.0.record.lock() = Some(record);
     }
 
     /// Reads both markers, and changes the roles if they say so.
-    pub(crate) async fn refresh(&self) {
-        let Some(pair) = self.pair() else { return };
-        let (first, second) = tokio::join!(marker_of(&*pair.primary), marker_of(&*pair.secondary));
-        if !self.follow(&pair, first.as_ref(), second.as_ref()) {
-            self.note(pair.swaps, first.as_ref());
+    pub(crate) async fn refresh_roles(&self) {
+        let Some(pair) = self.pair() else { return self.note_primary(0, marker_of(&*self.0.storage).await.as_ref()) };
+        let (primary, secondary) = tokio::join!(marker_of(&*pair.primary), marker_of(&*pair.secondary));
+        if !self.follow(&pair, primary.as_ref(), secondary.as_ref()) {
+            self.note_primary(pair.swaps, primary.as_ref());
         }
     }
 
-    /// Changes the roles if the marker of the second store says so. Returns true if they differ from those of `pair` now.
-    pub(crate) fn follow(&self, pair: &Pair, first: Option<&Marker>, second: Option<&Marker>) -> bool {
-        let mut seen = self.0.seen.lock();
-        if seen.swaps == pair.swaps
-            && let Some(role) = takes_over(second, first, seen.expected.as_ref())
-        {
-            let expected = seen.expected.take();
-            *seen = Seen { swaps: pair.swaps + 1, expected, role, ..Seen::default() };
+    /// Swaps the roles if the markers of `pair` say so. Returns true if the roles differ from those of `pair` now.
+    pub(crate) fn follow(&self, pair: &Pair, primary: Option<&Marker>, secondary: Option<&Marker>) -> bool {
+        let promotion = rules::promotion(secondary, primary, self.0.record.lock().as_ref());
+        let has_swapped = self.0.roles.send_if_modified(|roles| {
+            let Some(role) = promotion.filter(|_| roles.swaps == pair.swaps) else { return false };
+            *roles = Roles { swaps: pair.swaps + 1, primary: role, is_outdated: false };
+            true
+        });
+
+        if has_swapped {
+            *self.0.read_faults.lock() = ReadFaults::default();
             warn!("{} is the first store now, and {} the second", pair.secondary.describe(), pair.primary.describe());
         }
-        seen.swaps != pair.swaps
+        self.0.roles.borrow().swaps != pair.swaps
     }
 
-    /// Reads the marker of the first store. If that is not as it should be, the second store may have taken its place.
+    /// Reads the marker of the primary. If that is not as it should be, the secondary may have taken its place.
     async fn read_marker(&self) -> Result<Option<Bytes>, blobstore::Error> {
         loop {
             let pair = self.pair();
             let read = pair.as_ref().map_or(&self.0.storage, |pair| &pair.primary).read_marker().await;
             let marker = read.as_ref().ok().and_then(|text| Marker::parse(text.as_ref()?).ok());
+
             if let Some(pair) = &pair {
-                let is_sound = marker.as_ref().is_some_and(|marker| !self.0.seen.lock().finds_outdated(marker));
-                let second = if is_sound { None } else { marker_of(&*pair.secondary).await };
-                if self.follow(pair, marker.as_ref(), second.as_ref()) {
+                let is_sound = marker.as_ref().is_some_and(|marker| !self.finds_outdated(marker));
+                let secondary = if is_sound { None } else { marker_of(&*pair.secondary).await };
+                if self.follow(pair, marker.as_ref(), secondary.as_ref()) {
                     continue;
                 }
             }
-            self.note(pair.map_or(0, |pair| pair.swaps), marker.as_ref());
+
+            self.note_primary(pair.map_or(0, |pair| pair.swaps), marker.as_ref());
             return read;
         }
     }
 
-    /// Remembers the marker of the store that was the first one after `swaps` changes.
-    fn note(&self, swaps: u64, marker: Option<&Marker>) {
-        let mut seen = self.0.seen.lock();
-        if let Some(marker) = marker.filter(|_| seen.swaps == swaps) {
-            seen.is_outdated = seen.finds_outdated(marker);
-            seen.role = marker.role.clone();
-        }
+    /// Remembers the marker of the store that was the primary after this number of `swaps`.
+    fn note_primary(&self, swaps: u64, marker: Option<&Marker>) {
+        let Some(marker) = marker else { return };
+        let found = Roles { swaps, primary: marker.role.clone(), is_outdated: self.finds_outdated(marker) };
+        self.0.roles.send_if_modified(|roles| {
+            let is_news = roles.swaps == swaps && *roles != found;
+            if is_news {
+                *roles = found;
+            }
+            is_news
+        });
     }
-}
 
-impl Seen {
     fn finds_outdated(&self, marker: &Marker) -> bool {
-        let is_older = |expected: &Marker| expected == marker && marker.role.generation < expected.role.generation;
-        marker.role.is_copy() || self.expected.as_ref().is_some_and(is_older)
-    }
-}
-
-/// The role of the second store if it is the first one now. One without a marker is, if the other one has the cluster's copy: it may
-/// be down or lost, and pulls then need that copy as their second store.
-fn takes_over(second: Option<&Marker>, first: Option<&Marker>, expected: Option<&Marker>) -> Option<Role> {
-    match second {
-        Some(second) => supersedes(second, first, expected).then(|| second.role.clone()),
-        None => first
-            .filter(|first| first.role.is_copy() && Some(*first) == expected)
-            .map(|copy| Role { copy: None, ..copy.role.clone() }),
-    }
-}
-
-/// True if the store with the marker `second` has taken the place of the one with `first`. A store of another registry never has.
-fn supersedes(second: &Marker, first: Option<&Marker>, expected: Option<&Marker>) -> bool {
-    let generation = second.role.generation;
-    if second.role.is_copy() || generation == 0 {
-        return false;
-    }
-    match first {
-        Some(first) if first.role.is_copy() => first.is_related(second) && generation >= first.role.generation,
-        Some(first) => first.is_related(second) && generation > first.role.generation,
-        None => expected.is_some_and(|expected| expected == second && generation >= expected.role.generation),
+        rules::is_outdated(marker, self.0.record.lock().as_ref())
     }
 }
 
 /// `None` if there is none, or if it cannot be read soon.
-async fn marker_of(store: &dyn BlobStore) -> Option<Marker> {
+pub(crate) async fn marker_of(store: &dyn BlobStore) -> Option<Marker> {
     timeout(MARKER_WAIT, Marker::read(store)).await.ok()?.ok()?
 }

@@ -1,11 +1,11 @@
-//! The first store as a [`BlobStore`]. Each request goes to the store that has this role when the request begins.
+//! The primary store as a [`BlobStore`]. Each request goes to the store that has this role when the request begins.
 
 use super::{Pair, Stores};
 use crate::blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, OldFile, Page, Upload};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use std::{ops::Range, time::Duration};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 pub(super) struct Primary {
     pub(super) stores: Stores,
@@ -37,11 +37,20 @@ impl BlobStore for Primary {
         }
     }
 
+    fn secondary(&self) -> Option<Arc<dyn BlobStore>> {
+        Some(self.stores.pair()?.secondary)
+    }
+
     async fn use_copy(&self, key: &Key, length: u64) -> bool {
         match self.fallback() {
-            Some(pair) => self.stores.prefer_second(&pair, key, length).await,
+            Some(pair) => self.stores.prefer_secondary(&pair, key, length).await,
             None => false,
         }
+    }
+
+    fn note_repair(&self, key: &Key) {
+        self.stores.forget_damage(key);
+        self.stores.repairs().inc();
     }
 
     async fn is_replicated(&self, key: &Key, length: u64) -> Result<bool, Error> {
@@ -82,6 +91,10 @@ impl BlobStore for Primary {
         self.stores.current().hazards().await
     }
 
+    async fn harmful_rules(&self) -> Result<Vec<String>, Error> {
+        self.stores.current().harmful_rules().await
+    }
+
     async fn try_requests(&self, key: &Key) -> Result<(), Error> {
         self.stores.current().try_requests(key).await
     }
@@ -94,7 +107,7 @@ impl BlobStore for Primary {
     async fn presign(&self, key: &Key, life: Duration) -> Result<Option<String>, Error> {
         let Some(pair) = self.fallback() else { return self.stores.current().presign(key, life).await };
         let url = pair.primary.presign(key, life).await;
-        if matches!(url, Ok(None)) || self.stores.needs_second(&pair, key).await { Ok(None) } else { url }
+        if matches!(url, Ok(None)) || self.stores.needs_secondary(&pair, key).await { Ok(None) } else { url }
     }
 
     async fn read_marker(&self) -> Result<Option<Bytes>, Error> {

@@ -1,6 +1,7 @@
-use super::*;
-use crate::blobstore::memory::Memory;
+use super::{rules::supersedes, *};
+use crate::blobstore::{Error, Key, memory::Memory};
 use futures_util::TryStreamExt as _;
+use std::collections::BTreeSet;
 
 fn marker(token: &str, generation: u64, copy: Option<u64>) -> Marker {
     Marker {
@@ -12,11 +13,11 @@ fn marker(token: &str, generation: u64, copy: Option<u64>) -> Marker {
     }
 }
 
-fn two(storage: &Memory, backup: &Memory) -> Stores {
+pub(in crate::stores) fn two(storage: &Memory, backup: &Memory) -> Stores {
     let others = Others {
-        backup_as_second: Arc::new(backup.clone()),
-        backup_as_first: Arc::new(backup.clone()),
-        storage_as_second: Arc::new(storage.clone()),
+        backup_as_secondary: Arc::new(backup.clone()),
+        backup_as_primary: Arc::new(backup.clone()),
+        storage_as_secondary: Arc::new(storage.clone()),
     };
     Stores::new(Arc::new(storage.clone()), Some(others))
 }
@@ -43,8 +44,8 @@ fn only_a_later_store_of_the_same_registry_takes_the_first_place() {
     assert!(!supersedes(&marker("theirs", 9, None), Some(&original), None));
 
     // While the first store does not answer, the state decides.
-    assert!(supersedes(&switched, None, Some(&original)));
-    assert!(!supersedes(&switched, None, Some(&marker("ours", 2, None))));
+    assert!(supersedes(&switched, None, Some(&original.to_record())));
+    assert!(!supersedes(&switched, None, Some(&marker("ours", 2, None).to_record())));
     assert!(!supersedes(&switched, None, None));
 }
 
@@ -56,10 +57,10 @@ async fn writes_follow_the_markers_there_and_back() {
     let keys = [1, 2, 3].map(|number| Key::new("c", "i", 1, "s", "b", number).unwrap());
     marker("ours", 0, None).write(&storage).await.unwrap();
     marker("ours", 0, Some(7)).write(&backup).await.unwrap();
-    stores.refresh().await;
+    stores.refresh_roles().await;
     put(&*first, &keys[0], "a").await;
     marker("ours", 1, None).write(&backup).await.unwrap();
-    stores.refresh().await;
+    stores.refresh_roles().await;
     put(&*first, &keys[1], "b").await;
 
     // A node that has missed a switch finds the marker of a copy in its first store.
@@ -84,11 +85,24 @@ async fn only_pulls_read_the_second_store_and_ask_for_a_repair() {
     assert_eq!(get(&*serving, &lost).await.unwrap(), b"copy");
     assert_eq!(get(&*serving, &nowhere).await, None);
     assert_eq!(get(&*stores.primary(), &lost).await, None);
-    assert_eq!(stores.damaged(), [lost]);
+    assert_eq!(BTreeSet::from_iter(stores.damaged()), [lost, nowhere].into());
 
     assert!(!serving.use_copy(&both, 4).await, "a copy of another length is of no use");
     assert!(serving.use_copy(&both, 5).await);
     assert_eq!(get(&*serving, &both).await.unwrap(), b"other");
     stores.forget_damage(&both);
     assert_eq!(get(&*serving, &both).await.unwrap(), b"first");
+}
+
+#[tokio::test]
+async fn an_object_is_only_missing_if_both_stores_say_so() {
+    let key = Key::new("c", "i", 1, "s", "b", 1).unwrap();
+    for refusing in [Some(0), Some(1), None] {
+        let both = [Memory::new(), Memory::new()];
+        if let Some(number) = refusing {
+            both[number].refuse([key.clone()]);
+        }
+        let error = two(&both[0], &both[1]).serving().read(&key, 0..5).await.err().unwrap();
+        assert_eq!(matches!(error, Error::NotFound { .. }), refusing.is_none(), "{refusing:?}: {error}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Decides if the store in `backup.store` may take the copy, and writes its marker.
 
-use super::{Interrupted, SecondaryStore};
+use super::SecondaryStore;
 use crate::{
     blobstore::BlobStore,
     clock::{self, millis},
@@ -12,7 +12,7 @@ use crate::{
             lineage::{self, Lineage, Parent},
             read::{self, Archive},
         },
-        marker::{Marker, Role, ensure_ours},
+        marker::{Claim, Marker, Role, ensure_ours},
         ownership::{call::Caller, ensure_silent},
         roles::Pair,
     },
@@ -26,25 +26,10 @@ pub(crate) const SILENCE: Duration = IDLE.saturating_add(Duration::from_secs(15)
 /// Time by which that archive may be ahead of the one in the first store when a cluster fails.
 const AHEAD_MAX_MS: u64 = 3_000;
 
-/// The right of this cluster to write to its second store.
-pub(super) struct Claim {
-    marker: Marker,
-    /// The id in that marker.
-    pub(super) id: u64,
-    /// True if the store was the first one until now. It then has all objects that its archive names.
-    pub(super) was_first: bool,
-}
-
-impl Claim {
-    /// Fails unless the store still has the marker of this claim.
-    pub(super) async fn ensure_holds(&self, second: &dyn BlobStore) -> anyhow::Result<()> {
-        let found = Marker::read_intact(second).await?;
-        ensure!(
-            found.is_some_and(|found| found == self.marker && found.role.copy == Some(self.id)),
-            Interrupted::MarkerChanged
-        );
-        Ok(())
-    }
+pub(super) struct Claimed {
+    pub(super) claim: Claim,
+    /// True if the store was the primary until now. It then has all objects that its archive names.
+    pub(super) was_primary: bool,
 }
 
 /// Relation of a second store to this cluster, according to its marker.
@@ -75,7 +60,7 @@ pub(super) fn standing(found: &Marker, ours: &Marker, is_earlier: bool) -> Stand
 
 impl SecondaryStore {
     /// Fails, and writes nothing, if the second store is the first one or belongs to another cluster.
-    pub(super) async fn claim(&self, pair: &Pair) -> anyhow::Result<Claim> {
+    pub(super) async fn claim(&self, pair: &Pair) -> anyhow::Result<Claimed> {
         let second = &*pair.secondary;
         let record = self.store_record()?;
         let mut ours = Marker::from(record.clone()).of_kind(self.kind);
@@ -83,12 +68,14 @@ impl SecondaryStore {
         let found = Marker::read(second).await?;
         if found.as_ref().is_some_and(|found| !found.role.is_copy()) {
             // Another node may have made it the first store.
-            self.stores.refresh().await;
+            self.stores.refresh_roles().await;
         }
         let standing = found.as_ref().map(|found| standing(found, &ours, found.is_earlier(&record)));
         let name = second.describe();
         let id = match (standing, &found) {
-            (Some(Standing::Ours(id)), _) => return Ok(Claim { marker: ours, id, was_first: false }),
+            (Some(Standing::Ours(id)), _) => {
+                return Ok(Claimed { claim: Claim::new(pair.secondary.clone(), ours, id), was_primary: false });
+            }
             (Some(Standing::Same), _) => bail!(
                 "{name} has the marker of the first store, so it is that store, or a replica of it: set backup.store to an empty \
                  bucket or directory"
@@ -102,19 +89,22 @@ impl SecondaryStore {
         };
         ensure_ours(&*self.raft, &*pair.primary).await?;
         match &found {
-            Some(found) if *found != ours => succeed(pair, found, &ours).await?,
+            Some(found) if *found != ours => link_archives(pair, found, &ours).await?,
             Some(_) => {}
             None => ensure_unused(second, self.raft.view()?).await?,
         }
         let marker = Marker { role: Role { copy: Some(id), ..ours.role.clone() }, ..ours };
         marker.write(second).await?;
         info!("{name} is the second store of this cluster");
-        Ok(Claim { marker, id, was_first: standing == Some(Standing::Former) })
+        Ok(Claimed {
+            claim: Claim::new(pair.secondary.clone(), marker, id),
+            was_primary: standing == Some(Standing::Former),
+        })
     }
 }
 
 /// Links this cluster's archive in the second store to that of the cluster in `found`. Fails if that one has the better right.
-async fn succeed(pair: &Pair, found: &Marker, ours: &Marker) -> anyhow::Result<()> {
+async fn link_archives(pair: &Pair, found: &Marker, ours: &Marker) -> anyhow::Result<()> {
     let second = &*pair.secondary;
     let new = Place::from(ours);
     let old = Place::from(found);

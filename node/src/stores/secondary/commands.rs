@@ -5,7 +5,10 @@ use super::SecondaryStore;
 use crate::{
     blobstore::{BlobStore, Key},
     metadata::MetadataStore as _,
-    stores::marker::{Marker, Role, Unchecked},
+    stores::{
+        archive::write,
+        marker::{Marker, Role, Unchecked},
+    },
 };
 use anyhow::{Context as _, bail, ensure};
 use flotilla_proto::{
@@ -30,10 +33,17 @@ fn change(generation: u64, message: String) -> StoreChange {
     change
 }
 
+/// Writes a small object, and deletes it again.
+async fn takes_writes(store: &dyn BlobStore, key: Key) -> bool {
+    let written = timeout(LOST_WAIT, write::object(store, key.clone(), vec!["trial".into()])).await;
+    _ = timeout(LOST_WAIT, store.delete(vec![key])).await;
+    matches!(written, Ok(Ok(_)))
+}
+
 impl SecondaryStore {
     /// Begins to make the second store the first one.
     pub(crate) async fn switch(&self, accept_loss: bool) -> anyhow::Result<StoreChange> {
-        self.stores.refresh().await;
+        self.stores.refresh_roles().await;
         let pair = self.stores.pair().ok_or_else(|| refused("this node has no second store: set backup.store"))?;
         let record = self.store_record()?;
         let found = timeout(LOST_WAIT, Marker::read(&*pair.primary)).await.ok().and_then(|found| found.ok()?);
@@ -46,13 +56,23 @@ impl SecondaryStore {
             let is_copy = found.is_some_and(|found| found.role.is_copy());
             return self.promote(if is_copy { &*pair.primary } else { &*pair.secondary }).await;
         }
+
+        let trial = Key::archived(&format!("{}trial/{:016x}", self.place()?.prefix(), rand::random::<u64>()))?;
+        if !self.has_majority() {
+            // A recovery must write to the first store. So for the last node, one that is full or read-only is as good as lost.
+            let first_works = "the first store works, but no majority answers: start the other nodes, or see docs/runbooks/lost-quorum.md";
+            ensure!(!takes_writes(&*pair.primary, trial).await, refused(first_works));
+            let is_stuck = "no majority answers, and the first store takes no writes. To give it up, add --accept-loss";
+            ensure!(accept_loss, refused(is_stuck));
+            return self.promote(&*pair.secondary).await;
+        }
+
         self.raft.catch_up().await?;
         let obstacles = self.describe_second(&pair).await?.obstacles;
         ensure!(
             obstacles.is_empty(),
             refused(format!("{}. See `flotillactl store status --wait`", obstacles.join("; ")))
         );
-        let trial = Key::archived(&format!("{}trial/{:016x}", self.place()?.prefix(), rand::random::<u64>()))?;
         if let Err(error) = pair.secondary.try_requests(&trial).await {
             bail!(refused(format!(
                 "the first store must take writes and deletes, but the second one does not: {error}"
@@ -88,7 +108,8 @@ impl SecondaryStore {
         let found = Marker::read(copy).await.with_context(|| format!("cannot read {}", copy.describe()))?;
         let is_ours = |found: &Marker| *found == record.clone().into() || found.is_earlier(&record);
         let Some(found) = found.filter(|found| found.role.is_copy() && is_ours(found)) else {
-            bail!(refused(format!("{} has no copy of this cluster; see `flotillactl store replace`", copy.describe())));
+            let advice = "If it is a directory, check that it is mounted. If both stores are lost, see `flotillactl store replace`";
+            bail!(refused(format!("{} has no copy of this cluster. {advice}", copy.describe())));
         };
         let generation = self.begin_anew(copy, Some(&found)).await?;
         let message = format!(
@@ -108,8 +129,11 @@ impl SecondaryStore {
             bail!(refused(format!("{name} is not empty: it has the marker of cluster {}", found.cluster_id)));
         }
         let generation = self.begin_anew(&*first, None).await?;
-        let repairs =
-            if self.settings.is_some() { " Those whose blobs the second store has are repaired from it." } else { "" };
+        let repairs = if self.settings.is_some() {
+            " Blobs that the second store has are served from it, until the leader has copied them back."
+        } else {
+            ""
+        };
         let message = format!(
             "{name} is the store of this cluster now. `flotillactl broken` lists the images that must be pushed again.{repairs}"
         );
@@ -118,6 +142,8 @@ impl SecondaryStore {
 
     /// Writes the marker of a first store that may lack objects, and returns its generation. `found` is its present marker.
     async fn begin_anew(&self, store: &dyn BlobStore, found: Option<&Marker>) -> anyhow::Result<u64> {
+        let is_cut_off = "this node is cut off from a leader that still serves: run this on a node that reaches it";
+        ensure!(!self.outage.sees_leader_elsewhere().await, refused(is_cut_off));
         self.raft.hear_all_members().await;
         let answers = self.raft.members().map(|members| members.answers).unwrap_or_default();
         for (id, (_, answer)) in answers {
@@ -131,8 +157,7 @@ impl SecondaryStore {
         let role = Role { generation, registry: before.registry, copy: None, unchecked: Some(Unchecked::Loss) };
         Marker { role, ..ours }.write(store).await?;
         warn!("an operator has made {} the first store, after the loss of the old one", store.describe());
-        self.stores.refresh().await;
-        self.stores.primary().read_marker().await?;
+        self.stores.refresh_roles().await;
         Ok(generation)
     }
 }

@@ -4,27 +4,28 @@
 //! the archive offers no earlier moment than their note. The listing of the first store has no part in this, so its loss deletes
 //! nothing.
 
-use super::{SecondaryStore, claim::Claim};
+use super::{session::Session, upkeep};
 use crate::{
     blobstore::{BlobStore, Key},
     clock::millis,
-    config,
     metadata::{MetadataStore as _, View},
     stores::{
         archive::{
             format::{Content, Object, Place, SnapshotName},
+            lineage::Lineage,
             read::{self, Archive},
             write,
         },
         marker::ensure_ours,
-        roles::Pair,
+        task::retry,
     },
     workers::gc::collects,
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
 use prost::Message as _;
-use std::time::Duration;
+use std::{convert::Infallible, future::pending, time::Duration};
+use tokio::time::sleep;
 
 /// Number of times that an object is written down before it is deleted. More often would delete it more punctually.
 const NOTES_PER_DELAY: u32 = 8;
@@ -74,18 +75,34 @@ pub(super) fn cutoff(own: &[u64], earlier: &[u64], old_mono: u64) -> Option<u64>
     own.iter().chain(earlier).copied().filter(|mono| *mono <= old_mono && mono <= newest_own).max()
 }
 
-impl SecondaryStore {
-    pub(super) async fn are_notes_due(
-        &self,
-        pair: &Pair,
-        settings: &config::SecondStore,
-        earlier: &[Place],
-    ) -> anyhow::Result<bool> {
-        let Some(delay) = settings.delete_delay else { return Ok(false) };
-        let mono = self.raft.view()?.mono()?;
-        for place in earlier.iter().chain([&self.place()?]) {
+impl Session<'_> {
+    /// Needs no write, and waits for no other task. So it also makes room in a full store.
+    pub(super) async fn keep_expiring(&self) -> Infallible {
+        let Some(delay) = self.settings.delete_delay else { return pending().await };
+        loop {
+            retry!(self.node.tasks.expiry, self.expire(delay));
+            sleep(upkeep::interval(self.settings)).await;
+        }
+    }
+
+    /// The clusters before this one that have used the store. Data of any other cluster is never touched.
+    pub(super) async fn earlier_places(&self) -> anyhow::Result<Vec<Place>> {
+        let ours = self.node.place()?;
+        let lineage = Lineage::read(&*self.pair.secondary).await?;
+        let recorded = self.node.raft.view()?.places()?;
+        let is_earlier = |place: &&Place| {
+            recorded.contains(&(place.cluster_id.clone(), place.incarnation.clone()))
+                || lineage.ancestors(&ours).any(|ancestor| ancestor == *place)
+        };
+        Ok(lineage.places().filter(|place| **place != ours).filter(is_earlier).cloned().collect())
+    }
+
+    pub(super) async fn are_notes_due(&self, earlier: &[Place]) -> anyhow::Result<bool> {
+        let Some(delay) = self.settings.delete_delay else { return Ok(false) };
+        let mono = self.node.raft.view()?.mono()?;
+        for place in earlier.iter().chain([&self.node.place()?]) {
             let is_recent = |(noted, _): &(u64, Object)| mono.abs_diff(*noted) < millis(delay / NOTES_PER_DELAY);
-            if notes(&*pair.secondary, place).await?.iter().any(is_recent) {
+            if notes(&*self.pair.secondary, place).await?.iter().any(is_recent) {
                 return Ok(false);
             }
         }
@@ -93,23 +110,17 @@ impl SecondaryStore {
     }
 
     /// Deletes the moments that are older than `delay`, and then the objects that only they have needed.
-    pub(super) async fn expire(
-        &self,
-        pair: &Pair,
-        claim: &Claim,
-        delay: Duration,
-        earlier: &[Place],
-    ) -> anyhow::Result<()> {
-        let view = self.raft.view()?;
+    async fn expire(&self, delay: Duration) -> anyhow::Result<()> {
+        let view = self.node.raft.view()?;
         let Some(old_mono) = view.mono()?.checked_sub(millis(delay)) else { return Ok(()) };
         if !collects(&view)? {
             return Ok(());
         }
         drop(view);
-        let own = Archive::open(&pair.secondary, self.place()?).await?;
+        let own = Archive::open(&self.pair.secondary, self.node.place()?).await?;
         let mut others = Vec::new();
-        for place in earlier {
-            others.push(Archive::open(&pair.secondary, place.clone()).await?);
+        for place in self.earlier_places().await? {
+            others.push(Archive::open(&self.pair.secondary, place).await?);
         }
         let monos = |archive: &Archive| Vec::from_iter(archive.snapshots.iter().map(|it| it.name.mono_ms));
         let own_monos = monos(&own);
@@ -123,35 +134,35 @@ impl SecondaryStore {
 
         for (archive, cutoff) in &archives {
             let is_old = |key: &str| SnapshotName::parse(key).is_some_and(|(name, ..)| name.mono_ms < *cutoff);
-            self.delete_listed(pair, claim, &archive.place.snapshots(), is_old).await?;
+            self.delete_listed(&archive.place.snapshots(), is_old).await?;
         }
         for (archive, own_cutoff) in &archives {
             for (_, note) in
-                notes(&*pair.secondary, &archive.place).await?.into_iter().filter(|(mono, _)| *mono < cutoff)
+                notes(&*self.pair.secondary, &archive.place).await?.into_iter().filter(|(mono, _)| *mono < cutoff)
             {
-                self.delete_noted(pair, claim, note).await?;
+                self.delete_noted(note).await?;
             }
             let place = &archive.place;
             match archive.snapshots.iter().find(|snapshot| snapshot.name.mono_ms >= *own_cutoff) {
                 Some(oldest) => {
                     let end = place.logs_after(oldest.name.index);
-                    self.delete_listed(pair, claim, &place.logs(), |key| key < end.as_str()).await?;
+                    self.delete_listed(&place.logs(), |key| key < end.as_str()).await?;
                 }
                 // Its link goes with the last archive: it leads to those before.
-                None if others_cutoff < u64::MAX => self.delete_listed(pair, claim, &place.logs(), |_| true).await?,
-                None => self.delete_listed(pair, claim, &place.prefix(), |_| true).await?,
+                None if others_cutoff < u64::MAX => self.delete_listed(&place.logs(), |_| true).await?,
+                None => self.delete_listed(&place.prefix(), |_| true).await?,
             }
         }
         Ok(())
     }
 
     /// Deletes the objects in a note, and then the note. A damaged one is only deleted: the next comparison writes a new one.
-    async fn delete_noted(&self, pair: &Pair, claim: &Claim, note: Object) -> anyhow::Result<()> {
-        let messages = match read::messages(&*pair.secondary, &note).await {
+    async fn delete_noted(&self, note: Object) -> anyhow::Result<()> {
+        let messages = match read::messages(&*self.pair.secondary, &note).await {
             Err(error @ read::Error::Store(_)) => return Err(error.into()),
             messages => messages.unwrap_or_default(),
         };
-        let view = self.raft.view()?;
+        let view = self.node.raft.view()?;
         let mut unneeded = Vec::new();
         for key in messages.into_iter().filter_map(|it| wire::DeletesDone::decode(it).ok()).flat_map(|it| it.keys) {
             // A restore of an earlier moment may have brought it back.
@@ -160,39 +171,33 @@ impl SecondaryStore {
             }
         }
         drop(view);
-        self.delete(pair, claim, unneeded).await?;
-        self.delete(pair, claim, vec![note.key]).await
+        self.delete(unneeded).await?;
+        self.delete(vec![note.key]).await
     }
 
     /// Deletes the objects of the archive under `prefix` for which `is_old` holds. They must sort before all others.
-    async fn delete_listed(
-        &self,
-        pair: &Pair,
-        claim: &Claim,
-        prefix: &str,
-        is_old: impl Fn(&str) -> bool,
-    ) -> anyhow::Result<()> {
+    async fn delete_listed(&self, prefix: &str, is_old: impl Fn(&str) -> bool) -> anyhow::Result<()> {
         loop {
-            let page = pair.secondary.list(prefix, None).await?;
+            let page = self.pair.secondary.list(prefix, None).await?;
             let old = page.objects.iter().filter(|object| is_old(&object.key));
             let old: Vec<Key> = old.filter_map(|object| Key::archived(&object.key).ok()).collect();
             let is_last = !page.more || old.len() < page.objects.len();
-            self.delete(pair, claim, old).await?;
+            self.delete(old).await?;
             if is_last {
                 return Ok(());
             }
         }
     }
 
-    async fn delete(&self, pair: &Pair, claim: &Claim, keys: Vec<Key>) -> anyhow::Result<()> {
+    async fn delete(&self, keys: Vec<Key>) -> anyhow::Result<()> {
         if keys.is_empty() {
             return Ok(());
         }
-        self.raft.catch_up().await?;
-        ensure!(self.raft.is_agreed(), "no majority has confirmed this node's state recently");
-        ensure_ours(&*self.raft, &*pair.primary).await?;
-        claim.ensure_holds(&*pair.secondary).await?;
+        self.node.raft.catch_up().await?;
+        ensure!(self.node.raft.is_agreed(), "no majority has confirmed this node's state recently");
+        ensure_ours(&*self.node.raft, &*self.pair.primary).await?;
+        self.claim.ensure_holds().await?;
         let advice = "if its credentials must not delete, set backup.deletedelay: never";
-        pair.secondary.delete(keys).await.into_iter().try_for_each(|deleted| deleted.result).context(advice)
+        self.pair.secondary.delete(keys).await.into_iter().try_for_each(|deleted| deleted.result).context(advice)
     }
 }

@@ -1,25 +1,23 @@
+use super::SecondaryStore;
 use crate::stores::roles::Stores;
 use prometheus_client::{
-    metrics::{counter::Counter, gauge::Gauge},
+    encoding::{EncodeMetric, MetricEncoder},
+    metrics::{MetricType, counter::Counter},
     registry::{Registry, Unit},
 };
-use std::sync::atomic::AtomicU64;
+use std::{fmt, sync::Weak};
 
 /// Metrics of the second store, `flotilla_second_store_*`.
 #[derive(Default)]
 pub(super) struct Metrics {
-    pub(super) lag: Gauge<f64, AtomicU64>,
     pub(super) copied: Counter,
     pub(super) failures: Counter,
-    pub(super) repairs: Counter,
 }
 
 impl Metrics {
     pub(super) fn register(registry: &mut Registry, stores: &Stores) -> Self {
         let all = Self::default();
         let room = registry.sub_registry_with_prefix("flotilla_second_store");
-        let help = "On the leader, the time since the second store had every change; infinite while that is unknown";
-        room.register_with_unit("lag", help, Unit::Seconds, all.lag.clone());
         room.register_with_unit(
             "copied",
             "Bytes of objects copied to the second store",
@@ -27,8 +25,27 @@ impl Metrics {
             all.copied.clone(),
         );
         room.register("failures", "Failed attempts to copy, compare or delete", all.failures.clone());
-        room.register("reads", "Reads of blobs that the second store has answered", stores.second_reads().clone());
-        room.register("repairs", "Objects copied from the second store to the first", all.repairs.clone());
+        room.register("reads", "Reads of blobs that the second store has answered", stores.secondary_reads().clone());
+        room.register("repairs", "Objects copied from the second store to the first", stores.repairs().clone());
         all
+    }
+}
+
+pub(super) fn register_lag(registry: &mut Registry, secondary: Weak<SecondaryStore>) {
+    let help = "On the leader, the age of the oldest change that cannot be restored from the second store; infinite if unknown";
+    registry.register_with_unit("flotilla_second_store_lag", help, Unit::Seconds, LagGauge(secondary));
+}
+
+/// Reads the lag at each scrape.
+#[derive(Debug)]
+struct LagGauge(Weak<SecondaryStore>);
+
+impl EncodeMetric for LagGauge {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        encoder.encode_gauge(&self.0.upgrade().map_or(0.0, |secondary| secondary.lag_seconds()))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Gauge
     }
 }

@@ -1,40 +1,23 @@
-//! Keeps a copy of the blob store in `backup.store`, repairs the first store from it, and switches to it
-//! (`docs/second-store.md`).
+//! Keeps a copy of everything in the secondary store, and makes it the primary on request (`docs/second-store.md`).
 //!
-//! The leader `claim`s the second store, and fills it by a `compare` of the state with its listing. Then `follow` reads the `log`,
-//! and archives each entry there after the objects that it names (`transfer`). `upkeep` compares again, and `expiry` deletes late.
-//! `repair` works in the other direction. `commands` has the requests of operators, and `status` what they see. Read `follow` next.
-
-/// Repeats a step until it succeeds. Only an [`Interrupted`] ends the calling function.
-macro_rules! persist {
-    ($keeper:expr, $task:expr, $step:expr) => {
-        loop {
-            match $step.await {
-                Ok(value) => {
-                    $keeper.note_success($task);
-                    break value;
-                }
-                Err(error) if error.is::<crate::stores::secondary::Interrupted>() => return Err(error),
-                Err(error) => $keeper.pause_after($task, error).await,
-            }
-        }
-    };
-}
+//! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and an archiver
+//! follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` works in the other direction. `commands` has the
+//! requests of operators, and `status` what they see. Read `session` next.
 
 mod claim;
 mod commands;
+mod copier;
 mod expiry;
-mod follow;
-mod log;
 mod metrics;
 mod repair;
+mod session;
 mod status;
 #[cfg(test)]
 mod tests;
 mod upkeep;
 
 pub(crate) use claim::{SILENCE, ensure_unused};
-pub(crate) use repair::{RepairObjects, RepairSuspects};
+pub(crate) use repair::RepairObjects;
 
 use crate::{
     config::{self, Config},
@@ -42,258 +25,172 @@ use crate::{
     raft::RaftStore,
     stores::{
         archive::{Archiver, format::Place},
-        marker::{Kind, Marker},
-        ownership::{kind_of, place_of},
-        roles::{Pair, Stores},
+        marker::{Kind, ensure_ours},
+        monitor::{Monitors, place_of},
+        outage::Outage,
+        ownership::kind_of,
+        repair::Healer,
+        roles::Stores,
+        task::{Task, retry},
     },
 };
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use flotilla_proto::{
     metadata::STORES_LEVEL,
     wire::metadata::{self as wire, steer_stores::Step},
 };
-use follow::Follower;
 use metrics::Metrics;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use session::Session;
 use std::{
-    collections::BTreeMap,
     convert::Infallible,
     future::pending,
     path::PathBuf,
-    sync::{Arc, OnceLock},
+    sync::{Arc, Weak},
     time::Duration,
 };
-use tokio::time::{Instant, sleep, timeout};
-use tracing::{info, warn};
+use tokio::time::Instant;
 
-/// Time between two looks at values in memory.
-const POLL: Duration = Duration::from_millis(100);
-/// Pause after a failure, and between two reads of a marker that is about to change.
-const RETRY: Duration = Duration::from_secs(1);
 /// Longest pause after failures.
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The same for the upkeep, for which nobody waits.
-const RETRY_UPKEEP_MAX: Duration = Duration::from_secs(600);
-/// Longest wait for a marker.
-const MARKER_WAIT: Duration = Duration::from_secs(10);
+const UPKEEP_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 const NEEDS_LEVEL: &str = "backup.store needs feature level 5: run `flotillactl cluster upgrade`";
 
-/// The work of one node for the two stores.
+/// The work of one node for the secondary store. A node without one still needs it to replace a lost primary.
 pub(crate) struct SecondaryStore {
     raft: Arc<RaftStore>,
-    /// The metadata for changes that depend on the objects in the first store.
-    content: Arc<dyn MetadataStore>,
     stores: Stores,
+    monitors: Monitors,
+    outage: Arc<Outage>,
+    healer: Healer,
     settings: Option<config::SecondStore>,
     kind: Kind,
     data_dir: PathBuf,
-    archiver: OnceLock<Arc<Archiver>>,
     metrics: Metrics,
-    seen: Mutex<Seen>,
-}
-
-/// Findings of the tasks, for operators.
-#[derive(Default)]
-struct Seen {
-    /// Time since which this node works as the leader.
-    leads_since: Option<Instant>,
-    /// The second store has all changes from before this time.
-    complete_at: Option<Instant>,
-    /// The tasks that fail, each with the time of its first failure and its last error.
-    failures: BTreeMap<Task, (Instant, String)>,
-    /// Id in the marker of this node's second store; 0 if it is unknown.
-    copy_id: u64,
-    /// Time since which the state has another id.
-    differs_since: Option<Instant>,
+    tasks: Tasks,
+    /// Set while this node leads.
+    leads_since: Mutex<Option<Instant>>,
+    /// The archiver of the running session.
+    archiver: Mutex<Weak<Archiver>>,
 }
 
 /// The tasks of the leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Task {
-    Copy,
-    Upkeep,
-    Check,
+struct Tasks {
+    copy: Task,
+    log: Task,
+    snapshot: Task,
+    comparison: Task,
+    expiry: Task,
+    check: Task,
 }
 
-impl Task {
-    fn failure(self) -> &'static str {
-        match self {
-            Self::Copy => "cannot copy to the second store",
-            Self::Upkeep => "cannot compare the second store, or delete from it",
-            Self::Check => "cannot check the new first store",
+impl Tasks {
+    fn new(raft: &RaftStore, metrics: &Metrics) -> Self {
+        const COPY: &str = "cannot copy to the second store";
+        const UPKEEP: &str = "cannot compare the second store, or delete from it";
+        let task = |name: &str, complaint: &'static str, pause_max: Duration| {
+            Task::new(raft, name, complaint).backing_off_to(pause_max).counting_in(metrics.failures.clone())
+        };
+        Self {
+            copy: task("copy_objects", COPY, PAUSE_MAX),
+            log: task("copy_log", COPY, PAUSE_MAX),
+            snapshot: task("copy_snapshot", COPY, PAUSE_MAX),
+            comparison: task("copy_comparison", UPKEEP, UPKEEP_PAUSE_MAX),
+            expiry: task("copy_expiry", UPKEEP, UPKEEP_PAUSE_MAX),
+            check: task("store_check", "cannot check the new first store", PAUSE_MAX),
         }
     }
-}
 
-/// An error after which the copy has to begin with its first step again.
-#[derive(Debug, thiserror::Error)]
-enum Interrupted {
-    #[error("its marker flotilla.json is gone or has changed")]
-    MarkerChanged,
-    #[error("it is too far behind to follow the log, so all objects are compared again")]
-    Outrun,
+    /// Those that end with a session. `copy` also reports why none can begin.
+    fn of_session(&self) -> [&Task; 4] {
+        [&self.log, &self.snapshot, &self.comparison, &self.expiry]
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Task> {
+        [&self.check, &self.copy].into_iter().chain(self.of_session())
+    }
 }
 
 impl SecondaryStore {
     pub(crate) fn new(
         config: &Config,
         raft: Arc<RaftStore>,
-        content: Arc<dyn MetadataStore>,
-        stores: Stores,
+        monitors: Monitors,
+        outage: Arc<Outage>,
         registry: &mut Registry,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let stores = monitors.stores().clone();
+        let metrics = Metrics::register(registry, &stores);
+        let secondary = Arc::new(Self {
+            healer: Healer::new(outage.content(), stores.primary()),
+            tasks: Tasks::new(&raft, &metrics),
             raft,
-            content,
-            metrics: Metrics::register(registry, &stores),
             stores,
+            monitors,
+            outage,
+            metrics,
             settings: config.second_store.clone(),
             kind: kind_of(config),
             data_dir: config.data_dir.clone(),
-            archiver: OnceLock::new(),
-            seen: Mutex::default(),
-        })
+            leads_since: Mutex::default(),
+            archiver: Mutex::default(),
+        });
+
+        metrics::register_lag(registry, Arc::downgrade(&secondary));
+        secondary.register_problems();
+        secondary
     }
 
-    /// Keeps this node's knowledge of the stores current, also before Raft has started. Never returns.
-    pub(crate) async fn watch(self: Arc<Self>) {
-        self.register_problems();
-        tokio::join!(self.watch_first(), self.watch_second(), self.publish_lag());
-    }
-
-    /// Reads the marker of the first store while the state or the marker itself announces a change.
-    async fn watch_first(&self) {
+    /// Does the leader's work whenever this node leads. It begins anew with each term and each switch. Never returns.
+    pub(crate) async fn run(self: Arc<Self>, primary_archiver: Option<Arc<Archiver>>) {
         loop {
-            sleep(POLL).await;
-            let Some(record) = self.raft.store_record() else { continue };
-            let generation = record.generation;
-            self.stores.expect(record);
-            let role = self.stores.role();
-            if role.generation < generation {
-                self.stores.refresh().await;
-            }
-            if self.stores.generation() < generation || role.unchecked.is_some() {
-                _ = timeout(MARKER_WAIT, self.stores.primary().read_marker()).await;
-                sleep(RETRY / 2).await;
-            }
-        }
-    }
+            let term = self.raft.wait_until(|cluster| cluster.is_leader).await.term;
+            let roles = self.stores.wait_until(|roles| !roles.is_outdated).await;
+            let new_primary = self.stores.wait_until(|now| {
+                now.is_outdated || now.swaps != roles.swaps || now.primary.generation != roles.primary.generation
+            });
 
-    /// Tells the other nodes which copy this node sees. A switch needs them all to see the same.
-    async fn watch_second(&self) {
-        loop {
-            sleep(POLL * 2).await;
-            let Some(pair) = self.stores.pair() else { return };
-            let recorded = self.record().ok().flatten().map(|record| record.id);
-            if recorded.is_none_or(|id| id == self.seen.lock().copy_id) {
-                self.seen.lock().differs_since = None;
-                continue;
-            }
-            let marker = timeout(MARKER_WAIT, Marker::read(&*pair.secondary)).await;
-            let id = marker.ok().and_then(|marker| marker.ok()??.role.copy).unwrap_or(0);
-            self.seen.lock().copy_id = id;
-            self.raft.report_second_store(id);
-            if recorded != Some(id) {
-                let since = *self.seen.lock().differs_since.get_or_insert_with(Instant::now);
-                sleep(since.elapsed().clamp(RETRY, RETRY_MAX)).await;
-            }
-        }
-    }
-
-    /// Does the leader's work whenever this node leads. Never returns.
-    pub(crate) async fn run(self: Arc<Self>, archiver: Option<Arc<Archiver>>) {
-        if let Some(archiver) = archiver {
-            self.archiver.get_or_init(|| archiver);
-        }
-        loop {
-            sleep(POLL).await;
-            let Some(office) = self.office() else { continue };
-            self.seen.lock().leads_since = Some(Instant::now());
-            let ended = async {
-                while self.office() == Some(office) {
-                    sleep(POLL).await;
-                }
-            };
+            *self.leads_since.lock() = Some(Instant::now());
             tokio::select! {
-                () = ended => {}
-                never = self.keep_copy() => match never {},
+                biased;
+                _ = self.raft.wait_until(|cluster| !cluster.leads_in(term)) => {}
+                _ = new_primary => {}
+                never = self.keep_copying(primary_archiver.as_deref()) => match never {},
                 never = self.keep_checking() => match never {},
             }
-            let mut seen = self.seen.lock();
-            seen.leads_since = None;
-            seen.complete_at = None;
-            seen.failures.clear();
+            *self.leads_since.lock() = None;
+            self.tasks.all().for_each(Task::stand_by);
         }
     }
 
-    /// The term and the generation of the first store, while this node may act as the leader.
-    fn office(&self) -> Option<(u64, u64)> {
-        let may_act = self.raft.is_leader() && self.raft.fence().is_none() && !self.stores.is_outdated();
-        may_act.then(|| (self.raft.status().term, self.stores.generation()))
-    }
-
-    async fn keep_copy(&self) -> Infallible {
-        loop {
-            let result = match (self.stores.pair(), &self.settings) {
-                (Some(pair), Some(settings)) => self.copy(&pair, settings).await,
-                _ => self.forget_copy().await,
-            };
-            let Err(error) = result;
-            self.pause_after(Task::Copy, error).await;
-        }
-    }
-
-    async fn forget_copy(&self) -> anyhow::Result<Infallible> {
-        if self.record()?.is_some() {
-            self.steer(Step::Report(wire::SecondStore::default())).await?;
-        }
-        self.note_success(Task::Copy);
+    async fn keep_copying(&self, primary_archiver: Option<&Archiver>) -> Infallible {
+        retry!(self.tasks.copy, self.copy_until_switch(primary_archiver));
+        self.tasks.copy.stand_by();
         pending().await
     }
 
-    async fn copy(&self, pair: &Pair, settings: &config::SecondStore) -> anyhow::Result<Infallible> {
-        self.raft.catch_up().await?;
-        ensure!(self.has_level()?, NEEDS_LEVEL);
-        self.record_generation().await?;
-        let claim = self.claim(pair).await?;
-        let was_whole =
-            claim.was_first || self.record()?.is_some_and(|record| record.id == claim.id && record.is_whole);
-        let mut follower = Follower::new(self, pair, &claim, settings)?;
-        let resumes = follower.resume().await? && was_whole;
-        if !resumes {
-            self.seen.lock().complete_at = None;
-            self.report(&claim, false, 0).await?;
-            info!("copying all blobs to {}", pair.secondary.describe());
-            follower.make_first_copy().await?;
-            info!("{} can be restored, and follows all changes", pair.secondary.describe());
-        }
-        self.report(&claim, true, 0).await?;
-        let Err(error) = tokio::select! {
-            ended = follower.run() => ended,
-            ended = self.keep_up(pair, &claim, settings, resumes) => ended,
+    async fn copy_until_switch(&self, primary_archiver: Option<&Archiver>) -> anyhow::Result<()> {
+        let Some((pair, settings)) = self.stores.pair().zip(self.settings.as_ref()) else {
+            if self.copy_record()?.is_some() {
+                self.steer(Step::Report(wire::SecondStore::default())).await?;
+            }
+            return Ok(());
         };
-        if matches!(error.downcast_ref(), Some(Interrupted::Outrun)) {
-            self.report(&claim, false, 0).await?;
-        }
-        Err(error)
+
+        let ended = Session::begin(self, pair, settings).await?.run(primary_archiver).await;
+        self.tasks.of_session().into_iter().for_each(Task::stand_by);
+        ended
     }
 
-    /// Writes the generation of the first store's marker to the state, which makes all nodes read the markers.
+    /// Writes the generation of the primary's marker to the state, which makes all nodes read the markers.
     pub(crate) async fn record_generation(&self) -> anyhow::Result<()> {
         let generation = self.stores.generation();
         if generation > self.store_record()?.generation && self.has_level()? && !self.stores.is_outdated() {
-            crate::stores::marker::ensure_ours(&*self.raft, &*self.stores.primary()).await?;
+            ensure_ours(&*self.raft, &*self.stores.primary()).await?;
             self.steer(Step::Switched(generation)).await?;
-        }
-        Ok(())
-    }
-
-    async fn report(&self, claim: &claim::Claim, is_whole: bool, copied_bytes: u64) -> anyhow::Result<()> {
-        let new = wire::SecondStore { id: claim.id, is_whole, copied_bytes, switch_until_mono: 0 };
-        if self.record()?.is_none_or(|old| wire::SecondStore { switch_until_mono: 0, ..old } != new) {
-            self.steer(Step::Report(new)).await?;
         }
         Ok(())
     }
@@ -304,7 +201,7 @@ impl SecondaryStore {
         Ok(metadata.change(wire::SteerStores { step: Some(step) }).await?.count > 0)
     }
 
-    fn record(&self) -> anyhow::Result<Option<wire::SecondStore>> {
+    fn copy_record(&self) -> anyhow::Result<Option<wire::SecondStore>> {
         Ok(self.raft.view()?.cluster()?.second_store)
     }
 
@@ -325,26 +222,8 @@ impl SecondaryStore {
         Ok(cluster.second_store.is_some_and(|second| cluster.mono < second.switch_until_mono))
     }
 
-    fn note_success(&self, task: Task) {
-        if self.seen.lock().failures.remove(&task).is_some() {
-            info!("no longer true: {}", task.failure());
-        }
-    }
-
-    /// Records a failure, and waits before the next attempt.
-    async fn pause_after(&self, task: Task, error: anyhow::Error) {
-        self.metrics.failures.inc();
-        let text = format!("{}: {error:#}", task.failure());
-        let since = {
-            let failures = &mut self.seen.lock().failures;
-            let since = failures.get(&task).map(|(since, _)| *since).unwrap_or_else(|| {
-                warn!("{text}; will retry");
-                Instant::now()
-            });
-            failures.insert(task, (since, text));
-            since
-        };
-        sleep((since.elapsed() / 2).clamp(RETRY, if task == Task::Upkeep { RETRY_UPKEEP_MAX } else { RETRY_MAX }))
-            .await;
+    /// False if too few voters answer this node to elect a leader.
+    fn has_majority(&self) -> bool {
+        self.outage.has_leader() || self.raft.members().is_none_or(|members| members.majority_answers())
     }
 }

@@ -1,93 +1,107 @@
 //! The state of the copy for operators: `flotillactl store status`, the problems, and the lag.
 
-use super::{NEEDS_LEVEL, SecondaryStore, log::index};
+use super::{NEEDS_LEVEL, SecondaryStore};
 use crate::{
-    clock::{self, millis},
+    clock::millis,
     metadata::MetadataStore as _,
     problems::kinds,
     stores::{
         archive::{
-            is_idle,
-            read::{self, Archive, Point},
+            Lag, log,
+            read::{Archive, Point, Snapshot},
         },
         marker::{Marker, Unchecked},
         roles::Pair,
+        task::FAILING_MAX,
     },
 };
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use flotilla_client::words;
 use flotilla_proto::admin::{
     Moment,
     stores::{SecondStore, Stores},
 };
 use std::{sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// Lag from which the copy is a problem, and no switch begins.
 const LAG_MAX: Duration = Duration::from_secs(30);
-/// Time for which a task may fail, or a node may not see the copy, before that is a problem.
-const FAILING_MAX: Duration = Duration::from_secs(10);
 /// Longest wait for the archive of the second store.
 const LOOK_MAX: Duration = Duration::from_secs(10);
 
 impl SecondaryStore {
     pub(super) fn register_problems(self: &Arc<Self>) {
-        // Weak, because Raft has the list of problems, and the keeper uses Raft.
+        // Weak, because Raft has the list of problems, and this uses Raft.
         let weak = Arc::downgrade(self);
         self.raft
             .problems()
             .register(kinds::SECOND_STORE, move || weak.upgrade().map(|it| it.problems()).unwrap_or_default());
+
         let stores = self.stores.clone();
         let raft = Arc::downgrade(&self.raft);
         self.raft.problems().register(kinds::STORE, move || {
-            let is_waiting = stores.role().unchecked == Some(Unchecked::Loss) && raft.upgrade()?.is_leader();
+            let is_waiting = stores.roles().primary.unchecked == Some(Unchecked::Loss) && raft.upgrade()?.is_leader();
             is_waiting.then(|| "pushes wait until the leader has looked for all blobs in the new store".to_owned())
         });
     }
 
     fn problems(&self) -> Vec<String> {
-        let cluster = self.raft.view().and_then(|view| view.cluster()).unwrap_or_default();
-        let seen = self.seen.lock();
-        let lasting = seen.failures.values().filter(|(since, _)| since.elapsed() >= FAILING_MAX);
-        let mut problems: Vec<String> = lasting.map(|(_, text)| text.clone()).collect();
-        let Some(pair) = self.stores.pair() else { return problems };
-        if let Some(leads_since) = seen.leads_since.filter(|_| problems.is_empty()) {
-            let lag = seen.complete_at.unwrap_or(leads_since).elapsed();
-            match cluster.second_store {
-                Some(copy) if copy.is_whole && lag < LAG_MAX => {}
-                Some(copy) if copy.is_whole => {
-                    problems.push(format!(
-                        "the second store lacks the changes of the last {}",
-                        words::duration(millis(lag))
-                    ));
-                }
-                Some(copy) => problems.push(format!(
-                    "the second store cannot be restored until its first copy is complete: {} of {}",
-                    words::size(copy.copied_bytes.min(cluster.blob_bytes)),
-                    words::size(cluster.blob_bytes)
-                )),
-                None => problems.push(match seen.failures.values().next() {
-                    Some((_, text)) => text.clone(),
-                    None => "the second store has no copy yet".to_owned(),
-                }),
-            }
-        }
-        if seen.differs_since.is_some_and(|since| since.elapsed() >= FAILING_MAX) {
-            problems.push(format!("this node does not find the copy of the cluster in {}", pair.secondary.describe()));
-        }
-        problems
+        // A store that is away fails several tasks, and one message is enough.
+        let failure = self.tasks.all().find_map(|task| task.problem_after(FAILING_MAX));
+        let Some(id) = self.stores.secondary_id() else { return Vec::from_iter(failure) };
+
+        let report = self.monitors.report(id);
+        let of_leader = failure.or_else(|| self.shortfall());
+        of_leader.into_iter().chain(report.trouble_after(FAILING_MAX)).chain(report.hazards).collect()
     }
 
-    /// Keeps the metric current. Never returns.
-    pub(super) async fn publish_lag(&self) {
-        while self.settings.is_some() {
-            let lag = match &*self.seen.lock() {
-                seen if seen.leads_since.is_none() => 0.0,
-                seen => seen.complete_at.map_or(f64::INFINITY, |at| at.elapsed().as_secs_f64()),
-            };
-            self.metrics.lag.set(lag);
-            sleep(super::POLL).await;
+    /// Describes what one of the stores lacks, if this node leads.
+    fn shortfall(&self) -> Option<String> {
+        let leads_since = (*self.leads_since.lock())?;
+        if self.stores.roles().primary.unchecked == Some(Unchecked::Switch) {
+            return Some("the first store may lack blobs, which the leader is copying from the second".to_owned());
         }
+
+        let cluster = self.raft.view().and_then(|view| view.cluster()).ok()?;
+        let Some(copy) = cluster.second_store else {
+            return self
+                .tasks
+                .copy
+                .problem_after(Duration::ZERO)
+                .or_else(|| Some("the second store has no copy yet".to_owned()));
+        };
+        if !copy.is_whole {
+            return Some(format!(
+                "the second store cannot be restored until its first copy is complete: {} of {}",
+                words::size(copy.copied_bytes.min(cluster.blob_bytes)),
+                words::size(cluster.blob_bytes)
+            ));
+        }
+
+        match self.lag() {
+            Some(lag) if lag < LAG_MAX => None,
+            Some(lag) => {
+                Some(format!("the second store lacks the changes of the last {}", words::duration(millis(lag))))
+            }
+            None if leads_since.elapsed() < LAG_MAX => None,
+            None => Some("it is not known yet which moment can be restored from the second store".to_owned()),
+        }
+    }
+
+    /// `None` unless this node leads, and knows of a moment that can be restored.
+    fn lag(&self) -> Option<Duration> {
+        let is_unusable = self.monitors.report(self.stores.secondary_id()?).trouble_after(FAILING_MAX).is_some();
+        let archiver = self.archiver.lock().upgrade().filter(|_| !is_unusable)?;
+        match archiver.lag()? {
+            Lag::Known(lag) => Some(lag),
+            Lag::UnknownSince(_) => None,
+        }
+    }
+
+    /// The value of the metric.
+    pub(super) fn lag_seconds(&self) -> f64 {
+        let is_responsible = self.settings.is_some() && self.leads_since.lock().is_some();
+        if is_responsible { self.lag().map_or(f64::INFINITY, |lag| lag.as_secs_f64()) } else { 0.0 }
     }
 
     pub(crate) async fn status(&self) -> anyhow::Result<Stores> {
@@ -95,12 +109,14 @@ impl SecondaryStore {
         // The state is read before the markers: a switch that it no longer wants has written them.
         status.is_switching = self.is_switch_wanted().unwrap_or(false);
         let recorded = self.raft.store_record().map_or(0, |record| record.generation);
-        self.stores.refresh().await;
-        let role = self.stores.role();
+        self.stores.refresh_roles().await;
+        let role = self.stores.roles().primary;
         status.is_switching |= role.generation < recorded;
         status.first = self.stores.current().describe();
         status.generation = role.generation;
         status.is_checking = role.unchecked.is_some();
+        status.is_refilling = role.unchecked == Some(Unchecked::Switch);
+        status.lacks_majority = !self.has_majority();
         status.is_swapped = self.stores.is_swapped();
         if let Some(pair) = self.stores.pair() {
             status.second = Some(self.describe_second(&pair).await?);
@@ -126,7 +142,11 @@ impl SecondaryStore {
         let reported = members.answers.values().flat_map(|(_, answer)| &answer.problems);
         let reported =
             reported.filter(|problem| problem.source == kinds::SECOND_STORE.source).map(|it| it.text.clone());
-        second.obstacles = self.problems().into_iter().chain(reported).collect();
+        for problem in self.problems().into_iter().chain(reported) {
+            if !second.obstacles.contains(&problem) {
+                second.obstacles.push(problem);
+            }
+        }
         if !self.has_level()? {
             second.obstacles = vec![NEEDS_LEVEL.to_owned()];
         } else if copy.is_whole {
@@ -151,7 +171,7 @@ impl SecondaryStore {
         if cluster.adoption.is_some_and(|adoption| adoption.committed_mono.is_none()) {
             second.obstacles.push("a switch needs `flotillactl adopt commit` first".to_owned());
         }
-        if self.stores.role().unchecked.is_some() {
+        if self.stores.roles().primary.unchecked.is_some() {
             second.obstacles.push("the last change of the first store is still being checked".to_owned());
         }
         Ok(second)
@@ -160,20 +180,16 @@ impl SecondaryStore {
     /// The last moment that the copy with this id offers, and the age of the first change after it.
     async fn look_at_copy(&self, pair: &Pair, id: u64) -> anyhow::Result<(Point, Duration)> {
         let marker = Marker::read(&*pair.secondary).await?;
-        anyhow::ensure!(marker.is_some_and(|it| it.role.copy == Some(id)), "it lacks the marker of the cluster's copy");
-        let last =
-            Archive::open(&pair.secondary, self.place()?).await?.newest().await?.context("it has no snapshot")?;
-        self.raft.catch_up().await?;
-        let applied = self.raft.applied_index();
-        let entries = if last.index < applied { self.raft.committed_after(last.index).await? } else { Vec::new() };
-        let follows = entries.first().is_none_or(|entry| index(entry) == last.index + 1);
-        let changes = entries.iter().filter(|entry| !is_idle(entry));
-        let first_change = changes.map(|entry| read::wall_ms(&read::operations(entry))).find(|wall_ms| *wall_ms > 0);
-        let lacks_from = match first_change {
-            Some(wall_ms) if follows => wall_ms,
-            None if follows && entries.last().map_or(last.index, index) >= applied => clock::wall_ms(),
-            _ => last.wall_ms,
-        };
-        Ok((last, Duration::from_millis(clock::wall_ms().saturating_sub(lacks_from))))
+        ensure!(marker.is_some_and(|it| it.role.copy == Some(id)), "it lacks the marker of the cluster's copy");
+
+        let archive = Archive::open(&pair.secondary, self.place()?).await?;
+        ensure!(archive.snapshots.last().is_none_or(Snapshot::is_whole), "its newest snapshot has lost a part");
+        let last = archive.newest().await?.context("it has no snapshot")?;
+
+        // Without a majority, the changes that this node knows are all that a recovery could keep.
+        if self.has_majority() {
+            self.raft.catch_up().await?;
+        }
+        Ok((last, log::lag(&self.raft, last).await?))
     }
 }

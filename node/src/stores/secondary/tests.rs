@@ -2,18 +2,7 @@ use super::{
     claim::{Standing, standing},
     expiry::cutoff,
 };
-use crate::{
-    blobstore::{BlobStore, Key, memory::Memory},
-    stores::{
-        marker::{Marker, Role},
-        repair::transfer::{Copied, copy, is_intact, replace},
-    },
-    workers::gc::Rate,
-};
-use flotilla_proto::{
-    oci::{Algorithm, Digest},
-    wire::metadata::Segment,
-};
+use crate::stores::marker::{Marker, Role};
 
 fn marker(token: &str, registry: &str, generation: u64, copy: Option<u64>) -> Marker {
     Marker {
@@ -23,14 +12,6 @@ fn marker(token: &str, registry: &str, generation: u64, copy: Option<u64>) -> Ma
         kind: None,
         role: Role { generation, registry: registry.to_owned(), copy, unchecked: None },
     }
-}
-
-async fn holding(key: &Key, content: &'static str) -> Memory {
-    let store = Memory::new();
-    let mut writer = store.writer(key.clone()).await.unwrap();
-    writer.write(content.into()).await.unwrap();
-    writer.finish().await.unwrap();
-    store
 }
 
 #[test]
@@ -58,20 +39,4 @@ fn the_oldest_moment_of_the_delay_keeps_its_snapshot() {
     assert_eq!(cutoff(&[30], &[10, 20], 25), Some(20));
     assert_eq!(cutoff(&[30], &[40], 99), Some(30), "an abandoned history replaces no snapshot");
     assert_eq!(cutoff(&[], &[10], 99), None);
-}
-
-#[tokio::test]
-async fn wrong_bytes_never_reach_the_other_store() {
-    let key = Key::old_blob(&Digest::of(Algorithm::Sha256, b"layer"));
-    let segment = Segment { key: key.to_string(), length: 5, ..Segment::default() };
-    let rate = Rate::new(None);
-    let target = Memory::new();
-    for source in [holding(&key, "lazer").await, holding(&key, "lay").await, Memory::new()] {
-        assert_eq!(copy(&source, &target, &segment, &rate).await.unwrap(), Copied::SourceLost);
-        assert_eq!(target.keys(), []);
-        assert!(target.uploads("").await.unwrap().is_empty());
-    }
-    assert_eq!(copy(&holding(&key, "layer").await, &target, &segment, &rate).await.unwrap(), Copied::Done);
-    assert_eq!(replace(&holding(&key, "lazer").await, &target, &segment, &rate).await.unwrap(), Copied::SourceLost);
-    assert!(is_intact(&target, &segment).await.unwrap());
 }

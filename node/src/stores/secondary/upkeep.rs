@@ -1,32 +1,31 @@
-//! Compares the second store with the state: for the first copy, for each new leader, and then regularly.
+//! Compares the secondary store with the state: for the first copy, for each new leader, and then regularly.
 
-use super::{
-    POLL, SecondaryStore, Task,
-    claim::Claim,
-    expiry,
-    repair::{Losses, run_all},
-};
+use super::{expiry, session::Session};
 use crate::{
+    blobstore::Key,
     config,
     metadata::{MetadataStore as _, query::LiveObject},
+    rate::Rate,
     stores::{
-        archive::{format::Place, lineage::Lineage},
-        repair::{comparison::Comparison, transfer},
-        roles::Pair,
+        repair::{Losses, comparison::Comparison, run_all, transfer},
+        task::retry,
     },
-    workers::gc::Rate,
 };
-use std::{convert::Infallible, time::Duration};
-use tokio::time::{Instant, sleep};
-use tracing::{info, warn};
+use std::{
+    convert::Infallible,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+use tokio::time::sleep;
+use tracing::info;
 
-/// Limits of the time between two comparisons, and between two snapshots.
+/// Limits of [`interval`].
 const INTERVAL_MIN: Duration = Duration::from_secs(5);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Time between two reports of the first copy's progress.
-const REPORT: Duration = Duration::from_secs(2);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Time between two comparisons, and between two snapshots.
+/// Time between two comparisons, two expiries, and two snapshots.
 pub(super) fn interval(settings: &config::SecondStore) -> Duration {
     settings.delete_delay.map_or(INTERVAL_MAX, |delay| (delay / 8).clamp(INTERVAL_MIN, INTERVAL_MAX))
 }
@@ -37,42 +36,37 @@ struct Pass {
     losses: Losses,
     /// True if it writes down the objects that are no longer needed.
     notes_unneeded: bool,
-    /// True if the follower of the log runs beside it.
-    has_follower: bool,
-    /// Number of objects that the second store lacked.
+    /// True if the copier runs beside it.
+    has_copier: bool,
+    /// Number of objects that the store lacked.
     missing: usize,
 }
 
 impl Pass {
-    fn for_first_copy(comparison: Comparison) -> Self {
-        Self { comparison, losses: Losses::default(), notes_unneeded: false, has_follower: false, missing: 0 }
-    }
-
-    fn for_upkeep(comparison: Comparison, notes_unneeded: bool) -> Self {
-        Self { notes_unneeded, has_follower: true, ..Self::for_first_copy(comparison) }
+    fn new(comparison: Comparison) -> Self {
+        Self { comparison, losses: Losses::default(), notes_unneeded: false, has_copier: false, missing: 0 }
     }
 }
 
-impl SecondaryStore {
-    /// Copies the objects that the second store lacks, and reports the progress. After an interruption, it passes those that are
-    /// there at the speed of a listing.
-    pub(super) async fn fill(&self, pair: &Pair, claim: &Claim, settings: &config::SecondStore) -> anyhow::Result<()> {
-        let mut pass = Pass::for_first_copy(Comparison::new(&self.raft.view()?, &[])?);
-        let rate = Rate::new(Some(settings.rate));
-        // The bytes before the present page, and what the rate had counted at its start.
-        let page_start = parking_lot::Mutex::new((0, 0));
+impl Session<'_> {
+    /// Copies the objects that the store lacks, and reports the progress. After an interruption, it passes those that are there at
+    /// the speed of a listing.
+    pub(super) async fn fill(&self) -> anyhow::Result<()> {
+        let mut pass = Pass::new(Comparison::new(&self.node.raft.view()?)?);
+        let rate = Rate::new(Some(self.settings.rate));
+        let skipped_bytes = AtomicU64::new(0);
+
         let copy = async {
-            while persist!(self, Task::Copy, self.compare_page(pair, claim, &mut pass, &rate)) {
-                *page_start.lock() = (pass.comparison.passed_bytes, rate.paid());
+            while retry!(self.node.tasks.copy, self.compare_page(&mut pass, &rate)) {
+                skipped_bytes.store(pass.comparison.passed_bytes.saturating_sub(rate.paid()), Ordering::Relaxed);
             }
             Ok(())
         };
         let report = async {
             loop {
-                sleep(REPORT).await;
-                let (passed, paid) = *page_start.lock();
+                sleep(REPORT_INTERVAL).await;
                 // The copy itself reports a cluster that takes no changes.
-                _ = self.report(claim, false, passed + rate.paid() - paid).await;
+                _ = self.report_incomplete(skipped_bytes.load(Ordering::Relaxed) + rate.paid()).await;
             }
         };
         tokio::select! {
@@ -81,78 +75,63 @@ impl SecondaryStore {
         }
     }
 
-    /// Repairs the second store, and deletes from it. The first pass begins at once if `is_due`.
-    pub(super) async fn keep_up(
-        &self,
-        pair: &Pair,
-        claim: &Claim,
-        settings: &config::SecondStore,
-        is_due: bool,
-    ) -> anyhow::Result<Infallible> {
-        if let Ok(hazards) = pair.secondary.hazards().await {
-            hazards.iter().for_each(|hazard| warn!("second store: {hazard}"));
-        }
-        let rate = Rate::new(Some(settings.rate));
-        // A node without a volume makes a first copy at each start, and may never run for a whole interval.
-        let mut must_compare = is_due;
+    /// Copies again what the store has lost, and notes what it no longer needs. `is_due` is false right after a first copy.
+    pub(super) async fn keep_comparing(&self, mut is_due: bool) -> Infallible {
+        let task = &self.node.tasks.comparison;
+        let rate = Rate::new(Some(self.settings.rate));
         loop {
-            let earlier = persist!(self, Task::Upkeep, self.earlier_places(pair));
-            let notes_unneeded = persist!(self, Task::Upkeep, self.are_notes_due(pair, settings, &earlier));
-            let mut pass = Pass::for_upkeep(Comparison::new(&self.raft.view()?, &earlier)?, notes_unneeded);
-            if must_compare || notes_unneeded {
-                while persist!(self, Task::Upkeep, self.compare_page(pair, claim, &mut pass, &rate)) {}
+            let mut pass = retry!(task, self.plan_pass());
+            // A node without a volume makes a first copy at each start, and may never run for a whole interval.
+            if is_due || pass.notes_unneeded {
+                while retry!(task, self.compare_page(&mut pass, &rate)) {}
                 info!("compared all objects with the second store: it lacked {}", pass.missing);
             }
-            if let Some(delay) = settings.delete_delay {
-                persist!(self, Task::Upkeep, self.expire(pair, claim, delay, &earlier));
-            }
-            sleep(interval(settings)).await;
-            must_compare = true;
+
+            sleep(interval(self.settings)).await;
+            is_due = true;
         }
     }
 
-    /// The clusters before this one that have used the second store. Data of any other cluster is never touched.
-    async fn earlier_places(&self, pair: &Pair) -> anyhow::Result<Vec<Place>> {
-        let ours = self.place()?;
-        let lineage = Lineage::read(&*pair.secondary).await?;
-        let recorded = self.raft.view()?.places()?;
-        let is_earlier = |place: &&Place| {
-            recorded.contains(&(place.cluster_id.clone(), place.incarnation.clone()))
-                || lineage.ancestors(&ours).any(|ancestor| ancestor == *place)
-        };
-        Ok(lineage.places().filter(|place| **place != ours).filter(is_earlier).cloned().collect())
+    async fn plan_pass(&self) -> anyhow::Result<Pass> {
+        let earlier = self.earlier_places().await?;
+        let notes_unneeded = self.are_notes_due(&earlier).await?;
+        let prefixes = earlier.iter().map(|place| Key::prefix(&place.cluster_id, &place.incarnation));
+        let comparison = Comparison::new(&self.node.raft.view()?)?.including(prefixes);
+        Ok(Pass { notes_unneeded, has_copier: true, ..Pass::new(comparison) })
     }
 
     /// Copies what the next page lacks. Returns false at the end.
-    async fn compare_page(&self, pair: &Pair, claim: &Claim, pass: &mut Pass, rate: &Rate) -> anyhow::Result<bool> {
-        claim.ensure_holds(&*pair.secondary).await?;
-        let Some(mut page) = pass.comparison.page(self.raft.view()?, &*pair.secondary).await? else {
-            pass.losses.record(self).await?;
+    async fn compare_page(&self, pass: &mut Pass, rate: &Rate) -> anyhow::Result<bool> {
+        let Self { node, pair, claim, .. } = self;
+        claim.ensure_holds().await?;
+        let Some(mut page) = pass.comparison.page(node.raft.view()?, &*pair.secondary).await? else {
+            node.healer.record_losses(&mut pass.losses).await?;
             return Ok(false);
         };
-        if pass.has_follower && !page.missing.is_empty() {
-            page.missing = self.still_missing(pair, page.missing).await?;
+
+        if pass.has_copier && !page.missing.is_empty() {
+            page.missing = self.still_missing(page.missing).await?;
         }
         let missing = page.missing.iter().map(|object| object.segment.clone()).collect();
-        self.copy_all(pair, missing, rate, &mut pass.losses).await?;
-        pass.losses.record_if_many(self).await?;
+        self.copy_objects(missing, rate, &mut pass.losses).await?;
+        node.healer.record_if_many(&mut pass.losses).await?;
+
         if pass.notes_unneeded {
-            expiry::note_unneeded(&*pair.secondary, &self.place()?, self.raft.view()?, &page.unrecorded).await?;
+            expiry::note_unneeded(&*pair.secondary, &node.place()?, node.raft.view()?, &page.unrecorded).await?;
         }
         pass.missing += page.missing.len();
         pass.comparison.pass(page);
         Ok(true)
     }
 
-    /// Waits until the follower has caught up, and returns the objects that it has not brought. Two copies of one object at the
+    /// Waits until the copier has caught up, and returns the objects that it has not brought. Two copies of one object at the
     /// same time would double the traffic after an outage, and abort each other's uploads.
-    async fn still_missing(&self, pair: &Pair, objects: Vec<LiveObject>) -> anyhow::Result<Vec<LiveObject>> {
-        let listed_at = Instant::now();
-        while self.seen.lock().complete_at.is_none_or(|at| at < listed_at) {
-            sleep(POLL).await;
-        }
+    async fn still_missing(&self, objects: Vec<LiveObject>) -> anyhow::Result<Vec<LiveObject>> {
+        let applied = self.node.raft.applied_index();
+        self.copied.subscribe().wait_for(|copied| *copied >= applied).await?;
+
         let check = |object: LiveObject| async move {
-            let length = pair.secondary.length(&transfer::key_of(&object.segment)?).await?;
+            let length = self.pair.secondary.length(&transfer::key_of(&object.segment)?).await?;
             anyhow::Ok((length != Some(object.segment.length)).then_some(object))
         };
         let checked = run_all(transfer::COPIES, objects.into_iter().map(check).collect()).await?;

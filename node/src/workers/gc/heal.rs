@@ -1,33 +1,61 @@
-//! Reads suspect blobs again. The store may have their objects back, for example after a change of its layout or after the bucket
-//! was restored. Then they need not be pushed again.
+//! Gives suspect blobs to the healer again. A store may have their objects back, for example after the bucket was restored, or a
+//! lost one has returned. Then they need not be pushed again.
 
-use super::{Setup, reading::Reading};
-use crate::workers::{Report, Worker};
+use super::Setup;
+use crate::{
+    metadata::query::Blob,
+    rate::Rate,
+    stores::repair::{run_all, transfer::COPIES},
+    workers::{Report, Worker},
+};
 use async_trait::async_trait;
 use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use std::time::Duration;
+use tokio::{task::spawn_blocking, time::Instant};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 /// Time between two scans of the blobs while some are suspect.
-pub(super) const INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const SCAN_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of blobs in one pass. Only the suspect ones are read from the store.
 const PAGE: usize = 10_000;
-/// Maximum number of suspect blobs that one pass reads.
-const LOOKS: usize = 16;
 const BYTES_PER_SECOND: u64 = 32 << 20;
 
 pub(super) struct Heal {
     setup: Setup,
-    reading: Reading,
-    /// Last blob that was checked.
+    rate: Rate,
+    /// Last blob that was checked, while a scan is under way.
     after: Option<Digest>,
+    next_scan: Instant,
+    /// Id of the secondary store at the start of the last scan. Another one may have the objects.
+    scanned_copy: Option<u64>,
 }
 
 impl Heal {
     pub(super) fn new(setup: Setup) -> Self {
-        let reading = Reading::new(setup.clone(), BYTES_PER_SECOND);
-        Self { setup, reading, after: None }
+        Self {
+            setup,
+            rate: Rate::new(Some(BYTES_PER_SECOND)),
+            after: None,
+            next_scan: Instant::now(),
+            scanned_copy: None,
+        }
+    }
+
+    /// Returns 1 if the blob is no longer suspect.
+    async fn heal(&self, digest: Digest, blob: Blob) -> anyhow::Result<u64> {
+        match self.setup.healer().heal_blob(digest, &blob, &self.rate).await {
+            Ok(true) => {
+                info!(oci.digest = %digest, "a suspect blob is intact again");
+                let clear = wire::ClearSuspect { digest: digest.to_bytes().into(), segment_list: blob.segment_list };
+                Ok(self.setup.metadata.change(clear).await?.count)
+            }
+            Ok(false) => Ok(0),
+            Err(error) => {
+                debug!(oci.digest = %digest, "failed to read a suspect blob: {error:#}");
+                Ok(0)
+            }
+        }
     }
 }
 
@@ -37,30 +65,33 @@ impl Worker for Heal {
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let view = self.setup.metadata.view()?;
-        if view.cluster()?.suspects == 0 {
+        let cluster = view.cluster()?;
+        if cluster.suspects == 0 {
             self.after = None;
             return Ok(Report::default());
         }
+
         let after = self.after;
-        let page = tokio::task::spawn_blocking(move || view.blobs(after.as_ref(), PAGE)).await??;
-        let last = page.last().map(|(digest, _)| *digest).filter(|_| page.len() == PAGE);
-        let suspects: Vec<_> = page.into_iter().filter(|(_, blob)| blob.suspect).take(LOOKS).collect();
-        self.after = if suspects.len() == LOOKS { suspects.last().map(|(digest, _)| *digest) } else { last };
-        let mut done = 0;
-        for (digest, blob) in suspects {
-            match self.reading.reads_well(&digest, &blob, stop).await {
-                Ok(Some(true)) => {
-                    let segment_list = blob.segment_list;
-                    let clear = wire::ClearSuspect { digest: digest.to_bytes().into(), segment_list };
-                    done += self.setup.metadata.change(clear).await?.count;
-                    info!(oci.digest = %digest, "a suspect blob is intact again");
-                }
-                Ok(Some(false)) => {}
-                Ok(None) => break,
-                Err(error) => debug!(oci.digest = %digest, "failed to read a suspect blob: {error:#}"),
+        if after.is_none() {
+            let copy = cluster.second_store.map(|copy| copy.id);
+            if Instant::now() < self.next_scan && copy == self.scanned_copy {
+                return Ok(Report::default());
             }
+            self.scanned_copy = copy;
         }
+
+        let page = spawn_blocking(move || view.blobs(after.as_ref(), PAGE)).await??;
+        let last = page.last().map(|(digest, _)| *digest).filter(|_| page.len() == PAGE);
+        let suspects = page.into_iter().filter(|(_, blob)| blob.suspect);
+        let repairs = suspects.map(|(digest, blob)| self.heal(digest, blob)).collect();
+        let Some(healed) = stop.run_until_cancelled(run_all(COPIES, repairs)).await else {
+            return Ok(Report::default());
+        };
+
+        let done = healed?.into_iter().sum();
         self.setup.metrics.healed.inc_by(done);
-        Ok(Report { done, more: self.after.is_some() && !stop.is_cancelled() })
+        self.after = last;
+        self.next_scan = Instant::now() + SCAN_INTERVAL;
+        Ok(Report { done, more: last.is_some() })
     }
 }

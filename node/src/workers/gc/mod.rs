@@ -22,7 +22,7 @@ mod tests;
 pub mod verify;
 
 pub use metrics::Metrics;
-pub(crate) use pace::{Pace, Rate, step_size};
+pub(crate) use pace::{Pace, step_size};
 pub use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;
@@ -32,7 +32,7 @@ use crate::{
     blobstore::BlobStore,
     config,
     metadata::{MetadataStore, View},
-    stores::marker::ensure_ours,
+    stores::{marker::ensure_ours, repair::Healer},
 };
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use queues::Shorten;
@@ -79,7 +79,7 @@ pub fn run(supervisor: &Supervisor, setup: &Setup) {
     supervisor.run(sweep::Sweep::new(setup.clone()), INTERVAL);
     supervisor.run(scrub::Scrub::new(setup.clone()), scrub::interval(setup.scrub));
     supervisor.run(old_tree::OldTree::new(setup.clone()), INTERVAL);
-    supervisor.run(heal::Heal::new(setup.clone()), heal::INTERVAL);
+    supervisor.run(heal::Heal::new(setup.clone()), INTERVAL);
     if setup.rehash != config::Rehash::Off {
         supervisor.run(rehash::Rehash::new(setup.clone()), REHASH_INTERVAL);
     }
@@ -89,6 +89,10 @@ pub fn run(supervisor: &Supervisor, setup: &Setup) {
 }
 
 impl Setup {
+    fn healer(&self) -> Healer {
+        Healer::new(self.metadata.clone(), self.blobs.clone())
+    }
+
     /// Fails unless the store's marker matches the metadata. In a wrong or unmounted store, all objects would seem to be missing.
     async fn ensure_ours(&self) -> anyhow::Result<()> {
         ensure_ours(&*self.metadata, &*self.blobs).await

@@ -1,4 +1,4 @@
-//! Reads all blobs again, slowly, and verifies their digests. A blob that is damaged in two reads a minute apart becomes suspect.
+//! Reads all blobs again, slowly, and verifies their digests. A blob that is damaged in two reads a minute apart goes to the healer.
 //!
 //! The position is lost when the process ends. Each start begins at a random digest, so that restarts do not always skip the same
 //! blobs. Adopted blobs come first: nothing has hashed them yet.
@@ -10,15 +10,11 @@ use crate::{
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
-use flotilla_proto::oci::Hasher;
-use flotilla_proto::{
-    oci::{Algorithm, Digest},
-    wire::metadata as wire,
-};
+use flotilla_proto::oci::{Algorithm, Digest, Hasher};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, warn};
+use tracing::error;
 
 /// Time between the two reads of a blob that seems damaged.
 const APART: Duration = Duration::from_secs(60);
@@ -89,10 +85,7 @@ impl Rehash {
     }
 
     async fn mark(&self, digest: &Digest, blob: Blob) -> anyhow::Result<u64> {
-        self.setup.ensure_ours().await?;
-        warn!(oci.digest = %digest, "a blob is damaged: it counts as absent until it is pushed again");
-        let mark = wire::MarkSuspect { digest: digest.to_bytes().into(), segment_list: blob.segment_list };
-        let marked = self.setup.metadata.change(mark).await?.count;
+        let marked = self.setup.healer().heal_or_mark(*digest, blob).await?.into();
         self.setup.metrics.suspects.inc_by(marked);
         Ok(marked)
     }

@@ -1,7 +1,7 @@
 //! Compares the objects in the store with the state, slowly, one page at a time.
 //!
-//! If a recorded object is missing in two checks a minute apart, its blob becomes suspect: it is treated as missing until it is
-//! pushed again. Unrecorded objects of a session bucket that was already swept are deleted. The position and the first misses are
+//! If a recorded object is missing in two checks a minute apart, the healer repairs it, or marks its blob as
+//! suspect. Unrecorded objects of a session bucket that was already swept are deleted. The position and the first misses are
 //! lost when the process ends: the next start begins at a random key, in a random place, and finds the misses again. The pace is
 //! `gc.scrub` objects per minute: a million in 17 hours by default.
 
@@ -10,25 +10,20 @@ use super::{
     sweep::{self, delete_strays},
 };
 use crate::{
-    blobstore::{Key, Listed},
+    blobstore::Key,
     metadata::View,
+    stores::repair::comparison::Page,
     workers::{Report, Worker},
 };
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-use wire::object::State;
 
-/// Maximum number of listings in one pass.
-const PAGES: usize = 4;
 /// Maximum number of objects that one pass checks with a request of their own, because the listing lacks them.
 const LOOKS: usize = 100;
 /// Time between the two checks of a missing object.
@@ -46,24 +41,6 @@ pub(super) struct Scrub {
     after: Option<String>,
     /// Objects that were missing once, and the time of that check.
     missed: BTreeMap<String, Instant>,
-}
-
-/// A recorded object that should be in the store.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Expected {
-    key: String,
-    length: u64,
-}
-
-/// Expected objects that a listing lacks or shows with a different length.
-fn select(expected: &[Expected], listed: &BTreeMap<String, u64>) -> Vec<Expected> {
-    expected.iter().filter(|object| listed.get(&object.key) != Some(&object.length)).cloned().collect()
-}
-
-/// Expected objects for the recorded keys. Objects that no client can read any more are left out.
-fn expect_all(view: &View, recorded: Vec<(String, wire::Object)>) -> anyhow::Result<Vec<Expected>> {
-    let live = view.live_objects(recorded)?.into_iter().map(|object| object.segment);
-    Ok(live.map(|segment| Expected { key: segment.key, length: segment.length }).collect())
 }
 
 /// Random start key, so that restarts do not always begin with the same objects. The next round reaches the keys before it.
@@ -85,61 +62,45 @@ impl Scrub {
     /// Compares the next page and returns its number of expected objects. An error for one object does not stop the check of the
     /// others; `failure` keeps the first one.
     async fn compare(&mut self, prefix: &str, failure: &mut Option<anyhow::Error>) -> anyhow::Result<usize> {
-        // Read the state before the listing: objects that are recorded later are not expected, and their session bucket is not
-        // swept yet.
         let view = self.setup.metadata.view()?;
-        let recorded = view.objects(prefix, self.after.as_deref(), STEP)?;
-        let mut end = recorded.last().filter(|_| recorded.len() == STEP).map(|(key, _)| key.clone());
-        let (mut listed, mut after) = (Vec::new(), self.after.clone());
-        for pages in 1.. {
-            let page = self.setup.blobs.list(prefix, after.as_deref()).await.context("cannot list the objects")?;
-            listed.extend(page.objects);
-            after = listed.last().map(|last: &Listed| last.key.clone());
-            if !page.more || end.is_some() && after >= end {
-                break;
-            }
-            if pages == PAGES {
-                end = after;
-                break;
-            }
-        }
-        let within = |key: &str| end.as_deref().is_none_or(|end| key <= end);
-        listed.retain(|object| within(&object.key));
-        let recorded: Vec<_> = recorded.into_iter().filter(|(key, _)| within(key)).collect();
+        let page = Page::compare(view.clone(), &*self.setup.blobs, prefix, self.after.as_deref()).await?;
+
         // Unrecorded files of registry:2 are not ours to delete before the commit; `old_tree` deletes them afterwards.
         let is_ours = !prefix.starts_with(OLD_TREE);
         if is_ours {
-            ok_or_keep(self.delete_strays(&view, &listed).await, failure);
+            ok_or_keep(self.delete_strays(&view, page.unrecorded).await, failure);
         }
-        let mut expected = tokio::task::spawn_blocking(move || expect_all(&view, recorded)).await??;
-        let listed = listed.into_iter().map(|object| (object.key, object.length)).collect();
-        let absent = select(&expected, &listed);
+        drop(view);
+
         // If too many objects are absent, the next pass continues after the last one that this pass checks.
         let room = LOOKS.min(MISSED_MAX.saturating_sub(self.missed.len()));
-        if absent.len() > room {
-            end = if room == 0 { self.after.clone() } else { Some(absent[room - 1].key.clone()) };
-            expected.retain(|object| Some(&object.key) <= end.as_ref());
+        let mut end = page.end;
+        let mut count = page.expected;
+        if page.missing.len() > room {
+            end = if room == 0 { self.after.clone() } else { Some(page.missing[room - 1].segment.key.clone()) };
+            count = room;
         }
-        for object in absent.into_iter().take(room) {
-            if ok_or_keep(self.is_missing(&object).await, failure) == Some(true) {
-                self.missed.entry(object.key).or_insert_with(Instant::now);
+        for object in page.missing.into_iter().take(room) {
+            if ok_or_keep(self.is_missing(&object.segment).await, failure) == Some(true) {
+                self.missed.entry(object.segment.key).or_insert_with(Instant::now);
             }
         }
+
         if end.is_none() && is_ours {
             ok_or_keep(self.abort_late_uploads(prefix).await, failure);
         }
         self.after = end;
-        Ok(expected.len())
+        Ok(count)
     }
 
     /// Deletes unrecorded objects that were written under a session bucket after its sweep. `view` may be old: a bucket that is
     /// over stays over.
-    async fn delete_strays(&self, view: &View, listed: &[Listed]) -> anyhow::Result<()> {
+    async fn delete_strays(&self, view: &View, unrecorded: Vec<Key>) -> anyhow::Result<()> {
         if !collects(view)? {
             return Ok(());
         }
         let mut late = Vec::new();
-        for key in sweep::select(view, listed)? {
+        for key in unrecorded {
             if view.hour_is_long_over(key.hour())? {
                 late.push(key);
             }
@@ -174,7 +135,7 @@ impl Scrub {
 
     /// True if the store lacks an object or has it with a different length. An error, also one about a missing bucket, does not
     /// count as missing.
-    async fn is_missing(&self, object: &Expected) -> anyhow::Result<bool> {
+    async fn is_missing(&self, object: &wire::Segment) -> anyhow::Result<bool> {
         let key: Key = object.key.parse().context("invalid object key in the metadata")?;
         let found = self.setup.blobs.length(&key).await.with_context(|| format!("cannot get the length of {key}"))?;
         let missing = found != Some(object.length);
@@ -189,7 +150,7 @@ impl Scrub {
             self.missed.iter().filter(|(_, at)| now - **at >= APART).map(|(key, _)| key.clone()).take(LOOKS).collect();
         let mut lost = BTreeMap::new();
         for key in again {
-            match self.list_of_missing(&key).await {
+            match self.list_of_lost(&key).await {
                 Ok(Some(list)) => {
                     warn!(object.key = %key, "an object is missing from the store, or has a wrong length");
                     lost.insert(key, list);
@@ -204,38 +165,18 @@ impl Scrub {
         if lost.is_empty() {
             return Ok(0);
         }
-        let marked = self.mark(lost.values().cloned().collect()).await?;
+        let marked = self.setup.healer().record_losses(&mut lost.values().cloned().collect()).await?;
+        self.setup.metrics.suspects.inc_by(marked);
         self.missed.retain(|key, _| !lost.contains_key(key));
         Ok(marked)
     }
 
-    /// Segment list of a recorded object that is missing from the store; `None` if it is not missing or no longer recorded.
-    async fn list_of_missing(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
-        let view = self.setup.metadata.view()?;
-        let Some(object) = view.object(key)? else { return Ok(None) };
-        let Some(expected) = expect_all(&view, vec![(key.to_owned(), object.clone())])?.pop() else { return Ok(None) };
-        drop(view);
-        let missing = self.is_missing(&expected).await?;
-        Ok(match object.state {
-            Some(State::Live(list)) if missing => Some(list),
-            _ => None,
-        })
-    }
-
-    async fn mark(&self, lists: BTreeSet<Bytes>) -> anyhow::Result<u64> {
-        self.setup.ensure_ours().await?;
-        let view = self.setup.metadata.view()?;
-        // This is rare, so a scan over all blobs of the state is acceptable. It sends no requests to the store.
-        let blobs = tokio::task::spawn_blocking(move || view.blobs_with_lists(&lists)).await??;
-        let mut marked = 0;
-        for (digest, segment_list) in blobs {
-            warn!(oci.digest = %digest, "a blob has missing objects: it counts as absent until it is pushed again");
-            let mark = wire::MarkSuspect { digest: digest.to_bytes().into(), segment_list };
-            // The count is 0 if the blob was deleted or pushed again in the meantime.
-            marked += self.setup.metadata.change(mark).await?.count;
-        }
-        self.setup.metrics.suspects.inc_by(marked);
-        Ok(marked)
+    /// Segment list of a recorded object that is missing, and cannot be repaired from the secondary store.
+    async fn list_of_lost(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
+        let healer = self.setup.healer();
+        let Some(object) = healer.live_object(key)? else { return Ok(None) };
+        let is_lost = self.is_missing(&object.segment).await? && !healer.heal_object(&object.segment).await?;
+        Ok(is_lost.then_some(object.list))
     }
 }
 
@@ -280,6 +221,7 @@ impl Worker for Scrub {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     #[test]
     fn a_walk_of_a_million_objects_takes_most_of_a_day() {

@@ -348,6 +348,7 @@ async fn a_suspect_blob_whose_object_came_back_is_whole_again() {
         let mut writer = world.store.writer(key.clone()).await.unwrap();
         writer.write(bytes.into()).await.unwrap();
         writer.finish().await.unwrap();
+        tokio::time::advance(heal::SCAN_INTERVAL).await;
         assert_eq!(passes(&mut heal).await, healed, "{bytes}");
         assert_eq!(world.is_suspect(&lost), healed == 0);
     }

@@ -2,7 +2,7 @@
 //! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
 //! reported.
 
-use super::{Rate, reading::Pass};
+use super::reading::Pass;
 use crate::{
     blobstore::{BlobStore, Key},
     lifecycle::Lifecycle,
@@ -14,14 +14,14 @@ use crate::{
             tables::{Pair, Tables, TablesError},
         },
     },
-    stores::marker::ensure_ours,
+    rate::Rate,
+    stores::repair::Healer,
 };
 use anyhow::Context;
 use flotilla_client::progress::Progress;
 use flotilla_proto::{
     admin::{Refused, Verification, Verify},
     oci::Digest,
-    wire::metadata as wire,
 };
 use futures_util::{StreamExt, stream};
 use parking_lot::{Mutex, MutexGuard};
@@ -269,7 +269,7 @@ impl Run {
                     if self.is_copy {
                         self.lost.lock().insert(*digest);
                     } else {
-                        self.mark(digest, blob).await?;
+                        self.heal_or_mark(*digest, blob).await?;
                     }
                 }
                 Err(error) => {
@@ -285,12 +285,11 @@ impl Run {
         Ok(())
     }
 
-    /// Marks a blob as suspect, so that the next push uploads it again.
-    async fn mark(&self, digest: &Digest, blob: Blob) -> anyhow::Result<()> {
-        ensure_ours(&*self.metadata, &*self.store).await?;
-        let mark = wire::MarkSuspect { digest: digest.to_bytes().into(), segment_list: blob.segment_list };
-        self.metadata.change(mark).await?;
-        self.seen().suspects += 1;
+    /// Repairs a blob from the secondary store, or marks it as suspect, so that the next push uploads it again.
+    async fn heal_or_mark(&self, digest: Digest, blob: Blob) -> anyhow::Result<()> {
+        let healer = Healer::new(self.metadata.clone(), self.store.clone());
+        let is_marked = healer.heal_or_mark(digest, blob).await.with_context(|| format!("cannot repair {digest}"))?;
+        self.seen().suspects += u64::from(is_marked);
         Ok(())
     }
 

@@ -10,8 +10,8 @@ use crate::{
     },
     stores::archive::{
         Archiver, Metrics,
+        expiry::Expiry,
         read::{Archive, Point, operations},
-        snapshots::Expiry,
     },
     workers::Worker as _,
 };

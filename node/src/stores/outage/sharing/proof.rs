@@ -75,7 +75,7 @@ impl Outage {
                 let mut is_found = store.blobs.length(&key).await?.is_some();
                 if !is_found && stores.pair().is_some() {
                     // The other node may be the first to know of a switch.
-                    stores.refresh().await;
+                    stores.refresh_roles().await;
                     is_found = store.blobs.length(&key).await?.is_some();
                 }
                 if !is_found {

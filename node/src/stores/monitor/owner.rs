@@ -1,0 +1,60 @@
+//! Compares the marker of a store with the metadata.
+
+use crate::{
+    blobstore::BlobStore,
+    stores::{
+        archive::{format::Place, lineage},
+        marker::Marker,
+    },
+};
+use flotilla_proto::wire::metadata as wire;
+
+/// The marker, as a node with metadata sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// It names this cluster.
+    Ours,
+    /// It names a cluster that this one has replaced, or the store is no longer the first one.
+    Earlier,
+    /// It names another cluster.
+    Foreign,
+    /// There is none, or it is damaged.
+    Missing,
+}
+
+/// Reads the marker, and compares it with the record `store`.
+pub(crate) async fn look(blobs: &dyn BlobStore, store: &wire::Store) -> anyhow::Result<(Found, Option<Marker>)> {
+    let Some(marker) = Marker::read_intact(blobs).await? else { return Ok((Found::Missing, None)) };
+    let found = if marker.is_of(store) {
+        Found::Ours
+    } else if marker == store.clone().into()
+        || marker.is_earlier(store) && !lineage::replaced_by(blobs, &(&marker).into()).await?.contains(&place_of(store))
+    {
+        Found::Earlier
+    } else {
+        // An earlier cluster may have taken the store back.
+        Found::Foreign
+    };
+    Ok((found, Some(marker)))
+}
+
+/// Place of the archive of the cluster with the record `store`.
+pub(crate) fn place_of(store: &wire::Store) -> Place {
+    Place { cluster_id: store.cluster_id.clone(), incarnation: store.incarnation.clone() }
+}
+
+/// Advice for cluster `ours`, whose store has no marker, or an outdated one.
+pub(crate) fn unmarked(place: &str, found: Option<&Marker>, ours: &str) -> String {
+    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours) {
+        return format!(
+            "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
+             serves, `flotillactl store status` shows it"
+        );
+    }
+    let state = found
+        .map_or("is missing or damaged".to_owned(), |found| format!("names the earlier cluster {}", found.cluster_id));
+    format!(
+        "the marker flotilla.json of {place} {state}. If that is the right store and it has all objects, run `flotillactl store \
+         take` to write the marker again. If it has lost them, see docs/disaster-recovery.md"
+    )
+}

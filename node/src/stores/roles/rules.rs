@@ -1,0 +1,48 @@
+//! Decides which of two stores is the primary, as pure functions of their markers. `model` checks them.
+//!
+//! "Primary" and "secondary" are the roles that the caller has assumed so far. A marker is `None` if it is missing or cannot be
+//! read. `record` is what the metadata says about the store, if the caller has metadata.
+
+use crate::stores::marker::{Marker, Role};
+use flotilla_proto::wire::metadata as wire;
+
+/// The new role of the secondary store, if the two must swap.
+pub(super) fn promotion(
+    secondary: Option<&Marker>,
+    primary: Option<&Marker>,
+    record: Option<&wire::Store>,
+) -> Option<Role> {
+    if let Some(secondary) = secondary {
+        return supersedes(secondary, primary, record).then(|| secondary.role.clone());
+    }
+
+    // If the assumed primary has our copy, the real one is down or lost. Pulls then need that copy as their secondary.
+    let copy = primary.filter(|marker| marker.role.is_copy())?;
+    copy.names_owner_of(record?).then(|| Role { copy: None, ..copy.role.clone() })
+}
+
+/// True if `secondary` has taken the place of `primary`. A store of another registry never has.
+pub(super) fn supersedes(secondary: &Marker, primary: Option<&Marker>, record: Option<&wire::Store>) -> bool {
+    let generation = secondary.role.generation;
+    if secondary.role.is_copy() || generation == 0 {
+        return false;
+    }
+
+    // This includes a cluster that was recovered from ours on the secondary. We must follow it there to find that we are replaced.
+    let is_of_our_registry = |record: &wire::Store| secondary.names_owner_of(record) || secondary.descends_from(record);
+    let Some(primary) = primary else {
+        return record.is_some_and(|record| is_of_our_registry(record) && generation >= record.generation);
+    };
+
+    let is_related = primary.is_related(secondary)
+        || record.is_some_and(|record| primary.names_owner_of(record) && is_of_our_registry(record));
+    let is_later =
+        generation > primary.role.generation || generation == primary.role.generation && primary.role.is_copy();
+    is_related && is_later
+}
+
+/// True if the marker shows that another store has become the primary.
+pub(super) fn is_outdated(marker: &Marker, record: Option<&wire::Store>) -> bool {
+    let is_older = |record: &wire::Store| marker.names_owner_of(record) && marker.role.generation < record.generation;
+    marker.role.is_copy() || record.is_some_and(is_older)
+}

@@ -16,6 +16,13 @@ use tokio::time::{Instant, sleep};
 const POLL: Duration = Duration::from_millis(500);
 /// Time for which a waiting command bears with a node that cannot answer, for example during an election.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
+/// Time for which a change of the store waits for a majority.
+const MAJORITY_WAIT: Duration = Duration::from_secs(5);
+/// Longest wait for the end of a change.
+const CHANGE_WAIT: Duration = Duration::from_secs(15 * 60);
+
+const NO_MAJORITY: &str = "No majority answers, so nothing can be pushed yet: start the other nodes. If their disks are lost, stop \
+    this node, and run `flotilla recover --accept-loss CONFIG`; see docs/runbooks/lost-quorum.md";
 
 #[derive(Subcommand)]
 pub(crate) enum Store {
@@ -68,9 +75,9 @@ pub(crate) async fn run(node: &Node, command: Store) -> anyhow::Result<()> {
         Store::Switch { accept_loss } => {
             let mut request = SwitchStore::default();
             request.accept_loss = accept_loss;
-            complete(node, asked.ask(request).await?).await
+            complete(node, asked.ask(request).await?, accept_loss).await
         }
-        Store::Replace { .. } => complete(node, asked.ask(ReplaceStore::default()).await?).await,
+        Store::Replace { accept_loss } => complete(node, asked.ask(ReplaceStore::default()).await?, accept_loss).await,
         Store::Take => show_decided(asked.ask(TakeStore {}).await?),
         Store::Yield { force } => show_decided(asked.ask(YieldStore { force }).await?),
     }
@@ -114,17 +121,42 @@ async fn wait_for_copy(node: &Node) -> anyhow::Result<Stores> {
     .await
 }
 
-/// Waits for the end of a change, and prints the next steps.
-async fn complete(node: &Node, change: StoreChange) -> anyhow::Result<()> {
+/// Waits for the end of a change, and prints the next steps. After a loss, it does not wait until all blobs are copied back.
+async fn complete(node: &Node, mut change: StoreChange, is_after_loss: bool) -> anyhow::Result<()> {
     let progress = Progress::shown();
-    watch(node, |stores| {
+    let began = Instant::now();
+    let mut had_majority_at = began;
+    let last = watch(node, |stores| {
         let has_changed = stores.generation >= change.generation;
         ensure!(has_changed || stores.is_switching, "the leader could not switch in time; see `flotillactl status`");
         progress.set(if has_changed { "looking for all blobs in the new store" } else { "switching" }, Done::Unknown);
-        Ok(has_changed && !stores.is_checking)
+
+        let is_checked = !stores.is_checking || is_after_loss && stores.is_refilling;
+        if has_changed && is_checked {
+            return Ok(true);
+        }
+
+        if !stores.lacks_majority {
+            had_majority_at = Instant::now();
+        }
+        let is_leaderless = had_majority_at.elapsed() >= MAJORITY_WAIT;
+        if is_leaderless && has_changed && is_after_loss {
+            return Ok(true);
+        }
+        ensure!(!is_leaderless, "the change is not complete. {NO_MAJORITY}");
+        ensure!(
+            began.elapsed() < CHANGE_WAIT,
+            "the change is not complete yet, and the cluster goes on with it. `flotillactl store status` shows when it is, and \
+             `flotillactl status` what holds it up"
+        );
+        Ok(false)
     })
     .await?;
     drop(progress);
+
+    if last.lacks_majority {
+        change.message = format!("{} {NO_MAJORITY}.", change.message);
+    }
     node.show(&change, |change| output::line(&change.message))
 }
 
@@ -139,7 +171,8 @@ fn status(stores: &Stores) -> anyhow::Result<()> {
     let Some(second) = &stores.second else { return output::line("second store: none; see backup.store") };
     let SecondStore { location, is_whole, copied_bytes, all_bytes, last, lag_ms, obstacles, .. } = second;
     output::line(&format!("second store: {location}"))?;
-    if !is_whole {
+    // A node that is starting knows nothing about the copy, and reports no bytes.
+    if !is_whole && *all_bytes > 0 {
         output::line(&format!("  first copy: {} of {}", output::size(*copied_bytes), output::size(*all_bytes)))?;
     }
     if let Some(last) = last {

@@ -56,6 +56,14 @@ impl Gcs {
         self.0.lock().objects.insert(name.to_owned(), Bytes::copy_from_slice(content));
     }
 
+    /// Removes objects by their names, without the registry's knowledge. Returns their number.
+    pub fn remove(&self, is_removed: impl Fn(&str) -> bool) -> usize {
+        let objects = &mut self.0.lock().objects;
+        let before = objects.len();
+        objects.retain(|name, _| !is_removed(name));
+        before - objects.len()
+    }
+
     /// The names of all objects, with their lengths.
     pub fn objects(&self) -> BTreeMap<String, u64> {
         self.0.lock().objects.iter().map(|(name, content)| (name.clone(), content.len() as u64)).collect()

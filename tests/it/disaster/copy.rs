@@ -128,15 +128,17 @@ async fn a_dead_second_store_delays_no_push_and_an_idle_cluster_leaves_it_alone(
     node.wait_healthy().await;
     let (code, page) = node.command("restore", &["--second", "--drill", "--hash"]).await;
     assert!(code == 0 && page.contains("0 differences; 4 blobs"), "{page}");
-    // A new leader compares all objects once. It leaves those to the follower that the log still names.
+    // A new leader compares all objects once. It leaves those to the copier that the log still names.
     let compared = node.wait_log("compared all objects with the second store").await;
     assert!(compared.contains("it lacked 0"), "{compared}");
     assert!(
         !bucket.server.seen().iter().any(|asked| asked.method() == Method::DELETE && asked.uri().query().is_none())
     );
 
-    // The idle time is what this part measures. It may have the write of one minute's ticks.
+    // The idle time is what this part measures. It may have one write with its check, one inspection with two listings,
+    // and one check of the monitor.
     tokio::time::sleep(Duration::from_secs(12)).await;
     let seen = Vec::from_iter(bucket.server.seen().iter().map(|asked| format!("{} {}", asked.method(), asked.uri())));
-    assert!(seen.len() <= 2, "{seen:#?}");
+    assert!(seen.len() <= 5, "{seen:#?}");
+    assert!(seen.iter().filter(|request| !request.starts_with("GET")).count() <= 1, "{seen:#?}");
 }

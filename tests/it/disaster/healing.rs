@@ -60,7 +60,7 @@ async fn while_the_bucket_is_down_or_lacks_a_blob_nobody_is_redirected_to_it() {
     start_with(&mut cluster, &bucket.driver(), Some(&directory(&second))).await;
     let node = &cluster.nodes[0];
     let mut layers = Vec::new();
-    for length in [300_001, 300_002, 300_003, 300_004] {
+    for length in [300_001, 300_002, 300_003, 300_004, 300_005] {
         layers.push(push(&node.client(), &format!("v{length}"), length).await);
     }
     copied(node).await;
@@ -73,6 +73,14 @@ async fn while_the_bucket_is_down_or_lacks_a_blob_nobody_is_redirected_to_it() {
     assert!(bucket.content.answer(&delete.body(bytes::Bytes::new()).unwrap()).status().is_success());
     pull(node, &layers[0]).await.unwrap();
     wait_for("the repair", LIMIT, || ready(bucket.content.objects().contains_key(&name).then_some(()))).await;
+
+    // A cold storage class answers HEAD as usual.
+    let (cold, _) = bucket.content.objects().into_iter().find(|(_, length)| *length == 300_005).unwrap();
+    bucket.refuse("InvalidObjectState", move |asked| {
+        let path = percent_encoding::percent_decode_str(asked.uri().path()).decode_utf8_lossy();
+        asked.method() == Method::GET && path.ends_with(&cold)
+    });
+    pull(node, &layers[4]).await.unwrap();
 
     for (line, layer) in [(Line::Silent, &layers[1]), (Line::Cut, &layers[2])] {
         bucket.way.set(line);

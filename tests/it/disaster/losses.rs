@@ -103,13 +103,7 @@ async fn the_second_store_alone_is_restored_into_a_new_one() {
 async fn a_running_cluster_goes_on_with_its_copy_and_gets_the_rest_when_the_bucket_returns() {
     let [first, second] = [Bucket::start().await, Bucket::start().await];
     let mut cluster = Cluster::builder().prepare().unwrap();
-    // Both mocks have a bucket of the same name.
-    let drivers = [(&first, "/first"), (&second, "/second")].map(|(bucket, root)| {
-        let mut driver = bucket.driver();
-        driver["gcs"]["rootdirectory"] = root.into();
-        driver
-    });
-    start_with(&mut cluster, &drivers[0], Some(&drivers[1])).await;
+    start_with(&mut cluster, &first.driver_with_root("/first"), Some(&second.driver_with_root("/second"))).await;
     let node = &cluster.nodes[1];
     push(&cluster.client(), "copied", 1_001).await;
     copied(node).await;

@@ -1,20 +1,22 @@
 //! The second store, the move to it, and the loss of a store: `docs/second-store.md` and `docs/disaster-recovery.md`.
 
+mod bucket;
 mod copy;
 mod healing;
 mod losses;
 mod merges;
 mod moves;
+mod overlaps;
 mod restores;
 
 use crate::clients::check_tag;
+use bucket::Bucket;
 use flotilla_tests::{
     bucket::Store,
     cluster::{Cluster, Node, Storage},
-    gcs::{self, Gcs},
+    gcs,
     http::{Client, Noise, digest_of, full, manifest},
     mock::Mock,
-    relay::Relay,
     wait_for,
 };
 use serde_json::{Value, json};
@@ -30,26 +32,6 @@ const LIMIT: Duration = Duration::from_secs(120);
 /// Delays with which the objects of a deleted image leave the first store after about 20 s.
 const SHORT: &str =
     "gc: {unsafedelays: true, grace: 6s, promise: 4s, deletedelay: 4s, sweepdelay: 4s, breaker: 'off'}\n";
-
-/// The mock of a bucket at Google, behind a line that can be cut.
-struct Bucket {
-    content: Gcs,
-    server: Mock,
-    way: Relay,
-}
-
-impl Bucket {
-    async fn start() -> Self {
-        let content = Gcs::default();
-        let served = content.clone();
-        let server = Mock::start(move |asked| ready(served.answer(&asked).map(full))).await.unwrap();
-        Self { content, way: Relay::start(&server.address).await.unwrap(), server }
-    }
-
-    fn driver(&self) -> Value {
-        json!({"gcs": {"bucket": gcs::BUCKET, "credentials": Gcs::key(&self.way.listen)}})
-    }
-}
 
 fn driver_of(storage: &Storage) -> Value {
     let mut driver = serde_yaml_ng::from_str::<Value>(&storage.yaml()).unwrap()["storage"].take();

@@ -84,6 +84,47 @@ async fn each_release_after_format_1_is_upgraded_node_by_node_under_load() {
 }
 
 #[tokio::test]
+#[ignore = "needs haproxy, releases"]
+async fn a_cluster_with_a_second_store_is_upgraded_under_load_and_goes_back() {
+    for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::level5::LEVEL) {
+        let second = tempfile::tempdir().unwrap();
+        let mut cluster = prepare(Cluster::builder(), 3);
+        for node in &mut cluster.nodes {
+            let root = second.path().display().to_string();
+            node.environment.push(("REGISTRY_BACKUP_STORE_FILESYSTEM_ROOTDIRECTORY".to_owned(), root));
+        }
+        let upload = filled(&mut cluster, release).await;
+        let balancer = Haproxy::start_shipped(&cluster.nodes).await.unwrap();
+        let load = Load::start(&balancer);
+
+        // Each version continues the archives of the other, and restores them.
+        for program in [server(), built(release).join("bin/flotilla"), server()] {
+            for number in 0..3 {
+                replace(&mut cluster, number, program.clone()).await;
+            }
+            let node = &cluster.nodes[0];
+            node.ask(&["store", "status", "--wait"]).await;
+            for store in [&[][..], &["--second"]] {
+                let mut drill = std::process::Command::new(&program);
+                drill
+                    .envs(node.environment.clone())
+                    .args(["restore", "--drill", "--hash"])
+                    .args(store)
+                    .arg(&node.config);
+                flotilla_tests::process::run(&mut drill, LIMIT).await.unwrap();
+            }
+        }
+        assert!(load.end().await > 0);
+
+        let first_copies = cluster.nodes.iter().map(|node| node.log_text().matches("copying all blobs").count());
+        assert_eq!(first_copies.sum::<usize>(), 1);
+        cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+        cluster.nodes[0].ask(&["store", "switch"]).await;
+        complete_upgrade(&cluster, release, &upload).await;
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs haproxy, releases, slapd"]
 async fn each_release_with_all_features_in_use_is_upgraded_node_by_node_under_load() {
     for release in RELEASES.into_iter().filter(|release| release.feature_level >= features::LEVEL) {

@@ -8,6 +8,7 @@ mod merges;
 mod moves;
 mod overlaps;
 mod restores;
+mod table;
 
 use crate::clients::check_tag;
 use bucket::Bucket;

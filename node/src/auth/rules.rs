@@ -1,5 +1,8 @@
 //! Rules and groups, prepared for requests. They know a caller only by its name and its groups.
 
+#[cfg(test)]
+mod tests;
+
 use super::{
     Right, Rule, Who,
     pattern::{Parts, Template, matches},
@@ -86,6 +89,8 @@ type Placed<'a> = (Option<&'a str>, usize, &'a Prepared);
 struct Prepared {
     /// Each with a pattern that matches all that it can match.
     repositories: Vec<(Template, String)>,
+    /// The parts that these have.
+    part_names: BTreeSet<String>,
     subjects: Vec<Subject>,
     rights: Vec<Right>,
     written: wire::PolicyRule,
@@ -109,6 +114,13 @@ pub(super) struct Reason<'a> {
     pub(super) rule: &'a wire::PolicyRule,
     /// Group through which it applies.
     pub(super) group: Option<&'a str>,
+}
+
+impl Reason<'_> {
+    /// The `tags` of a rule do not limit pulls.
+    pub(super) fn holds_for_all_tags(&self, right: Right) -> bool {
+        right == Right::Pull || self.rule.tags.is_empty()
+    }
 }
 
 /// True if `rights` include `right`. All but `report` include pulls: the responses to pushes and deletes would reveal the
@@ -139,9 +151,10 @@ impl Prepared {
 
     fn new(written: wire::PolicyRule, subjects: Vec<Subject>) -> Self {
         let repositories = written.repositories.iter().filter_map(|text| Template::parse(text));
-        let repositories = repositories.map(|template| (template.clone(), template.with_all("*"))).collect();
+        let repositories: Vec<_> = repositories.map(|template| (template.clone(), template.with_all("*"))).collect();
+        let part_names = repositories.iter().flat_map(|(template, _)| template.names()).map(str::to_owned).collect();
         let rights = written.rights.iter().filter_map(|name| Right::named(name)).collect();
-        Self { repositories, subjects, rights, written }
+        Self { repositories, part_names, subjects, rights, written }
     }
 }
 
@@ -378,27 +391,41 @@ impl Rules {
 
     /// Patterns of the repositories on which the caller has `right` for all tags.
     pub(super) fn patterns(&self, caller: Identity<'_>, right: Right) -> BTreeSet<String> {
-        let given = self.given(caller, right).into_iter();
-        given
-            .filter(|(_, reason)| right == Right::Pull || reason.rule.tags.is_empty())
-            .map(|(pattern, _)| pattern)
-            .collect()
+        let given = self.given_by(self.placed(&self.documents), caller, right).into_iter();
+        given.filter(|(_, reason)| reason.holds_for_all_tags(right)).map(|(pattern, _)| pattern).collect()
     }
 
-    /// Patterns of the repositories on which the caller has `right` for any tags, each with its reason.
-    pub(super) fn given<'a>(&'a self, caller: Identity<'a>, right: Right) -> Vec<(String, Reason<'a>)> {
-        let mut all = Vec::new();
-        for (namespace, number, rule) in self.giving(right) {
+    /// Patterns of the repositories on which the caller has `right` for any tags, each with its reason. If `pattern` lies in one
+    /// namespace, the documents of all others are not read.
+    pub(super) fn given<'a>(&'a self, caller: Identity<'a>, right: Right, pattern: &str) -> Vec<(String, Reason<'a>)> {
+        let spans_namespaces = namespace_of(pattern).unwrap_or(pattern).contains('*');
+        if spans_namespaces {
+            self.given_by(self.placed(&self.documents), caller, right)
+        } else {
+            self.given_by(self.placed_for(pattern), caller, right)
+        }
+    }
+
+    fn given_by<'a>(
+        &'a self,
+        rules: impl Iterator<Item = Placed<'a>>,
+        caller: Identity<'a>,
+        right: Right,
+    ) -> Vec<(String, Reason<'a>)> {
+        let mut given = Vec::new();
+        for (namespace, number, rule) in rules.filter(|(.., rule)| include(&rule.rights, right)) {
+            // Many users of a rule can mean the same caller. They must not multiply its repositories.
+            let mut seen: BTreeSet<(Option<&str>, Parts<'_>)> = BTreeSet::new();
             self.find(&rule.subjects, caller, |group, parts| {
-                all.extend(
-                    patterns(rule, parts).map(|pattern| {
-                        (pattern.into_owned(), Reason { number, namespace, rule: &rule.written, group })
-                    }),
-                );
+                let used_parts = parts.iter().copied().filter(|(name, _)| rule.part_names.contains(*name)).collect();
+                if seen.insert((group, used_parts)) {
+                    let reason = || Reason { number, namespace, rule: &rule.written, group };
+                    given.extend(patterns(rule, parts).map(|pattern| (pattern.into_owned(), reason())));
+                }
                 None::<()>
             });
         }
-        all
+        given
     }
 
     fn giving(&self, right: Right) -> impl Iterator<Item = Placed<'_>> {

@@ -4,13 +4,15 @@
 //! when its creator leaves, and loses what the policy takes from the team.
 
 use super::{Allowed, PREFIX};
-use crate::auth::{
-    Caller, Policy, Right, Role,
-    pattern::covers,
-    records::Error,
-    rules::{Identity, Reason, Rules},
+use crate::{
+    auth::{
+        Caller, Policy, Right, Role,
+        pattern::covers,
+        records::Error,
+        rules::{Identity, Reason, Rules},
+    },
+    clock,
 };
-use crate::clock;
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
 use std::collections::BTreeSet;
 
@@ -33,7 +35,7 @@ pub(super) struct User {
 
 /// True if one rule gives the right on all of `pattern`, at least for some tags.
 fn has(rules: &Rules, identity: Identity<'_>, right: Right, pattern: &str) -> bool {
-    rules.given(identity, right).iter().any(|(own, _)| covers(own, pattern))
+    rules.given(identity, right, pattern).iter().any(|(own, _)| covers(own, pattern))
 }
 
 /// The first right in a list that the rules do not give for all repositories and tags of its entry.
@@ -43,7 +45,10 @@ pub(in crate::auth) fn first_missing<'a>(
     allowed: &'a [Allowed],
 ) -> Option<(Right, &'a Allowed)> {
     let mut rights = allowed.iter().flat_map(|entry| entry.rights.iter().map(move |right| (*right, entry)));
-    rights.find(|(right, entry)| !rules.patterns(identity, *right).iter().any(|own| covers(own, &entry.pattern)))
+    rights.find(|(right, entry)| {
+        let given = rules.given(identity, *right, &entry.pattern);
+        !given.iter().any(|(own, reason)| reason.holds_for_all_tags(*right) && covers(own, &entry.pattern))
+    })
 }
 
 fn lacking(right: Right, entry: &Allowed) -> Error {
@@ -191,7 +196,7 @@ impl User {
             return has(rules, self.caller.identity(), right, pattern);
         }
         let given = rules
-            .given(self.caller.identity(), right)
+            .given(self.caller.identity(), right, pattern)
             .into_iter()
             .filter(|(own, reason)| covers(own, pattern) && is_fit(reason));
         // The narrowest rule is that of the team, and a wider one that of administrators.
@@ -219,11 +224,11 @@ impl User {
         let still_manages =
             team.repositories.iter().all(|pattern| has(rules, Identity::of_team(team), Right::Manage, pattern));
         // No colleagues stand for a user whom a document names, so such a robot passes to whoever has its newest secret.
-        let reasons = rules.given(Identity::of_team(team), Right::Manage);
-        let is_of_member = reasons.iter().any(|(own, reason)| {
-            reason.namespace.is_some()
-                && reason.group.is_none()
-                && team.repositories.iter().any(|pattern| covers(own, pattern))
+        let is_of_member = team.repositories.iter().any(|pattern| {
+            let reasons = rules.given(Identity::of_team(team), Right::Manage, pattern);
+            reasons
+                .iter()
+                .any(|(own, reason)| reason.namespace.is_some() && reason.group.is_none() && covers(own, pattern))
         });
         if still_manages && !is_of_member && (is_member || first_missing(rules, identity, allowed).is_none()) {
             Ok(team.clone())

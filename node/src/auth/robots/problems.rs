@@ -52,7 +52,8 @@ fn is_in_use(record: &wire::Robot) -> bool {
 fn has_lost_all_rights(rules: &Rules, record: &wire::Robot) -> bool {
     let Some(team) = &record.team else { return false };
     let is_kept = |entry: &Allowed| {
-        let mut given = entry.rights.iter().flat_map(|right| rules.given(Identity::of_team(team), *right));
+        let mut given =
+            entry.rights.iter().flat_map(|right| rules.given(Identity::of_team(team), *right, &entry.pattern));
         given.any(|(own, _)| covers(&own, &entry.pattern) || covers(&entry.pattern, &own))
     };
     !Allowed::of(record).iter().filter(|entry| team.repositories.contains(&entry.pattern)).any(is_kept)

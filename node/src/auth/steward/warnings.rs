@@ -187,8 +187,8 @@ fn names_in_use(view: &View) -> Result<BTreeSet<String>, metadata::Error> {
 pub(super) fn loss(before: &Rules, after: &Rules, name: &str, robot: &wire::Robot) -> Option<String> {
     let team = Identity::of_team(robot.team.as_ref()?);
     let is_lost = |right: Right, pattern: &str| {
-        let kept = after.given(team, right);
-        before.given(team, right).iter().any(|(own, had)| {
+        let kept = after.given(team, right, pattern);
+        before.given(team, right, pattern).iter().any(|(own, had)| {
             let reached = if covers(own, pattern) { pattern } else { own };
             let has_tags = |rule: &wire::PolicyRule| {
                 right == Right::Pull

@@ -1,7 +1,7 @@
 use super::{
-    Person, Policy, Right,
+    Person, Policy, Resource, Right,
     robots::{Allowed, Robot},
-    rules::Identity,
+    rules::{Identity, TokenReach},
     token::{Claims, Proof},
     workloads::Workload,
 };
@@ -63,9 +63,14 @@ impl Caller {
 
     /// The proof that makes a token for this caller end with the caller's secret or login.
     pub fn proof(&self, policy: &Policy) -> Option<Proof> {
+        self.proof_for(policy, &[Resource::catalog()])
+    }
+
+    /// The same for a token with only this `access`. The documents of other namespaces do not make it larger.
+    pub(crate) fn proof_for(&self, policy: &Policy, access: &[Resource]) -> Option<Proof> {
         match self {
             Self::Robot(robot) => Some(Proof::Robot { stamp: robot.stamp.clone() }),
-            Self::Person(person) => Some(person.proof(policy)),
+            Self::Person(person) => Some(person.proof(policy, &TokenReach::of(access))),
             Self::Workload(workload) => Some(workload.proof()),
             Self::Anonymous | Self::User(_) | Self::Guest(_) | Self::Bearer(..) => None,
         }

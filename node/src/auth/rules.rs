@@ -4,7 +4,7 @@
 mod tests;
 
 use super::{
-    Right, Rule, Who,
+    Resource, Right, Rule, Who,
     pattern::{Parts, Template, matches},
 };
 use crate::admission::Rate;
@@ -80,6 +80,27 @@ pub(super) struct NamespaceRules {
     pub(super) version: u64,
     rules: Vec<Prepared>,
     exempt: Vec<Subject>,
+}
+
+impl NamespaceRules {
+    fn subjects(&self) -> impl Iterator<Item = &Subject> {
+        self.rules.iter().flat_map(|rule| &rule.subjects).chain(&self.exempt)
+    }
+}
+
+/// The documents that can decide about the requests with a token.
+pub(super) enum TokenReach<'a> {
+    Everything,
+    Namespaces(BTreeSet<&'a str>),
+}
+
+impl<'a> TokenReach<'a> {
+    pub(super) fn of(access: &'a [Resource]) -> Self {
+        if access.iter().any(Resource::is_catalog) {
+            return Self::Everything;
+        }
+        Self::Namespaces(access.iter().filter_map(|resource| namespace_of(&resource.name)).collect())
+    }
 }
 
 /// A rule with its namespace, if it has one, and its position.
@@ -234,7 +255,7 @@ impl Rules {
     }
 
     pub(super) fn add_document(&mut self, namespace: String, document: Arc<NamespaceRules>) {
-        for subject in document.rules.iter().flat_map(|rule| &rule.subjects).chain(&document.exempt) {
+        for subject in document.subjects() {
             let Subject::Group(template) = subject else { continue };
             match template.as_literal() {
                 Some(group) => _ = self.groups_in_documents.insert(group.to_owned()),
@@ -347,13 +368,26 @@ impl Rules {
         })
     }
 
-    /// True if the policy or a document names the group.
-    pub(super) fn names_group(&self, group: &str) -> bool {
-        let mut subjects = self.rules.iter().flat_map(|rule| &rule.subjects).chain(self.singled_out());
-        self.parents.contains_key(group)
-            || self.groups_in_documents.contains(group)
-            || self.patterns_in_documents.iter().any(|template| template.bind(group).is_some())
-            || subjects.any(|subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some()))
+    /// True if a token needs the group: the policy names it, or a document that the token reaches.
+    pub(super) fn token_needs_group(&self, group: &str, reach: &TokenReach<'_>) -> bool {
+        let means_group =
+            |subject: &Subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some());
+        let mut in_policy = self.rules.iter().flat_map(|rule| &rule.subjects).chain(self.singled_out());
+        if self.parents.contains_key(group) || in_policy.any(means_group) {
+            return true;
+        }
+
+        match reach {
+            TokenReach::Everything => {
+                self.groups_in_documents.contains(group)
+                    || self.patterns_in_documents.iter().any(|template| template.bind(group).is_some())
+            }
+            TokenReach::Namespaces(names) => names
+                .iter()
+                .filter_map(|name| self.document(name))
+                .flat_map(|document| document.subjects())
+                .any(means_group),
+        }
     }
 
     /// True if `ignorepulls` names the caller.

@@ -43,13 +43,14 @@ impl Tickets {
         repository: &RepositoryName,
         digest: Digest,
     ) -> Result<String, own::Error> {
+        let pulls = Resource::repository(repository, &["pull"]);
         let (subject, proof) = match caller.claims() {
             Some(claims) => (claims.subject.as_deref(), claims.proof.clone()),
-            None => (caller.name(), caller.proof(&access.policy())),
+            None => (caller.name(), caller.proof_for(&access.policy(), std::slice::from_ref(&pulls))),
         };
         let actions = Vec::from_iter(matches!(caller, Caller::Guest(_)).then(|| GUEST.to_owned()));
         let blob = Resource { kind: BLOB.to_owned(), name: digest.to_string(), actions };
-        Ok(self.0.issue_for(subject, proof, vec![blob, Resource::repository(repository, &["pull"])]).await?.token)
+        Ok(self.0.issue_for(subject, proof, vec![blob, pulls]).await?.token)
     }
 
     /// The caller of a request for the blob `digest`. Its claims limit it to pulls from one repository.

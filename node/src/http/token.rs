@@ -12,12 +12,14 @@ use super::{
     headers,
     query::Query,
 };
-use crate::auth::{
-    self, Caller, NotVerified,
-    people::Freshness,
-    token::{Resource, granted, own},
+use crate::{
+    auth::{
+        self, Caller, NotVerified,
+        people::Freshness,
+        token::{Resource, granted, own},
+    },
+    metadata,
 };
-use crate::metadata;
 use http::{Method, Response, request::Parts};
 use serde::Serialize;
 use tracing::warn;
@@ -71,7 +73,7 @@ pub async fn answer(
     front.rename(&mut asked);
     let policy = front.access().policy();
     let access = granted(&asked, &policy, &caller);
-    let issued = match issuer.issue_for(caller.name(), caller.proof(&policy), access).await {
+    let issued = match issuer.issue_for(caller.name(), caller.proof_for(&policy, &access), access).await {
         Ok(issued) => issued,
         Err(own::Error::TooLarge) => return Err(Error::TooManyScopes),
         Err(own::Error::Metadata(error)) => return Err(error.into()),

@@ -24,6 +24,7 @@ pub use review::Round;
 use super::{
     NotVerified, Policy,
     records::{Records, unavailable},
+    rules::TokenReach,
     token::Proof,
 };
 use crate::{
@@ -111,9 +112,10 @@ impl Person {
         &self.groups
     }
 
-    /// A token without a login has only the groups that the policy names, because it must fit into a header.
-    pub(super) fn proof(&self, policy: &Policy) -> Proof {
-        let named = || self.groups.iter().filter(|group| policy.rules().names_group(group)).cloned().collect();
+    /// A token without a login has only the groups that rules within its reach name, because it must fit into a header.
+    pub(super) fn proof(&self, policy: &Policy, reach: &TokenReach<'_>) -> Proof {
+        let named =
+            || self.groups.iter().filter(|group| policy.rules().token_needs_group(group, reach)).cloned().collect();
         let source = self.source.clone();
         match (self.login.clone(), self.asked.revision) {
             (Some(id), _) => Proof::Login { id },

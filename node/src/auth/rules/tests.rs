@@ -34,3 +34,20 @@ fn the_users_of_a_rule_do_not_multiply_its_repositories() {
     add_document(&mut rules, "web", vec!["web/{u}".to_owned()], ["{u}", "{u}", "a{u}"].map(str::to_owned).into());
     assert_eq!(rules.given(ANN, Right::Pull, "web/**").len(), 2, "web/ann and web/nn");
 }
+
+#[test]
+fn a_token_has_only_the_groups_of_the_documents_that_it_reaches() {
+    let mut rules = Rules::default();
+    add_document(&mut rules, "pay", vec!["pay/docs".to_owned()], vec!["@ldap:{any}".to_owned()]);
+    add_document(&mut rules, "web", vec!["web/**".to_owned()], vec!["@ldap:web".to_owned()]);
+
+    let needs = |resource: Resource| {
+        let access = [resource];
+        ["ldap:web", "ldap:canteen"].map(|group| rules.token_needs_group(group, &TokenReach::of(&access)))
+    };
+    let pull = |repository: &str| Resource::repository(&repository.parse().unwrap(), &["pull"]);
+    assert_eq!(needs(pull("web/app")), [true, false]);
+    assert_eq!(needs(pull("base")), [false, false]);
+    assert_eq!(needs(pull("pay/docs")), [true, true]);
+    assert_eq!(needs(Resource::catalog()), [true, true]);
+}

@@ -51,7 +51,7 @@ impl Resource {
         self.kind == "repository" && self.name == repository.as_str()
     }
 
-    pub(super) fn is_catalog(&self) -> bool {
+    pub(in crate::auth) fn is_catalog(&self) -> bool {
         self.kind == "registry" && self.name == "catalog"
     }
 

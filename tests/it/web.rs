@@ -7,6 +7,7 @@ mod foreign;
 mod hostile;
 mod logins;
 mod namespaces;
+mod neighbours;
 mod search;
 mod signatures;
 

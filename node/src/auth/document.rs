@@ -29,6 +29,10 @@ const NAME_BYTES_MAX: usize = 512;
 const EXPANDED_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
 /// Maximum number of mistakes that are named.
 const MISTAKES_MAX: usize = 200;
+/// Longest word that is checked for a typo.
+const TYPO_BYTES_MAX: usize = 32;
+/// Longest list of the known words in a mistake.
+const ADVICE_BYTES_MAX: usize = 500;
 /// The place of a mistake that belongs to no key.
 const FILE: &str = "the file";
 const RULE: &str = "write `- {repositories: [\"team/**\"], users: [ann], rights: [pull, push]}`";
@@ -82,11 +86,18 @@ fn list(texts: &[String]) -> String {
 
 /// `did you mean …?`, or else the list of what is known.
 fn nearest(word: &str, known: &[&str]) -> String {
-    let distances = known.iter().map(|known| (strsim::osa_distance(&word.to_lowercase(), known), known));
-    match distances.min().filter(|(distance, _)| *distance <= 2) {
-        Some((_, near)) => format!("did you mean `{near}`?"),
-        None => format!("use {}", known.join(", ")),
+    // The cost of a distance is the product of both lengths, and a document chooses the names of its keys.
+    let comparable = known.iter().filter(|known| known.len().max(word.len()) <= TYPO_BYTES_MAX);
+    let distances = comparable.map(|known| (strsim::osa_distance(&word.to_lowercase(), known), known));
+    if let Some((_, near)) = distances.min().filter(|(distance, _)| *distance <= 2) {
+        return format!("did you mean `{near}`?");
     }
+
+    let mut advice = format!("use {}", known.join(", "));
+    if advice.len() > ADVICE_BYTES_MAX {
+        advice.replace_range(advice.floor_char_boundary(ADVICE_BYTES_MAX).., "…");
+    }
+    advice
 }
 
 impl Document {

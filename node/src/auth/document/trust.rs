@@ -139,7 +139,8 @@ impl Reader {
         let rules = self.items(document, ("trust", "trust rule"), &RULE_KEYS, RULE, Self::trust_rule);
         let known: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
         for (number, rule) in (1..).zip(&rules) {
-            for name in rule.signed_by.iter().filter(|name| !known.contains(&name.as_str())) {
+            let room = super::MISTAKES_MAX.saturating_sub(self.0.len());
+            for name in rule.signed_by.iter().filter(|name| !known.contains(&name.as_str())).take(room) {
                 let fix = if known.is_empty() { "add it to `keys`".to_owned() } else { nearest(name, &known) };
                 self.note(&format!("trust rule {number}"), format!("`keys` has no `{name}`"), fix);
             }

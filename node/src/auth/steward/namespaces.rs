@@ -1,22 +1,27 @@
 //! Reads, plans and applies the document of a namespace.
 
 use super::{Steward, WARNINGS_MAX, compare, warnings::loss};
-use crate::auth::{
-    confirmation::{retention, weigh},
-    document::Document,
-    records::Error,
-    rules::{ANYONE, Rules},
-};
 use crate::{
+    auth::{
+        confirmation::{retention, weigh},
+        document::Document,
+        records::Error,
+        rules::{ANYONE, Rules},
+    },
     clock,
     config::whole_yaml,
     keeping,
     metadata::{self, View},
 };
-use flotilla_proto::admin::access::{Mistake, Plan};
-use flotilla_proto::admin::namespaces::{ApplyNamespace, Settings, namespace_of};
-use flotilla_proto::metadata::{DOCUMENTS_MAX, NAMESPACES_LEVEL};
-use flotilla_proto::{browse::Time, wire::metadata as wire};
+use flotilla_proto::{
+    admin::{
+        access::{Mistake, Plan},
+        namespaces::{ApplyNamespace, Settings, namespace_of},
+    },
+    browse::Time,
+    metadata::{DOCUMENTS_MAX, NAMESPACES_LEVEL},
+    wire::metadata as wire,
+};
 
 /// Longest description of a change in the activity, in bytes.
 const SUMMARY_BYTES_MAX: usize = 1_000;
@@ -72,7 +77,7 @@ impl Steward<'_> {
 
         let policy_version = policy.version;
         let refuse = |plan| Ok(Planned { plan: Plan { is_new: false, ..plan }, record: None, policy_version });
-        let document = match Document::read_for(Some(name), text) {
+        let document = match read_document(name.to_owned(), text.to_owned()).await? {
             Ok(document) => document,
             Err(mistakes) => return refuse(Plan { version: in_force.version, mistakes, ..Plan::default() }),
         };
@@ -148,6 +153,12 @@ impl Steward<'_> {
             _ => Ok(Plan { version: replaces + 1, ..plan }),
         }
     }
+}
+
+/// Reads an owner's text, away from the threads that serve pulls.
+async fn read_document(namespace: String, text: String) -> Result<Result<Document, Vec<Mistake>>, metadata::Error> {
+    let read = tokio::task::spawn_blocking(move || Document::read_for(Some(&namespace), &text));
+    read.await.map_err(|error| metadata::Error::Unexpected(error.to_string()))
 }
 
 /// Compares a document with `owners`. A rule from before an operator has forbidden it does not hold up other changes.

@@ -140,11 +140,15 @@ impl Document {
             let _ = writeln!(text, "  {}: {}", Value::from(name.as_str()), list(members));
         }
         text += if self.rules.is_empty() { "rules: []\n" } else { "rules:\n" };
-        self.rules.iter().fold(text, |text, rule| text + "  - " + &line(rule) + "\n")
+        let text = self.rules.iter().fold(text, |text, rule| text + "  - " + &line(rule) + "\n")
             + &keep::write(&self.keep)
             + &trust::write(&self.trust)
             + &rates::write(&self.rates)
-            + &self.single_lines().map(|line| line + "\n").collect::<String>()
+            + &self.single_lines().map(|line| line + "\n").collect::<String>();
+
+        // Texts are quoted as in JSON, which allows some characters that YAML refuses.
+        let lines = text.lines().map(|line| flotilla_client::text::visible(line).into_owned() + "\n");
+        lines.collect::<String>().replace('\u{fffe}', "\\ufffe").replace('\u{ffff}', "\\uffff")
     }
 
     /// The keys that take one line each.

@@ -20,3 +20,13 @@ async fn the_mistakes_of_a_document_do_not_repeat_all_its_keys() {
     assert!(!mistakes.is_empty());
     assert!(mistakes.iter().all(|mistake| mistake["fix"].as_str().unwrap().len() < 600));
 }
+
+#[tokio::test]
+async fn a_document_with_odd_characters_can_be_read_back() {
+    let site = site_with_owners(&[]).await;
+    let text = r#"exceptions: [{repositories: 'payments/**', finding: CVE-2099-0001, until: 2099-01-01, reason: "a\u0092\u007f\uffffb"}]"#;
+    site.own("ApplyNamespace", json!({"text": text, "replaces": 0})).await;
+
+    let settings = site.own("GetNamespace", json!({})).await;
+    assert_eq!(settings["document"]["exceptions"][0]["reason"], "a\u{92}\u{7f}\u{ffff}b");
+}

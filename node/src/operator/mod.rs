@@ -42,6 +42,7 @@ pub use {crate::workers::gc::verify::Verifier, flotilla_proto::admin::Refused};
 
 use crate::{
     acme,
+    admission::Pool,
     audit::Audit,
     auth::Access,
     lifecycle::Lifecycle,
@@ -93,13 +94,13 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{
-    runtime::Handle,
-    sync::{OwnedSemaphorePermit, Semaphore},
-};
+use tokio::{runtime::Handle, sync::Semaphore};
 
 /// Maximum number of concurrent requests of operators, and of users.
 const REQUESTS_MAX: usize = 64;
+
+/// Counts a request toward its limit until it is dropped.
+type Place = Box<dyn Send>;
 /// Longest wait for the leader.
 const LEADER_WAIT: Duration = Duration::from_secs(20);
 
@@ -155,7 +156,8 @@ pub struct Operators {
     /// Runtime that answers the requests.
     runtime: Handle,
     places: Arc<Semaphore>,
-    places_of_users: Arc<Semaphore>,
+    /// For callers without a role, who share them fairly.
+    places_of_users: Arc<Pool>,
     addresses: OnceLock<Addresses>,
     secondary: OnceLock<Arc<SecondaryStore>>,
 }
@@ -186,7 +188,7 @@ impl Operators {
             lifecycle,
             runtime: Handle::current(),
             places,
-            places_of_users: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            places_of_users: Pool::new(REQUESTS_MAX as u64),
             addresses: OnceLock::new(),
             secondary: OnceLock::new(),
         })
@@ -216,13 +218,13 @@ impl Operators {
         let Ok(place) = self.places.clone().try_acquire_owned() else {
             return refusal(StatusCode::SERVICE_UNAVAILABLE, "too many concurrent operator requests; try again later");
         };
-        match self.execute(Sender::Operator(from), ask, place).await {
+        match self.execute(Sender::Operator(from), ask, Box::new(place)).await {
             Ok(json) => (StatusCode::OK.as_u16(), json),
             Err(error) => refusal(status_of(&error), &format!("{error:#}")),
         }
     }
 
-    async fn execute(self: Arc<Self>, from: Sender, ask: Ask, place: OwnedSemaphorePermit) -> anyhow::Result<Bytes> {
+    async fn execute(self: Arc<Self>, from: Sender, ask: Ask, place: Place) -> anyhow::Result<Bytes> {
         let answer = {
             let (this, _inside) = (self.clone(), self.runtime.enter());
             self.lifecycle.spawn(async move {

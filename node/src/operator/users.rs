@@ -1,20 +1,23 @@
 //! Requests that arrive at the public port. `User::authorize` checks the row of each in the table of requests. After that, a
 //! caller without a role acts with the permissions that the policy gives it, as in `/v2/`.
 
-use super::{Operators, Sender};
+use super::{Operators, Place, Sender};
 use crate::{
+    admission::Class,
     auth::{Caller, Delete, Policy, Pull, Push, Role},
     metadata::{self, MetadataStore as _, RequestInfo},
     registry::Error,
 };
 use bytes::Bytes;
-use flotilla_proto::admin::{
-    Refused,
-    ask::Ask,
-    namespaces::namespace_of,
-    operations::{Need, Operation},
+use flotilla_proto::{
+    admin::{
+        Refused,
+        ask::Ask,
+        namespaces::namespace_of,
+        operations::{Need, Operation},
+    },
+    oci::{ImageName, RepositoryName},
 };
-use flotilla_proto::oci::{ImageName, RepositoryName};
 use std::sync::Arc;
 
 /// The sender of a request at the public port.
@@ -100,8 +103,12 @@ impl Operators {
         if !has_role {
             user.authorize(self, &ask).await?;
         }
-        let places = if has_role { &self.places } else { &self.places_of_users };
-        let place = places.clone().try_acquire_owned().map_err(|_| Error::Busy)?;
+        let place: Place = if has_role {
+            Box::new(self.places.clone().try_acquire_owned().map_err(|_| Error::Busy)?)
+        } else {
+            let caller = user.caller.name().unwrap_or_default().into();
+            Box::new(self.places_of_users.try_take(&caller, Class::List, 1).ok_or(Error::Busy)?)
+        };
         let subject = ask.needs().into_iter().find(|(need, _)| matches!(need, Need::Pull | Need::Push | Need::Delete));
         let must_exist = subject
             .filter(|_| !matches!(ask, Ask::UndeleteRepository(_)))

@@ -1,6 +1,8 @@
 //! An owner stays within the operator's limits, and neither slows down nor sees other teams.
 
 use super::*;
+use flotilla_tests::mock::Mock;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 
 /// One node, on which bob owns `payments`.
 async fn site_with_owners(origins: &[&str]) -> Site {
@@ -29,4 +31,17 @@ async fn a_document_with_odd_characters_can_be_read_back() {
 
     let settings = site.own("GetNamespace", json!({})).await;
     assert_eq!(settings["document"]["exceptions"][0]["reason"], "a\u{92}\u{7f}\u{ffff}b");
+}
+
+#[tokio::test]
+async fn tests_of_a_silent_webhook_leave_room_for_other_owners() {
+    let silent = Mock::start(|_| std::future::pending()).await.unwrap();
+    let site = site_with_owners(&[&silent.url]).await;
+    site.own("AddWebhook", json!({"name": "ci", "url": silent.url})).await;
+
+    let test = |_| site.operate("bob", "TestWebhook", json!({"namespace": "payments", "name": "ci"}));
+    let mut tests: FuturesUnordered<_> = (0..80).map(test).collect();
+    tests.next().await.unwrap().expect(429).unwrap();
+
+    site.operate("ann", "GetNamespace", json!({"namespace": "web"})).await.expect(200).unwrap();
 }

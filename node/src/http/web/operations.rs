@@ -2,7 +2,7 @@
 
 use super::{
     Call,
-    call::{Failure, html},
+    call::{Failure, Writer, html},
     see_other,
     ui::AUTH,
 };
@@ -125,6 +125,25 @@ impl Page<'_> {
         error: Option<Error>,
         write: impl FnOnce(&Frame, Option<&str>) -> Markup + Send + 'static,
     ) -> Result<Response<Body>, Error> {
+        let writer = self.writer(error, write)?;
+        Ok(self.call.web.browser.finish(writer).await?)
+    }
+
+    /// The same for a page with the Markdown of a user. That can take long, so it waits for the caller's turn.
+    pub(super) async fn show_in_turn(
+        &self,
+        error: Option<Error>,
+        write: impl FnOnce(&Frame, Option<&str>) -> Markup + Send + 'static,
+    ) -> Result<Response<Body>, Error> {
+        let writer = self.writer(error, write)?;
+        Ok(self.call.web.browser.in_turn(writer).await?)
+    }
+
+    fn writer(
+        &self,
+        error: Option<Error>,
+        write: impl FnOnce(&Frame, Option<&str>) -> Markup + Send + 'static,
+    ) -> Result<Writer, Error> {
         let failure = match error {
             Some(error) if error::is_about_caller(&error) => return Err(error),
             error => error.as_ref().map(Failure::of),
@@ -132,6 +151,6 @@ impl Page<'_> {
         let status = failure.as_ref().map_or(StatusCode::OK, |failure| failure.status);
         let frame = self.frame.clone();
         let write = move || html(status, write(&frame, failure.as_ref().map(|failure| failure.message.as_str())));
-        Ok(self.call.web.browser.finish(write).await?)
+        Ok(Box::new(write))
     }
 }

@@ -5,10 +5,12 @@ use crate::{
     http::{body::Body, error::Error},
     web::repository as pages,
 };
-use flotilla_proto::admin::ask::{DeleteRepository, ListImages};
-use flotilla_proto::admin::keeping::{ListDeletedRepositories, Rollback, UndeleteRepository};
-use flotilla_proto::admin::repositories::{GetChart, GetDescription, SetDescription, TagImage};
 use flotilla_proto::{
+    admin::{
+        ask::{DeleteRepository, ListImages},
+        keeping::{ListDeletedRepositories, Rollback, UndeleteRepository},
+        repositories::{GetChart, GetDescription, SetDescription, TagImage},
+    },
     browse::Repository,
     oci::{Digest, RepositoryName},
 };
@@ -33,7 +35,7 @@ impl Page<'_> {
         }
         let repository = self.repository(name.as_str()).await?;
         let description = self.ask(GetDescription { repository: name.to_string() }).await?;
-        self.show(error, move |frame, failure| {
+        self.show_in_turn(error, move |frame, failure| {
             pages::about(frame, &repository, &description, typed.as_deref(), failure)
         })
         .await
@@ -110,6 +112,6 @@ impl Page<'_> {
     pub(super) async fn chart(&self, name: &str, digest: Digest) -> Result<Response<Body>, Error> {
         let chart = self.ask(GetChart { image: format!("{name}@{digest}") }).await?;
         let name = name.to_owned();
-        self.show(None, move |frame, _| pages::chart(frame, &name, &digest.to_string(), &chart)).await
+        self.show_in_turn(None, move |frame, _| pages::chart(frame, &name, &digest.to_string(), &chart)).await
     }
 }

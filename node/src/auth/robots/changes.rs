@@ -5,15 +5,20 @@ use super::{
     has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp, unknown,
 };
 use crate::{
-    auth::Access,
-    auth::records::{Error, Stored, hash},
+    auth::{
+        Access,
+        records::{Error, Stored, hash},
+    },
     clock,
     metadata::View,
 };
 use bytes::Bytes;
 use flotilla_client::words::duration;
 use flotilla_proto::{
-    admin::access::{self, CreateRobot, Credentials, LIFE, OVERLAP, RotateRobot},
+    admin::{
+        access::{self, CreateRobot, Credentials, LIFE, OVERLAP, RotateRobot},
+        namespaces::namespace_of,
+    },
     browse::Time,
     metadata::ROBOTS_MAX,
     time,
@@ -285,8 +290,8 @@ fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
     if view.cluster()?.access.is_some_and(|access| access.robots >= ROBOTS_MAX) {
         return Err(Error::Conflict(format!("there are {ROBOTS_MAX} robots already: delete some")));
     }
-    if let Some(own) = namespace(name)
-        && view.robots()?.iter().filter(|(other, _)| namespace(other) == Some(own)).count() >= NAMESPACE_ROBOTS_MAX
+    if let Some(own) = namespace_of(name)
+        && view.robots()?.iter().filter(|(other, _)| namespace_of(other) == Some(own)).count() >= NAMESPACE_ROBOTS_MAX
     {
         return Err(Error::Conflict(format!("{own} has {NAMESPACE_ROBOTS_MAX} robots already: delete some")));
     }

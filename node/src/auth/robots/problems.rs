@@ -12,8 +12,11 @@ use crate::{
     metadata::{self, View, query::Account},
 };
 use flotilla_client::words::duration;
-use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
-use std::{collections::BTreeSet, time::Duration};
+use flotilla_proto::{admin::namespaces::namespace_of, metadata::HOUR_MS, wire::metadata as wire};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 use tokio::time::Instant;
 
 /// A secret ends soon in the last quarter of its life, but not earlier than this.
@@ -74,29 +77,53 @@ fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
     })
 }
 
+/// Problems by the namespaces of their robots.
+#[derive(Default)]
+struct Findings(BTreeMap<String, Vec<String>>);
+
+impl Findings {
+    fn add(&mut self, robot: &str, text: String) {
+        let texts = self.0.entry(namespace_of(robot).unwrap_or_default().to_owned()).or_default();
+        if texts.last() != Some(&text) {
+            texts.push(text);
+        }
+    }
+
+    /// The first problem of each namespace, then the second, and so on. So one team cannot fill a list that is cut off.
+    fn interleaved(self) -> impl Iterator<Item = String> {
+        let mut ranked: Vec<(usize, String)> =
+            self.0.into_values().flat_map(|texts| texts.into_iter().enumerate()).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, text)| text)
+    }
+}
+
 impl Robots {
-    /// The problems that the records show.
+    /// The problems that the records show. Those of leavers come first.
     pub(crate) async fn problems(&self, access: &Access) -> Result<Vec<String>, metadata::Error> {
         let users = access.users_of_file().await;
         let policy = access.policy();
         let find = move |view: &View| {
             let mono = view.mono()?;
-            let mut problems = Vec::new();
+            let mut leavers = Findings::default();
+            let mut others = Findings::default();
             for (name, record) in view.robots()? {
-                problems.extend(ending(&name, &record, mono));
+                if let Some(text) = ending(&name, &record, mono) {
+                    others.add(&name, text);
+                }
                 if is_in_use(&record) && has_lost_all_rights(policy.rules(), &record) {
-                    problems.push(format!(
-                        "the robot {name} is in use, but the policy no longer gives its rights to its team"
-                    ));
+                    others.add(
+                        &name,
+                        format!("the robot {name} is in use, but the policy no longer gives its rights to its team"),
+                    );
                 }
                 for secret in record.secret.iter().chain(&record.former).filter(|secret| !has_ended(secret, mono)) {
                     if let Some(leaver) = leaver(view, &users, &record, secret)? {
-                        problems.push(format!("{leaver} has lost their access, but has received a secret of the robot {name} that still works"));
+                        leavers.add(&name, format!("{leaver} has lost their access, but has received a secret of the robot {name} that still works"));
                     }
                 }
             }
-            problems.dedup();
-            Ok(problems)
+            Ok(leavers.interleaved().chain(others.interleaved()).collect())
         };
         self.records.scan(find).await
     }

@@ -257,3 +257,20 @@ async fn the_secrets_of_a_removed_user_and_a_robot_without_rights_are_problems()
         "ann has lost their access, but has received a secret of the robot old that still works"
     );
 }
+
+#[tokio::test]
+async fn the_problems_of_one_team_hide_neither_a_leaver_nor_another_team() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    for (creator, name, team) in [("ann", "a", "pay"), ("ann", "b", "pay"), ("bob", "c", "web")] {
+        let robot = credentials(stage.create(creator, name, &[&format!("{team}/**:push")]).await);
+        stage.reach(&robot).await;
+    }
+    stage.apply("rules: [{repositories: '**', users: root, rights: pull}]").await;
+    let mut block = BlockAccount::default();
+    block.account = "bob".to_owned();
+    stage.cluster.access.steward().unwrap().block(block).await.unwrap();
+
+    let problems = stage.problems().await;
+    let starts: Vec<_> = problems.lines().map(|line| &line[..15]).collect();
+    assert_eq!(starts, ["bob has lost th", "the robot pay/a", "the robot web/c", "the robot pay/b"]);
+}

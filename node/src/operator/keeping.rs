@@ -93,8 +93,14 @@ impl Desk {
             bail!(Refused(format!("the trash has nothing of run {run} any more")));
         }
         let folder = format!("{}/", record.namespace);
-        self.ensure_room(&view, &folder, 1)?;
         drop(view);
+        if self.user().is_some() {
+            let view = self.registry().metadata().view()?;
+            let growth =
+                tokio::task::spawn_blocking(move || view.growth_by_undo(run)).await.context("the query failed")??;
+            self.ensure_room(&self.registry().metadata().view()?, &folder, &growth)?;
+        }
+
         let mut after = Bytes::new();
         loop {
             let step = self.change(wire::UndoRun { run, after }).await;
@@ -114,12 +120,12 @@ impl Desk {
         Ok(Undone { tags: record.restored, untagged: record.restored_untagged, left, goes_on })
     }
 
-    /// Fails if a caller without a role would exceed a quota by restoring `bytes` in a repository, or anywhere in a folder.
-    pub(super) fn ensure_room(&self, view: &View, path: &str, bytes: u64) -> Result<()> {
-        let applies =
-            |name: &str| paths(path).any(|above| above == name) || path.ends_with('/') && name.starts_with(path);
+    /// Fails if a caller without a role would exceed a quota by restoring these bytes in these repositories. All are within `path`.
+    pub(super) fn ensure_room(&self, view: &View, path: &str, growth: &[(String, u64)]) -> Result<()> {
         for (name, limit) in self.registry().rules(view, path)?.quotas() {
-            if self.user().is_some() && applies(name) && view.usage(name)?.bytes.saturating_add(bytes) > *limit {
+            let counted = growth.iter().filter(|(repository, _)| paths(repository).any(|above| above == name));
+            let added: u64 = counted.map(|(_, bytes)| bytes).sum();
+            if self.user().is_some() && added > 0 && view.usage(name)?.bytes.saturating_add(added) > *limit {
                 bail!(Refused(format!("the quota of {name} has no room for this: delete images, or ask an operator")));
             }
         }

@@ -85,7 +85,7 @@ impl Desk {
             let grant = self.permit::<Delete>(new_name.clone())?;
             self.registry().check_write(&grant).map_err(refusal)?;
             ensure!(grant.has_all_tags(), Refused(format!("this needs the right to delete all tags of {name}")));
-            self.ensure_room(&self.registry().metadata().view()?, &name, deleted.size)?;
+            self.ensure_room(&self.registry().metadata().view()?, &name, &[(name.clone(), deleted.size)])?;
         }
         if self.registry().check_local(&new_name).is_err() {
             bail!(Refused(format!("{new_name} belongs to an upstream: choose a name of proxy.local with --as")));

@@ -45,3 +45,24 @@ async fn tests_of_a_silent_webhook_leave_room_for_other_owners() {
 
     site.operate("ann", "GetNamespace", json!({"namespace": "web"})).await.expect(200).unwrap();
 }
+
+#[tokio::test]
+async fn an_undo_needs_room_for_what_it_restores() {
+    let site = site_with_owners(&[]).await;
+    let retention = "retention: [{repositories: 'payments/**', tags: '*', last: 1}]";
+    let plan = site.own("PlanNamespace", json!({"text": retention})).await;
+    site.own("ApplyNamespace", json!({"text": retention, "replaces": 0, "removes": plan["removals"]["number"]})).await;
+    site.image("payments/api", "v1", "amd64", 40_000).await;
+    site.image("payments/api", "v2", "amd64", 40_001).await;
+    let used = wait_for("the removal", LIMIT, || async {
+        site.own("GetNamespace", json!({})).await["used"].as_u64().filter(|used| *used < 80_000)
+    })
+    .await;
+
+    // The layer that both images share needs no room.
+    for (replaces, room, status) in [(1, 39_999, 409), (2, 40_001, 200)] {
+        let text = format!("quotas: [{{namespace: payments, bytes: {}}}]", used + room);
+        site.own("ApplyNamespace", json!({"text": text, "replaces": replaces})).await;
+        site.operate("bob", "UndoRun", json!({"run": 1})).await.expect(status).unwrap();
+    }
+}

@@ -40,12 +40,12 @@ pub use grant::{Cache, Delete, Everything, Grant, Kind, Listing, Pull, Push, Rig
 pub use htpasswd::Htpasswd;
 pub use login::{Login, Logins};
 pub(crate) use lookup::{ANONYMOUS, Lookup};
-pub(crate) use pattern::covers;
-pub(crate) use pattern::matches;
+pub(crate) use pattern::{covers, matches};
 pub use people::{People, Person};
 pub(crate) use policy::Role;
 pub use policy::{Denied, Policy, Rule, Who};
 pub use records::Error;
+pub(crate) use steward::Audience;
 pub use steward::Steward;
 pub use stored_logins::{Begun, StoredLogins};
 pub(crate) use tickets::Tickets;

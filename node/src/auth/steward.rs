@@ -12,7 +12,8 @@ mod who;
 use super::{
     Access, StoredLogins,
     confirmation::{confirm, succeed, weigh},
-    document::Document,
+    document::{self, Document},
+    pattern::{Template, matches},
     records::{Error, Records},
     robots::Robots,
 };
@@ -28,6 +29,26 @@ use std::sync::Arc;
 
 /// Maximum number of warnings in a plan.
 const WARNINGS_MAX: usize = 100;
+
+/// The reader of an answer about a repository.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Audience {
+    Operator,
+    /// May not read the policy, or learn the repositories of other teams.
+    Owner,
+}
+
+impl Audience {
+    /// A rule in one line. An owner sees only the patterns that match the repository.
+    fn line(self, rule: &wire::PolicyRule, repository: &str) -> String {
+        let mut shown = rule.clone();
+        if self == Self::Owner {
+            let may_match = |template: Template| matches(&template.with_all("*"), repository);
+            shown.repositories.retain(|pattern| Template::parse(pattern).is_some_and(may_match));
+        }
+        document::line(&shown)
+    }
+}
 
 /// Answers the requests of operators about the policy and accounts.
 pub struct Steward<'a> {

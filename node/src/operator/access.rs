@@ -2,16 +2,18 @@
 
 use super::{Desk, Operators, Sender, names::repository_name};
 use crate::auth::{
-    self, Steward, StoredLogins,
+    self, Audience, Steward, StoredLogins,
     robots::{Manager, Robots},
 };
 use anyhow::Context as _;
-use flotilla_proto::admin::{
-    Refused,
-    access::{CheckAccess, CreateRobot, Credentials, Verdict},
-    accounts::AccessList,
+use flotilla_proto::{
+    admin::{
+        Refused,
+        access::{CheckAccess, CreateRobot, Credentials, Verdict},
+        accounts::AccessList,
+    },
+    oci::RepositoryName,
 };
-use flotilla_proto::oci::RepositoryName;
 
 const STATELESS: &str = "this node has no metadata";
 
@@ -32,6 +34,10 @@ pub(super) fn manager(from: &Sender, desk: &Desk) -> anyhow::Result<Manager> {
     }
 }
 
+fn audience(desk: &Desk) -> Audience {
+    if desk.user().is_some() { Audience::Owner } else { Audience::Operator }
+}
+
 impl Operators {
     pub(super) fn steward(&self) -> anyhow::Result<Steward<'_>> {
         self.access.steward().context(STATELESS)
@@ -47,7 +53,7 @@ impl Operators {
 
     pub(super) async fn check_access(&self, desk: &Desk, asked: CheckAccess) -> anyhow::Result<Verdict> {
         let repository = self.name_in_rules(&asked.repository)?;
-        let mut verdict = self.steward()?.check(asked, &repository).await.map_err(refused)?;
+        let mut verdict = self.steward()?.check_for(audience(desk), asked, &repository).await.map_err(refused)?;
         // An owner learns only the group that matters.
         if desk.user().is_some() {
             verdict.groups.clear();
@@ -55,8 +61,8 @@ impl Operators {
         Ok(verdict)
     }
 
-    pub(super) async fn list_access(&self, repository: &str) -> anyhow::Result<AccessList> {
-        self.steward()?.who(self.name_in_rules(repository)?).await.map_err(refused)
+    pub(super) async fn list_access(&self, desk: &Desk, repository: &str) -> anyhow::Result<AccessList> {
+        self.steward()?.who(self.name_in_rules(repository)?, audience(desk)).await.map_err(refused)
     }
 
     /// Images of upstreams have several names, and rules see only one.

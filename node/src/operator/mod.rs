@@ -357,7 +357,7 @@ impl Operators {
             }
             Ask::TestAccess(asked) => reply::<TestAccess>(self.access.test(asked).await),
             Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(&desk, asked).await?),
-            Ask::ListAccess(asked) => reply::<ListAccess>(self.list_access(&asked.repository).await?),
+            Ask::ListAccess(asked) => reply::<ListAccess>(self.list_access(&desk, &asked.repository).await?),
             Ask::ListAccounts(asked) => {
                 reply::<ListAccounts>(self.steward()?.accounts(&asked.text).await.map_err(refused)?)
             }

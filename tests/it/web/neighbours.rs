@@ -66,3 +66,26 @@ async fn an_undo_needs_room_for_what_it_restores() {
         site.operate("bob", "UndoRun", json!({"run": 1})).await.expect(status).unwrap();
     }
 }
+
+#[tokio::test]
+async fn answers_about_access_show_an_owner_no_names_of_other_teams() {
+    let site = Site::of(1).await;
+    let node = &site.cluster.nodes[0];
+    let policy = json!({"rules": [
+        {"repositories": ["payments/**", "merger/**"], "users": "ann", "rights": "own"},
+        {"repositories": "payments/**", "users": "bob", "rights": "own"},
+    ]});
+    crate::access::apply(node, policy.to_string()).await;
+    for allow in ["merger/**:push", "payments/**:push"] {
+        parse(site.operate("ann", "CreateRobot", json!({"name": "ci", "allow": [allow]})).await);
+    }
+
+    let check = |user: &str| {
+        ("CheckAccess", json!({"repository": "payments/api", "user": user, "action": "pull", "groups": []}))
+    };
+    for (operation, request) in [("ListAccess", json!({"repository": "payments/api"})), check("ann"), check("ci")] {
+        let answer = parse(site.operate("bob", operation, request).await).to_string();
+        assert!(answer.contains("payments/**") && !answer.contains("merger"), "{answer}");
+    }
+    assert!(node.ask(&["access", "who", "payments/api", "--json"]).await.contains("merger/**"));
+}

@@ -87,6 +87,13 @@ impl Robots {
         Seen::read(&self.records.view().await?, manager)?.resolve(name)
     }
 
+    /// The full name of any robot. With a `namespace`, short names are only looked up there.
+    pub(in crate::auth) async fn full_name_within(&self, name: &str, namespace: Option<&str>) -> Result<String, Error> {
+        let mut seen = Seen::read(&self.records.view().await?, &Manager::of_operator())?;
+        seen.0.retain(|full, _| namespace.is_none() || namespace_of(full) == namespace || full == name);
+        seen.resolve(name)
+    }
+
     /// Creates a robot. That of a user belongs to their team.
     pub async fn create(&self, manager: &Manager, asked: CreateRobot) -> Result<Credentials, Error> {
         let CreateRobot { name, allow, life } = asked;

@@ -1,13 +1,16 @@
 //! `flotillactl access check`: decides as for a request, and names the reason.
 
-use super::{Steward, source_of};
+use super::{Audience, Steward, source_of};
 use crate::auth::{
-    Caller, Person, Policy, Right, Workload, document,
+    Caller, Person, Policy, Right, Workload,
     records::Error,
-    robots::{self, Manager, Robot},
+    robots::{self, Robot},
 };
 use flotilla_proto::{
-    admin::access::{CheckAccess, Verdict},
+    admin::{
+        access::{CheckAccess, Verdict},
+        namespaces::namespace_of,
+    },
     oci::RepositoryName,
 };
 use std::sync::Arc;
@@ -26,11 +29,21 @@ enum Note {
 impl Steward<'_> {
     /// Decides as for a request of the caller to `repository`.
     pub async fn check(&self, asked: CheckAccess, repository: &RepositoryName) -> Result<Verdict, Error> {
+        self.check_for(Audience::Operator, asked, repository).await
+    }
+
+    pub(crate) async fn check_for(
+        &self,
+        audience: Audience,
+        asked: CheckAccess,
+        repository: &RepositoryName,
+    ) -> Result<Verdict, Error> {
         let right = Right::named(&asked.action);
         let right = right.ok_or_else(|| {
             Error::Invalid("the action must be pull, push, delete, manage, own, scan or report".to_owned())
         })?;
-        let (caller, note) = self.caller(asked).await?;
+        let own_namespace = namespace_of(repository.as_str()).filter(|_| audience == Audience::Owner);
+        let (caller, note) = self.caller(asked, own_namespace).await?;
         let policy: Policy = self.access.policy();
         let entry = policy.entry(&caller, right, repository.as_str());
         let reason = if entry.is_none() { policy.reason(&caller, right, repository.as_str()) } else { None };
@@ -42,14 +55,20 @@ impl Steward<'_> {
             version: policy.version(),
             number: reason.as_ref().map(|reason| reason.number + 1),
             namespace: reason.as_ref().and_then(|reason| reason.namespace).map(str::to_owned),
-            rule: entry.map(ToString::to_string).or_else(|| Some(document::line(reason.as_ref()?.rule))),
+            rule: entry
+                .map(ToString::to_string)
+                .or_else(|| Some(audience.line(reason.as_ref()?.rule, repository.as_str()))),
             group: reason.and_then(|reason| reason.group).map(str::to_owned),
             groups: policy.rules().groups(caller.team().unwrap_or_else(|| caller.identity())).cloned().collect(),
             notes: note.map(|(Note::Refusal(text) | Note::Doubt(text))| text).into_iter().chain(limited).collect(),
         })
     }
 
-    async fn caller(&self, CheckAccess { user, groups, .. }: CheckAccess) -> Result<(Caller, Option<Note>), Error> {
+    async fn caller(
+        &self,
+        CheckAccess { user, groups, .. }: CheckAccess,
+        own_namespace: Option<&str>,
+    ) -> Result<(Caller, Option<Note>), Error> {
         self.records.view().await?;
         let user = self.normal_name(&user);
         let source = source_of(&user).filter(|source| *source != "robot");
@@ -78,7 +97,7 @@ impl Steward<'_> {
             let refusal = self.access.admit_user(user.as_str().into()).err();
             return Ok((Caller::User(user.into()), refusal.map(|reason| Note::Refusal(reason.to_string()))));
         }
-        match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user)).await {
+        match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user), own_namespace).await {
             Err(Error::Unknown(_)) if !user.starts_with(robots::PREFIX) => {
                 let text = format!("the password file of this node has no user {user}{}", self.prefix_advice());
                 let has_users = self.access.known_users().is_some() || !self.access.people().is_empty();
@@ -88,8 +107,9 @@ impl Steward<'_> {
         }
     }
 
-    async fn robot(&self, name: &str) -> Result<(Caller, Option<Note>), Error> {
-        let name = self.robots.full_name(&Manager::of_operator(), name).await?;
+    /// An owner's name without a namespace never means the robot of another team.
+    async fn robot(&self, name: &str, own_namespace: Option<&str>) -> Result<(Caller, Option<Note>), Error> {
+        let name = self.robots.full_name_within(name, own_namespace).await?;
         let view = self.records.metadata.view()?;
         let mono = view.mono()?;
         let record = view.robot(&name)?.ok_or_else(|| robots::unknown(&name))?;

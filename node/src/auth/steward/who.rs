@@ -1,9 +1,9 @@
 //! `flotillactl access who`: everybody who can reach a repository.
 
-use super::{Steward, source_of};
+use super::{Audience, Steward, source_of};
 use crate::{
     auth::{
-        Policy, Right, document,
+        Policy, Right,
         pattern::{Template, matches},
         people::accounts,
         records::Error,
@@ -26,13 +26,14 @@ const RIGHTS: [Right; 7] =
 struct Search {
     policy: Policy,
     repository: RepositoryName,
+    audience: Audience,
     list: AccessList,
 }
 
 impl Steward<'_> {
-    pub(crate) async fn who(&self, repository: RepositoryName) -> Result<AccessList, Error> {
+    pub(crate) async fn who(&self, repository: RepositoryName, audience: Audience) -> Result<AccessList, Error> {
         self.records.view().await?;
-        let mut search = Search { policy: self.access.policy(), repository, list: AccessList::default() };
+        let mut search = Search { policy: self.access.policy(), repository, audience, list: AccessList::default() };
         search.list.version = search.policy.version();
         if !self.access.people().is_empty() || !self.access.workloads().is_empty() {
             search.list.notes.push("jobs, and people who have never logged in, are shown only by their groups and by the names in the policy".to_owned());
@@ -52,18 +53,18 @@ impl Steward<'_> {
     }
 }
 
-fn entry(who: &str, reason: &Reason<'_>) -> AccessEntry {
-    let mut entry = AccessEntry::default();
-    who.clone_into(&mut entry.who);
-    entry.rights.clone_from(&reason.rule.rights);
-    entry.number = Some(reason.number + 1);
-    entry.namespace = reason.namespace.map(str::to_owned);
-    entry.rule = document::line(reason.rule);
-    entry.group = reason.group.map(str::to_owned);
-    entry
-}
-
 impl Search {
+    fn entry(&self, who: &str, reason: &Reason<'_>) -> AccessEntry {
+        let mut entry = AccessEntry::default();
+        who.clone_into(&mut entry.who);
+        entry.rights.clone_from(&reason.rule.rights);
+        entry.number = Some(reason.number + 1);
+        entry.namespace = reason.namespace.map(str::to_owned);
+        entry.rule = self.audience.line(reason.rule, self.repository.as_str());
+        entry.group = reason.group.map(str::to_owned);
+        entry
+    }
+
     fn add(&mut self, entries: impl IntoIterator<Item = AccessEntry>) {
         for entry in entries {
             self.list.count += 1;
@@ -81,7 +82,7 @@ impl Search {
             .flat_map(|right| self.policy.rules().reasons(identity, right, self.repository.as_str()));
         let by_rule: BTreeMap<_, Reason<'_>> =
             reasons.map(|reason| ((reason.namespace, reason.number), reason)).collect();
-        by_rule.values().map(|reason| entry(who, reason)).collect()
+        by_rule.values().map(|reason| self.entry(who, reason)).collect()
     }
 
     /// Adds the users of rules that are no single names, and the groups within groups.
@@ -89,7 +90,9 @@ impl Search {
         let policy = self.policy.clone();
         let repository = self.repository.clone();
         for reason in policy.rules().written_for(repository.as_str()) {
-            self.add(subjects(reason.rule, self.repository.as_str()).iter().map(|who| entry(who, &reason)));
+            for who in subjects(reason.rule, repository.as_str()) {
+                self.add([self.entry(&who, &reason)]);
+            }
         }
         for group in BTreeSet::from_iter(policy.rules().inner_groups()) {
             let entries = self
@@ -114,7 +117,7 @@ impl Search {
                 };
                 let mut found = AccessEntry::default();
                 match (reason, listed) {
-                    (Some(reason), _) => found = entry(who, &reason),
+                    (Some(reason), _) => found = self.entry(who, &reason),
                     (None, Some(listed)) => found.rule = listed.to_string(),
                     (None, None) => continue,
                 }

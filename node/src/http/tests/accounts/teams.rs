@@ -1,7 +1,7 @@
 //! The robots of teams, and the people who receive their secrets.
 
 use super::*;
-use crate::auth::{Caller, Push};
+use crate::auth::{Audience, Caller, Push};
 use flotilla_proto::admin::accounts::BlockAccount;
 
 const TEAMS: &str = r#"
@@ -213,7 +213,7 @@ async fn a_blocked_user_of_the_password_file_is_out_and_their_secrets_are_known(
     let states: Vec<_> =
         steward.accounts("").await.unwrap().accounts.into_iter().map(|account| account.state).collect();
     assert_eq!(states, ["blocked", "active", "active", "active"]);
-    let entries = steward.who("pay/api".parse().unwrap()).await.unwrap().entries;
+    let entries = steward.who("pay/api".parse().unwrap(), Audience::Operator).await.unwrap().entries;
     let entries: Vec<_> = entries.iter().map(|entry| format!("{} {}", entry.who, entry.number.unwrap_or(0))).collect();
     assert_eq!(
         entries.join(", "),

@@ -89,3 +89,18 @@ async fn answers_about_access_show_an_owner_no_names_of_other_teams() {
     }
     assert!(node.ask(&["access", "who", "payments/api", "--json"]).await.contains("merger/**"));
 }
+
+#[tokio::test]
+async fn a_blocked_chart_shows_no_values() {
+    let site = site_with_owners(&[]).await;
+    site.image("payments/api", "v1", "amd64", 1).await;
+    let path = site.write_markdown().await;
+    let digest = path.split_once('@').unwrap().1;
+    let chart = || site.operate("bob", "GetChart", json!({"image": "payments/chart:1.0.0"}));
+    chart().await.expect(200).unwrap();
+
+    let text = json!({"blocked": [{"digest": digest, "reason": "a leaked key"}]}).to_string();
+    site.own("ApplyNamespace", json!({"text": text, "replaces": 0})).await;
+    let refusal = chart().await.expect(409).unwrap();
+    assert!(String::from_utf8_lossy(&refusal.body).contains("a leaked key"));
+}

@@ -28,6 +28,8 @@ impl Browser {
             Ok(manifest.parts().iter().find(|part| part.media_type.0 == ARCHIVE).and_then(|part| part.digest()))
         });
         let archive = archive.await?.ok_or(Error::Invalid("this is not a Helm chart"))?;
+        self.ensure_not_blocked(grant, digest).await?;
+
         let read = async {
             let _turn = self.charts.acquire().await;
             let packed =
@@ -38,6 +40,18 @@ impl Browser {
             .await
             .map_err(|_| Error::Busy)??
             .map_err(|_| Error::Invalid("the chart is damaged, or too large to show"))
+    }
+
+    /// A chart may be blocked for a secret in its values. No caller is exempt from `blocked`.
+    async fn ensure_not_blocked(&self, grant: &Grant<Pull>, digest: Digest) -> Result<(), Error> {
+        let name = grant.repository().clone();
+        let body = self.read(move |view| Ok(view.manifest_body(repository(view, &name)?.id, &digest)?)).await?;
+
+        let objection = self.registry.objection(grant, (digest, &body.unwrap_or_default()), &|_| false).await?;
+        match objection.filter(|objection| objection.refuses).map(|objection| objection.ruling) {
+            Some(ruling) => Err(Error::Forbidden(format!("{} blocks this chart: {}", ruling.source(), ruling.reason))),
+            None => Ok(()),
+        }
     }
 }
 

@@ -57,7 +57,7 @@ impl Refusal {
 }
 
 /// Parses `Retry-After`: seconds, or a date. A date in the past means now.
-fn retry_after(text: &str) -> Option<Duration> {
+pub fn retry_after(text: &str) -> Option<Duration> {
     match text.parse() {
         Ok(seconds) => Some(Duration::from_secs(seconds)),
         Err(_) => {

@@ -1,7 +1,7 @@
 //! An owner stays within the operator's limits, and neither slows down nor sees other teams.
 
 use super::*;
-use flotilla_tests::mock::Mock;
+use flotilla_tests::mock::{Mock, reply};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 
 /// One node, on which bob owns `payments`.
@@ -103,4 +103,18 @@ async fn a_blocked_chart_shows_no_values() {
     site.own("ApplyNamespace", json!({"text": text, "replaces": 0})).await;
     let refusal = chart().await.expect(409).unwrap();
     assert!(String::from_utf8_lossy(&refusal.body).contains("a leaked key"));
+}
+
+#[tokio::test]
+async fn a_webhook_waits_as_long_as_its_receiver_asks() {
+    let chat = Mock::start(|_| async { reply(429, &[("retry-after", "4")], "") }).await.unwrap();
+    let site = site_with_owners(&[&chat.url]).await;
+    site.own("AddWebhook", json!({"name": "chat", "url": chat.url, "events": ["push"]})).await;
+
+    let began = std::time::Instant::now();
+    site.image("payments/api", "v1", "amd64", 1).await;
+    for attempt in ["the first attempt", "the second attempt"] {
+        wait_for(attempt, LIMIT, || async { chat.seen().pop() }).await;
+    }
+    assert!(began.elapsed() >= Duration::from_secs(4));
 }

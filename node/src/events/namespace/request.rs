@@ -10,9 +10,12 @@ use crate::{
     registry::new_id,
 };
 use bytes::Bytes;
-use flotilla_client::http::{Body, Client, Settings};
-use flotilla_proto::admin::namespaces::{AddWebhook, EVENTS};
-use flotilla_proto::{metadata::secret::is_erased, wire::metadata as wire};
+use flotilla_client::http::{Body, Client, Reply, Settings};
+use flotilla_proto::{
+    admin::namespaces::{AddWebhook, EVENTS},
+    metadata::secret::is_erased,
+    wire::metadata as wire,
+};
 use http::{HeaderValue, Request, StatusCode, header};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::timeout;
@@ -91,6 +94,8 @@ pub(super) struct Sent {
     pub(super) record: wire::Delivery,
     /// True if the same request should not be sent again.
     pub(super) is_final: bool,
+    /// The pause that the receiver has asked for.
+    pub(super) retry_after: Option<Duration>,
 }
 
 /// Sends an event once.
@@ -107,6 +112,8 @@ pub(super) async fn send(
     let answer = timeout(LIMIT, post(client, &hosts, target, body))
         .await
         .unwrap_or_else(|_| Err(format!("no response within {} s", LIMIT.as_secs())));
+    let retry_after = answer.as_ref().ok().and_then(requested_pause);
+    let answer = answer.map(|reply| reply.status);
     let accepted = answer.as_ref().is_ok_and(StatusCode::is_success);
     // These statuses are about this one event.
     let is_final = accepted || answer.as_ref().is_ok_and(|status| matches!(status.as_u16(), 400 | 413 | 422));
@@ -115,7 +122,12 @@ pub(super) async fn send(
     Ok(Sent {
         record: wire::Delivery { at_wall: clock::wall_ms(), event: cut(words::sentence(event)), accepted, result },
         is_final,
+        retry_after,
     })
+}
+
+fn requested_pause(reply: &Reply) -> Option<Duration> {
+    flotilla_client::error::retry_after(reply.headers.get(header::RETRY_AFTER)?.to_str().ok()?)
 }
 
 pub(crate) async fn send_test(
@@ -135,12 +147,7 @@ pub(crate) async fn send_test(
     Ok(send(&Client::new(Settings::default())?, metadata.view()?, namespace, target, &event).await?.record)
 }
 
-async fn post(
-    client: &Client,
-    hosts: &[String],
-    target: &wire::WebhookTarget,
-    body: Bytes,
-) -> Result<StatusCode, String> {
+async fn post(client: &Client, hosts: &[String], target: &wire::WebhookTarget, body: Bytes) -> Result<Reply, String> {
     let first = usable_url(target, hosts)?;
     let mut url = first.clone();
     for _ in 0..=REDIRECTS_MAX {
@@ -166,7 +173,7 @@ async fn post(
             Some(next) => {
                 url = allowed_url(&next.to_string(), hosts).map_err(|reason| format!("it redirects, but {reason}"))?
             }
-            None => return Ok(reply.status),
+            None => return Ok(reply),
         }
     }
     Err(format!("more than {REDIRECTS_MAX} redirects"))

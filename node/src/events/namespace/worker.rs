@@ -35,14 +35,16 @@ const PAGE: u64 = 100;
 /// First pause after a failure, and the longest. It doubles in between.
 const PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
+/// Longest pause that a receiver can ask for.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3_600);
 /// An event that is older than this is not sent any more.
 const AGE_MAX_MS: u64 = 24 * HOUR_MS;
 
 pub(crate) struct Dispatcher {
     metadata: Arc<dyn MetadataStore>,
     client: Client,
-    /// Each returns the id of its webhook, and true if nothing has failed.
-    tasks: JoinSet<(Bytes, bool)>,
+    /// Each returns the id of its webhook.
+    tasks: JoinSet<(Bytes, Outcome)>,
     /// The webhooks that have events to send, by their ids.
     busy: HashMap<Bytes, Attempts>,
     /// `Namespaces.events` when all webhooks were read last.
@@ -55,6 +57,29 @@ struct Attempts {
     next: Option<Instant>,
     /// Zero unless the last one has failed.
     pause: Duration,
+}
+
+/// The end of a task.
+#[derive(Clone, Copy)]
+enum Outcome {
+    Done,
+    /// An event must be sent again. `has_progressed` is true if the receiver has accepted others before it.
+    Failed {
+        has_progressed: bool,
+        retry_after: Option<Duration>,
+    },
+}
+
+impl Outcome {
+    const STUCK: Self = Self::Failed { has_progressed: false, retry_after: None };
+
+    fn next_pause(self, last_pause: Duration) -> Duration {
+        let Self::Failed { has_progressed, retry_after } = self else { return Duration::ZERO };
+
+        // Each attempt is recorded in the log. So without progress, a short `Retry-After` does not end the backoff.
+        let backoff = if has_progressed { PAUSE } else { (last_pause * 2).clamp(PAUSE, PAUSE_MAX) };
+        backoff.max(retry_after.unwrap_or_default().min(RETRY_AFTER_MAX))
+    }
 }
 
 /// A webhook that has events to send.
@@ -80,9 +105,9 @@ impl Dispatcher {
 
     fn collect_results(&mut self) -> anyhow::Result<()> {
         while let Some(ended) = self.tasks.try_join_next() {
-            let (id, is_well) = ended.inspect_err(|_| self.busy.clear())?;
+            let (id, outcome) = ended.inspect_err(|_| self.busy.clear())?;
             if let Some(attempts) = self.busy.get_mut(&id) {
-                attempts.pause = if is_well { Duration::ZERO } else { (attempts.pause * 2).clamp(PAUSE, PAUSE_MAX) };
+                attempts.pause = outcome.next_pause(attempts.pause);
                 attempts.next = Some(Instant::now() + attempts.pause);
             }
         }
@@ -122,7 +147,8 @@ impl Worker for Dispatcher {
             if is_due(attempts) && self.tasks.len() < places {
                 attempts.next = None;
                 self.tasks.spawn(
-                    job.run(self.metadata.clone(), self.client.clone()).map(|is_well| (id, is_well.unwrap_or(false))),
+                    job.run(self.metadata.clone(), self.client.clone())
+                        .map(|outcome| (id, outcome.unwrap_or(Outcome::STUCK))),
                 );
                 report.done += 1;
             }
@@ -144,8 +170,8 @@ fn jobs(view: &metadata::View) -> Result<Vec<Job>, metadata::Error> {
 }
 
 impl Job {
-    /// Sends the next events in their order, and records that. Returns false if one must be sent again.
-    async fn run(self, metadata: Arc<dyn MetadataStore>, client: Client) -> Result<bool, metadata::Error> {
+    /// Sends the next events in their order, and records that.
+    async fn run(self, metadata: Arc<dyn MetadataStore>, client: Client) -> Result<Outcome, metadata::Error> {
         let Self { namespace, name, target, cursor: before } = self;
         let view = metadata.view()?;
         let mut cursor = before.max(view.last_activity(&namespace)?.saturating_sub(ACTIVITY_MAX));
@@ -156,7 +182,7 @@ impl Job {
 
         let mut lost = cursor - before;
         let mut deliveries = Vec::new();
-        let mut is_well = true;
+        let mut outcome = Outcome::Done;
         while deliveries.len() < DELIVERIES_MAX
             && let Some((number, event)) = events.pop()
         {
@@ -166,8 +192,9 @@ impl Job {
             } else if is_wanted {
                 let sent = send(&client, metadata.view()?, &namespace, &target, &event).await?;
                 deliveries.push(sent.record);
-                is_well = sent.is_final;
-                if !is_well {
+                if !sent.is_final {
+                    let has_progressed = deliveries.iter().any(|delivery| delivery.accepted);
+                    outcome = Outcome::Failed { has_progressed, retry_after: sent.retry_after };
                     break;
                 }
             }
@@ -182,6 +209,25 @@ impl Job {
             });
         }
         metadata.change(wire::NoteDeliveries { namespace, name, id: target.id, cursor, deliveries }).await?;
-        Ok(is_well)
+        Ok(outcome)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pause_grows_only_without_progress_and_lasts_as_long_as_the_receiver_asks() {
+        for (has_progressed, retry_after, expected) in [
+            (false, None, 16),
+            (true, None, 1),
+            (true, Some(30), 30),
+            (false, Some(0), 16),
+            (false, Some(u64::MAX), 3_600),
+        ] {
+            let outcome = Outcome::Failed { has_progressed, retry_after: retry_after.map(Duration::from_secs) };
+            assert_eq!(outcome.next_pause(Duration::from_secs(8)), Duration::from_secs(expected));
+        }
     }
 }

@@ -5,6 +5,7 @@
 
 mod accounts;
 mod check;
+mod left_behind;
 mod namespaces;
 mod warnings;
 mod who;

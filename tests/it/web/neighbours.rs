@@ -118,3 +118,18 @@ async fn a_webhook_waits_as_long_as_its_receiver_asks() {
     }
     assert!(began.elapsed() >= Duration::from_secs(4));
 }
+
+#[tokio::test]
+async fn a_block_names_the_webhooks_and_documents_that_stay() {
+    let chat = Mock::start(|_| async { reply(200, &[], "") }).await.unwrap();
+    let site = site_with_owners(&[&chat.url]).await;
+    site.own("AddWebhook", json!({"name": "chat", "url": chat.url})).await;
+    let text = "rules: [{repositories: 'payments/**', users: kim, rights: push}]";
+    site.own("ApplyNamespace", json!({"text": text, "replaces": 0})).await;
+
+    for (user, expected) in [("bob", [true, false]), ("kim", [false, true]), ("eve", [false, false])] {
+        let page = site.cluster.nodes[0].ask(&["account", "block", user]).await;
+        let found = ["webhook delete payments chat", "namespace get payments"].map(|command| page.contains(command));
+        assert_eq!(found, expected, "{page}");
+    }
+}

@@ -99,7 +99,7 @@ pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
             node.show(&json!({ "released": released }), |_| {
                 output::line(&format!("released {}", count(released, "name")))?;
                 output::line(
-                    "The next account with a released name gets the rights that the policy gives to that name, even if its former holder is blocked.",
+                    "The next account with a released name gets the rights that the policy and the documents of namespaces give to that name, even if its former holder is blocked.",
                 )
             })
         }

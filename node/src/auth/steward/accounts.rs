@@ -1,6 +1,6 @@
 //! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
 
-use super::{Steward, source_of};
+use super::{Steward, left_behind::left_behind, source_of};
 use crate::{
     auth::{NotVerified, People, records::Error, robots, rules::Identity, stored_logins::open_logins},
     clock,
@@ -77,6 +77,10 @@ impl Steward<'_> {
                 .notes
                 .push("there is no refresh token, so changes at the provider show only at the next sign-in".to_owned());
         }
+        drop(view);
+
+        let policy = self.access.policy();
+        details.notes.extend(self.records.scan(move |view| left_behind(view, policy.rules(), &account)).await?);
         Ok(details)
     }
 

@@ -52,14 +52,16 @@ async fn an_undo_needs_room_for_what_it_restores() {
     let retention = "retention: [{repositories: 'payments/**', tags: '*', last: 1}]";
     let plan = site.own("PlanNamespace", json!({"text": retention})).await;
     site.own("ApplyNamespace", json!({"text": retention, "replaces": 0, "removes": plan["removals"]["number"]})).await;
-    site.image("payments/api", "v1", "amd64", 40_000).await;
+    let subject = site.image("payments/api", "v1", "amd64", 30_000).await;
+    let sbom = site.blob("payments/api", "text/spdx", vec![3; 10_000]).await;
+    site.manifest("payments/api", "", json!({"config": sbom, "layers": [], "subject": subject})).await;
     site.image("payments/api", "v2", "amd64", 40_001).await;
     let used = wait_for("the removal", LIMIT, || async {
-        site.own("GetNamespace", json!({})).await["used"].as_u64().filter(|used| *used < 80_000)
+        site.own("GetNamespace", json!({})).await["used"].as_u64().filter(|used| *used < 70_000)
     })
     .await;
 
-    // The layer that both images share needs no room.
+    // The SBOM needs room, too. The layer that both images share needs none.
     for (replaces, room, status) in [(1, 39_999, 409), (2, 40_001, 200)] {
         let text = format!("quotas: [{{namespace: payments, bytes: {}}}]", used + room);
         site.own("ApplyNamespace", json!({"text": text, "replaces": replaces})).await;

@@ -18,6 +18,11 @@ pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
         let runs = pattern.as_bytes().chunk_by(|a, b| *a == b'*' && *b == b'*');
         runs.map(|run| &run[..run.len().min(2)]).collect()
     }
+    // Most pairs are about different namespaces.
+    if !narrow.starts_with(wide.split('*').next().unwrap_or_default()) {
+        return false;
+    }
+
     let narrow = tokens(narrow);
     // For each length of a start of `narrow`: true if the tokens so far cover it.
     let mut covered = vec![false; narrow.len() + 1];

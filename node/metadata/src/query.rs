@@ -13,7 +13,6 @@ mod running;
 mod scans;
 mod space;
 mod trash;
-mod undo;
 mod untagged;
 
 use super::Error;

@@ -1620,6 +1620,50 @@ pub struct Policy {
     pub auditors: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "15")]
     pub owners: ::core::option::Option<OwnerLimits>,
+    /// From feature level 6 on:
+    ///
+    /// only in the policy
+    #[prost(message, repeated, tag = "16")]
+    pub suspensions: ::prost::alloc::vec::Vec<Suspension>,
+    /// only in the document of a namespace
+    #[prost(message, optional, tag = "17")]
+    pub assignment: ::core::option::Option<Assignment>,
+}
+/// The part of a namespace's document that only admins change. It is not in the text.
+///
+/// Apply acts when an epoch grows. So a standby that gets a copy of the document does the same, even if it has missed some versions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Assignment {
+    /// users and groups who have the right `own`, beside those of the policy
+    #[prost(string, repeated, tag = "1")]
+    pub owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// 0: the default of the policy
+    #[prost(uint64, tag = "2")]
+    pub quota_bytes: u64,
+    /// number of creations, transfers and deletions
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+    /// the last of them that has ended the webhooks
+    #[prost(uint64, tag = "4")]
+    pub team_epoch: u64,
+    /// the last of them that has ended the activity, and hidden the trash from users
+    #[prost(uint64, tag = "5")]
+    pub history_epoch: u64,
+    /// the document is empty, and stays only so that no version or epoch is used twice
+    #[prost(bool, tag = "6")]
+    pub deleted: bool,
+}
+/// A namespace that has lost all its owners by a change of the policy. Its document gives no rights, and its webhooks send nothing.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Suspension {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    /// the suspension is over when `Assignment.epoch` differs
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// a policy in which one of them is an owner again ends it, too
+    #[prost(string, repeated, tag = "3")]
+    pub former_owners: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RateRule {
@@ -2949,6 +2993,17 @@ pub struct Namespace {
     /// number of its newest run
     #[prost(uint64, tag = "6")]
     pub run: u64,
+    /// From feature level 6 on:
+    ///
+    /// as in `Assignment`; then `Namespaces.documents` does not count it
+    #[prost(bool, tag = "7")]
+    pub deleted: bool,
+    /// earlier runs belong to a former namespace of this name
+    #[prost(uint64, tag = "8")]
+    pub first_run: u64,
+    /// the same for the `tag_write` of repositories in the trash
+    #[prost(uint64, tag = "9")]
+    pub first_tag_write: u64,
 }
 /// Replaces the version before `document.version`, if the policy still has the version of the plan.
 #[derive(Clone, PartialEq, ::prost::Message)]

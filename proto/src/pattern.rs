@@ -36,7 +36,9 @@ fn matches_by_automaton(pattern: &[u8], name: &[u8]) -> bool {
     matched[name.len()]
 }
 
-/// The Shift-And algorithm. Bit N of `states` is set if token N can take the next byte of the name.
+/// Replaces the prefixes in `matched` with those that also match these further tokens.
+///
+/// This is the Shift-And algorithm. Bit N of `states` is set if token N can take the next byte of the name.
 fn extend_matches(tokens: &[&[u8]], name: &[u8], matched: &mut [bool]) {
     let mut literals = [0_u64; 256];
     let mut single_stars = 0_u64;

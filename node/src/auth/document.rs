@@ -15,7 +15,8 @@ use super::{
 use crate::config::whole_yaml;
 use flotilla_proto::{
     admin::access::{Mistake, POLICY_BYTES_MAX},
-    metadata::ACCOUNTS_LEVEL,
+    admin::namespaces::EACH_NAMESPACE,
+    metadata::{ACCOUNTS_LEVEL, OWNERSHIP_LEVEL},
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -74,6 +75,14 @@ pub(super) fn line(wire::PolicyRule { repositories, users, rights, tags, except 
 /// The trust rules in a document; `None` if it has mistakes.
 pub fn trust_rules(text: &str) -> Option<wire::TrustRules> {
     Some(Document::read(text).ok()?.trust)
+}
+
+fn too_new(place: &str, feature: &str, level: u32) -> Mistake {
+    Mistake {
+        place: place.to_owned(),
+        problem: format!("{feature} needs feature level {level}"),
+        fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
+    }
 }
 
 fn gives(rule: &wire::PolicyRule, right: Right) -> bool {
@@ -193,11 +202,13 @@ impl Document {
         } else {
             trust::needs_reports(&self.trust)?
         };
-        Some(Mistake {
-            place: place.to_owned(),
-            problem: format!("{feature} needs feature level {ACCOUNTS_LEVEL}"),
-            fix: "upgrade all nodes, then run flotillactl cluster upgrade".to_owned(),
-        })
+        Some(too_new(place, feature, ACCOUNTS_LEVEL))
+    }
+
+    /// The same for feature level 6.
+    pub(super) fn needs_level_6(&self) -> Option<Mistake> {
+        let has_default_quota = self.keep.quotas.iter().any(|quota| quota.namespace == EACH_NAMESPACE);
+        has_default_quota.then(|| too_new("quotas", "a default quota", OWNERSHIP_LEVEL))
     }
 
     /// The record of this document as `version`. Its text is `written` with that version, unless its layout does not allow that.

@@ -23,6 +23,7 @@ pub mod robots;
 mod rules;
 mod steward;
 mod stored_logins;
+pub(crate) mod suspension;
 #[cfg(test)]
 mod tests;
 mod tickets;
@@ -45,8 +46,8 @@ pub use people::{People, Person};
 pub(crate) use policy::Role;
 pub use policy::{Denied, Policy, Rule, Who};
 pub use records::Error;
-pub(crate) use steward::Audience;
 pub use steward::Steward;
+pub(crate) use steward::{Audience, Author, OwnershipChange};
 pub use stored_logins::{Begun, StoredLogins};
 pub(crate) use tickets::Tickets;
 pub use token::Resource;

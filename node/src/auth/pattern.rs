@@ -44,6 +44,11 @@ pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
 /// Values of the parts of a template, each with its name.
 pub(super) type Parts<'a> = Vec<(&'a str, &'a str)>;
 
+/// Replaces these parts in a text, and leaves its other ones.
+pub(super) fn fill_some(text: &str, parts: &Parts<'_>) -> String {
+    parts.iter().fold(text.to_owned(), |text, (name, value)| text.replace(&format!("{{{name}}}"), value))
+}
+
 /// A text with named parts.
 #[derive(Clone, Debug)]
 pub(super) struct Template {
@@ -119,6 +124,22 @@ impl Template {
             text.to_mut().extend([parts.iter().find(|part| part.0 == name)?.1, after]);
         }
         Some(text)
+    }
+
+    /// The parts that have exactly one value with which the template, as a pattern, matches the repository.
+    pub(super) fn parts_decided_by<'a>(&'a self, repository: &'a str) -> Parts<'a> {
+        self.names().filter_map(|name| Some((name, self.only_value(name, repository)?))).collect()
+    }
+
+    fn only_value<'a>(&self, name: &str, repository: &'a str) -> Option<&'a str> {
+        let fits = |value: &&str| {
+            let parts: Vec<_> = self.names().map(|part| (part, if part == name { *value } else { "*" })).collect();
+            self.fill(&parts).is_some_and(|pattern| matches(&pattern, repository))
+        };
+        let tails = repository.split('/').flat_map(|piece| (0..piece.len()).map(move |start| &piece[start..]));
+        let mut values = tails.flat_map(|tail| (1..=tail.len()).map(move |end| &tail[..end])).filter(fits);
+        let first = values.next()?;
+        values.all(|other| other == first).then_some(first)
     }
 
     /// The text with the same value in all parts.

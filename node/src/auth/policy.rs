@@ -80,7 +80,7 @@ impl Policy {
             let known = before.and_then(|before| before.rules().document(&name));
             let document = match known.filter(|known| known.version == record.version) {
                 Some(known) => known.clone(),
-                None => rules.prepare(view.document(&name)?),
+                None => rules.prepare(&name, view.document(&name)?),
             };
             rules.add_document(name, document);
         }

@@ -132,7 +132,7 @@ impl fmt::Display for Allowed {
 }
 
 /// True if an operator or an admin has created the robot.
-fn is_of_operator(record: &wire::Robot) -> bool {
+pub(super) fn is_of_operator(record: &wire::Robot) -> bool {
     record.team.is_none() && record.created_by.is_empty()
 }
 

@@ -1,11 +1,14 @@
 //! Rules and groups, prepared for requests. They know a caller only by its name and its groups.
 
+mod namespace;
 #[cfg(test)]
 mod tests;
 
+use namespace::{NamespaceRules, RuleIndex};
+
 use super::{
     Resource, Right, Rule, Who,
-    pattern::{Parts, Template, matches},
+    pattern::{Parts, Template, fill_some, matches},
 };
 use crate::admission::Rate;
 use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
@@ -45,6 +48,8 @@ pub(super) const ANONYMOUS: &str = "$anonymous";
 #[derive(Debug, Default)]
 pub(super) struct Rules {
     rules: Vec<Prepared>,
+    index: RuleIndex,
+    suspensions: Vec<wire::Suspension>,
     /// By their namespaces.
     documents: BTreeMap<String, Arc<NamespaceRules>>,
     /// The groups that documents name in full, and the patterns of further ones.
@@ -74,20 +79,6 @@ pub(super) struct Rules {
     pub(super) limits_tags: bool,
 }
 
-/// The rules of a namespace's document.
-#[derive(Debug)]
-pub(super) struct NamespaceRules {
-    pub(super) version: u64,
-    rules: Vec<Prepared>,
-    exempt: Vec<Subject>,
-}
-
-impl NamespaceRules {
-    fn subjects(&self) -> impl Iterator<Item = &Subject> {
-        self.rules.iter().flat_map(|rule| &rule.subjects).chain(&self.exempt)
-    }
-}
-
 /// The documents that can decide about the requests with a token.
 pub(super) enum TokenReach<'a> {
     Everything,
@@ -115,6 +106,8 @@ struct Prepared {
     subjects: Vec<Subject>,
     rights: Vec<Right>,
     written: wire::PolicyRule,
+    /// True for the rule that stands for the owners whom an admin has named.
+    is_assignment: bool,
 }
 
 #[derive(Debug)]
@@ -135,9 +128,27 @@ pub(super) struct Reason<'a> {
     pub(super) rule: &'a wire::PolicyRule,
     /// Group through which it applies.
     pub(super) group: Option<&'a str>,
+    prepared: &'a Prepared,
 }
 
-impl Reason<'_> {
+impl<'a> Reason<'a> {
+    fn new((namespace, number, prepared): Placed<'a>, group: Option<&'a str>) -> Self {
+        Self { number, namespace, rule: &prepared.written, group, prepared }
+    }
+
+    /// The number by which people find the rule; `None` if it is in no file.
+    pub(super) fn shown_number(&self) -> Option<usize> {
+        (!self.prepared.is_assignment).then_some(self.number + 1)
+    }
+
+    /// The users of the rule, if it applies to the repository. Parts that the repository decides are filled in.
+    pub(super) fn users_for(&self, repository: &str) -> BTreeSet<String> {
+        let templates = self.prepared.repositories.iter().filter(|(_, loose)| matches(loose, repository));
+        let bindings: BTreeSet<Parts<'_>> =
+            templates.map(|(template, _)| template.parts_decided_by(repository)).collect();
+        bindings.iter().flat_map(|parts| self.rule.users.iter().map(|user| fill_some(user, parts))).collect()
+    }
+
     /// The `tags` of a rule do not limit pulls.
     pub(super) fn holds_for_all_tags(&self, right: Right) -> bool {
         right == Right::Pull || self.rule.tags.is_empty()
@@ -175,7 +186,7 @@ impl Prepared {
         let repositories: Vec<_> = repositories.map(|template| (template.clone(), template.with_all("*"))).collect();
         let part_names = repositories.iter().flat_map(|(template, _)| template.names()).map(str::to_owned).collect();
         let rights = written.rights.iter().filter_map(|name| Right::named(name)).collect();
-        Self { repositories, part_names, subjects, rights, written }
+        Self { repositories, part_names, subjects, rights, written, is_assignment: false }
     }
 }
 
@@ -192,7 +203,8 @@ impl Rules {
             let rights = rights.iter().map(|right| right.as_str().to_owned()).collect();
             Prepared::new(wire::PolicyRule { repositories, users, rights, ..Default::default() }, subjects)
         };
-        Self { rules: rules.into_iter().map(prepare).collect(), ..Self::default() }
+        let rules: Vec<Prepared> = rules.into_iter().map(prepare).collect();
+        Self { index: RuleIndex::of(&rules), rules, ..Self::default() }
     }
 
     /// The rules of a policy. What this version cannot read permits nothing.
@@ -221,8 +233,11 @@ impl Rules {
         let rates = policy.rates.iter().map(rate).collect();
         let gives_scan = policy.rules.iter().flat_map(|rule| &rule.rights).any(|right| right == Right::Scan.as_str());
         let limits_tags = policy.rules.iter().any(|rule| !rule.tags.is_empty());
+        let rules: Vec<Prepared> = policy.rules.into_iter().map(prepare).collect();
         Self {
-            rules: policy.rules.into_iter().map(prepare).collect(),
+            index: RuleIndex::of(&rules),
+            rules,
+            suspensions: policy.suspensions,
             groups,
             parents,
             defined,
@@ -239,37 +254,6 @@ impl Rules {
         }
     }
 
-    /// The rules of a document, as far as this policy allows them.
-    pub(super) fn prepare(&self, document: wire::Policy) -> Arc<NamespaceRules> {
-        let prepare = |mut rule: wire::PolicyRule| {
-            rule.users.retain(|user| self.allows_public || user != ANYONE);
-            let subjects = subjects(&rule.users);
-            Prepared::new(rule, subjects)
-        };
-        let exempt = subjects(document.trust.iter().flat_map(|trust| &trust.rules).flat_map(|rule| &rule.exempt));
-        Arc::new(NamespaceRules {
-            version: document.version,
-            rules: document.rules.into_iter().map(prepare).collect(),
-            exempt,
-        })
-    }
-
-    pub(super) fn add_document(&mut self, namespace: String, document: Arc<NamespaceRules>) {
-        for subject in document.subjects() {
-            let Subject::Group(template) = subject else { continue };
-            match template.as_literal() {
-                Some(group) => _ = self.groups_in_documents.insert(group.to_owned()),
-                None => self.patterns_in_documents.push(template.clone()),
-            }
-        }
-        self.limits_tags |= document.rules.iter().any(|rule| !rule.written.tags.is_empty());
-        self.documents.insert(namespace, document);
-    }
-
-    pub(super) fn document(&self, namespace: &str) -> Option<&Arc<NamespaceRules>> {
-        self.documents.get(namespace)
-    }
-
     pub(super) fn is_admin(&self, caller: Identity<'_>) -> bool {
         self.find(&self.admins, caller, |_, _| Some(())).is_some()
     }
@@ -278,30 +262,22 @@ impl Rules {
         self.find(&self.auditors, caller, |_, _| Some(())).is_some()
     }
 
-    /// The rules of the policy, and then those of these documents.
-    fn placed<'a>(
-        &'a self,
-        documents: impl IntoIterator<Item = (&'a String, &'a Arc<NamespaceRules>)>,
-    ) -> impl Iterator<Item = Placed<'a>> {
-        let lists = documents.into_iter().map(|(name, document)| (Some(name.as_str()), &document.rules));
-        [(None, &self.rules)].into_iter().chain(lists).flat_map(|(namespace, rules)| {
-            rules.iter().enumerate().map(move |(number, rule)| (namespace, number, rule))
-        })
+    /// The rules of the policy, and then those of all documents.
+    fn placed(&self) -> impl Iterator<Item = Placed<'_>> {
+        let of_policy = self.rules.iter().enumerate().map(|(number, rule)| (None, number, rule));
+        of_policy.chain(self.documents.iter().flat_map(|(name, document)| document.in_force(name)))
     }
 
     /// The rules that can apply to a repository. Those of other namespaces are never among them.
     fn placed_for<'a>(&'a self, repository: &str) -> impl Iterator<Item = Placed<'a>> + use<'a> {
-        self.placed(namespace_of(repository).and_then(|name| self.documents.get_key_value(name)))
+        let of_policy = self.index.rules_for(repository).into_iter().map(|number| (None, number, &self.rules[number]));
+        let document = namespace_of(repository).and_then(|name| self.documents.get_key_value(name));
+        of_policy.chain(document.into_iter().flat_map(|(name, document)| document.in_force(name)))
     }
 
     /// The same as people write them.
     pub(super) fn written_for(&self, repository: &str) -> impl Iterator<Item = Reason<'_>> {
-        self.placed_for(repository).map(|(namespace, number, rule)| Reason {
-            number,
-            namespace,
-            rule: &rule.written,
-            group: None,
-        })
+        self.placed_for(repository).map(|placed| Reason::new(placed, None))
     }
 
     /// The rules as people write them.
@@ -421,7 +397,7 @@ impl Rules {
         fitting.filter_map(move |(namespace, number, rule)| {
             let fits = |parts: &Parts<'_>| patterns(rule, parts).any(|pattern| matches(&pattern, repository));
             let group = self.find(&rule.subjects, caller, |group, parts| fits(parts).then_some(group))?;
-            Some(Reason { number, namespace, rule: &rule.written, group })
+            Some(Reason::new((namespace, number, rule), group))
         })
     }
 
@@ -432,7 +408,7 @@ impl Rules {
 
     /// Patterns of the repositories on which the caller has `right` for all tags.
     pub(super) fn patterns(&self, caller: Identity<'_>, right: Right) -> BTreeSet<String> {
-        let given = self.given_by(self.placed(&self.documents), caller, right).into_iter();
+        let given = self.given_by(self.placed(), caller, right).into_iter();
         given.filter(|(_, reason)| reason.holds_for_all_tags(right)).map(|(pattern, _)| pattern).collect()
     }
 
@@ -441,7 +417,7 @@ impl Rules {
     pub(super) fn given<'a>(&'a self, caller: Identity<'a>, right: Right, pattern: &str) -> Vec<(String, Reason<'a>)> {
         let spans_namespaces = namespace_of(pattern).unwrap_or(pattern).contains('*');
         if spans_namespaces {
-            self.given_by(self.placed(&self.documents), caller, right)
+            self.given_by(self.placed(), caller, right)
         } else {
             self.given_by(self.placed_for(pattern), caller, right)
         }
@@ -460,7 +436,7 @@ impl Rules {
             self.find(&rule.subjects, caller, |group, parts| {
                 let used_parts = parts.iter().copied().filter(|(name, _)| rule.part_names.contains(*name)).collect();
                 if seen.insert((group, used_parts)) {
-                    let reason = || Reason { number, namespace, rule: &rule.written, group };
+                    let reason = || Reason::new((namespace, number, rule), group);
                     given.extend(patterns(rule, parts).map(|pattern| (pattern.into_owned(), reason())));
                 }
                 None::<()>
@@ -470,7 +446,7 @@ impl Rules {
     }
 
     fn giving(&self, right: Right) -> impl Iterator<Item = Placed<'_>> {
-        self.placed(&self.documents).filter(move |(.., rule)| include(&rule.rights, right))
+        self.placed().filter(move |(.., rule)| include(&rule.rights, right))
     }
 
     /// Calls `visit` for each way in which the subjects mean the caller, with the group and the parts, until it returns a value.

@@ -1,14 +1,18 @@
 //! Operations of operators on access. This file reads, plans and applies the policy.
 //!
 //! `warnings` finds what a policy probably does not mean. `check` and `who` say what it permits. `accounts` shows and blocks people.
-//! `namespaces` reads, plans and applies their documents.
+//! `namespaces` reads, plans and applies their documents, and `ownership` changes their owners.
 
 mod accounts;
 mod check;
 mod left_behind;
 mod namespaces;
+mod ownership;
 mod warnings;
 mod who;
+
+pub(crate) use namespaces::Author;
+pub(crate) use ownership::OwnershipChange;
 
 use super::{
     Access, StoredLogins,
@@ -17,13 +21,14 @@ use super::{
     pattern::{Template, matches},
     records::{Error, Records},
     robots::Robots,
+    suspension,
 };
-use crate::{clock, keeping};
+use crate::{clock, keeping, metadata::View};
 
 use flotilla_proto::{
     admin::access::{self, Mistake, Plan},
     browse::Time,
-    metadata::ACCOUNTS_LEVEL,
+    metadata::{ACCOUNTS_LEVEL, OWNERSHIP_LEVEL},
     wire::metadata as wire,
 };
 use std::sync::Arc;
@@ -116,12 +121,26 @@ impl Steward<'_> {
         };
         let warnings = self.warnings(&document).await?;
         let too_new = document.needs_level_5();
+        let default_quota = document.needs_level_6();
         let (mut plan, mut record) = compare(&in_force, document, text);
         plan.warnings = warnings;
         let cluster = self.records.metadata.view()?.cluster()?;
         if cluster.feature_level < ACCOUNTS_LEVEL {
             plan.mistakes.extend(too_new);
         }
+        if cluster.feature_level < OWNERSHIP_LEVEL {
+            plan.mistakes.extend(default_quota);
+        }
+
+        let find_suspensions = {
+            let in_force = in_force.clone();
+            let next = record.clone();
+            move |view: &View| suspension::plan(view, in_force, next)
+        };
+        let suspensions = self.records.scan(find_suspensions).await?;
+        record.suspensions = suspensions.suspensions;
+        plan.changes.extend(suspensions.changes);
+        plan.warnings.extend(suspensions.warnings);
 
         plan.warnings.extend(self.robot_warnings(in_force.clone(), record.clone()).await?);
         plan.mistakes.extend(succeed(&mut record, &in_force, &cluster));

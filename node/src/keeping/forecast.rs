@@ -6,6 +6,7 @@ use crate::metadata::query::{Order, Repository, RepositoryId};
 use crate::metadata::{ByNamespace, Error, View, state::holds::Hold};
 use flotilla_client::words::{count, size};
 use flotilla_proto::admin::keeping::{Removal, Removals};
+use flotilla_proto::admin::namespaces::namespace_of;
 use flotilla_proto::admin::replication::TakeoverPlan;
 use flotilla_proto::metadata::{HOUR_MS, REMOVAL_LEVEL};
 use flotilla_proto::oci::{Digest, content};
@@ -30,10 +31,13 @@ impl Rules {
         for (namespace, limit) in self.quotas.iter().filter(|(path, _)| format!("{path}/").starts_with(&folder)) {
             let used = view.usage(namespace)?.bytes;
             if used >= *limit {
-                warnings.push(format!("{namespace} has {} and is full at once: it takes no new images", size(used)));
+                warnings.push(full_at_once(namespace, used));
             } else if used == 0 {
                 warnings.push(format!("the namespace {namespace} has no images yet"));
             }
+        }
+        if own.is_none() {
+            warnings.extend(self.above_default_quota(view)?);
         }
         for (number, set) in (1..).zip(&self.immutable) {
             let rule = self.immutable_origin(number);
@@ -90,6 +94,28 @@ impl Rules {
         Ok((Some(removals), warnings))
     }
 
+    /// Warnings about the namespaces that the default quota leaves no room.
+    fn above_default_quota(&self, view: &View) -> Result<Vec<String>, Error> {
+        let Some(limit) = self.default_quota else { return Ok(Vec::new()) };
+        let mut warnings = Vec::new();
+        let mut after: Option<String> = None;
+        while warnings.len() < OTHERS_MAX
+            && let Some(repository) = view.repository_records("", after.as_deref(), 1)?.pop()
+        {
+            let namespace = namespace_of(&repository.name);
+            let path = namespace.unwrap_or(&repository.name);
+            let used = view.usage(path)?.bytes;
+            let is_above = used >= limit && !repository.cached && !self.quotas.contains_key(path);
+            if is_above && view.document(path)?.assignment.is_none_or(|assignment| assignment.quota_bytes == 0) {
+                warnings.push(full_at_once(path, used));
+            }
+
+            // `~` sorts after all names, so this skips the rest of the namespace.
+            after = Some(namespace.map_or_else(|| path.to_owned(), |name| format!("{name}/~")));
+        }
+        Ok(warnings)
+    }
+
     fn untagged_risk(&self, level: u32, has_delete_untagged: bool) -> Option<&'static str> {
         if level < REMOVAL_LEVEL {
             return has_delete_untagged
@@ -100,6 +126,10 @@ impl Rules {
             "no rule has `untagged`: the images that moved tags leave will count for the quotas after `undo`",
         )
     }
+}
+
+fn full_at_once(namespace: &str, used: u64) -> String {
+    format!("{namespace} has {} and is full at once: it takes no new images", size(used))
 }
 
 /// The warning if `last` keeps further tags of a repository, because their order is not known.

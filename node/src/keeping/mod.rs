@@ -13,7 +13,12 @@ use crate::metadata::{
     ByNamespace, Error, View,
     state::{holds, paths},
 };
-use flotilla_proto::{admin::namespaces::of_document, oci::content, pattern::matches, wire::metadata as wire};
+use flotilla_proto::{
+    admin::namespaces::{EACH_NAMESPACE, of_document},
+    oci::content,
+    pattern::matches,
+    wire::metadata as wire,
+};
 use parking_lot::RwLock;
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -31,6 +36,8 @@ pub struct Rules {
     immutable: Vec<wire::TagSet>,
     retention: Vec<wire::RetentionRule>,
     quotas: BTreeMap<String, u64>,
+    /// For each namespace that has no other quota.
+    default_quota: Option<u64>,
     guarded_version: u64,
     document: Option<Document>,
 }
@@ -107,7 +114,9 @@ impl Rules {
     pub fn new(policy: wire::Policy, applied_mono: u64) -> Self {
         let wire::KeepRules { immutable, retention, quotas, .. } = policy.keep.unwrap_or_default();
         let guarded_version = if immutable.is_empty() && quotas.is_empty() { 0 } else { policy.version };
-        let quotas = quotas.into_iter().map(|quota| (quota.namespace, quota.bytes)).collect();
+        let mut quotas: BTreeMap<String, u64> =
+            quotas.into_iter().map(|quota| (quota.namespace, quota.bytes)).collect();
+        let default_quota = quotas.remove(EACH_NAMESPACE);
         let retention_version = if policy.retention_version > 0 { policy.retention_version } else { policy.version };
         Self {
             version: policy.version,
@@ -116,6 +125,7 @@ impl Rules {
             immutable,
             retention,
             quotas,
+            default_quota,
             guarded_version,
             document: None,
         }
@@ -129,6 +139,13 @@ impl Rules {
         rules.applied_mono = self.applied_mono.max(record.applied_mono);
         rules.immutable.extend(immutable);
         rules.retention.extend(retention);
+
+        // A quota from the policy or from an admin replaces the default. One from the owners can only lower it.
+        let assigned = document.assignment.map(|assignment| assignment.quota_bytes).filter(|bytes| *bytes > 0);
+        let chosen = assigned.into_iter().chain(self.quotas.get(namespace).copied()).min();
+        if let Some(bytes) = chosen.or(self.default_quota) {
+            rules.quotas.insert(namespace.to_owned(), bytes);
+        }
         for wire::Quota { namespace, bytes } in quotas {
             rules.quotas.entry(namespace).and_modify(|limit| *limit = bytes.min(*limit)).or_insert(bytes);
         }
@@ -217,9 +234,15 @@ impl Rules {
         &self.quotas
     }
 
+    /// The limit of a path in bytes. That of a namespace may be the default.
+    pub(crate) fn quota(&self, path: &str) -> Option<u64> {
+        let is_namespace = !path.is_empty() && !path.contains('/');
+        self.quotas.get(path).copied().or(self.default_quota.filter(|_| is_namespace))
+    }
+
     /// The quotas of all namespaces that contain a repository.
     pub fn quotas_of(&self, repository: &str) -> Vec<wire::Quota> {
-        let quota = |path: &str| Some(wire::Quota { bytes: *self.quotas.get(path)?, namespace: path.to_owned() });
+        let quota = |path: &str| Some(wire::Quota { bytes: self.quota(path)?, namespace: path.to_owned() });
         paths(repository).filter_map(quota).collect()
     }
 

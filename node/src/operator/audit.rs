@@ -10,6 +10,7 @@ use flotilla_proto::{
         SetVoters, TransferLeader, Undelete,
     },
     admin::keeping::{Rollback, UndoRun},
+    admin::ownership::OWNERS_MAX,
     admin::replication::{Order, SiteOrder, SteerReplication, SteerSite},
     oci::Tag,
     oci::{Algorithm, Digest, ImageName, Reference, RepositoryName, Selector},
@@ -80,6 +81,10 @@ struct Change {
     namespace: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     source: Option<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    owners: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    quota: Option<String>,
 }
 
 /// Line for a request that was answered with `status`, with a line break; `None` if the request changes nothing.
@@ -96,7 +101,11 @@ pub(super) fn line(from: &Sender, ask: &Ask, status: u16) -> Option<Vec<u8>> {
     let time = clock::rfc3339(clock::wall_ms());
     let method = if matches!(
         ask,
-        Ask::DeleteRepository(_) | Ask::PurgeRepository(_) | Ask::DeleteImage(_) | Ask::DeleteRobot(_)
+        Ask::DeleteRepository(_)
+            | Ask::PurgeRepository(_)
+            | Ask::DeleteImage(_)
+            | Ask::DeleteRobot(_)
+            | Ask::DeleteNamespace(_)
     ) {
         "DELETE"
     } else {
@@ -279,6 +288,18 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
                 ..Change::default()
             },
         ),
+        Ask::CreateNamespace(asked) => {
+            ("create", of_namespace(&asked.namespace, &asked.owners, asked.quota.as_deref()))
+        }
+        Ask::TransferNamespace(asked) => (
+            "transfer",
+            Change {
+                mode: asked.keep_team.then_some("keep team"),
+                ..of_namespace(&asked.namespace, &asked.owners, None)
+            },
+        ),
+        Ask::DeleteNamespace(asked) => ("delete", of_namespace(&asked.namespace, &[], None)),
+        Ask::SetNamespaceQuota(asked) => ("quota", of_namespace(&asked.namespace, &[], Some(&asked.quota))),
         Ask::AddWebhook(asked) => ("create", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::DeleteWebhook(asked) => ("delete", of_webhook(repository(&asked.namespace), &asked.name)),
         Ask::TestWebhook(asked) => ("test", of_webhook(repository(&asked.namespace), &asked.name)),
@@ -339,6 +360,16 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::Inspect(_)
         | Ask::FindAffected(_)
         | Ask::GetAuditMarks(_) => ("read", Change::default()),
+    }
+}
+
+fn of_namespace(name: &str, owners: &[String], quota: Option<&str>) -> Change {
+    Change {
+        object: Some("namespace"),
+        namespace: Some(cut(name).to_owned()),
+        owners: owners.iter().take(OWNERS_MAX).map(|owner| cut(owner).to_owned()).collect(),
+        quota: quota.map(|quota| cut(quota).to_owned()),
+        ..Change::default()
     }
 }
 

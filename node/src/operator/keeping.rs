@@ -4,7 +4,7 @@ use super::{Desk, desk::refusal, names};
 use crate::{
     auth::Right,
     clock,
-    keeping::{Rules, runs_in},
+    keeping::runs_in,
     metadata::{View, state::paths},
     registry::Registry,
 };
@@ -63,7 +63,8 @@ impl Desk {
         for (run, wire::Run { policy_version: version, began_wall, tags, images, undone, namespace, .. }) in
             view.runs()?
         {
-            if !sees(&namespace) {
+            let is_hidden = self.user().is_some() && !view.is_run_of_present_namespace(run, &namespace)?;
+            if is_hidden || !sees(&namespace) {
                 continue;
             }
             let namespace = Some(namespace).filter(|name| !name.is_empty());
@@ -128,8 +129,8 @@ impl Desk {
             names::repository_name(&path)?;
         }
         let view = self.keeping_view().await?;
-        let rules = self.registry().rules(&view, &format!("{path}/"))?;
-        tokio::task::spawn_blocking(move || usage(&view, &rules, &path)).await.context("the query failed")?
+        let registry = self.registry().clone();
+        tokio::task::spawn_blocking(move || usage(&view, &registry, &path)).await.context("the query failed")?
     }
 }
 
@@ -153,10 +154,10 @@ pub(super) fn ensure_room(view: &View, path: &str, limit: u64, added: u64) -> Re
 }
 
 /// Adds up the counters of the repositories in a namespace.
-fn usage(view: &View, rules: &Rules, path: &str) -> Result<Usage> {
+fn usage(view: &View, registry: &Registry, path: &str) -> Result<Usage> {
+    let rules = registry.rules(view, &format!("{path}/"))?;
     let is_inside = |name: &str| path.is_empty() || paths(name).any(|above| above == path);
-    let empty =
-        |path: &str| Used { path: path.to_owned(), quota: rules.quotas().get(path).copied(), ..Used::default() };
+    let empty = |path: &str| Used { path: path.to_owned(), quota: rules.quota(path), ..Used::default() };
     let quotas = rules.quotas().keys().filter(|name| *name != path && is_inside(name));
     let mut parts: BTreeMap<_, _> = quotas.map(|name| (name.clone(), empty(name))).collect();
     let untagged = view.untagged_bytes(path, usize::MAX)?;
@@ -187,6 +188,11 @@ fn usage(view: &View, rules: &Rules, path: &str) -> Result<Usage> {
     }
     if total.repositories == 0 && total.quota.is_none() && parts.is_empty() && !path.is_empty() {
         bail!(Refused(format!("there is no repository in {path}; `flotillactl usage` shows all namespaces")));
+    }
+    if path.is_empty() {
+        for (path, part) in &mut parts {
+            part.quota = registry.rules(view, &format!("{path}/"))?.quota(path);
+        }
     }
     Ok(Usage { total, parts: parts.into_values().collect(), more, counting: !view.has_usage()? })
 }

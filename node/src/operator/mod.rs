@@ -14,6 +14,7 @@ mod metrics;
 mod names;
 mod namespaces;
 mod nodes;
+mod ownership;
 mod rehearsal;
 mod replication;
 mod repositories;
@@ -80,6 +81,7 @@ use flotilla_proto::{
             AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
             PlanNamespace, TestWebhook,
         },
+        ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
@@ -261,9 +263,13 @@ impl Operators {
             ),
             Ask::PlanNamespace(asked) => reply::<PlanNamespace>(self.plan_namespace(&desk, asked).await?),
             Ask::ApplyNamespace(asked) => reply::<ApplyNamespace>(self.apply_namespace(&desk, asked).await?),
+            Ask::CreateNamespace(asked) => reply::<CreateNamespace>(self.create_namespace(&desk, asked).await?),
+            Ask::TransferNamespace(asked) => reply::<TransferNamespace>(self.transfer_namespace(&desk, asked).await?),
+            Ask::DeleteNamespace(asked) => reply::<DeleteNamespace>(self.delete_namespace(&desk, asked).await?),
+            Ask::SetNamespaceQuota(asked) => reply::<SetNamespaceQuota>(self.set_namespace_quota(&desk, asked).await?),
             Ask::GetActivity(asked) => reply::<GetActivity>(desk.activity(asked).await?),
             Ask::ListWebhooks(asked) => reply::<ListWebhooks>(desk.webhooks(&asked.namespace).await?),
-            Ask::AddWebhook(asked) => desk.add_webhook(asked).await.and_then(reply::<AddWebhook>),
+            Ask::AddWebhook(asked) => self.add_webhook(&desk, asked).await.and_then(reply::<AddWebhook>),
             Ask::DeleteWebhook(asked) => desk.delete_webhook(asked).await.and_then(reply::<DeleteWebhook>),
             Ask::TestWebhook(asked) => reply::<TestWebhook>(desk.test_webhook(asked).await?),
             Ask::TagImage(asked) => reply::<TagImage>(desk.tag(asked).await?.to_string()),

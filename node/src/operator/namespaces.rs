@@ -2,11 +2,11 @@
 
 use super::{Desk, Operators, access::refused, names::repository_name};
 use crate::{
-    auth::{Right, Scope},
+    auth::{Author, Right, Scope, suspension},
     events::namespace as webhooks,
     metadata::{View, query::Order},
 };
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use flotilla_proto::admin::namespaces::{
     Activity, AddWebhook, ApplyNamespace, DeleteWebhook, Delivery, Entry, GetActivity, PlanNamespace, TestWebhook,
     Webhook, namespace_of,
@@ -25,7 +25,7 @@ pub(super) fn checked(namespace: &str) -> Result<&str> {
     ensure!(
         !namespace.contains('/') && repository_name(namespace).is_ok(),
         Refused(format!(
-            "{namespace:?} is not a namespace: write the part of a repository's name before its first slash"
+            "{namespace:?} is not a namespace: write the part of a repository's name before its first slash, in lower case"
         ))
     );
     Ok(namespace)
@@ -34,17 +34,34 @@ pub(super) fn checked(namespace: &str) -> Result<&str> {
 impl Operators {
     pub(super) async fn plan_namespace(&self, desk: &Desk, asked: PlanNamespace) -> Result<Plan> {
         let name = checked(&asked.namespace)?;
-        let planned = self.steward()?.plan_namespace(name, &asked.text).await.map_err(refused)?;
+        let planned = self.steward()?.plan_namespace(name, &asked.text, desk.author()).await.map_err(refused)?;
         desk.with_trust(planned.plan, Some(name), planned.record).await
     }
 
     pub(super) async fn apply_namespace(&self, desk: &Desk, asked: ApplyNamespace) -> Result<Plan> {
         checked(&asked.namespace)?;
-        self.steward()?.apply_namespace(asked, desk.actor(), desk.user().is_some()).await.map_err(refused)
+        self.steward()?.apply_namespace(asked, desk.actor(), desk.author()).await.map_err(refused)
+    }
+
+    pub(super) async fn add_webhook(&self, desk: &Desk, asked: AddWebhook) -> Result<()> {
+        let added = DeleteWebhook { namespace: asked.namespace.clone(), name: asked.name.clone() };
+        desk.add_webhook(asked).await?;
+
+        // A transfer that has overtaken this request has not seen the webhook.
+        if desk.user().is_some_and(|user| !self.access.newest_policy().owns(&user.caller, &added.namespace)) {
+            desk.delete_webhook(added).await?;
+            bail!(Refused("you no longer own this namespace".to_owned()));
+        }
+        Ok(())
     }
 }
 
 impl Desk {
+    fn author(&self) -> Author<'_> {
+        let may_delete = self.registry().settings().delete;
+        self.user().map_or(Author::Operator, |user| Author::Owner { caller: &user.caller, may_delete })
+    }
+
     /// The state with every acknowledged change, if the cluster can store the settings of teams.
     pub(super) async fn view_with_namespaces(&self) -> Result<View> {
         let view = self.view().await?;
@@ -86,10 +103,11 @@ impl Desk {
     pub(super) async fn webhooks(&self, namespace: &str) -> Result<Vec<Webhook>> {
         let view = self.view().await?;
         let hosts = webhooks::allowed_hosts(&view)?;
+        let suspended = suspension::explain(&view, namespace)?;
         let describe = |(_, name, record): (String, String, wire::Webhook)| {
             let target = record.target.unwrap_or_default();
             let mut webhook = Webhook::default();
-            webhook.problem = webhooks::usable_url(&target, &hosts).err();
+            webhook.problem = webhooks::usable_url(&target, &hosts).err().or_else(|| suspended.clone());
             webhook.name = name;
             webhook.origin = target.origin;
             webhook.added_by = target.added_by;
@@ -132,6 +150,9 @@ impl Desk {
 
     pub(super) async fn test_webhook(&self, TestWebhook { namespace, name }: TestWebhook) -> Result<Delivery> {
         let target = target_of(&self.view().await?, &namespace, &name)?;
+        if let Some(reason) = suspension::explain(&self.registry().metadata().view()?, &namespace)? {
+            bail!(Refused(reason));
+        }
         let sent = webhooks::send_test(self.registry().metadata().as_ref(), &namespace, &target, self.actor()).await?;
         self.change(wire::NoteDeliveries { namespace, name, id: target.id, cursor: 0, deliveries: vec![sent.clone()] })
             .await?;
@@ -156,7 +177,8 @@ fn delivery(stored: wire::Delivery) -> Delivery {
 /// The namespaces that a scope names, and those within it that have a repository or a document.
 fn namespaces_in(view: &View, scope: &Scope) -> Result<Vec<String>> {
     let named = scope.patterns().filter_map(namespace_of).filter(|name| !name.contains('*')).map(str::to_owned);
-    let mut names: BTreeSet<String> = named.chain(view.namespaces()?.into_iter().map(|(name, _)| name)).collect();
+    let with_document = view.namespaces()?.into_iter().filter(|(_, record)| !record.deleted).map(|(name, _)| name);
+    let mut names: BTreeSet<String> = named.chain(with_document).collect();
     let is_owned = |name: &str| scope.contains_all(&format!("{name}/"));
     names.retain(|name| is_owned(name));
     for start in scope.starts("") {

@@ -24,7 +24,7 @@ use tracing::info;
 /// Maximum number of repositories in an answer.
 const LISTED_MAX: usize = 10_000;
 /// Number of the reported references of a repository whose sources are named.
-const REPORTED_MAX: usize = 100;
+pub(super) const REPORTED_MAX: usize = 100;
 
 impl Desk {
     pub(super) async fn description(&self, repository: &str) -> Result<Description> {
@@ -122,10 +122,12 @@ impl Desk {
             Ok(deleted)
         };
         let scope = self.listing()?.scope();
-        view.trashed_repositories(name.as_ref(), LISTED_MAX)?
-            .into_iter()
-            .filter(|record| scope.contains(&record.name))
-            .map(describe)
-            .collect()
+        let mut visible = Vec::new();
+        for record in view.trashed_repositories(name.as_ref(), LISTED_MAX)? {
+            if scope.contains(&record.name) && (self.user().is_none() || view.is_trash_of_present_namespace(&record)?) {
+                visible.push(record);
+            }
+        }
+        visible.into_iter().map(describe).collect()
     }
 }

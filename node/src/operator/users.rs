@@ -79,11 +79,10 @@ impl User {
                 Need::OwnNamespace => self.owns(&subject),
                 Need::OwnRun => {
                     operators.raft.catch_up().await.map_err(typed)?;
-                    operators
-                        .raft
-                        .view()?
-                        .run(subject.parse().unwrap_or(0))?
-                        .is_some_and(|run| self.owns(&run.namespace))
+                    let view = operators.raft.view()?;
+                    let number = subject.parse().unwrap_or(0);
+                    let namespace = view.run(number)?.unwrap_or_default().namespace;
+                    self.owns(&namespace) && view.is_run_of_present_namespace(number, &namespace)?
                 }
                 // `Cluster`, `Admin` and `Audit`
                 _ => false,

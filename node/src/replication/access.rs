@@ -14,6 +14,8 @@ use std::collections::BTreeSet;
 const RESTORED: &str = "the home was restored, and the copy would undo later changes at the standby";
 const OWN: &str = "the standby has robots, documents or blocks that the home lacks, and the copy would remove them";
 const CHANGED: &str = "the standby has changes that the home lacks, and the copy would undo them";
+const TOO_OLD: &str =
+    "the standby lacks the owners, quotas and suspensions of namespaces: upgrade it to feature level 6";
 /// Stands for the id of the standby while a copy is incomplete, so that its part does not count as a change there.
 const INCOMPLETE: &str = "incomplete";
 /// Number of the differences that a reason names.
@@ -23,6 +25,11 @@ fn names(copy: &AccessCopy) -> BTreeSet<(&str, &String)> {
     let robots = copy.robots.iter().map(|robot| ("robot", &robot.name));
     let documents = copy.documents.iter().map(|document| ("document", &document.name));
     robots.chain(documents).chain(copy.blocks.iter().map(|block| ("block", &block.account))).collect()
+}
+
+fn needs_level_6(copy: &AccessCopy) -> bool {
+    let mut all = copy.documents.iter().flat_map(|named| &named.document).chain(&copy.policy);
+    all.any(|policy| policy.assignment.is_some() || !policy.suspensions.is_empty())
 }
 
 /// The reason to wait for an operator. `last` has the record of the last copy.
@@ -94,12 +101,14 @@ impl Course {
             return Ok(Some(reason));
         }
         let from = home.cluster_id.clone();
+        let home_needs_level_6 = needs_level_6(&home);
         self.note_access(&from, INCOMPLETE, &access_hash(standby)).await?;
         target.ask::<()>(Kind::PutAccess(home)).await?;
         let copied: AccessCopy = target.ask(Kind::GetAccess(self.get_access())).await?;
         let to = copied.cluster_id.clone();
+        let has_lost_fields = home_needs_level_6 && !needs_level_6(&copied);
         self.note_access(&from, &to, &access_hash(copied)).await?;
-        Ok(None)
+        Ok(has_lost_fields.then(|| TOO_OLD.to_owned()))
     }
 }
 

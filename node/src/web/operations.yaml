@@ -760,6 +760,12 @@ components:
           type:
           - string
           - 'null'
+        left_behind:
+          default: []
+          description: The working robot secrets, the webhooks and the places in namespaces that outlast the account, one line each.
+          items:
+            type: string
+          type: array
         logins:
           description: Its logins. Those of users of the password file are not recorded.
           items:
@@ -1429,6 +1435,23 @@ components:
           type: integer
       required:
       - used
+      type: object
+    OpNamespaceChange:
+      description: The effects of one of these requests, in words.
+      properties:
+        changes:
+          description: One line for each thing that is added (`+`) or removed (`-`).
+          items:
+            type: string
+          type: array
+        warnings:
+          description: Rights and settings that stay, although the admin may expect them to end.
+          items:
+            type: string
+          type: array
+      required:
+      - changes
+      - warnings
       type: object
     OpObject:
       description: An object of the store.
@@ -2168,6 +2191,12 @@ components:
         namespace:
           description: Name of the namespace.
           type: string
+        owners:
+          default: []
+          description: The users and groups whom the policy or an admin has made its owners. Its document can name further ones.
+          items:
+            type: string
+          type: array
         policy:
           description: The rules of the policy about tags, bytes and trust that can apply here, one line each.
           items:
@@ -2179,6 +2208,11 @@ components:
           minimum: 0
           type:
           - integer
+          - 'null'
+        suspension:
+          description: If it is suspended, an explanation of that.
+          type:
+          - string
           - 'null'
         text:
           description: The document as YAML.
@@ -3109,6 +3143,44 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Accepts a pairing from an earlier release whose account may not pair sites.
+  /operations/CreateNamespace:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opCreateNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+                owners:
+                  default: []
+                  description: Users and `@groups` who get the right `own`. It may be empty if the policy names an owner.
+                  items:
+                    type: string
+                  type: array
+                quota:
+                  description: Limit of its size, like `500GiB`. Without it, the default of the policy applies.
+                  type:
+                  - string
+                  - 'null'
+              required:
+              - namespace
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpNamespaceChange'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Creates a namespace whose name is not in use.
   /operations/CreateRobot:
     post:
       description: Needs the right `manage`, and a password in place of a stored login.
@@ -3178,6 +3250,41 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Deletes a tag, or a manifest with its tags.
+  /operations/DeleteNamespace:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opDeleteNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                dry_run:
+                  default: false
+                  description: Only report what would change.
+                  type: boolean
+                force:
+                  default: false
+                  description: Also if some of its images are reported to run.
+                  type: boolean
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+              required:
+              - namespace
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpNamespaceChange'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Moves the repositories of a namespace to the trash, and deletes its document, robots, webhooks and activity.
   /operations/DeleteRepository:
     post:
       description: Needs the right `delete` for `name`.
@@ -4350,6 +4457,37 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Replaces the description of a repository.
+  /operations/SetNamespaceQuota:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opSetNamespaceQuota
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+                quota:
+                  description: A size like `500GiB`, or `default`.
+                  type: string
+              required:
+              - namespace
+              - quota
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpNamespaceChange'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Changes the quota of a namespace.
   /operations/ShowAccount:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -4537,6 +4675,47 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Sends a test message to a webhook.
+  /operations/TransferNamespace:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opTransferNamespace
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                dry_run:
+                  default: false
+                  description: Only report what would change.
+                  type: boolean
+                keep_team:
+                  default: false
+                  description: Keep the rules of the document, the robots and the webhooks.
+                  type: boolean
+                namespace:
+                  description: Name of the namespace.
+                  type: string
+                owners:
+                  default: []
+                  description: They replace the owners that an admin has named before. It may be empty if the policy names an owner.
+                  items:
+                    type: string
+                  type: array
+              required:
+              - namespace
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpNamespaceChange'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Gives a namespace with its images to other owners, and ends a suspension.
   /operations/UnblockAccount:
     post:
       description: Needs a place in `admins` of the policy.

@@ -121,6 +121,9 @@ pub struct Details {
     pub logins: Vec<Login>,
     /// The robot secrets that the person has received, and that the cluster still has a record of.
     pub secrets: Vec<ReceivedSecret>,
+    /// The working robot secrets, the webhooks and the places in namespaces that outlast the account, one line each.
+    #[serde(default)]
+    pub left_behind: Vec<String>,
     /// Limits of what the cluster knows about it.
     pub notes: Vec<String>,
 }

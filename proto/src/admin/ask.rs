@@ -20,6 +20,7 @@ use super::namespaces::{
     PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
+use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace};
 use super::replication::{
     self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
 };
@@ -194,6 +195,10 @@ asks! {
     SwitchStore => stores::StoreChange, changes, [Cluster];
     ReplaceStore => stores::StoreChange, changes, [Cluster];
     ListBrokenImages => stores::BrokenImages, reads, [Audit];
+    CreateNamespace => NamespaceChange, changes, [Admin];
+    TransferNamespace => NamespaceChange, changes, [Admin];
+    DeleteNamespace => NamespaceChange, changes, [Admin];
+    SetNamespaceQuota => NamespaceChange, changes, [Admin];
 }
 
 impl Ask {
@@ -202,6 +207,8 @@ impl Ask {
         match self {
             Self::Collect(collect) => !collect.dry_run,
             Self::UpgradeCluster(upgrade) => !upgrade.dry_run,
+            Self::TransferNamespace(transfer) => !transfer.dry_run,
+            Self::DeleteNamespace(delete) => !delete.dry_run,
             other => other.operation().changes,
         }
     }

@@ -16,6 +16,7 @@ pub mod namespaces;
 #[cfg(test)]
 mod openapi;
 pub mod operations;
+pub mod ownership;
 mod problems;
 mod proxy;
 pub mod replication;

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// Largest document of a namespace in bytes.
 pub const DOCUMENT_BYTES_MAX: usize = 64 << 10;
+/// In the `quotas` of the policy, this stands for each namespace that has no other quota.
+pub const EACH_NAMESPACE: &str = "*";
 /// The kinds of events to which a webhook can subscribe.
 pub const EVENTS: [&str; 7] = ["push", "delete", "finding", "blocked", "quota", "retention", "settings"];
 
@@ -57,6 +59,11 @@ pub struct Settings {
     pub used: u64,
     /// Limit of that size.
     pub quota: Option<u64>,
+    /// The users and groups whom the policy or an admin has made its owners. Its document can name further ones.
+    #[serde(default)]
+    pub owners: Vec<String>,
+    /// If it is suspended, an explanation of that.
+    pub suspension: Option<String>,
 }
 
 /// The key `owners` of the policy.

@@ -83,7 +83,8 @@ pub const IMPROVEMENTS: &[&str] = &[
     "the pairing with another site ends when its account loses the right to pair, and older pairings by accounts without that \
      right are reported; a standby that gets its access from the home refuses users' changes of robots and documents; \
      docker's pushes take less CPU time, and blobs that came in chunks can be redirected; one node and the second store \
-     serve pulls, and the leader's heartbeats no longer slow down a versioned bucket",
+     serve pulls, and the leader's heartbeats no longer slow down a versioned bucket; admins create, transfer and delete \
+     namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -148,6 +149,8 @@ pub const LARGE_BLOBS_LEVEL: u32 = 6;
 pub const HEARTBEAT_LEVEL: u32 = 6;
 /// Feature level from which a second push of a blob leaves its bytes in place if the cluster has a second store.
 pub const KEPT_COPIES_LEVEL: u32 = 6;
+/// Feature level from which namespaces are created, transferred, suspended and deleted, and have a default quota.
+pub const OWNERSHIP_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

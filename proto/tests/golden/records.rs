@@ -332,8 +332,26 @@ fn records_of_namespaces_keep_their_bytes() {
     check_record("cluster_with_namespaces", wire::Cluster { namespaces: Some(namespaces), ..Default::default() });
     check_record(
         "namespace",
-        wire::Namespace { version: 1, revision: 2, applied_mono: 3, guarded_version: 1, retention_rules: 4, run: 5 },
+        wire::Namespace {
+            version: 1,
+            revision: 2,
+            applied_mono: 3,
+            guarded_version: 1,
+            retention_rules: 4,
+            run: 5,
+            ..Default::default()
+        },
     );
+    check_record(
+        "deleted_namespace",
+        wire::Namespace { deleted: true, first_run: 1, first_tag_write: 2, ..Default::default() },
+    );
+    let owners = vec!["ldap:ann".to_owned()];
+    let suspension = wire::Suspension { namespace: "pay".to_owned(), epoch: 1, former_owners: owners.clone() };
+    check_record("policy_with_suspension", wire::Policy { suspensions: vec![suspension], ..Default::default() });
+    let assignment =
+        wire::Assignment { owners, quota_bytes: 1, epoch: 4, team_epoch: 3, history_epoch: 2, deleted: true };
+    check_record("assigned_document", wire::Policy { assignment: Some(assignment), ..Default::default() });
     let owners = wire::OwnerLimits { public: true, exceptions: true, webhooks: vec!["chat.test".to_owned()] };
     check_record(
         "policy_with_owners",

@@ -98,10 +98,11 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
 
 fn list_access(list: &AccessList) -> anyhow::Result<()> {
     let row = |entry: &AccessEntry| {
-        let rule = entry.number.map_or_else(
-            || format!("its own list: {}", entry.rule),
-            |number| format!("rule {number}{}", of_document(entry.namespace.as_deref())),
-        );
+        let rule = match (entry.number, entry.namespace.as_deref()) {
+            (Some(number), namespace) => format!("rule {number}{}", of_document(namespace)),
+            (None, Some(namespace)) => format!("an admin's choice as owner of {namespace}"),
+            (None, None) => format!("its own list: {}", entry.rule),
+        };
         let group = entry.group.as_ref().map(|group| format!(", through @{group}")).unwrap_or_default();
         [with_display_name(&entry.who, entry.display_name.as_deref()), entry.rights.join(","), rule + &group]
     };
@@ -156,6 +157,7 @@ fn describe(verdict: &Verdict, what: &str) -> anyhow::Result<()> {
             format!("by rule {number}{}: {rule}", of_document(namespace.as_deref()))
         }
         (Some(rule), Some(number)) => format!("by rule {number} of {rules}: {rule}"),
+        (Some(_), None) if namespace.is_some() => "as an owner whom an admin has named".to_owned(),
         (Some(entry), None) => format!("by its own list: {entry}"),
         (None, _) if user.starts_with("robot:") => "its list does not have this, or its team does not".to_owned(),
         (None, _) => format!("no rule of {rules} gives this"),

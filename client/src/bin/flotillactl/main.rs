@@ -29,6 +29,7 @@ mod named_host;
 mod namespace;
 mod node;
 mod output;
+mod ownership;
 mod pki;
 mod pod;
 mod policy;
@@ -112,7 +113,7 @@ enum Command {
     /// Show and change the policy: access control, retention, immutable tags, quotas and trust rules
     #[command(subcommand)]
     Policy(policy::Policy),
-    /// Show and change the members and rules of a team's namespace
+    /// Create, transfer and delete the namespaces of teams, and change their members and rules
     #[command(subcommand, alias = "namespaces")]
     Namespace(namespace::Namespace),
     /// Manage the webhooks of a namespace

@@ -1,10 +1,10 @@
 //! The command `namespace`.
 
-use crate::{Node, output, policy};
+use crate::{Node, output, ownership, policy};
 use clap::Subcommand;
 use flotilla_proto::admin::{
     access::Plan,
-    namespaces::{ApplyNamespace, Entry, GetActivity, GetNamespace, ListNamespaces, PlanNamespace},
+    namespaces::{ApplyNamespace, Entry, GetActivity, GetNamespace, ListNamespaces, PlanNamespace, Settings},
 };
 use flotilla_proto::time;
 use std::{path::PathBuf, process::ExitCode};
@@ -17,6 +17,12 @@ pub(crate) enum Namespace {
     /// List the namespaces that you own
     #[command(alias = "ls", after_help = "flotillactl namespace list")]
     List,
+    /// Show the owners, the size and the quota of a namespace
+    #[command(after_help = "flotillactl namespace show pay")]
+    Show {
+        /// Name of the namespace
+        namespace: String,
+    },
     /// Print the settings of a namespace as YAML
     #[command(after_help = "flotillactl namespace get pay > pay.yml")]
     Get {
@@ -53,6 +59,8 @@ pub(crate) enum Namespace {
         /// Name of the namespace
         namespace: String,
     },
+    #[command(flatten)]
+    Ownership(ownership::Ownership),
 }
 
 pub(crate) async fn run(node: &Node, command: Namespace) -> anyhow::Result<ExitCode> {
@@ -62,6 +70,8 @@ pub(crate) async fn run(node: &Node, command: Namespace) -> anyhow::Result<ExitC
             true => output::line("you own no namespace"),
             false => output::lines("", names),
         })?,
+        Namespace::Ownership(command) => ownership::run(node, command).await?,
+        Namespace::Show { namespace } => node.show(&asked.ask(GetNamespace { namespace }).await?, summarize)?,
         Namespace::Get { namespace } => {
             node.show(&asked.ask(GetNamespace { namespace }).await?, |settings| output::raw(&settings.text))?
         }
@@ -91,6 +101,14 @@ pub(crate) async fn run(node: &Node, command: Namespace) -> anyhow::Result<ExitC
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn summarize(settings: &Settings) -> anyhow::Result<()> {
+    let owners = if settings.owners.is_empty() { "none".to_owned() } else { settings.owners.join(", ") };
+    output::line(&format!("owners: {owners}"))?;
+    output::line(&format!("used:   {}", output::size(settings.used)))?;
+    output::line(&format!("quota:  {}", settings.quota.map_or_else(|| "none".to_owned(), output::size)))?;
+    output::lines("warning: ", settings.suspension.as_slice())
 }
 
 fn describe(entry: &Entry) -> anyhow::Result<()> {

@@ -203,7 +203,7 @@ fn describe(found: &browse::Repository) -> String {
 }
 
 /// Asks a question on the terminal. Everything but yes means no.
-fn agrees(question: &str) -> anyhow::Result<bool> {
+pub(crate) fn agrees(question: &str) -> anyhow::Result<bool> {
     let mut answer = Vec::new();
     write!(io::stderr(), "{question} [y/N] ")
         .and_then(|()| io::stdin().lock().take(ANSWER_MAX).read_until(b'\n', &mut answer))

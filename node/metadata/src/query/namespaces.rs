@@ -11,7 +11,7 @@ impl View {
         Ok(namespaces::record_for(self.tables(), cluster, repository)?)
     }
 
-    /// The namespaces that have a document, by name. Apply limits their number.
+    /// The namespaces that have a document, by name, with the deleted ones. Apply limits the number of the others.
     #[doc(hidden)]
     pub fn namespaces(&self) -> Result<Vec<(String, wire::Namespace)>, Error> {
         let all = scan(self.tables(), Table::Namespace, &[], usize::MAX)?.into_iter();
@@ -23,6 +23,18 @@ impl View {
     #[doc(hidden)]
     pub fn document(&self, namespace: &str) -> Result<wire::Policy, Error> {
         Ok(get(self.tables(), &key(Table::Document, &[namespace.as_bytes()]))?.unwrap_or_default())
+    }
+
+    /// False if the namespace of a run was deleted or created since.
+    #[doc(hidden)]
+    pub fn is_run_of_present_namespace(&self, number: u64, namespace: &str) -> Result<bool, Error> {
+        Ok(number >= self.namespace_of(&self.cluster()?, &format!("{namespace}/"))?.first_run)
+    }
+
+    /// The same for a repository in the trash.
+    #[doc(hidden)]
+    pub fn is_trash_of_present_namespace(&self, repository: &wire::Repository) -> Result<bool, Error> {
+        Ok(repository.tag_write >= self.namespace_of(&self.cluster()?, &repository.name)?.first_tag_write)
     }
 
     /// At most `limit` events with their numbers, from `newest` downwards.

@@ -39,7 +39,9 @@ impl Machine<'_> {
         let record = key(Table::Namespace, &[command.name.as_bytes()]);
         let before: wire::Namespace = self.get(&record)?.unwrap_or_default();
         let mut totals = self.cluster.namespaces.unwrap_or_default();
-        totals.documents += u64::from(before.version == 0);
+        let assignment = document.assignment.clone().unwrap_or_default();
+        let was_counted = before.version > 0 && !before.deleted;
+        totals.documents = totals.documents.saturating_sub(u64::from(was_counted)) + u64::from(!assignment.deleted);
         if document.version != before.version + 1
             || command.policy_version != self.policy_version()
             || totals.documents > DOCUMENTS_MAX
@@ -48,23 +50,61 @@ impl Machine<'_> {
         }
 
         let keep = document.keep.as_ref();
-        let has_limits = keep.is_some_and(|keep| !keep.immutable.is_empty() || !keep.quotas.is_empty());
+        let has_limits = assignment.quota_bytes > 0
+            || keep.is_some_and(|keep| !keep.immutable.is_empty() || !keep.quotas.is_empty());
         let retention_rules = keep.map_or(0, |keep| keep.retention.len() as u64);
         totals.revision += 1;
         totals.retention_rules = totals.retention_rules.saturating_sub(before.retention_rules) + retention_rules;
         self.cluster.namespaces = Some(totals);
-        let namespace = wire::Namespace {
+        let mut namespace = wire::Namespace {
             version: document.version,
             revision: totals.revision,
             applied_mono: self.cluster.mono,
             guarded_version: if has_limits { document.version } else { 0 },
             retention_rules,
-            run: before.run,
+            deleted: assignment.deleted,
+            ..before
         };
+        self.follow_epochs(&command.name, &assignment, &mut namespace)?;
         self.put(&record, &namespace)?;
         self.put(&key(Table::Document, &[command.name.as_bytes()]), document)?;
         self.note_settings(&command.name, command.summary.clone())?;
         done(1)
+    }
+
+    /// Ends what the next owners of a namespace must not inherit. The stored document is still the former one.
+    fn follow_epochs(
+        &mut self,
+        name: &str,
+        next: &wire::Assignment,
+        record: &mut wire::Namespace,
+    ) -> Result<(), TablesError> {
+        let stored: Option<wire::Policy> = self.get(&key(Table::Document, &[name.as_bytes()]))?;
+        let former = stored.and_then(|document| document.assignment).unwrap_or_default();
+
+        if next.team_epoch > former.team_epoch {
+            let deleted = self.delete_records_of(name, Table::Webhook)?;
+            let totals = self.cluster.namespaces.get_or_insert_default();
+            totals.webhooks = totals.webhooks.saturating_sub(deleted);
+        }
+
+        // The team always ends with the history, so no webhook keeps a cursor into the deleted activity.
+        if next.history_epoch > former.history_epoch {
+            self.delete_records_of(name, Table::Activity)?;
+            let keeping = self.cluster.keeping.clone().unwrap_or_default();
+            record.first_run = keeping.runs + 1;
+            record.first_tag_write = keeping.tag_writes + 1;
+        }
+        Ok(())
+    }
+
+    /// Only for tables with a limit for each namespace. Returns the number of deleted records.
+    fn delete_records_of(&mut self, namespace: &str, table: Table) -> Result<u64, TablesError> {
+        let records = scan(&*self.tables, table, &[namespace.as_bytes(), &[0]], usize::MAX)?;
+        for (record, _) in &records {
+            self.delete(record)?;
+        }
+        Ok(records.len() as u64)
     }
 
     pub(super) fn set_webhook(&mut self, command: &wire::SetWebhook) -> Applied {

@@ -10,6 +10,7 @@ use super::records::{damaged, decode};
 use super::repository_trash::trash_path;
 use super::tables::TablesError;
 use bytes::Bytes;
+use flotilla_proto::metadata::OWNERSHIP_LEVEL;
 use flotilla_proto::{metadata::KEEPING_LEVEL, wire::metadata as wire};
 use std::collections::BTreeSet;
 
@@ -79,10 +80,18 @@ impl Machine<'_> {
         self.change_usage(name, |usage| usage.pulled_wall = former.pulled_wall)
     }
 
+    fn may_have_quota(&self, id: &[u8]) -> Result<bool, TablesError> {
+        if self.cluster.keeping.as_ref().is_some_and(|keeping| keeping.guarded_version > 0) {
+            return Ok(true);
+        }
+        let documents_count = self.cluster.feature_level >= OWNERSHIP_LEVEL && self.cluster.namespaces.is_some();
+        Ok(documents_count && self.namespace_of(&self.repository_by_id(id)?.name)?.guarded_version > 0)
+    }
+
     /// Counts an uploaded blob until a manifest references it, if there may be a quota.
     pub(super) fn note_upload(&mut self, id: &[u8], digest: &[u8]) -> Result<(), TablesError> {
         if self.has_removal_level()
-            && self.cluster.keeping.as_ref().is_some_and(|keeping| keeping.guarded_version > 0)
+            && self.may_have_quota(id)?
             && let Some(mut link) = self.blob_link(id, digest)?.filter(|link| link.references == 0)
         {
             self.set_loose(id, digest, &mut link, true)?;

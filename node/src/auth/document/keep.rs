@@ -3,7 +3,7 @@
 use super::{Reader, Template, is_pattern, list};
 use crate::config;
 use flotilla_proto::oci::{RepositoryName, Tag};
-use flotilla_proto::{metadata::UNDO_MS, time, wire::metadata as wire};
+use flotilla_proto::{admin::namespaces::EACH_NAMESPACE, metadata::UNDO_MS, time, wire::metadata as wire};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -216,11 +216,11 @@ impl Reader {
 
     fn quota(&mut self, place: &str, quota: &Value) -> wire::Quota {
         let namespace = quota["namespace"].as_str().unwrap_or_default();
-        if namespace.parse::<RepositoryName>().is_err() {
+        if namespace != EACH_NAMESPACE && namespace.parse::<RepositoryName>().is_err() {
             self.note(
                 place,
                 "`namespace` is not a valid path",
-                "write one like `team` or `team/app`, without stars or `/` at the ends",
+                "write one like `team` or `team/app`, without stars or `/` at the ends; `*` alone is the default",
             );
         }
         let bytes = quota["bytes"].as_u64().or_else(|| config::size(quota["bytes"].as_str()?)).unwrap_or(0);

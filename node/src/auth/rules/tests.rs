@@ -6,7 +6,7 @@ const ANN: Identity<'static> = Identity { name: Some("ann"), groups: &[], is_per
 
 fn add_document(rules: &mut Rules, namespace: &str, repositories: Vec<String>, users: Vec<String>) {
     let rule = wire::PolicyRule { repositories, users, rights: vec!["pull".to_owned()], ..Default::default() };
-    let document = rules.prepare(wire::Policy { rules: vec![rule], ..Default::default() });
+    let document = rules.prepare(namespace, wire::Policy { rules: vec![rule], ..Default::default() });
     rules.add_document(namespace.to_owned(), document);
 }
 

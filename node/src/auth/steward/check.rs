@@ -5,6 +5,7 @@ use crate::auth::{
     Caller, Person, Policy, Right, Workload,
     records::Error,
     robots::{self, Robot},
+    rules::Reason,
 };
 use flotilla_proto::{
     admin::{
@@ -53,7 +54,7 @@ impl Steward<'_> {
             allowed: policy.permits(&caller, right, repository) && !matches!(note, Some(Note::Refusal(_))),
             user: caller.name().unwrap_or(ANONYMOUS).to_owned(),
             version: policy.version(),
-            number: reason.as_ref().map(|reason| reason.number + 1),
+            number: reason.as_ref().and_then(Reason::shown_number),
             namespace: reason.as_ref().and_then(|reason| reason.namespace).map(str::to_owned),
             rule: entry
                 .map(ToString::to_string)

@@ -3,10 +3,12 @@
 use super::{Steward, WARNINGS_MAX, compare, warnings::loss};
 use crate::{
     auth::{
+        Caller,
         confirmation::{retention, weigh},
         document::Document,
         records::Error,
         rules::{ANYONE, Rules},
+        suspension,
     },
     clock,
     config::whole_yaml,
@@ -25,6 +27,15 @@ use flotilla_proto::{
 
 /// Longest description of a change in the activity, in bytes.
 const SUMMARY_BYTES_MAX: usize = 1_000;
+
+/// The sender of a document.
+#[derive(Clone, Copy)]
+pub(crate) enum Author<'a> {
+    /// Or an admin.
+    Operator,
+    /// `may_delete` is `storage.delete.enabled`.
+    Owner { caller: &'a Caller, may_delete: bool },
+}
 
 /// A plan, and what it was made from.
 pub(crate) struct Planned {
@@ -48,6 +59,10 @@ impl Steward<'_> {
         let written = document.write();
 
         let mut settings = Settings::default();
+        let assigned = stored.assignment.clone().unwrap_or_default().owners;
+        settings.owners.extend(self.access.policy().rules().owners(name, &assigned).all);
+        settings.suspension = suspension::explain(&view, name)?;
+        settings.quota = quota(&policy, name, &stored);
         name.clone_into(&mut settings.namespace);
         settings.version = stored.version;
         settings.applied = (stored.version > 0).then_some(Time(stored.applied_wall));
@@ -57,21 +72,22 @@ impl Steward<'_> {
         settings.limits.exceptions = owners.exceptions;
         settings.limits.webhooks = owners.webhooks;
         settings.used = view.usage(name)?.bytes;
-        let quotas = policy.keep.iter().flat_map(|keep| &keep.quotas).chain(&document.keep.quotas);
-        settings.quota = quotas.filter(|quota| quota.namespace == name).map(|quota| quota.bytes).min();
         settings.policy = Document::of_record(policy).facts_about(name);
         Ok(settings)
     }
 
-    pub(crate) async fn plan_namespace(&self, name: &str, text: &str) -> Result<Planned, Error> {
+    pub(crate) async fn plan_namespace(&self, name: &str, text: &str, author: Author<'_>) -> Result<Planned, Error> {
         let view = self.records.view().await?;
         self.records.ensure_level(NAMESPACES_LEVEL)?;
-        let policy = view
-            .policy()?
-            .ok_or_else(|| Error::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))?;
+        let policy = required_policy(&view)?;
         let in_force = view.document(name)?;
-        if in_force.version == 0 && view.cluster()?.namespaces.is_some_and(|all| all.documents >= DOCUMENTS_MAX) {
-            return Err(Error::Conflict(format!("{DOCUMENTS_MAX} namespaces have a document already")));
+        ensure_room(&view, &in_force)?;
+        let suspended = suspension::explain(&view, name)?;
+        // The namespace may have been transferred since the request was admitted.
+        if let Author::Owner { caller, .. } = author
+            && !self.access.newest_policy().owns(caller, name)
+        {
+            return Err(Error::Beyond(format!("you no longer own {name}")));
         }
         drop(view);
 
@@ -83,7 +99,12 @@ impl Steward<'_> {
         };
         let warnings = self.warnings(&document).await?;
         let (mut plan, mut record) = compare(&in_force, document, text);
-        plan.warnings = warnings;
+        record.assignment =
+            in_force.assignment.clone().map(|assignment| wire::Assignment { deleted: false, ..assignment });
+        plan.warnings = suspended.into_iter().chain(warnings).collect();
+        if matches!(author, Author::Owner { may_delete: false, .. }) {
+            plan.mistakes.extend(refuse_retention(&in_force, &record));
+        }
         check_limits(&policy, &in_force, &record, &mut plan);
         if !plan.mistakes.is_empty() {
             return refuse(plan);
@@ -101,15 +122,14 @@ impl Steward<'_> {
         Ok(self.records.scan(finish).await?)
     }
 
-    /// `is_by_user` is false for an operator or an admin.
     pub(crate) async fn apply_namespace(
         &self,
         asked: ApplyNamespace,
         actor: Option<wire::Actor>,
-        is_by_user: bool,
+        author: Author<'_>,
     ) -> Result<Plan, Error> {
         let ApplyNamespace { namespace: name, text, replaces, removes } = asked;
-        let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text).await?;
+        let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text, author).await?;
         let late = || {
             Error::Conflict(format!(
                 "somebody else has changed the settings of {name} meanwhile: look at them, and try again"
@@ -122,7 +142,7 @@ impl Steward<'_> {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
         let Some(record) = record.filter(|_| plan.is_new) else { return Ok(plan) };
-        if is_by_user {
+        if let Author::Owner { .. } = author {
             self.records.ensure_users_may_change_access()?;
         }
         if let Some(removals) =
@@ -135,14 +155,7 @@ impl Steward<'_> {
             )));
         }
 
-        let mut summary = [format!("applied version {}", record.version)]
-            .into_iter()
-            .chain(plan.changes.clone())
-            .collect::<Vec<_>>()
-            .join("\n");
-        if summary.len() > SUMMARY_BYTES_MAX {
-            summary.replace_range(summary.floor_char_boundary(SUMMARY_BYTES_MAX).., "…");
-        }
+        let summary = summarize(&format!("applied version {}", record.version), &plan.changes);
         let document = Some(wire::Policy { applied_wall: clock::wall_ms(), ..record });
         match self
             .records
@@ -153,6 +166,37 @@ impl Steward<'_> {
             _ => Ok(Plan { version: replaces + 1, ..plan }),
         }
     }
+}
+
+pub(super) fn required_policy(view: &View) -> Result<wire::Policy, Error> {
+    view.policy()?.ok_or_else(|| Error::Conflict("a namespace needs a policy: see flotillactl policy apply".to_owned()))
+}
+
+/// False before the first document of a namespace, and after its deletion.
+pub(super) fn exists(document: &wire::Policy) -> bool {
+    document.version > 0 && !document.assignment.as_ref().is_some_and(|assignment| assignment.deleted)
+}
+
+/// Fails if the successor of this document would be one too many.
+pub(super) fn ensure_room(view: &View, in_force: &wire::Policy) -> Result<(), Error> {
+    if !exists(in_force) && view.cluster()?.namespaces.is_some_and(|all| all.documents >= DOCUMENTS_MAX) {
+        return Err(Error::Conflict(format!("{DOCUMENTS_MAX} namespaces have a document already")));
+    }
+    Ok(())
+}
+
+/// The quota that counts for a whole namespace.
+pub(super) fn quota(policy: &wire::Policy, name: &str, document: &wire::Policy) -> Option<u64> {
+    keeping::Rules::new(policy.clone(), 0).with(name, wire::Namespace::default(), document.clone()).quota(name)
+}
+
+/// The entry of a change in the activity.
+pub(super) fn summarize(headline: &str, changes: &[String]) -> String {
+    let mut summary = changes.iter().fold(headline.to_owned(), |text, line| text + "\n" + line);
+    if summary.len() > SUMMARY_BYTES_MAX {
+        summary.replace_range(summary.floor_char_boundary(SUMMARY_BYTES_MAX).., "…");
+    }
+    summary
 }
 
 /// Reads an owner's text, away from the threads that serve pulls.
@@ -187,6 +231,21 @@ fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Pol
     }
 }
 
+fn may_remove_more(in_force: &wire::Policy, next: &wire::Policy) -> bool {
+    let immutable = |document: &wire::Policy| document.keep.clone().unwrap_or_default().immutable;
+    let protected = immutable(next);
+    retention(next) != retention(in_force) || immutable(in_force).iter().any(|set| !protected.contains(set))
+}
+
+/// For an owner who may not delete. The rules in force can stay as they are, or go altogether.
+fn refuse_retention(in_force: &wire::Policy, next: &wire::Policy) -> Option<Mistake> {
+    (!retention(next).is_empty() && may_remove_more(in_force, next)).then(|| Mistake {
+        place: "retention".to_owned(),
+        problem: "deletes are disabled in this registry, so owners cannot change what retention removes".to_owned(),
+        fix: "ask an operator to apply this, or to set `storage.delete.enabled`".to_owned(),
+    })
+}
+
 /// Adds what retention removes under the next document. Other changes need no confirmation.
 fn forecast(
     view: &View,
@@ -197,16 +256,12 @@ fn forecast(
 ) -> Result<(), metadata::Error> {
     let record = wire::Namespace { applied_mono: view.mono()?, ..Default::default() };
     let (removals, warnings) = keeping::Latest::default().of(view)?.with(name, record, next.clone()).forecast(view)?;
-    let immutable = |document: &wire::Policy| document.keep.clone().unwrap_or_default().immutable;
-    let protected = immutable(next);
-    let may_remove_more =
-        retention(next) != retention(in_force) || immutable(in_force).iter().any(|set| !protected.contains(set));
     plan.removals = removals.map(|removals| {
         let mut removals = weigh(
             removals,
             &wire::Policy { version: next.version, retention_version: next.version, ..Default::default() },
         );
-        removals.number.take_if(|_| !may_remove_more);
+        removals.number.take_if(|_| !may_remove_more(in_force, next));
         removals.needs_number = removals.number.is_some();
         removals
     });
@@ -223,7 +278,7 @@ fn robot_losses(
 ) -> Result<Vec<String>, metadata::Error> {
     let [before, after] = documents.map(|document| {
         let mut rules = Rules::of_policy(policy.clone());
-        rules.add_document(name.to_owned(), rules.prepare(document));
+        rules.add_document(name.to_owned(), rules.prepare(name, document));
         rules
     });
     let robots = view.robots()?.into_iter().filter(|(robot, _)| namespace_of(robot) == Some(name));

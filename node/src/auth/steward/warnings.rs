@@ -56,6 +56,7 @@ impl Steward<'_> {
         }
         let policy = document.namespace.as_ref().map(|_| self.records.metadata.view()?.policy()).transpose()?.flatten();
         let groups = policy.as_ref().map_or(&document.groups, |policy| &policy.groups);
+        let groups: BTreeSet<&str> = groups.iter().map(|group| group.name.as_str()).collect();
         let mut people = Vec::new();
         for name in names.into_iter().filter(|name| !name.starts_with('$')) {
             let group = name.strip_prefix('@');
@@ -70,7 +71,8 @@ impl Steward<'_> {
                 .then(|| "names from the directory are in lower case, and are not whole DNs".to_owned()),
                 (Some(source), _) => (!source.contains('{') && !self.has_source(source))
                     .then(|| format!("`auth` of this node has no source named {source}")),
-                (None, Some(_)) => (!groups.iter().any(|group| template.bind(&group.name).is_some()))
+                (None, Some(group)) if groups.contains(group) => None,
+                (None, Some(_)) => (!groups.iter().any(|group| template.bind(group).is_some()))
                     .then(|| format!("`groups` has no such group{}", self.prefix_advice())),
                 (None, None) if template.as_literal().is_none() || self.access.is_in_file(name).await => None,
                 (None, None) if self.is_robot(name) => Some(format!("the robot is called `{}{name}`", robots::PREFIX)),
@@ -143,8 +145,8 @@ impl Steward<'_> {
             let mut after = Rules::of_policy(next);
             for (name, _) in view.namespaces()? {
                 let document = view.document(&name)?;
-                before.add_document(name.clone(), before.prepare(document.clone()));
-                after.add_document(name, after.prepare(document));
+                before.add_document(name.clone(), before.prepare(&name, document.clone()));
+                after.add_document(name.clone(), after.prepare(&name, document));
             }
             let mono = view.mono()?;
             let mut losses = Vec::new();

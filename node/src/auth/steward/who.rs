@@ -4,7 +4,6 @@ use super::{Audience, Steward, source_of};
 use crate::{
     auth::{
         Policy, Right,
-        pattern::{Template, matches},
         people::accounts,
         records::Error,
         robots::{self, Robot},
@@ -15,7 +14,7 @@ use crate::{
 use flotilla_proto::{
     admin::accounts::{AccessEntry, AccessList, LISTED_MAX},
     oci::RepositoryName,
-    wire::metadata::{self as wire, Standing},
+    wire::metadata::Standing,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,7 +57,7 @@ impl Search {
         let mut entry = AccessEntry::default();
         who.clone_into(&mut entry.who);
         entry.rights.clone_from(&reason.rule.rights);
-        entry.number = Some(reason.number + 1);
+        entry.number = reason.shown_number();
         entry.namespace = reason.namespace.map(str::to_owned);
         entry.rule = self.audience.line(reason.rule, self.repository.as_str());
         entry.group = reason.group.map(str::to_owned);
@@ -90,7 +89,10 @@ impl Search {
         let policy = self.policy.clone();
         let repository = self.repository.clone();
         for reason in policy.rules().written_for(repository.as_str()) {
-            for who in subjects(reason.rule, repository.as_str()) {
+            let is_single_name = |who: &String| {
+                reason.rule.users.contains(who) && !who.starts_with(['@', '$']) && !who.contains(['{', '*'])
+            };
+            for who in reason.users_for(repository.as_str()).into_iter().filter(|who| !is_single_name(who)) {
                 self.add([self.entry(&who, &reason)]);
             }
         }
@@ -169,32 +171,4 @@ impl Search {
         }
         Ok(())
     }
-}
-
-/// The users of a rule that are no single names, if it applies to the repository. Parts that the repository decides are filled in.
-fn subjects(rule: &wire::PolicyRule, repository: &str) -> BTreeSet<String> {
-    let mut subjects = BTreeSet::new();
-    let templates = rule.repositories.iter().filter_map(|text| Template::parse(text));
-    for template in templates.filter(|template| matches(&template.with_all("*"), repository)) {
-        let parts: Vec<_> =
-            template.names().filter_map(|name| Some((name, only_value(&template, name, repository)?))).collect();
-        for user in rule.users.iter().filter(|user| user.starts_with(['@', '$']) || user.contains(['{', '*'])) {
-            subjects.insert(
-                parts.iter().fold(user.clone(), |user, (name, value)| user.replace(&format!("{{{name}}}"), value)),
-            );
-        }
-    }
-    subjects
-}
-
-/// The value of a part, if the template matches the repository with exactly one.
-fn only_value<'a>(template: &Template, name: &str, repository: &'a str) -> Option<&'a str> {
-    let fits = |value: &&str| {
-        let parts: Vec<_> = template.names().map(|part| (part, if part == name { *value } else { "*" })).collect();
-        template.fill(&parts).is_some_and(|pattern| matches(&pattern, repository))
-    };
-    let tails = repository.split('/').flat_map(|piece| (0..piece.len()).map(move |start| &piece[start..]));
-    let mut values = tails.flat_map(|tail| (1..=tail.len()).map(move |end| &tail[..end])).filter(fits);
-    let first = values.next()?;
-    values.all(|other| other == first).then_some(first)
 }

@@ -114,7 +114,11 @@ pub(super) fn describe(config: &Config, view: &View) -> anyhow::Result<String> {
         }
     };
     let mut text = format!("{rules}, and all logins have ended. {advice}\n{}", lines("  ", &robots));
-    let documents = view.namespaces()?.into_iter().map(|(name, record)| format!("{name}  version {}", record.version));
+    let documents = view
+        .namespaces()?
+        .into_iter()
+        .filter(|(_, record)| !record.deleted)
+        .map(|(name, record)| format!("{name}  version {}", record.version));
     let webhooks = view.webhooks(None)?.into_iter().map(|(namespace, name, _)| format!("{namespace}  {name}"));
     for (advice, items) in [
         (

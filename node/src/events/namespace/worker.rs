@@ -6,6 +6,7 @@ use super::{
     words,
 };
 use crate::{
+    auth::suspension,
     clock,
     metadata::{self, MetadataStore},
     workers::{Report, Worker},
@@ -47,8 +48,15 @@ pub(crate) struct Dispatcher {
     tasks: JoinSet<(Bytes, Outcome)>,
     /// The webhooks that have events to send, by their ids.
     busy: HashMap<Bytes, Attempts>,
-    /// `Namespaces.events` when all webhooks were read last.
-    seen: Option<u64>,
+    /// The state when all webhooks were read last.
+    seen: Option<Progress>,
+}
+
+/// Counters of the changes that can give a webhook something to send.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Progress {
+    events: u64,
+    policy_version: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -122,15 +130,18 @@ impl Worker for Dispatcher {
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
         self.collect_results()?;
         let view = self.metadata.view()?;
-        let totals = view.cluster()?.namespaces.unwrap_or_default();
+        let cluster = view.cluster()?;
+        let totals = cluster.namespaces.unwrap_or_default();
+        let progress =
+            Progress { events: totals.events, policy_version: cluster.access.unwrap_or_default().policy_version };
         let now = Instant::now();
         let is_due = |attempts: &Attempts| attempts.next.is_some_and(|next| next <= now);
-        if totals.webhooks == 0 || self.seen == Some(totals.events) && !self.busy.values().any(is_due) {
+        if totals.webhooks == 0 || self.seen == Some(progress) && !self.busy.values().any(is_due) {
             return Ok(Report::default());
         }
 
         let mut jobs = spawn_blocking(move || jobs(&view)).await??;
-        self.seen = Some(totals.events);
+        self.seen = Some(progress);
         let before = std::mem::take(&mut self.busy);
         let attempts_of = |job: &Job| {
             before.get(&job.target.id).copied().unwrap_or(Attempts { next: Some(now), pause: Duration::ZERO })
@@ -166,7 +177,19 @@ fn jobs(view: &metadata::View) -> Result<Vec<Job>, metadata::Error> {
             jobs.push(Job { namespace, name, target, cursor });
         }
     }
-    Ok(jobs)
+    if jobs.is_empty() {
+        return Ok(jobs);
+    }
+
+    // The cursors of a suspended namespace stay, so owners who return miss nothing.
+    let suspensions = view.policy()?.unwrap_or_default().suspensions;
+    let mut active = Vec::new();
+    for job in jobs {
+        if suspension::find(&suspensions, &job.namespace, &view.document(&job.namespace)?).is_none() {
+            active.push(job);
+        }
+    }
+    Ok(active)
 }
 
 impl Job {
@@ -174,6 +197,12 @@ impl Job {
     async fn run(self, metadata: Arc<dyn MetadataStore>, client: Client) -> Result<Outcome, metadata::Error> {
         let Self { namespace, name, target, cursor: before } = self;
         let view = metadata.view()?;
+        // The namespace may have changed hands since this job was listed.
+        let present = view.webhook(&namespace, &name)?.and_then(|webhook| webhook.target);
+        if present.is_none_or(|present| present.id != target.id) || suspension::explain(&view, &namespace)?.is_some() {
+            return Ok(Outcome::Done);
+        }
+
         let mut cursor = before.max(view.last_activity(&namespace)?.saturating_sub(ACTIVITY_MAX));
         let mut events = view.activity(&namespace, cursor + PAGE, PAGE as usize)?;
         events.retain(|(number, _)| *number > cursor);

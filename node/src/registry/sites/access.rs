@@ -8,7 +8,7 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_proto::{
-    metadata::changes::Change,
+    metadata::{OWNERSHIP_LEVEL, changes::Change},
     wire::{metadata as wire, site},
 };
 use prost::Message as _;
@@ -19,6 +19,24 @@ use tracing::info;
 /// The text without its first line, which has the version.
 fn content(policy: &wire::Policy) -> &str {
     policy.text.split_once('\n').map_or("", |(_, rest)| rest)
+}
+
+/// The parts of a policy or a document that decide if two sites have the same.
+fn comparable(policy: &wire::Policy) -> wire::Policy {
+    wire::Policy {
+        text: content(policy).to_owned(),
+        suspensions: policy.suspensions.clone(),
+        assignment: policy.assignment.clone(),
+        ..Default::default()
+    }
+}
+
+/// Below feature level 6, some nodes of this site would drop these fields, and their states would differ.
+fn drop_ownership(copy: &mut site::AccessCopy) {
+    for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
+        policy.suspensions.clear();
+        policy.assignment = None;
+    }
 }
 
 /// A robot without the fields that differ between sites.
@@ -69,7 +87,7 @@ pub(crate) fn hash(mut copy: site::AccessCopy) -> Bytes {
     copy.cluster_id.clear();
     copy.accounts.clear();
     for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
-        *policy = wire::Policy { text: content(policy).to_owned(), ..Default::default() };
+        *policy = comparable(policy);
     }
     for robot in copy.robots.iter_mut().flat_map(|named| &mut named.robot) {
         *robot = essence(robot);
@@ -84,7 +102,7 @@ pub(crate) fn hash(mut copy: site::AccessCopy) -> Bytes {
 fn successor(present: &wire::Policy, home: wire::Policy) -> Option<wire::Policy> {
     let version = present.version + 1;
     let retention = |policy: &wire::Policy| policy.keep.clone().unwrap_or_default().retention;
-    (content(present) != content(&home)).then(|| wire::Policy {
+    (comparable(present) != comparable(&home)).then(|| wire::Policy {
         version,
         text: format!("version: {version}\n{}", content(&home)),
         retention_version: if retention(present) == retention(&home) { present.retention_version } else { version },
@@ -98,7 +116,7 @@ impl Registry {
         &self,
         visitor: &Visitor,
         replicated: &wire::Replicated,
-        home: site::AccessCopy,
+        mut home: site::AccessCopy,
     ) -> Result<(), Error> {
         visitor.ensure_admin()?;
         let pairing = self.pairing_of(visitor, &replicated.pairing).await?;
@@ -107,6 +125,10 @@ impl Registry {
         }
         if home.only_adds {
             return self.add_blocks_and_names(home).await;
+        }
+
+        if self.0.metadata.view()?.cluster()?.feature_level < OWNERSHIP_LEVEL {
+            drop_ownership(&mut home);
         }
 
         let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;

@@ -108,6 +108,7 @@ impl Page<'_> {
             }
             nav.tabs aria-label="Settings" { @for (one, _, text) in TABS { (tab(text, &frame.path(&one.path(name)), one == self.tab)) } }
             (alert(failure))
+            @if let Some(suspension) = &settings.suspension { p.note.warn { (suspension) } }
             (quota_warning(settings.used, settings.quota))
             @if has_forms && settings.text.lines().any(|line| line.trim_start().starts_with('#') || line.contains(" # ")) {
                 p.note.warn { "These settings come from a file with comments. A change on this page drops the comments." }

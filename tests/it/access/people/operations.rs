@@ -100,6 +100,10 @@ GetDescription: [pull | audit, {repository: pay/api}]
 SetDescription: [push, {repository: pay/api, text: a, replaces: 99}]
 GetChart: [pull | audit, {image: "pay/api:v1"}]
 ListBrokenImages: [audit, {}]
+CreateNamespace: [admin, {namespace: pay}]
+TransferNamespace: [admin, {namespace: pay, dry_run: true}]
+DeleteNamespace: [admin, {namespace: pay, dry_run: true}]
+SetNamespaceQuota: [admin, {namespace: pay, quota: none}]
 "#;
 
 async fn operate(node: &Node, authorization: &str, operation: &str, request: &Value) -> Response {

@@ -76,6 +76,7 @@ impl Check<'_> {
             let record: wire::Namespace = decode(&entry, value)?;
             let document: wire::Policy = get(self.tables, &key(Table::Document, &[&entry[1..]]))?.unwrap_or_default();
             self.expect(record.version == document.version, || "a namespace lacks its document".to_owned());
+            found.documents = found.documents.saturating_sub(u64::from(record.deleted));
             found.retention_rules += document.keep.unwrap_or_default().retention.len() as u64;
         }
         self.expect(noted == found, || format!("the cluster has noted {noted:?}, but its records are {found:?}"));

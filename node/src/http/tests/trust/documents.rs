@@ -1,6 +1,7 @@
 //! Random documents of the namespace `prod` change nothing outside of it, and weaken no rule of the policy.
 
 use super::*;
+use crate::auth::Author;
 use flotilla_proto::admin::namespaces::ApplyNamespace;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,13 +119,13 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
     site.pass(48 * HOUR);
     let steward = site.stage.cluster.access.steward().unwrap();
     let apply = async |text: String| {
-        let plan = steward.plan_namespace("prod", &text).await.unwrap().plan;
+        let plan = steward.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
         let removes = plan.removals.and_then(|removals| removals.number);
         steward
             .apply_namespace(
                 ApplyNamespace { namespace: "prod".to_owned(), text, replaces: plan.version, removes },
                 None,
-                false,
+                Author::Operator,
             )
             .await
     };

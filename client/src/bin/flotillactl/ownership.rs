@@ -1,0 +1,137 @@
+//! The commands of `namespace` for admins.
+
+use crate::{Node, output, repository::agrees};
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use flotilla_proto::admin::{
+    ask::Request,
+    ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
+};
+use std::io::{self, IsTerminal as _};
+
+#[derive(Subcommand)]
+pub(crate) enum Ownership {
+    /// Create a namespace with its owners and its quota
+    ///
+    /// They are stored beside the policy, so `policy apply` does not remove them.
+    #[command(after_help = "flotillactl namespace create pay --owner @ldap:lead-pay --quota 500GiB")]
+    Create {
+        /// Name of the namespace
+        namespace: String,
+        /// A user or @group; can be repeated
+        #[arg(long = "owner", value_name = "NAME")]
+        owners: Vec<String>,
+        /// Limit of its size, in place of the policy's default
+        #[arg(long, value_name = "SIZE")]
+        quota: Option<String>,
+    },
+    /// Give a namespace with its images to other owners
+    ///
+    /// The members, robots and webhooks of the former team end, and so does a suspension. The other settings stay.
+    #[command(
+        after_help = "flotillactl namespace transfer pay --owner @ldap:lead-shop\nflotillactl namespace transfer pay --owner ldap:bob --keep-team"
+    )]
+    Transfer {
+        /// Name of the namespace
+        namespace: String,
+        /// A user or @group; can be repeated. Without it, only the policy names owners
+        #[arg(long = "owner", value_name = "NAME")]
+        owners: Vec<String>,
+        /// Keep the members, robots and webhooks
+        #[arg(long)]
+        keep_team: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Change the quota of a namespace
+    #[command(after_help = "flotillactl namespace quota pay 2TiB")]
+    Quota {
+        /// Name of the namespace
+        namespace: String,
+        /// A size, or `default` for that of the policy
+        size: String,
+    },
+    /// Move the repositories of a namespace to the trash, and free its name
+    ///
+    /// Its document, robots, webhooks and activity are deleted for good.
+    #[command(after_help = "flotillactl namespace delete pay --dry-run\nflotillactl namespace delete pay --yes")]
+    Delete {
+        /// Name of the namespace
+        namespace: String,
+        /// Also if some of its images are reported to run
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Args)]
+pub(crate) struct Confirmation {
+    /// Only show the plan
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask. A script needs this
+    #[arg(long, short)]
+    yes: bool,
+}
+
+pub(crate) async fn run(node: &Node, command: Ownership) -> anyhow::Result<()> {
+    match command {
+        Ownership::Create { namespace, owners, quota } => {
+            let done = format!("{namespace} is created");
+            send(node, CreateNamespace { namespace, owners, quota }, &done).await
+        }
+        Ownership::Quota { namespace, size } => {
+            let done = format!("the quota of {namespace} is set");
+            send(node, SetNamespaceQuota { namespace, quota: size }, &done).await
+        }
+        Ownership::Transfer { namespace, owners, keep_team, confirmation } => {
+            let request = |dry_run| TransferNamespace {
+                namespace: namespace.clone(),
+                owners: owners.clone(),
+                keep_team,
+                dry_run,
+            };
+            confirm_and_send(node, request, &confirmation, &format!("{namespace} is transferred")).await
+        }
+        Ownership::Delete { namespace, force, confirmation } => {
+            let request = |dry_run| DeleteNamespace { namespace: namespace.clone(), force, dry_run };
+            let done = format!("{namespace} is deleted; `flotillactl repository trash` shows what can be restored");
+            confirm_and_send(node, request, &confirmation, &done).await
+        }
+    }
+}
+
+/// `request` makes the request, or with `true` its dry run.
+async fn confirm_and_send<R: Request<Answer = NamespaceChange>>(
+    node: &Node,
+    request: impl Fn(bool) -> R,
+    confirmation: &Confirmation,
+    conclusion: &str,
+) -> anyhow::Result<()> {
+    if confirmation.dry_run {
+        return send(node, request(true), "nothing was changed").await;
+    }
+    if confirmation.yes {
+        return send(node, request(false), conclusion).await;
+    }
+
+    let connection = node.open()?;
+    node.show(&connection.ask(request(true)).await?, describe)?;
+    ensure!(io::stdin().is_terminal(), "nothing was changed: add --yes to apply this plan");
+    ensure!(agrees("Apply this plan?")?, "nothing was changed");
+    node.show(&connection.ask(request(false)).await?, |_| output::line(conclusion))
+}
+
+async fn send(node: &Node, request: impl Request<Answer = NamespaceChange>, conclusion: &str) -> anyhow::Result<()> {
+    node.show(&node.open()?.ask(request).await?, |change| {
+        describe(change)?;
+        output::line(conclusion)
+    })
+}
+
+fn describe(change: &NamespaceChange) -> anyhow::Result<()> {
+    output::lines("", &change.changes)?;
+    output::lines("warning: ", &change.warnings)
+}

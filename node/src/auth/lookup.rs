@@ -4,9 +4,9 @@ use super::{
     Access, Caller, Person,
     robots::{self, Robot},
 };
-use crate::metadata::{self, query::Account};
+use crate::metadata::{self, View, query::Account};
 use flotilla_proto::wire::metadata::Standing;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The name under which a caller without credentials is stored.
 pub(crate) const ANONYMOUS: &str = "anonymous";
@@ -24,6 +24,17 @@ pub(crate) enum Lookup {
 pub(super) fn has_left(account: &Account) -> bool {
     let is_removed = matches!(account.record.standing(), Standing::Absent | Standing::Refused | Standing::Released);
     is_removed || account.record.block.is_some()
+}
+
+/// The name of the account with this key or name, if it has lost its access. `users` are those of the password file.
+pub(super) fn leaver_name(view: &View, users: &BTreeSet<String>, key: &str) -> Result<Option<String>, metadata::Error> {
+    if key.is_empty() {
+        return Ok(None);
+    }
+    let account = view.account(key)?.unwrap_or_else(|| Account { key: key.to_owned(), ..Account::default() });
+    let has_left =
+        if key.contains(':') { has_left(&account) } else { !users.contains(key) || account.record.block.is_some() };
+    Ok(has_left.then(|| account.name().to_owned()))
 }
 
 impl Access {

@@ -13,6 +13,7 @@ mod delay;
 mod document;
 mod grant;
 mod htpasswd;
+mod left_behind;
 mod login;
 mod lookup;
 mod pattern;

@@ -10,6 +10,7 @@ mod revived;
 
 pub use manager::Manager;
 pub(super) use manager::first_missing;
+pub(super) use problems::Findings;
 pub(crate) use revived::{Ended, WorkingSecrets};
 
 use super::{
@@ -80,6 +81,13 @@ fn stamp(hash: &[u8]) -> String {
 
 pub(super) fn has_working_secret(record: &wire::Robot, mono: u64) -> bool {
     record.secret.iter().chain(&record.former).any(|secret| !has_ended(secret, mono))
+}
+
+/// The person who has got a secret. Below feature level 5, only the creator of a robot was recorded.
+pub(super) fn receiver(robot: &wire::Robot, secret: &wire::RobotSecret) -> wire::Receiver {
+    let creator =
+        || wire::Receiver { name: robot.created_by.clone(), account_key: robot.created_by.clone(), at_wall: 0 };
+    secret.receiver.clone().unwrap_or_else(creator)
 }
 
 /// The end of a secret by the wall clock.

@@ -309,13 +309,6 @@ impl Rules {
             .chain(self.groups.keys().map(String::as_str))
     }
 
-    /// The namespaces whose documents name this user in full.
-    pub(super) fn documents_naming(&self, user: &str) -> impl Iterator<Item = &String> {
-        let is_user =
-            move |subject: &Subject| matches!(subject, Subject::Name(name) if name.as_literal() == Some(user));
-        self.documents.iter().filter(move |(_, document)| document.subjects().any(is_user)).map(|(name, _)| name)
-    }
-
     /// The users whom the rule at this position names in full.
     pub(super) fn users_of(&self, number: usize) -> impl Iterator<Item = &str> {
         self.rules[number].named_users()

@@ -5,7 +5,6 @@
 
 mod accounts;
 mod check;
-mod left_behind;
 mod namespaces;
 mod ownership;
 mod warnings;

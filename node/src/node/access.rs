@@ -89,12 +89,14 @@ impl Node {
         // Corrects the line about the configuration, which each start logs.
         self.access.policy();
         self.supervisor.run(RobotUses(self.access.clone()), robot_uses::INTERVAL);
-        let worker = Credentials::new(self.access.clone());
-        let found = worker.problems.clone();
-        let raft = self.raft.clone();
-        self.raft
-            .problems()
-            .register(kinds::ROBOTS, move || if raft.is_leader() { found.lock().clone() } else { Vec::new() });
+        let worker = Credentials::new(self.access.clone(), self.raft.clone());
+        let on_leader = |select: fn(&credentials::Problems) -> Vec<String>| {
+            let found = worker.problems.clone();
+            let raft = self.raft.clone();
+            move || if raft.is_leader() { select(&found.lock()) } else { Vec::new() }
+        };
+        self.raft.problems().register(kinds::ROBOTS, on_leader(|found| found.robots.clone()));
+        self.raft.problems().register(kinds::LEAVERS, on_leader(|found| found.namespaces.clone()));
         self.supervisor.run(worker, credentials::INTERVAL);
         if !self.access.people().is_empty() {
             let (access, raft, round) = (self.access.clone(), self.raft.clone(), Round::default());

@@ -36,6 +36,7 @@ kinds! {
     FILES = "files", Warning, "correct the file; the node reloads it by itself";
     WORKLOADS = "workloads", Warning, "check that the node reaches the issuer; see docs/workloads.md";
     ACCOUNTS = "accounts", Warning, "remove the cause, or block these accounts; see docs/accounts.md";
+    LEAVERS = "accounts", Warning, "replace the webhook, or name other owners; see docs/teams.md";
     LOGIN_LIMIT = "logins", Warning, "find the caller in flotillactl login list, and end its logins; see docs/workloads.md";
     ROBOTS = "robots", Warning, "run flotillactl robot rotate and store the new secret, or delete the robot; see docs/robots.md";
     LOAD = "load", Warning, "run flotillactl top; then set a rate, raise the limit or add nodes; see docs/scaling.md";

@@ -1,7 +1,7 @@
-//! Frees the places of ended logins, and looks for robot secrets that need an operator.
+//! Frees the places of ended logins, and looks for robots and leavers that need an operator.
 
 use super::{Report, Worker};
-use crate::auth::Access;
+use crate::{auth::Access, metadata::MetadataStore};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
@@ -11,18 +11,37 @@ use tokio_util::sync::CancellationToken;
 pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 /// Number of passes from one search for ended logins to the next.
 const PASSES_PER_SEARCH: u64 = 30;
+/// A search for problems reads all robots, documents and webhooks. It waits one more pass for this many of them, so an idle node
+/// does the same work for any number of teams.
+const RECORDS_PER_PASS: u64 = 400;
+
+/// The results of the last search.
+#[derive(Default)]
+pub(crate) struct Problems {
+    pub(crate) robots: Vec<String>,
+    pub(crate) namespaces: Vec<String>,
+}
 
 /// Worker for logins and secrets.
 pub(crate) struct Credentials {
     access: Arc<Access>,
     passes: u64,
-    /// The problems of robots at the last pass.
-    pub(crate) problems: Arc<Mutex<Vec<String>>>,
+    metadata: Arc<dyn MetadataStore>,
+    /// The pass of the next search for problems.
+    next_search: u64,
+    pub(crate) problems: Arc<Mutex<Problems>>,
 }
 
 impl Credentials {
-    pub(crate) fn new(access: Arc<Access>) -> Self {
-        Self { access, passes: 0, problems: Arc::default() }
+    pub(crate) fn new(access: Arc<Access>, metadata: Arc<dyn MetadataStore>) -> Self {
+        Self { access, passes: 0, metadata, next_search: 0, problems: Arc::default() }
+    }
+
+    fn passes_between_searches(&self) -> anyhow::Result<u64> {
+        let cluster = self.metadata.view()?.cluster()?;
+        let namespaces = cluster.namespaces.unwrap_or_default();
+        let records = cluster.access.unwrap_or_default().robots + namespaces.documents + namespaces.webhooks;
+        Ok(records.div_ceil(RECORDS_PER_PASS))
     }
 }
 
@@ -33,8 +52,13 @@ impl Worker for Credentials {
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let mut report = Report::default();
         let Some((robots, logins)) = self.access.robots().zip(self.access.logins()) else { return Ok(report) };
-        let problems = robots.problems(&self.access).await?;
-        *self.problems.lock() = problems;
+        if self.passes >= self.next_search {
+            let leavers = self.access.leaver_problems().await?;
+            // `status` cuts off a long list, so the leavers come first.
+            let robots = [leavers.secrets, robots.problems(&self.access).await?].concat();
+            *self.problems.lock() = Problems { robots, namespaces: leavers.namespaces };
+            self.next_search = self.passes + self.passes_between_searches()?;
+        }
         if self.passes.is_multiple_of(PASSES_PER_SEARCH) {
             report.done = stop.run_until_cancelled(logins.make_room()).await.transpose()?.unwrap_or(0);
         }

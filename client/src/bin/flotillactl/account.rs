@@ -93,11 +93,17 @@ pub(crate) async fn run(node: &Node, command: Account) -> anyhow::Result<()> {
             })
         }
         Account::Release { name } => {
+            // Afterwards, the name no longer leads to the account. `ldap:*` is none, and `release` reports a wrong name.
+            let mut show = ShowAccount::default();
+            show.account.clone_from(&name);
+            let left_behind = connection.ask(show).await.map(|details| details.left_behind).unwrap_or_default();
+
             let mut request = ReleaseName::default();
             request.name = name;
             let released = connection.ask(request).await?;
-            node.show(&json!({ "released": released }), |_| {
+            node.show(&json!({ "released": released, "left_behind": left_behind }), |_| {
                 output::line(&format!("released {}", count(released, "name")))?;
+                output::lines("warning: ", &left_behind)?;
                 output::line(
                     "The next account with a released name gets the rights that the policy and the documents of namespaces give to that name, even if its former holder is blocked.",
                 )
@@ -143,6 +149,7 @@ fn show(details: &Details) -> anyhow::Result<()> {
     for (label, value) in fields.iter().filter(|(_, value)| !value.is_empty()) {
         output::line(&format!("{label:<15} {value}"))?;
     }
+    output::lines("outlasts it:    ", &details.left_behind)?;
     output::lines("note:           ", &details.notes)?;
     if !details.logins.is_empty() {
         output::line("")?;
@@ -153,6 +160,7 @@ fn show(details: &Details) -> anyhow::Result<()> {
 
 fn blocked(details: &Details) -> anyhow::Result<()> {
     output::line(&format!("{} is blocked, and its logins have ended", name(&details.account)))?;
+    output::lines("warning: ", &details.left_behind)?;
     output::lines("note: ", &details.notes)?;
     secrets(&details.secrets)?;
     if details.secrets.iter().any(|secret| !secret.expired) {

@@ -1,15 +1,15 @@
-//! Secrets that need an operator: those in use that end soon, and those that a leaver has received.
+//! Secrets that need an operator: those in use that end soon, or that have lost their rights. `left_behind` has those of leavers.
 
-use super::{Allowed, DAY_MS, Robots, has_ended};
+use super::{Allowed, DAY_MS, Robots, has_ended, receiver};
 use crate::{
     auth::{
         Access,
-        lookup::has_left,
+        lookup::leaver_name,
         pattern::covers,
         rules::{Identity, Rules},
     },
     clock,
-    metadata::{self, View, query::Account},
+    metadata::{self, View},
 };
 use flotilla_client::words::duration;
 use flotilla_proto::{admin::namespaces::namespace_of, metadata::HOUR_MS, wire::metadata as wire};
@@ -30,21 +30,14 @@ const FORMER_IN_USE: Duration = Duration::from_secs(3_600);
 const HANDOVER_MS: u64 = 15 * 60_000;
 
 /// The name of the person who has received a secret, if they are blocked or their source refuses them. `users` are those of the
-/// password file. Below feature level 5, only the creator of a robot was recorded.
+/// password file.
 pub(super) fn leaver(
     view: &View,
     users: &BTreeSet<String>,
     robot: &wire::Robot,
     secret: &wire::RobotSecret,
 ) -> Result<Option<String>, metadata::Error> {
-    let key = secret.receiver.as_ref().map_or(&robot.created_by, |receiver| &receiver.account_key);
-    if key.is_empty() {
-        return Ok(None);
-    }
-    let account = view.account(key)?.unwrap_or_else(|| Account { key: key.clone(), ..Account::default() });
-    let has_left =
-        if key.contains(':') { has_left(&account) } else { !users.contains(key) || account.record.block.is_some() };
-    Ok(has_left.then(|| account.name().to_owned()))
+    leaver_name(view, users, &receiver(robot, secret).account_key)
 }
 
 fn is_in_use(record: &wire::Robot) -> bool {
@@ -77,20 +70,20 @@ fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
     })
 }
 
-/// Problems by the namespaces of their robots.
+/// Problems by their namespaces.
 #[derive(Default)]
-struct Findings(BTreeMap<String, Vec<String>>);
+pub(in crate::auth) struct Findings(BTreeMap<String, Vec<String>>);
 
 impl Findings {
-    fn add(&mut self, robot: &str, text: String) {
-        let texts = self.0.entry(namespace_of(robot).unwrap_or_default().to_owned()).or_default();
+    pub(in crate::auth) fn add(&mut self, namespace: &str, text: String) {
+        let texts = self.0.entry(namespace.to_owned()).or_default();
         if texts.last() != Some(&text) {
             texts.push(text);
         }
     }
 
     /// The first problem of each namespace, then the second, and so on. So one team cannot fill a list that is cut off.
-    fn interleaved(self) -> impl Iterator<Item = String> {
+    pub(in crate::auth) fn interleaved(self) -> impl Iterator<Item = String> {
         let mut ranked: Vec<(usize, String)> =
             self.0.into_values().flat_map(|texts| texts.into_iter().enumerate()).collect();
         ranked.sort_by_key(|(rank, _)| *rank);
@@ -99,31 +92,25 @@ impl Findings {
 }
 
 impl Robots {
-    /// The problems that the records show. Those of leavers come first.
+    /// The problems that the records show.
     pub(crate) async fn problems(&self, access: &Access) -> Result<Vec<String>, metadata::Error> {
-        let users = access.users_of_file().await;
         let policy = access.policy();
         let find = move |view: &View| {
             let mono = view.mono()?;
-            let mut leavers = Findings::default();
-            let mut others = Findings::default();
+            let mut findings = Findings::default();
             for (name, record) in view.robots()? {
+                let namespace = namespace_of(&name).unwrap_or_default();
                 if let Some(text) = ending(&name, &record, mono) {
-                    others.add(&name, text);
+                    findings.add(namespace, text);
                 }
                 if is_in_use(&record) && has_lost_all_rights(policy.rules(), &record) {
-                    others.add(
-                        &name,
+                    findings.add(
+                        namespace,
                         format!("the robot {name} is in use, but the policy no longer gives its rights to its team"),
                     );
                 }
-                for secret in record.secret.iter().chain(&record.former).filter(|secret| !has_ended(secret, mono)) {
-                    if let Some(leaver) = leaver(view, &users, &record, secret)? {
-                        leavers.add(&name, format!("{leaver} has lost their access, but has received a secret of the robot {name} that still works"));
-                    }
-                }
             }
-            Ok(leavers.interleaved().chain(others.interleaved()).collect())
+            Ok(findings.interleaved().collect())
         };
         self.records.scan(find).await
     }

@@ -8,7 +8,7 @@ use crate::auth::{
 };
 use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
 };
 
@@ -24,6 +24,17 @@ pub(in crate::auth) struct NamespaceRules {
 impl NamespaceRules {
     pub(super) fn subjects(&self) -> impl Iterator<Item = &Subject> {
         self.rules.iter().flat_map(|rule| &rule.subjects).chain(&self.exempt)
+    }
+
+    /// The users whom it names in full, each with true if they are an owner.
+    pub(in crate::auth) fn named_users(&self) -> BTreeMap<&str, bool> {
+        let mut users = BTreeMap::new();
+        for rule in &self.rules {
+            for user in rule.named_users() {
+                *users.entry(user).or_default() |= rule.rights.contains(&Right::Own);
+            }
+        }
+        users
     }
 
     pub(super) fn in_force<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = Placed<'a>> {
@@ -116,6 +127,10 @@ impl Rules {
         self.documents.get(namespace)
     }
 
+    pub(in crate::auth) fn documents(&self) -> &BTreeMap<String, Arc<NamespaceRules>> {
+        &self.documents
+    }
+
     /// The owners by this policy, together with the `assigned` ones. A group of the policy counts only if it has members.
     pub(in crate::auth) fn owners(&self, namespace: &str, assigned: &[String]) -> Owners {
         // `own` is only given for whole namespaces, so any name in it will do.
@@ -128,6 +143,7 @@ impl Rules {
             for (template, _) in rule.repositories.iter().filter(|(_, loose)| matches(loose, &repository)) {
                 let parts = template.parts_decided_by(&repository);
                 let users = rule.written.users.iter().map(|user| fill_some(user, &parts));
+                // `**` and `*/**` are for all namespaces, but `{team}/**` gives each its own owners.
                 let is_for_all_namespaces = first_part(&template.with_all("x")).trim_matches('*').is_empty();
                 if !is_for_all_namespaces {
                     specific.extend(users.clone());

@@ -1,8 +1,15 @@
 //! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
 
-use super::{Steward, left_behind::left_behind, source_of};
+use super::{Steward, source_of};
 use crate::{
-    auth::{NotVerified, People, records::Error, robots, rules::Identity, stored_logins::open_logins},
+    auth::{
+        NotVerified, People,
+        left_behind::{self, is_known_as},
+        records::Error,
+        robots,
+        rules::Identity,
+        stored_logins::open_logins,
+    },
     clock,
     metadata::{self, View, query::Account},
 };
@@ -80,7 +87,8 @@ impl Steward<'_> {
         drop(view);
 
         let policy = self.access.policy();
-        details.notes.extend(self.records.scan(move |view| left_behind(view, policy.rules(), &account)).await?);
+        details.left_behind =
+            self.records.scan(move |view| left_behind::of_account(view, policy.rules(), &account)).await?;
         Ok(details)
     }
 
@@ -184,7 +192,7 @@ impl Steward<'_> {
             && !name.contains(|letter: char| letter == '*' || letter.is_control())
     }
 
-    /// A user of the password file needs no record, and neither does somebody who is only known by the robots.
+    /// A user of the password file needs no record, and neither does somebody who is only known by what they have left behind.
     async fn find(&self, name: &str) -> Result<Account, Error> {
         let name = self.normal_name(name);
         let is_in_file = self.access.is_in_file(&name).await;
@@ -194,6 +202,10 @@ impl Steward<'_> {
         }
         let account = Account { key: name, ..Account::default() };
         if is_in_file || !account.key.is_empty() && !received_secrets(&view, &account)?.is_empty() {
+            return Ok(account);
+        }
+        let was_in_file = !account.key.is_empty() && source_of(&account.key).is_none();
+        if was_in_file && !left_behind::of_account(&view, self.access.policy().rules(), &account)?.is_empty() {
             return Ok(account);
         }
         Err(Error::Unknown(match source_of(&account.key) {
@@ -254,13 +266,9 @@ fn describe(
     Ok(described)
 }
 
-/// Below feature level 5, only the creator of a robot was recorded. The name counts, too: a person can get another id.
 fn has_received(account: &Account, robot: &wire::Robot, secret: &wire::RobotSecret) -> bool {
-    let known_as =
-        secret.receiver.as_ref().map_or([&robot.created_by; 2], |receiver| [&receiver.account_key, &receiver.name]);
-    known_as
-        .into_iter()
-        .any(|label| *label == account.key || label == account.name() || account.record.names.contains(label))
+    let receiver = robots::receiver(robot, secret);
+    is_known_as(account, &receiver.account_key) || is_known_as(account, &receiver.name)
 }
 
 fn received_secrets(view: &View, account: &Account) -> Result<Vec<ReceivedSecret>, metadata::Error> {

@@ -72,7 +72,10 @@ impl Stage {
     async fn problems(&self) -> String {
         let robots = self.cluster.access.robots().unwrap();
         robots.note_uses().await.unwrap();
-        [robots.problems(&self.cluster.access).await.unwrap(), robots.former_secrets_in_use()].concat().join("\n")
+        let leavers = self.cluster.access.leaver_problems().await.unwrap();
+        [leavers.secrets, robots.problems(&self.cluster.access).await.unwrap(), robots.former_secrets_in_use()]
+            .concat()
+            .join("\n")
     }
 }
 

@@ -186,7 +186,7 @@ impl Listing {
 
     /// Names of the repositories whose details the caller may see.
     pub fn scope(&self) -> Scope {
-        Scope::of(self.policy.patterns(&self.caller, Right::Pull))
+        Scope::of(self.policy.patterns(&self.caller, Right::Pull).iter().cloned())
     }
 
     /// The repositories for which [`Listing::shows`] is true. As in registry:2, the catalog token of another server shows all.

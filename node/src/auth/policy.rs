@@ -14,7 +14,7 @@ use crate::{
     metadata::{self, View},
 };
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
-use quick_cache::sync::Cache;
+use quick_cache::{Weighter, sync::Cache};
 use sha2::{Digest as _, Sha256};
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -37,6 +37,32 @@ struct Inner {
     is_public: bool,
     /// Recent decisions by a hash over their question, so that the cost of a request does not grow with rules and groups.
     decided: Option<Cache<[u8; 32], bool>>,
+    /// The same for the patterns on which a caller has a right. Finding them reads all documents.
+    patterns: Option<Cache<[u8; 32], Patterns, PatternCount>>,
+}
+
+type Patterns = Arc<BTreeSet<String>>;
+
+#[derive(Clone)]
+struct PatternCount;
+
+impl Weighter<[u8; 32], Patterns> for PatternCount {
+    fn weight(&self, _question: &[u8; 32], patterns: &Patterns) -> u64 {
+        1 + patterns.len() as u64
+    }
+}
+
+/// The key under which an answer is remembered.
+fn question(identity: Identity<'_>, right: Right, repository: &str) -> [u8; 32] {
+    let mut question = Sha256::new_with_prefix([right as u8, u8::from(identity.is_person)]);
+    question.update([u8::from(identity.name.is_some())]);
+    question.update(identity.members.len().to_le_bytes());
+    let lists = identity.members.iter().chain(identity.groups).map(String::as_str);
+    for text in [repository].into_iter().chain(identity.name).chain(lists) {
+        question.update(text.len().to_le_bytes());
+        question.update(text);
+    }
+    question.finalize().into()
 }
 
 /// The part that the policy gives to a caller in the whole registry.
@@ -63,6 +89,9 @@ const ALL: &str = "**";
 const FEW: usize = 8;
 /// Maximum number of remembered decisions.
 const DECIDED_MAX: usize = 100_000;
+/// Maximum number of remembered patterns, and the expected number of their sets.
+const PATTERNS_MAX: u64 = 200_000;
+const PATTERN_SETS: usize = 10_000;
 
 impl Policy {
     /// A policy of the rules of a configuration.
@@ -122,7 +151,15 @@ impl Policy {
 
     /// True if the caller may change the document of a namespace.
     pub(crate) fn owns(&self, caller: &Caller, namespace: &str) -> bool {
-        self.scope_of(caller, Right::Own).is_some_and(|scope| scope.contains_all(&format!("{namespace}/")))
+        if !caller.may_have(Right::Own) {
+            return false;
+        }
+
+        // Only the robots of operators can have `own` in their lists.
+        let everything = format!("{namespace}/**");
+        let is_listed = |entry: &Allowed| entry.rights.contains(&Right::Own) && covers(&entry.pattern, &everything);
+        let given = self.0.rules.given(caller.identity(), Right::Own, &everything);
+        caller.allowed().iter().any(is_listed) || given.iter().any(|(pattern, _)| covers(pattern, &everything))
     }
 
     /// Every client has full access.
@@ -143,8 +180,9 @@ impl Policy {
 
     fn of(rules: Rules, version: u64, revision: u64, is_open: bool) -> Self {
         let decided = (version > 0 || rules.written().len() > FEW).then(|| Cache::new(DECIDED_MAX));
+        let patterns = (version > 0).then(|| Cache::with_weighter(PATTERN_SETS, PATTERNS_MAX, PatternCount));
         let is_public = rules.gives(Identity::default(), Right::Pull);
-        Self(Arc::new(Inner { rules, version, revision, is_open, is_public, decided }))
+        Self(Arc::new(Inner { rules, version, revision, is_open, is_public, decided, patterns }))
     }
 
     /// Version of the policy in the cluster's log; 0 for the rules of a configuration.
@@ -227,7 +265,7 @@ impl Policy {
     /// The repositories on which the caller has a right that no token gives; `None` if there are none.
     pub(crate) fn scope_of(&self, caller: &Caller, right: Right) -> Option<Scope> {
         let patterns = (caller.may_have(right) && caller.claims().is_none()).then(|| self.patterns(caller, right));
-        patterns.filter(|patterns| !patterns.is_empty()).map(Scope::of)
+        patterns.filter(|patterns| !patterns.is_empty()).map(|patterns| Scope::of(patterns.iter().cloned()))
     }
 
     /// The caller's permission to list repositories; `None` if it may not list them.
@@ -243,7 +281,7 @@ impl Policy {
 
     /// True if the caller may create robots for any repository.
     pub fn manages(&self, caller: &Caller) -> bool {
-        caller.may_have(Right::Manage) && self.0.rules.gives(caller.identity(), Right::Manage)
+        caller.may_have(Right::Manage) && !self.patterns_by_rules(caller.identity(), Right::Manage).is_empty()
     }
 
     pub(super) fn permits(&self, caller: &Caller, right: Right, repository: &RepositoryName) -> bool {
@@ -269,19 +307,23 @@ impl Policy {
     /// The recent answer to a question, or else that of `decide`. An empty repository stands for any.
     fn remembered(&self, identity: Identity<'_>, right: Right, repository: &str, decide: impl Fn() -> bool) -> bool {
         let Some(decided) = &self.0.decided else { return decide() };
-        let mut question = Sha256::new_with_prefix([right as u8, u8::from(identity.is_person)]);
-        question.update([u8::from(identity.name.is_some())]);
-        question.update(identity.members.len().to_le_bytes());
-        let lists = identity.members.iter().chain(identity.groups).map(String::as_str);
-        for text in [repository].into_iter().chain(identity.name).chain(lists) {
-            question.update(text.len().to_le_bytes());
-            question.update(text);
-        }
-        let question = question.finalize().into();
+        let question = question(identity, right, repository);
         decided.get(&question).unwrap_or_else(|| {
             let answer = decide();
             decided.insert(question, answer);
             answer
+        })
+    }
+
+    fn patterns_by_rules(&self, identity: Identity<'_>, right: Right) -> Patterns {
+        let find = || Arc::new(self.0.rules.patterns(identity, right));
+        let Some(known) = &self.0.patterns else { return find() };
+
+        let question = question(identity, right, "");
+        known.get(&question).unwrap_or_else(|| {
+            let patterns = find();
+            known.insert(question, patterns.clone());
+            patterns
         })
     }
 
@@ -305,15 +347,18 @@ impl Policy {
     }
 
     /// Patterns of the repositories on which the caller has a right. The token of a bearer does not narrow them.
-    pub(super) fn patterns(&self, caller: &Caller, right: Right) -> BTreeSet<String> {
+    pub(super) fn patterns(&self, caller: &Caller, right: Right) -> Patterns {
         if let Caller::Guest(claims) = caller {
             let names = claims.access.iter().filter_map(|resource| resource.name.parse().ok());
-            return names.filter(|name| self.permits(caller, right, name)).map(|name| name.to_string()).collect();
+            return Arc::new(
+                names.filter(|name| self.permits(caller, right, name)).map(|name| name.to_string()).collect(),
+            );
         }
         let own = caller.allowed().iter().filter(|entry| rules::include(&entry.rights, right));
-        let mut patterns = self.0.rules.patterns(caller.identity_for(right), right);
-        let of_team = caller.team().map(|team| self.0.rules.patterns(team, right));
+        let mut patterns = self.patterns_by_rules(caller.identity_for(right), right);
+        let of_team = caller.team().map(|team| self.patterns_by_rules(team, right));
         for entry in own {
+            let patterns = Arc::make_mut(&mut patterns);
             match &of_team {
                 Some(limits) if !limits.iter().any(|limit| covers(limit, &entry.pattern)) => {
                     patterns.extend(limits.iter().filter(|limit| covers(&entry.pattern, limit)).cloned())

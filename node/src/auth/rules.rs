@@ -14,6 +14,7 @@ use crate::admission::Rate;
 use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use std::{
     borrow::Cow,
+    cell::OnceCell,
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
     sync::Arc,
 };
@@ -118,6 +119,15 @@ enum Subject {
     Name(Template),
     Group(Template),
 }
+
+impl Subject {
+    fn means_group(&self, group: &str) -> bool {
+        matches!(self, Self::Group(template) if template.bind(group).is_some())
+    }
+}
+
+/// All groups of one caller, collected when the first rule needs them.
+type KnownGroups<'a> = OnceCell<HashSet<&'a str>>;
 
 /// A rule that gives a right.
 pub(super) struct Reason<'a> {
@@ -344,15 +354,14 @@ impl Rules {
         })
     }
 
-    /// True if a token needs the group: the policy names it, or a document that the token reaches.
-    pub(super) fn token_needs_group(&self, group: &str, reach: &TokenReach<'_>) -> bool {
-        let means_group =
-            |subject: &Subject| matches!(subject, Subject::Group(template) if template.bind(group).is_some());
-        let mut in_policy = self.rules.iter().flat_map(|rule| &rule.subjects).chain(self.singled_out());
-        if self.parents.contains_key(group) || in_policy.any(means_group) {
-            return true;
-        }
+    /// True if the policy names the group.
+    pub(super) fn policy_names_group(&self, group: &str) -> bool {
+        let mut subjects = self.rules.iter().flat_map(|rule| &rule.subjects).chain(self.singled_out());
+        self.parents.contains_key(group) || subjects.any(|subject| subject.means_group(group))
+    }
 
+    /// True if a document that a token reaches names the group.
+    pub(super) fn document_names_group(&self, group: &str, reach: &TokenReach<'_>) -> bool {
         match reach {
             TokenReach::Everything => {
                 self.groups_in_documents.contains(group)
@@ -362,7 +371,7 @@ impl Rules {
                 .iter()
                 .filter_map(|name| self.document(name))
                 .flat_map(|document| document.subjects())
-                .any(means_group),
+                .any(|subject| subject.means_group(group)),
         }
     }
 
@@ -387,16 +396,18 @@ impl Rules {
         let may_fit = move |rule: &Prepared| rule.repositories.iter().any(|(_, loose)| matches(loose, repository));
         let fitting =
             self.placed_for(repository).filter(move |(.., rule)| include(&rule.rights, right) && may_fit(rule));
+        let groups = KnownGroups::new();
         fitting.filter_map(move |(namespace, number, rule)| {
             let fits = |parts: &Parts<'_>| patterns(rule, parts).any(|pattern| matches(&pattern, repository));
-            let group = self.find(&rule.subjects, caller, |group, parts| fits(parts).then_some(group))?;
+            let group = self.find_with(&groups, &rule.subjects, caller, |group, parts| fits(parts).then_some(group))?;
             Some(Reason::new((namespace, number, rule), group))
         })
     }
 
     /// True if the caller has `right` on any repository.
     pub(super) fn gives(&self, caller: Identity<'_>, right: Right) -> bool {
-        self.giving(right).any(|(.., rule)| self.find(&rule.subjects, caller, |_, _| Some(())).is_some())
+        let groups = KnownGroups::new();
+        self.giving(right).any(|(.., rule)| self.find_with(&groups, &rule.subjects, caller, |_, _| Some(())).is_some())
     }
 
     /// Patterns of the repositories on which the caller has `right` for all tags.
@@ -423,10 +434,11 @@ impl Rules {
         right: Right,
     ) -> Vec<(String, Reason<'a>)> {
         let mut given = Vec::new();
+        let groups = KnownGroups::new();
         for (namespace, number, rule) in rules.filter(|(.., rule)| include(&rule.rights, right)) {
             // Many users of a rule can mean the same caller. They must not multiply its repositories.
             let mut seen: BTreeSet<(Option<&str>, Parts<'_>)> = BTreeSet::new();
-            self.find(&rule.subjects, caller, |group, parts| {
+            self.find_with(&groups, &rule.subjects, caller, |group, parts| {
                 let used_parts = parts.iter().copied().filter(|(name, _)| rule.part_names.contains(*name)).collect();
                 if seen.insert((group, used_parts)) {
                     let reason = || Reason::new((namespace, number, rule), group);
@@ -447,6 +459,17 @@ impl Rules {
         &'a self,
         subjects: &'a [Subject],
         caller: Identity<'a>,
+        visit: impl FnMut(Option<&'a str>, &Parts<'a>) -> Option<T>,
+    ) -> Option<T> {
+        self.find_with(&KnownGroups::new(), subjects, caller, visit)
+    }
+
+    /// The same for one of many rules that are compared with one caller.
+    fn find_with<'a, T>(
+        &'a self,
+        groups: &KnownGroups<'a>,
+        subjects: &'a [Subject],
+        caller: Identity<'a>,
         mut visit: impl FnMut(Option<&'a str>, &Parts<'a>) -> Option<T>,
     ) -> Option<T> {
         subjects.iter().find_map(|subject| match subject {
@@ -457,9 +480,13 @@ impl Rules {
                 let mut names = caller.name.into_iter().chain(caller.members.iter().map(String::as_str));
                 names.find_map(|name| visit(None, &template.bind(name)?))
             }
-            Subject::Group(template) => {
-                self.groups(caller).find_map(|group| visit(Some(group), &template.bind(group)?))
-            }
+            Subject::Group(template) => match template.as_literal() {
+                Some(group) => {
+                    let groups = groups.get_or_init(|| self.groups(caller).map(String::as_str).collect());
+                    groups.contains(group).then(|| visit(Some(group), &Parts::new()))?
+                }
+                None => self.groups(caller).find_map(|group| visit(Some(group), &template.bind(group)?)),
+            },
         })
     }
 }

@@ -227,22 +227,33 @@ impl Operators {
     }
 
     async fn execute(self: Arc<Self>, from: Sender, ask: Ask, place: Place) -> anyhow::Result<Bytes> {
+        let is_from_user = matches!(from, Sender::User(_));
+        let this = self.clone();
+        let work = Box::pin(async move {
+            let answered = this.lifecycle.draining().run_until_cancelled(this.run(&from, ask.clone())).await;
+            let answered = answered.unwrap_or_else(|| Err(metadata::Error::Stopping.into()));
+            let status = answered.as_ref().map_or_else(status_of, |_| StatusCode::OK);
+            if let Some(audit) = &this.audit
+                && let Some(line) = audit::line(&from, &ask, status.as_u16())
+            {
+                audit.write(line).await;
+            }
+            drop(place);
+            answered
+        });
+
         let answer = {
-            let (this, _inside) = (self.clone(), self.runtime.enter());
+            let _inside = self.runtime.enter();
             self.lifecycle.spawn(async move {
-                let answered = this.lifecycle.draining().run_until_cancelled(this.run(&from, ask.clone())).await;
-                let answered = answered.unwrap_or_else(|| Err(metadata::Error::Stopping.into()));
-                let status = answered.as_ref().map_or_else(status_of, |_| StatusCode::OK);
-                if let Some(audit) = &this.audit
-                    && let Some(line) = audit::line(&from, &ask, status.as_u16())
-                {
-                    audit.write(line).await;
+                if is_from_user {
+                    // A user's document can take long to read and compare. It must not hold a thread that serves pulls.
+                    tokio::task::spawn_blocking(|| Handle::current().block_on(work)).await
+                } else {
+                    Ok(work.await)
                 }
-                drop(place);
-                answered
             })
         };
-        answer.await.context("the request failed; see the node's log")?
+        answer.await.and_then(|finished| finished).context("the request failed; see the node's log")?
     }
 
     async fn run(&self, from: &Sender, ask: Ask) -> anyhow::Result<Bytes> {

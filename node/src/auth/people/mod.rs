@@ -42,6 +42,9 @@ use parking_lot::Mutex;
 use passwords::Passwords;
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+/// Bytes of group names that the documents of namespaces can add to a token.
+const DOCUMENT_GROUPS_BYTES_MAX: usize = 256;
+
 /// Maximum number of groups of a person, and their maximum size in bytes.
 const GROUPS_MAX: usize = 1_000;
 const GROUPS_BYTES_MAX: usize = 64 << 10;
@@ -114,20 +117,24 @@ impl Person {
 
     /// A token without a login has only the groups that rules within its reach name, because it must fit into a header.
     pub(super) fn proof(&self, policy: &Policy, reach: &TokenReach<'_>) -> Proof {
-        let named =
-            || self.groups.iter().filter(|group| policy.rules().token_needs_group(group, reach)).cloned().collect();
-        let source = self.source.clone();
-        match (self.login.clone(), self.asked.revision) {
-            (Some(id), _) => Proof::Login { id },
-            (None, Some(revision)) => Proof::Account {
-                key: self.key.clone(),
-                stamp: self.password_stamp.clone(),
-                revision,
-                source,
-                groups: named(),
-            },
-            (None, None) => Proof::Person { source, groups: named() },
+        if let Some(id) = self.login.clone() {
+            return Proof::Login { id };
         }
+
+        let rules = policy.rules();
+        let (mut groups, mut for_documents): (Vec<String>, Vec<String>) =
+            self.groups.iter().cloned().partition(|group| rules.policy_names_group(group));
+        let source = self.source.clone();
+        let Some(mut revision) = self.asked.revision else { return Proof::Person { source, groups } };
+
+        for_documents.retain(|group| rules.document_names_group(group, reach));
+        if for_documents.iter().map(String::len).sum::<usize>() <= DOCUMENT_GROUPS_BYTES_MAX {
+            groups.append(&mut for_documents);
+        } else {
+            // Every record is newer than revision 0. So each request takes the groups from the account, as with a login.
+            revision = 0;
+        }
+        Proof::Account { key: self.key.clone(), stamp: self.password_stamp.clone(), revision, source, groups }
     }
 }
 

@@ -14,7 +14,7 @@ use crate::{
     clock,
 };
 use flotilla_proto::{oci::RepositoryName, wire::metadata as wire};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Maximum number of users who stand for a team, if its rule names no group.
 const USERS_MAX: usize = 100;
@@ -30,7 +30,7 @@ pub(super) struct User {
     policy: Policy,
     caller: Caller,
     /// Patterns of the repositories that they manage.
-    managed: BTreeSet<String>,
+    managed: Arc<BTreeSet<String>>,
 }
 
 /// True if one rule gives the right on all of `pattern`, at least for some tags.

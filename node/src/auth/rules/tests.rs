@@ -43,7 +43,7 @@ fn a_token_has_only_the_groups_of_the_documents_that_it_reaches() {
 
     let needs = |resource: Resource| {
         let access = [resource];
-        ["ldap:web", "ldap:canteen"].map(|group| rules.token_needs_group(group, &TokenReach::of(&access)))
+        ["ldap:web", "ldap:canteen"].map(|group| rules.document_names_group(group, &TokenReach::of(&access)))
     };
     let pull = |repository: &str| Resource::repository(&repository.parse().unwrap(), &["pull"]);
     assert_eq!(needs(pull("web/app")), [true, false]);

@@ -24,9 +24,14 @@ use flotilla_proto::{
     metadata::{DOCUMENTS_MAX, NAMESPACES_LEVEL},
     wire::metadata as wire,
 };
+use std::collections::BTreeSet;
 
 /// Longest description of a change in the activity, in bytes.
 const SUMMARY_BYTES_MAX: usize = 1_000;
+/// Maximum number of different repository patterns in the `rules` of a document. Each is a part of the lists of all whom it admits.
+const PATTERNS_MAX: usize = 100;
+/// Maximum number of placeholders in a document. Each is compared with all groups of a caller.
+const PLACEHOLDERS_MAX: usize = 10;
 
 /// The sender of a document.
 #[derive(Clone, Copy)]
@@ -81,7 +86,7 @@ impl Steward<'_> {
         self.records.ensure_level(NAMESPACES_LEVEL)?;
         let policy = required_policy(&view)?;
         let in_force = view.document(name)?;
-        ensure_room(&view, &in_force)?;
+        ensure_room_for_document(&view, &in_force)?;
         let suspended = suspension::explain(&view, name)?;
         // The namespace may have been transferred since the request was admitted.
         if let Author::Owner { caller, .. } = author
@@ -93,7 +98,7 @@ impl Steward<'_> {
 
         let policy_version = policy.version;
         let refuse = |plan| Ok(Planned { plan: Plan { is_new: false, ..plan }, record: None, policy_version });
-        let document = match read_document(name.to_owned(), text.to_owned()).await? {
+        let document = match Document::read_for(Some(name), text) {
             Ok(document) => document,
             Err(mistakes) => return refuse(Plan { version: in_force.version, mistakes, ..Plan::default() }),
         };
@@ -105,6 +110,7 @@ impl Steward<'_> {
         if matches!(author, Author::Owner { may_delete: false, .. }) {
             plan.mistakes.extend(refuse_retention(&in_force, &record));
         }
+        plan.mistakes.extend(check_cost(&in_force, &record));
         check_limits(&policy, &in_force, &record, &mut plan);
         if !plan.mistakes.is_empty() {
             return refuse(plan);
@@ -178,7 +184,7 @@ pub(super) fn exists(document: &wire::Policy) -> bool {
 }
 
 /// Fails if the successor of this document would be one too many.
-pub(super) fn ensure_room(view: &View, in_force: &wire::Policy) -> Result<(), Error> {
+pub(super) fn ensure_room_for_document(view: &View, in_force: &wire::Policy) -> Result<(), Error> {
     if !exists(in_force) && view.cluster()?.namespaces.is_some_and(|all| all.documents >= DOCUMENTS_MAX) {
         return Err(Error::Conflict(format!("{DOCUMENTS_MAX} namespaces have a document already")));
     }
@@ -197,12 +203,6 @@ pub(super) fn summarize(headline: &str, changes: &[String]) -> String {
         summary.replace_range(summary.floor_char_boundary(SUMMARY_BYTES_MAX).., "…");
     }
     summary
-}
-
-/// Reads an owner's text, away from the threads that serve pulls.
-async fn read_document(namespace: String, text: String) -> Result<Result<Document, Vec<Mistake>>, metadata::Error> {
-    let read = tokio::task::spawn_blocking(move || Document::read_for(Some(&namespace), &text));
-    read.await.map_err(|error| metadata::Error::Unexpected(error.to_string()))
 }
 
 /// Compares a document with `owners`. A rule from before an operator has forbidden it does not hold up other changes.
@@ -229,6 +229,33 @@ fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Pol
             ));
         }
     }
+}
+
+/// Limits what a document can add to the requests of other teams. One that was stored with more may stay as large as it is.
+fn check_cost(in_force: &wire::Policy, next: &wire::Policy) -> Option<Mistake> {
+    let patterns =
+        |document: &wire::Policy| BTreeSet::from_iter(document.rules.iter().flat_map(|rule| &rule.repositories)).len();
+    let placeholders = |document: &wire::Policy| -> usize {
+        let exempt = document.trust.iter().flat_map(|trust| &trust.rules).flat_map(|rule| &rule.exempt);
+        let users = document.rules.iter().flat_map(|rule| &rule.users).chain(exempt);
+        let repositories = document.rules.iter().flat_map(|rule| &rule.repositories);
+        users.chain(repositories).map(|text| text.matches('{').count()).sum()
+    };
+
+    let mistake = |problem: String, fix: &str| Mistake { place: "rules".to_owned(), problem, fix: fix.to_owned() };
+    if patterns(next) > PATTERNS_MAX.max(patterns(in_force)) {
+        return Some(mistake(
+            format!("they name more than {PATTERNS_MAX} different repositories"),
+            "use patterns with `*`",
+        ));
+    }
+    if placeholders(next) > PLACEHOLDERS_MAX.max(placeholders(in_force)) {
+        return Some(mistake(
+            format!("they have more than {PLACEHOLDERS_MAX} parts like `{{team}}`"),
+            "name users and groups in full",
+        ));
+    }
+    None
 }
 
 fn may_remove_more(in_force: &wire::Policy, next: &wire::Policy) -> bool {

@@ -11,7 +11,7 @@ pub(crate) use reasons::runs_in;
 
 use crate::metadata::{
     ByNamespace, Error, View,
-    state::{holds, paths},
+    state::{holds, paths, retention_may_run},
 };
 use flotilla_proto::{
     admin::namespaces::{EACH_NAMESPACE, of_document},
@@ -279,7 +279,7 @@ impl Rules {
 
     /// Reason why retention removes nothing now, with what to do.
     pub fn obstacle(&self, cluster: &wire::Cluster) -> Option<&'static str> {
-        if self.has_any_retention(cluster) && cluster.gc.as_ref().is_some_and(|gc| gc.mode() != wire::GcMode::On) {
+        if self.has_any_retention(cluster) && !retention_may_run(cluster) {
             return Some("retention waits, because garbage collection is not on: see flotillactl gc status");
         }
         self.waits_for_events(cluster).then_some(

@@ -69,6 +69,8 @@ pub(crate) use events::{RECOVERY_GAP, has_events};
 #[doc(hidden)]
 pub use recovery::{change_cluster, hand_over};
 pub(crate) use repository_trash::trashed_id;
+#[doc(hidden)]
+pub use retention::retention_may_run;
 pub(crate) use retention::{last_pull, run_entry};
 pub(crate) use stored_logins::login_key;
 pub use tables::{MemoryTables, Tables, TablesError, TablesMut};

@@ -9,7 +9,7 @@ use super::tables::{Tables, TablesError};
 use super::trash::GoesWith;
 use crate::Outcome;
 use bytes::Bytes;
-use flotilla_proto::metadata::{HOUR_MS, UNDO_MS, WORK_MAX};
+use flotilla_proto::metadata::{HOUR_MS, OWNERSHIP_LEVEL, UNDO_MS, WORK_MAX};
 use flotilla_proto::wire::metadata as wire;
 use flotilla_proto::{admin::namespaces::namespace_of, pattern::matches};
 use wire::manifest::Waits;
@@ -29,6 +29,20 @@ type Versions = (u64, u64);
 /// Key of a deleted tag or digest in the index of its run. No tag begins like a stored digest.
 pub(crate) fn run_entry(run: u64, until_mono: u64, repository: &[u8], item: &[u8]) -> Vec<u8> {
     key(Table::RunTag, &[&run.to_be_bytes(), &until_mono.to_be_bytes(), repository, item])
+}
+
+/// False while the mode of garbage collection stops retention.
+///
+/// One team's deletes can trip the breaker, and must not stop the confirmed rules of all others. Those only fill the trash, which
+/// loses nothing during the pause.
+#[doc(hidden)]
+pub fn retention_may_run(cluster: &wire::Cluster) -> bool {
+    let Some(gc) = cluster.gc.as_ref().filter(|gc| gc.mode() != wire::GcMode::On) else { return true };
+
+    let is_tripped_by_deletes = gc.breaker && gc.tripped_policy == 0;
+    // A policy with retention rules always has an `undo`. The rules of documents are only stored with their confirmation.
+    let are_rules_confirmed = cluster.keeping.as_ref().is_some_and(|keeping| keeping.confirmed || keeping.undo_ms == 0);
+    cluster.feature_level >= OWNERSHIP_LEVEL && is_tripped_by_deletes && are_rules_confirmed
 }
 
 /// The share of [`ITEMS_MAX`] that the removal or the return of a manifest takes.
@@ -129,7 +143,7 @@ impl Machine<'_> {
         let mut count = 0;
         let mut items = 0;
         for due in due {
-            if items >= ITEMS_MAX || !self.collects() {
+            if items >= ITEMS_MAX || !retention_may_run(&self.cluster) {
                 break;
             }
             let is_admitted = count < keeping.admitted || keeping.confirmed || is_by_document;

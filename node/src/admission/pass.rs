@@ -112,7 +112,12 @@ impl Pass {
 
     /// Delays the request until the caller's rate allows it. Most clients give up at a 429, but not at a delay.
     pub(crate) async fn keep_to(&self, rate: Rate) -> Result<(), Refusal> {
-        let limiter = self.admission.limiter(self.caller(), rate);
+        self.keep_to_shared(self.caller(), rate).await
+    }
+
+    /// The same for a rate that all requests with this key share.
+    pub(crate) async fn keep_to_shared(&self, key: &Arc<str>, rate: Rate) -> Result<(), Refusal> {
+        let limiter = self.admission.limiter(key, rate);
         let is_allowed = limiter.try_acquire(1)
             || self.has_place() && timeout(WAIT_MAX, Box::pin(limiter.acquire_one())).await.is_ok();
         if is_allowed { Ok(()) } else { Err(self.refuse(Refusal::Rate(rate))) }

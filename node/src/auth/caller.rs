@@ -101,7 +101,7 @@ impl Caller {
         }
     }
 
-    fn robot(&self) -> Option<&Robot> {
+    pub(super) fn robot(&self) -> Option<&Robot> {
         match self {
             Self::Robot(robot) => Some(robot),
             Self::Bearer(_, caller) => caller.robot(),

@@ -3,8 +3,12 @@
 use super::{
     Access, Caller, Person,
     robots::{self, Robot},
+    rules::Identity,
 };
-use crate::metadata::{self, View, query::Account};
+use crate::{
+    admission::Rate,
+    metadata::{self, View, query::Account},
+};
 use flotilla_proto::wire::metadata::Standing;
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -38,6 +42,20 @@ pub(super) fn leaver_name(view: &View, users: &BTreeSet<String>, key: &str) -> R
 }
 
 impl Access {
+    /// For the robot of a user who has a rate: that user and their rate. Otherwise they could escape it by creating robots.
+    pub(crate) fn rate_of_holder<'a>(&self, caller: &'a Caller) -> Option<(&'a str, Rate)> {
+        let robot = caller.robot()?;
+        let holder = robot.holder.as_deref()?;
+        let policy = self.policy();
+        if !policy.rules().has_rates() {
+            return None;
+        }
+
+        let groups = self.records()?.metadata.view().ok()?.person(holder).ok()?.unwrap_or_default().groups;
+        let person = Identity { name: Some(holder), groups: &groups, is_person: true, members: &[] };
+        Some((holder, policy.rules().inherited_rate(&robot.name, person)?))
+    }
+
     /// A robot whose secret has only expired is active.
     pub(crate) async fn look_up(&self, name: &str) -> Result<Lookup, metadata::Error> {
         let is_in_file = self.is_in_file(name).await;

@@ -50,6 +50,8 @@ pub struct Robot {
     pub(super) team: Option<wire::Team>,
     /// True if an operator or an admin has created it.
     pub(super) is_of_operator: bool,
+    /// For the robot of a user: the person who has got its newest secret, or else its creator.
+    pub(super) holder: Option<String>,
     /// Identifies the secret that it used.
     pub(super) stamp: String,
 }
@@ -151,11 +153,14 @@ impl Robot {
     }
 
     pub(super) fn of(name: &str, record: &wire::Robot, stamp: String) -> Caller {
+        let receiver = record.secret.as_ref().and_then(|secret| secret.receiver.as_ref());
+        let receiver = receiver.map(|receiver| &receiver.name).filter(|name| !name.is_empty());
         Caller::Robot(Arc::new(Self {
             name: format!("{PREFIX}{name}"),
             allowed: Allowed::of(record),
             team: record.team.clone(),
             is_of_operator: is_of_operator(record),
+            holder: (!is_of_operator(record)).then(|| receiver.unwrap_or(&record.created_by).clone()),
             stamp,
         }))
     }

@@ -72,8 +72,7 @@ pub(super) struct Rules {
     ignored: Vec<Subject>,
     /// `exempt` of all trust rules
     exempt: Vec<Subject>,
-    /// `None` is no limit.
-    rates: Vec<(Vec<Subject>, Option<Rate>)>,
+    rates: Vec<RateEntry>,
     /// True if a rule gives `scan`.
     pub(super) gives_scan: bool,
     /// True if a rule has `tags`.
@@ -94,6 +93,9 @@ impl<'a> TokenReach<'a> {
         Self::Namespaces(access.iter().filter_map(|resource| namespace_of(&resource.name)).collect())
     }
 }
+
+/// Callers with their rate. `None` is no limit.
+type RateEntry = (Vec<Subject>, Option<Rate>);
 
 /// A rule with its namespace, if it has one, and its position.
 type Placed<'a> = (Option<&'a str>, usize, &'a Prepared);
@@ -339,9 +341,31 @@ impl Rules {
             .chain(self.rates.iter().flat_map(|(subjects, _)| subjects))
     }
 
+    /// The first entry of `rates` that names the caller, with its position.
+    fn rate_entry(&self, caller: Identity<'_>) -> Option<(usize, &RateEntry)> {
+        self.rates.iter().enumerate().find(|(_, (subjects, _))| self.find(subjects, caller, |_, _| Some(())).is_some())
+    }
+
     /// The first rate that names the caller.
     pub(super) fn rate(&self, caller: Identity<'_>) -> Option<Rate> {
-        self.rates.iter().find_map(|(subjects, rate)| self.find(subjects, caller, |_, _| Some(*rate)))?
+        self.rate_entry(caller).and_then(|(_, (_, rate))| *rate)
+    }
+
+    pub(super) fn has_rates(&self) -> bool {
+        !self.rates.is_empty()
+    }
+
+    /// The rate of a person, if it also binds their robot. It does not if the operator has chosen a rate for that robot, or if
+    /// both have only the rate for `$all`.
+    pub(super) fn inherited_rate(&self, robot: &str, person: Identity<'_>) -> Option<Rate> {
+        let (position, (_, rate)) = self.rate_entry(person)?;
+        let Some((own_position, (subjects, _))) =
+            self.rate_entry(Identity { name: Some(robot), ..Identity::default() })
+        else {
+            return *rate;
+        };
+        let is_for_all = subjects.iter().any(|subject| matches!(subject, Subject::Anyone));
+        rate.filter(|_| is_for_all && own_position != position)
     }
 
     /// True if the policy singles out a name that a user must not give to a robot. With parts, as in `robot:{team}/ci`, the

@@ -70,6 +70,9 @@ impl Front {
         if let Some(rate) = policy.rate(caller).filter(|_| !gets_challenge()) {
             pass.keep_to(rate).await?;
         }
+        if let Some((holder, rate)) = self.access().rate_of_holder(caller) {
+            pass.keep_to_shared(&format!("robots of {holder}").into(), rate).await?;
+        }
         Ok(())
     }
 }

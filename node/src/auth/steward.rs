@@ -19,13 +19,14 @@ use super::{
     document::{self, Document},
     pattern::{Template, matches},
     records::{Error, Records},
-    robots::Robots,
-    suspension,
+    robots::{Allowed, Robots},
+    suspension::{self, SuspensionPlan},
 };
-use crate::{clock, keeping, metadata::View};
+use crate::{clock, keeping};
 
 use flotilla_proto::{
     admin::access::{self, Mistake, Plan},
+    admin::namespaces::namespace_of,
     browse::Time,
     metadata::{ACCOUNTS_LEVEL, OWNERSHIP_LEVEL},
     wire::metadata as wire,
@@ -52,6 +53,13 @@ impl Audience {
             shown.repositories.retain(|pattern| Template::parse(pattern).is_some_and(may_match));
         }
         document::line(&shown)
+    }
+
+    /// False if the robot belongs to another team than that of the repository, and the reader is an owner.
+    fn sees_robot(self, name: &str, robot: &wire::Robot, repository: &str) -> bool {
+        let is_of_namespace = namespace_of(name) == namespace_of(repository);
+        let is_for_repository = Allowed::of(robot).iter().any(|entry| matches(&entry.pattern, repository));
+        self == Self::Operator || is_of_namespace || namespace_of(name).is_none() && is_for_repository
     }
 }
 
@@ -102,7 +110,10 @@ impl Steward<'_> {
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
-        let Some(record) = record else { return Ok(plan) };
+        let Some(mut record) = record else { return Ok(plan) };
+
+        // The forecast of retention can take long, and owners may have added rules or webhooks meanwhile.
+        record.suspensions = self.plan_suspensions(record.clone()).await?.suspensions;
         let policy =
             Some(wire::Policy { applied_wall: clock::wall_ms(), ..confirm(record, plan.removals.as_ref(), removes)? });
         match self.records.change(wire::SetPolicy { policy }).await? {
@@ -131,12 +142,7 @@ impl Steward<'_> {
             plan.mistakes.extend(default_quota);
         }
 
-        let find_suspensions = {
-            let in_force = in_force.clone();
-            let next = record.clone();
-            move |view: &View| suspension::plan(view, in_force, next)
-        };
-        let suspensions = self.records.scan(find_suspensions).await?;
+        let suspensions = self.plan_suspensions(record.clone()).await?;
         record.suspensions = suspensions.suspensions;
         plan.changes.extend(suspensions.changes);
         plan.warnings.extend(suspensions.warnings);
@@ -149,6 +155,10 @@ impl Steward<'_> {
         }
         let record = plan.is_new.then_some(record);
         Ok((plan, record))
+    }
+
+    async fn plan_suspensions(&self, next: wire::Policy) -> Result<SuspensionPlan, Error> {
+        Ok(self.records.scan(move |view| suspension::plan(view, next)).await?)
     }
 
     /// Adds what the next version, or else the one in force, does to the present content.

@@ -87,10 +87,14 @@ impl Robots {
         Seen::read(&self.records.view().await?, manager)?.resolve(name)
     }
 
-    /// The full name of any robot. With a `namespace`, short names are only looked up there.
-    pub(in crate::auth) async fn full_name_within(&self, name: &str, namespace: Option<&str>) -> Result<String, Error> {
+    /// The full name of one of the robots that `is_visible` selects.
+    pub(in crate::auth) async fn full_name_among(
+        &self,
+        name: &str,
+        is_visible: impl Fn(&str, &wire::Robot) -> bool,
+    ) -> Result<String, Error> {
         let mut seen = Seen::read(&self.records.view().await?, &Manager::of_operator())?;
-        seen.0.retain(|full, _| namespace.is_none() || namespace_of(full) == namespace || full == name);
+        seen.0.retain(|full_name, robot| is_visible(full_name, robot));
         seen.resolve(name)
     }
 

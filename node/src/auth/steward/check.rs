@@ -8,16 +8,17 @@ use crate::auth::{
     rules::Reason,
 };
 use flotilla_proto::{
-    admin::{
-        access::{CheckAccess, Verdict},
-        namespaces::namespace_of,
-    },
+    admin::access::{CheckAccess, Verdict},
     oci::RepositoryName,
+    wire::metadata as wire,
 };
 use std::sync::Arc;
 
 /// Name of a client without credentials in [`CheckAccess`].
 const ANONYMOUS: &str = "$anonymous";
+
+/// Selects robots by their full names and records.
+type RobotFilter<'a> = &'a (dyn Fn(&str, &wire::Robot) -> bool + Sync);
 
 /// A fact about a caller beside the rules.
 enum Note {
@@ -43,13 +44,20 @@ impl Steward<'_> {
         let right = right.ok_or_else(|| {
             Error::Invalid("the action must be pull, push, delete, manage, own, scan or report".to_owned())
         })?;
-        let own_namespace = namespace_of(repository.as_str()).filter(|_| audience == Audience::Owner);
-        let (caller, note) = self.caller(asked, own_namespace).await?;
+        let is_visible = |name: &str, robot: &wire::Robot| audience.sees_robot(name, robot, repository.as_str());
+        let (caller, note) = self.caller(asked, &is_visible).await?;
         let policy: Policy = self.access.policy();
         let entry = policy.entry(&caller, right, repository.as_str());
         let reason = if entry.is_none() { policy.reason(&caller, right, repository.as_str()) } else { None };
         let limited = policy.tag_limits(&caller, right, repository).filter(|rules| !rules.is_empty());
         let limited = limited.map(|_| "this holds only for the tags that its rules name".to_owned());
+        // A rule for `@{any}` must not tell an owner the groups of a stranger.
+        let shown_group = |reason: Reason<'_>| {
+            let group = reason.group?;
+            let is_shown =
+                audience == Audience::Operator || reason.users_for(repository.as_str()).contains(&format!("@{group}"));
+            is_shown.then(|| group.to_owned())
+        };
         Ok(Verdict {
             allowed: policy.permits(&caller, right, repository) && !matches!(note, Some(Note::Refusal(_))),
             user: caller.name().unwrap_or(ANONYMOUS).to_owned(),
@@ -59,7 +67,7 @@ impl Steward<'_> {
             rule: entry
                 .map(ToString::to_string)
                 .or_else(|| Some(audience.line(reason.as_ref()?.rule, repository.as_str()))),
-            group: reason.and_then(|reason| reason.group).map(str::to_owned),
+            group: reason.and_then(shown_group),
             groups: policy.rules().groups(caller.team().unwrap_or_else(|| caller.identity())).cloned().collect(),
             notes: note.map(|(Note::Refusal(text) | Note::Doubt(text))| text).into_iter().chain(limited).collect(),
         })
@@ -68,7 +76,7 @@ impl Steward<'_> {
     async fn caller(
         &self,
         CheckAccess { user, groups, .. }: CheckAccess,
-        own_namespace: Option<&str>,
+        is_visible: RobotFilter<'_>,
     ) -> Result<(Caller, Option<Note>), Error> {
         self.records.view().await?;
         let user = self.normal_name(&user);
@@ -98,7 +106,7 @@ impl Steward<'_> {
             let refusal = self.access.admit_user(user.as_str().into()).err();
             return Ok((Caller::User(user.into()), refusal.map(|reason| Note::Refusal(reason.to_string()))));
         }
-        match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user), own_namespace).await {
+        match self.robot(user.strip_prefix(robots::PREFIX).unwrap_or(&user), is_visible).await {
             Err(Error::Unknown(_)) if !user.starts_with(robots::PREFIX) => {
                 let text = format!("the password file of this node has no user {user}{}", self.prefix_advice());
                 let has_users = self.access.known_users().is_some() || !self.access.people().is_empty();
@@ -108,9 +116,8 @@ impl Steward<'_> {
         }
     }
 
-    /// An owner's name without a namespace never means the robot of another team.
-    async fn robot(&self, name: &str, own_namespace: Option<&str>) -> Result<(Caller, Option<Note>), Error> {
-        let name = self.robots.full_name_within(name, own_namespace).await?;
+    async fn robot(&self, name: &str, is_visible: RobotFilter<'_>) -> Result<(Caller, Option<Note>), Error> {
+        let name = self.robots.full_name_among(name, is_visible).await?;
         let view = self.records.metadata.view()?;
         let mono = view.mono()?;
         let record = view.robot(&name)?.ok_or_else(|| robots::unknown(&name))?;

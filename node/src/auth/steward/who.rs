@@ -26,19 +26,30 @@ struct Search {
     policy: Policy,
     repository: RepositoryName,
     audience: Audience,
+    /// The users and `@groups` that the rules for the repository name, with the parts that it decides filled in.
+    named: BTreeSet<String>,
     list: AccessList,
 }
 
 impl Steward<'_> {
     pub(crate) async fn who(&self, repository: RepositoryName, audience: Audience) -> Result<AccessList, Error> {
         self.records.view().await?;
-        let mut search = Search { policy: self.access.policy(), repository, audience, list: AccessList::default() };
+        let mut search = Search {
+            policy: self.access.policy(),
+            repository,
+            audience,
+            named: BTreeSet::new(),
+            list: AccessList::default(),
+        };
         search.list.version = search.policy.version();
         if !self.access.people().is_empty() || !self.access.workloads().is_empty() {
             search.list.notes.push("jobs, and people who have never logged in, are shown only by their groups and by the names in the policy".to_owned());
         }
         if self.access.has_external_tokens() {
             search.list.notes.push("the server of auth.token decides about its own users".to_owned());
+        }
+        if audience == Audience::Owner {
+            search.list.notes.push("the robots of other teams, and the users behind `$all`, `$authenticated` and placeholders, are not listed".to_owned());
         }
         let users = self.access.users_of_file().await;
         let people = self.access.people().clone();
@@ -81,7 +92,13 @@ impl Search {
             .flat_map(|right| self.policy.rules().reasons(identity, right, self.repository.as_str()));
         let by_rule: BTreeMap<_, Reason<'_>> =
             reasons.map(|reason| ((reason.namespace, reason.number), reason)).collect();
-        by_rule.values().map(|reason| self.entry(who, reason)).collect()
+        by_rule.values().filter(|reason| self.reveals(who, reason)).map(|reason| self.entry(who, reason)).collect()
+    }
+
+    /// With a rule for `$authenticated` or `@{any}`, an owner could otherwise list the whole company with its groups.
+    fn reveals(&self, who: &str, reason: &Reason<'_>) -> bool {
+        let subject = reason.group.map_or_else(|| who.to_owned(), |group| format!("@{group}"));
+        self.audience == Audience::Operator || self.named.contains(&subject)
     }
 
     /// Adds the users of rules that are no single names, and the groups within groups.
@@ -89,11 +106,14 @@ impl Search {
         let policy = self.policy.clone();
         let repository = self.repository.clone();
         for reason in policy.rules().written_for(repository.as_str()) {
-            let is_single_name = |who: &String| {
-                reason.rule.users.contains(who) && !who.starts_with(['@', '$']) && !who.contains(['{', '*'])
-            };
-            for who in reason.users_for(repository.as_str()).into_iter().filter(|who| !is_single_name(who)) {
-                self.add([self.entry(&who, &reason)]);
+            let written: BTreeSet<&String> = reason.rule.users.iter().collect();
+            for who in reason.users_for(repository.as_str()) {
+                let is_single_name =
+                    written.contains(&who) && !who.starts_with(['@', '$']) && !who.contains(['{', '*']);
+                if !is_single_name {
+                    self.add([self.entry(&who, &reason)]);
+                }
+                self.named.insert(who);
             }
         }
         for group in BTreeSet::from_iter(policy.rules().inner_groups()) {
@@ -106,6 +126,9 @@ impl Search {
     fn add_robots(&mut self, view: &View) -> Result<(), metadata::Error> {
         let mono = view.mono()?;
         for (name, record) in view.robots()?.iter().filter(|(_, record)| robots::has_working_secret(record, mono)) {
+            if !self.audience.sees_robot(name, record, self.repository.as_str()) {
+                continue;
+            }
             let robot = Robot::of(name, record, String::new());
             let who = robot.name().unwrap_or_default();
             let repository = self.repository.as_str();

@@ -1,6 +1,6 @@
 //! Requests about the policy, robots and logins.
 
-use super::{Desk, Operators, Sender, names::repository_name};
+use super::{Desk, Operators, RobotAuthority, Sender, names::repository_name};
 use crate::auth::{
     self, Audience, Steward, StoredLogins,
     robots::{Manager, Robots},
@@ -9,13 +9,14 @@ use anyhow::Context as _;
 use flotilla_proto::{
     admin::{
         Refused,
-        access::{CheckAccess, CreateRobot, Credentials, Verdict},
+        access::{CheckAccess, Credentials, Verdict},
         accounts::AccessList,
+        ask::Ask,
     },
     oci::RepositoryName,
 };
 
-const STATELESS: &str = "this node has no metadata";
+pub(super) const STATELESS: &str = "this node has no metadata";
 
 /// Makes a refusal of every error that another attempt would meet again.
 pub(super) fn refused(error: auth::Error) -> anyhow::Error {
@@ -71,13 +72,32 @@ impl Operators {
         Ok(self.proxy().ok().and_then(|proxy| proxy.names().canonical(name.as_str())).unwrap_or(name))
     }
 
+    /// Returns the new secret, unless the robot is deleted.
+    pub(super) async fn change_robot(
+        &self,
+        from: &Sender,
+        desk: &Desk,
+        ask: Ask,
+    ) -> anyhow::Result<Option<Credentials>> {
+        if let Ask::CreateRobot(_) = ask {
+            self.ensure_rules_are_chosen().await?;
+        }
+        let authority = match desk.user() {
+            Some(user) => {
+                RobotAuthority::of(&user.policy, &user.caller, &ask).context("the caller manages no repository")?
+            }
+            None => RobotAuthority::Manager(manager(from, desk)?),
+        };
+        Ok(authority.change(&self.access, ask).await.map_err(refused)?.credentials)
+    }
+
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.
-    pub(super) async fn create_robot(&self, manager: &Manager, asked: CreateRobot) -> anyhow::Result<Credentials> {
+    async fn ensure_rules_are_chosen(&self) -> anyhow::Result<()> {
         self.steward()?.policy().await.map_err(refused)?;
         if !self.access.checks_credentials() {
             let next = "say first who may do what: flotillactl policy get > policy.yml, edit it, flotillactl policy apply policy.yml";
             return Err(Refused(format!("this registry has no users and asks nobody for a password; {next}")).into());
         }
-        self.robots()?.create(manager, asked).await.map_err(refused)
+        Ok(())
     }
 }

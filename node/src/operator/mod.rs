@@ -18,6 +18,7 @@ mod ownership;
 mod rehearsal;
 mod replication;
 mod repositories;
+mod robots;
 mod running;
 mod settings;
 pub mod socket;
@@ -31,6 +32,7 @@ mod users;
 pub use desk::Desk;
 pub use metrics::StateMetrics;
 pub use rehearsal::Rehearsal;
+pub(crate) use robots::{ChangedRobot, RobotAuthority};
 pub use status::Reporter;
 pub use trust::ScannerMetrics;
 pub(crate) use users::User;
@@ -61,7 +63,7 @@ use flotilla_proto::{
         Collect, Decided, Verify,
         access::{
             ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ListLogins,
-            ListRobots, PlanPolicy, RotateRobot, TestAccess,
+            ListRobots, PlanPolicy, TestAccess,
         },
         accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
@@ -388,19 +390,11 @@ impl Operators {
             Ask::ReleaseName(asked) => {
                 reply::<ReleaseName>(self.steward()?.release(&asked.name).await.map_err(refused)?)
             }
-            Ask::CreateRobot(asked) => reply::<CreateRobot>(self.create_robot(&manager()?, asked).await?),
-            Ask::RotateRobot(asked) => {
-                let rotated = match desk.user().map(|user| &user.caller) {
-                    Some(crate::auth::Caller::Robot(robot)) => {
-                        self.robots()?.rotate_own(&self.access, robot, asked).await
-                    }
-                    _ => self.robots()?.rotate(&manager()?, asked).await,
-                };
-                reply::<RotateRobot>(rotated.map_err(refused)?)
-            }
-            Ask::DeleteRobot(DeleteRobot { name }) => {
-                self.robots()?.delete(&manager()?, &name).await.map_err(refused)?;
-                reply::<DeleteRobot>(())
+            Ask::CreateRobot(_) | Ask::RotateRobot(_) | Ask::DeleteRobot(_) => {
+                match self.change_robot(from, &desk, ask).await? {
+                    Some(credentials) => reply::<CreateRobot>(credentials),
+                    None => reply::<DeleteRobot>(()),
+                }
             }
             Ask::ListRobots(_) => reply::<ListRobots>(self.robots()?.list(&manager()?).await.map_err(refused)?),
             Ask::ListLogins(ListLogins { text }) => {

@@ -1,7 +1,7 @@
 //! Requests that arrive at the public port. `User::authorize` checks the row of each in the table of requests. After that, a
 //! caller without a role acts with the permissions that the policy gives it, as in `/v2/`.
 
-use super::{Operators, Place, Sender};
+use super::{Operators, Place, RobotAuthority, Sender};
 use crate::{
     admission::Class,
     auth::{Caller, Delete, Policy, Pull, Push, Role},
@@ -65,9 +65,7 @@ impl User {
                     caller.name().is_some_and(|name| !name.is_empty()) || !operators.access.checks_credentials()
                 }
                 Need::List => policy.listing(caller).is_some(),
-                Need::Manage => {
-                    policy.manages(caller) || matches!((ask, caller), (Ask::RotateRobot(_), Caller::Robot(_)))
-                }
+                Need::Manage => RobotAuthority::of(policy, caller, ask).is_some(),
                 Need::Pull => on_all(&|name| policy.grant::<Pull>(caller, name).is_ok())?,
                 Need::Push => on_all(&|name| policy.grant::<Push>(caller, name).is_ok())?,
                 Need::Delete => on_all(&|name| policy.grant::<Delete>(caller, name).is_ok())?,

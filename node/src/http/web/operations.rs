@@ -53,20 +53,31 @@ impl Call<'_> {
         Ok(headers::json(self.operate(caller, ask, None).await?))
     }
 
-    async fn operate(&self, caller: &Caller, ask: Ask, auth: Option<&'static str>) -> Result<Bytes, Error> {
-        let operators = self.front.operators().ok_or(PathError::NotFound)?;
+    /// The caller of an operation, with the newest policy.
+    pub(super) async fn sender_of(
+        &self,
+        caller: &Caller,
+        ask: &Ask,
+        auth: Option<&'static str>,
+    ) -> Result<User, Error> {
         let access = self.front.access();
-        let is_anonymous = *caller == Caller::Anonymous;
         // Strangers are refused without a wait. For all others, a right that was just given or taken counts.
-        if !is_anonymous || access.policy().admits(caller) {
+        if *caller != Caller::Anonymous || access.policy().admits(caller) {
             self.web.browser.confirm().await?;
         }
-        let user = User {
+        Ok(User {
             caller: if gives_secret(ask.operation()) { access.afresh(caller).await? } else { caller.clone() },
             policy: access.newest_policy(),
             request: request_info::describe(self.head, caller, self.origin),
             auth: auth.unwrap_or(caller.method()),
-        };
+        })
+    }
+
+    async fn operate(&self, caller: &Caller, ask: Ask, auth: Option<&'static str>) -> Result<Bytes, Error> {
+        let operators = self.front.operators().ok_or(PathError::NotFound)?;
+        let access = self.front.access();
+        let is_anonymous = *caller == Caller::Anonymous;
+        let user = self.sender_of(caller, &ask, auth).await?;
         match operators.answer_user(user, ask).await {
             Err(registry::Error::Forbidden(_)) if is_anonymous && access.checks_credentials() => {
                 Err(Error::Unauthenticated)

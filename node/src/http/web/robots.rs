@@ -18,17 +18,15 @@ use crate::{
         query::Query,
         route::is_read,
     },
+    operator::{ChangedRobot, RobotAuthority},
     web::{Frame, robots},
 };
-use flotilla_proto::admin::access::{CreateRobot, Credentials, DeleteRobot, RotateRobot};
+use flotilla_proto::admin::{
+    access::{CreateRobot, Credentials, DeleteRobot, RotateRobot},
+    ask::Ask,
+};
 use http::{Response, StatusCode};
 use serde_json::json;
-
-enum Change {
-    Create(CreateRobot),
-    Rotate(RotateRobot),
-    Delete(DeleteRobot),
-}
 
 impl Call<'_> {
     /// Answers a request to the API.
@@ -43,12 +41,12 @@ impl Call<'_> {
         }
         let change = match action {
             RobotAction::All => {
-                Change::Create(self.json(r#"expected a body like {"name": "ci", "allow": ["pay/**:pull"]}"#).await?)
+                Ask::CreateRobot(self.json(r#"expected a body like {"name": "ci", "allow": ["pay/**:pull"]}"#).await?)
             }
             RobotAction::Rotate => {
-                Change::Rotate(self.json(r#"expected a body like {"name": "ci", "overlap": "1d"}"#).await?)
+                Ask::RotateRobot(self.json(r#"expected a body like {"name": "ci", "overlap": "1d"}"#).await?)
             }
-            RobotAction::Delete => Change::Delete(self.json(r#"expected a body like {"name": "ci"}"#).await?),
+            RobotAction::Delete => Ask::DeleteRobot(self.json(r#"expected a body like {"name": "ci"}"#).await?),
         };
         Ok(self.change_robot(caller, change, None).await?.map_or_else(|| json(&json!({})), |given| json(&given)))
     }
@@ -69,15 +67,15 @@ impl Call<'_> {
         let typed = CreateRobot { name: name.clone(), allow, life: life.clone() };
         let change = match action {
             _ if form.is_none() => None,
-            RobotAction::All => Some(Change::Create(typed.clone())),
+            RobotAction::All => Some(Ask::CreateRobot(typed.clone())),
             RobotAction::Delete if field("sure").is_none() => {
                 return Ok(html(StatusCode::OK, robots::deletion(frame, &name)));
             }
-            RobotAction::Delete => Some(Change::Delete(DeleteRobot { name })),
+            RobotAction::Delete => Some(Ask::DeleteRobot(DeleteRobot { name })),
             RobotAction::Rotate if field("overlap").is_none() => {
                 return Ok(html(StatusCode::OK, robots::rotation(frame, &name)));
             }
-            RobotAction::Rotate => Some(Change::Rotate(RotateRobot { name, overlap: field("overlap"), life })),
+            RobotAction::Rotate => Some(Ask::RotateRobot(RotateRobot { name, overlap: field("overlap"), life })),
         };
         let mut failure = None;
         if let Some(change) = change {
@@ -103,46 +101,27 @@ impl Call<'_> {
     async fn change_robot(
         &self,
         caller: &Caller,
-        change: Change,
+        ask: Ask,
         auth: Option<&'static str>,
     ) -> Result<Option<Credentials>, Error> {
-        let (event, mut name, allow) = match &change {
-            Change::Create(asked) => ("create", asked.name.clone(), asked.allow.clone()),
-            Change::Rotate(asked) => ("rotate", asked.name.clone(), Vec::new()),
-            Change::Delete(asked) => ("delete", asked.name.clone(), Vec::new()),
+        let (event, typed_name, allow) = match &ask {
+            Ask::CreateRobot(asked) => ("create", &asked.name, asked.allow.as_slice()),
+            Ask::RotateRobot(asked) => ("rotate", &asked.name, &[][..]),
+            Ask::DeleteRobot(asked) => ("delete", &asked.name, &[][..]),
+            _ => return Err(Error::NoManager),
         };
-        let result = self.make_change(caller, change).await.map(|(full_name, given)| {
-            name = full_name;
-            given
-        });
+        let result = self.make_change(caller, ask.clone()).await;
+
+        let name = result.as_ref().map_or(typed_name, |changed| &changed.full_name);
         let status = result.as_ref().map_or_else(|error| error::classify(error).0, |_| StatusCode::OK);
         let act = Act { event, status, repository: None, reference: None, auth };
-        self.write_audit(|id| audit::robot_line(self.head, self.who, id, &act, &name, &allow)).await;
-        result
+        self.write_audit(|id| audit::robot_line(self.head, self.who, id, &act, name, allow)).await;
+        Ok(result?.credentials)
     }
 
-    /// Returns the full name of the robot, and its new secret.
-    async fn make_change(&self, caller: &Caller, change: Change) -> Result<(String, Option<Credentials>), Error> {
-        let access = self.front.access();
-        let given = match (change, caller) {
-            (Change::Rotate(asked), Caller::Robot(robot)) => {
-                access.robots().ok_or(Error::NoManager)?.rotate_own(access, robot, asked).await?
-            }
-            (Change::Rotate(asked), _) => {
-                let (all, manager) = self.manager(&access.afresh(caller).await?)?;
-                all.rotate(&manager, asked).await?
-            }
-            (Change::Create(asked), _) => {
-                let (all, manager) = self.manager(&access.afresh(caller).await?)?;
-                all.create(&manager, asked).await?
-            }
-            (Change::Delete(asked), _) => {
-                let (all, manager) = self.manager(caller)?;
-                let name = all.full_name(&manager, &asked.name).await?;
-                all.delete(&manager, &name).await?;
-                return Ok((name, None));
-            }
-        };
-        Ok((given.robot.full_name(), Some(given)))
+    async fn make_change(&self, caller: &Caller, ask: Ask) -> Result<ChangedRobot, Error> {
+        let user = self.sender_of(caller, &ask, None).await?;
+        let authority = RobotAuthority::of(&user.policy, &user.caller, &ask).ok_or(Error::NoManager)?;
+        Ok(authority.change(self.front.access(), ask).await?)
     }
 }

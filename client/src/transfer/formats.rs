@@ -16,6 +16,19 @@ use std::{collections::HashMap, io};
 /// The list of `docker save`, or the manifest in skopeo's `dir:`.
 const MANIFEST: &str = "manifest.json";
 const LIST_BYTES_MAX: u64 = 64 << 20;
+/// Memory for the parsed index. It is enough for 150,000 usual entries.
+const TREE_BYTES_MAX: usize = 400 << 20;
+
+/// An estimate of the memory that JSON takes as a `Value`, beside its texts. It can be a hundred times the size of the file.
+fn tree_bytes(json: &[u8]) -> usize {
+    let cost = |byte: &u8| match byte {
+        // The smallest node of a map has room for eleven fields.
+        b'{' => 700,
+        b'[' | b',' => 150,
+        _ => 0,
+    };
+    json.iter().map(cost).sum()
+}
 
 /// An image in the list of `docker save` and `podman save`.
 #[derive(Deserialize)]
@@ -43,10 +56,16 @@ impl Layout {
     pub(super) async fn descriptors(&self) -> Result<Vec<Value>, Error> {
         let index = self.whole(INDEX, LIST_BYTES_MAX).await?;
         if let Some(index) = &index {
-            let index: Value = serde_json::from_slice(index).map_err(|_| self.invalid("its index.json is not JSON"))?;
+            if tree_bytes(index) > TREE_BYTES_MAX {
+                return Err(self.invalid("its index.json has too many entries or fields"));
+            }
+            let mut index: Value =
+                serde_json::from_slice(index).map_err(|_| self.invalid("its index.json is not JSON"))?;
             // Some versions of docker leave the index empty for an image without a tag.
-            if let Some(entries) = index["manifests"].as_array().filter(|entries| !entries.is_empty()) {
-                return self.with_cosign_attachments(entries.clone()).await;
+            if let Some(entries) =
+                index.get_mut("manifests").and_then(Value::as_array_mut).filter(|entries| !entries.is_empty())
+            {
+                return self.with_cosign_attachments(std::mem::take(entries)).await;
             }
         }
         match self.whole(MANIFEST, LIST_BYTES_MAX).await? {
@@ -189,4 +208,19 @@ impl Layout {
 
 fn cosign_kind(entry: &Value) -> Option<&str> {
     entry["annotations"]["kind"].as_str()?.strip_prefix("dev.cosignproject.cosign/")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_index_of_millions_of_tiny_objects_is_refused_before_it_is_parsed() {
+        let folder = tempfile::tempdir().unwrap();
+        let index = format!(r#"{{"manifests":[{}0]}}"#, r#"{"a":0},"#.repeat(2_000_000));
+        std::fs::write(folder.path().join(INDEX), index).unwrap();
+
+        let refusal = Layout::open(folder.path()).await.err().unwrap().to_string();
+        assert!(refusal.contains("too many entries"), "{refusal}");
+    }
 }

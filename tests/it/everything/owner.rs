@@ -33,6 +33,12 @@ impl Story {
             request["replaces"] = 0.into();
             self.operate_as_owner("ApplyNamespace", &request).await;
         }
+
+        for namespace in ["given", "taken", "ended"] {
+            self.site.operate(&format!("namespace create {namespace} --owner {MEMBER} --quota 1GiB")).await.unwrap();
+        }
+        self.site.operate("namespace transfer taken --yes").await.unwrap();
+        self.site.operate("namespace delete ended --yes").await.unwrap();
     }
 
     async fn operate_as_owner(&self, operation: &str, request: &Value) -> Value {
@@ -44,7 +50,8 @@ impl Story {
     pub async fn check_documents(&mut self) {
         let moved = self.site.push(OWN, Some("stable"), &Content::image("another image")).await;
         self.expect_refusal(moved, "of the namespace team");
-        for (repository, status) in [(OWN, 200), (APP, 401)] {
+        for (repository, status) in [(OWN, 200), (APP, 401), ("given/app", 404), ("taken/app", 401), ("ended/app", 401)]
+        {
             if let Err(error) =
                 self.site.ask(MEMBER, Method::GET, &format!("/v2/{repository}/tags/list")).await.expect(status)
             {

@@ -92,6 +92,29 @@ async fn a_standby_sends_users_to_the_home_and_gets_blocks_while_an_operator_hol
 }
 
 #[tokio::test]
+async fn a_standby_follows_the_life_of_a_namespace() {
+    let dir = TempDir::new().unwrap();
+    let rules = json!([{"repositories": ["pay/**"], "users": ["ann"], "rights": ["own"]}]);
+    let (east, west) = two_sites(&users(dir.path(), &["ann", "cat"]), rules).await;
+    let [ann, cat] = ["ann", "cat"].map(|user| basic(user, "secret"));
+    let text = "rules: [{repositories: 'pay/**', users: cat, rights: pull}]";
+    let document = json!({"namespace": "pay", "text": text, "replaces": 0});
+    post(&east, &ann, "/api/v1/operations/ApplyNamespace", &document).await.expect(200).unwrap();
+    until_login_gets(&west, &cat, 200).await;
+
+    keep(&east.nodes[0], json!({"admins": ["robot:east"], "rules": []})).await;
+    until_login_gets(&west, &cat, 401).await;
+
+    east.nodes[0].ask(&["namespace", "transfer", "pay", "--owner", "ann", "--keep-team", "--yes"]).await;
+    until_login_gets(&west, &cat, 200).await;
+    assert!(printed(&west.nodes[0], "namespace delete pay --yes").await.contains(HOME_URL));
+
+    east.nodes[0].ask(&["namespace", "delete", "pay", "--yes"]).await;
+    until_login_gets(&west, &ann, 401).await;
+    compared(&east.nodes[0]).await;
+}
+
+#[tokio::test]
 #[ignore = "needs slapd"]
 async fn the_name_of_a_leaver_stays_bound_at_the_standby_until_the_home_releases_it() {
     let ldap = Directory::open_ldap().await.unwrap();

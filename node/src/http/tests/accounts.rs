@@ -1,6 +1,7 @@
 //! Tests of robots, workloads and their logins that need control over time. `tests/it/access` has real clients and nodes.
 
 mod limits;
+mod ownership;
 mod teams;
 
 use super::{

@@ -8,6 +8,7 @@ mod histories;
 mod offboarding;
 mod operations;
 mod provider;
+mod reorganisation;
 mod routes;
 mod sign_in;
 mod teams;

@@ -106,7 +106,7 @@ DeleteNamespace: [admin, {namespace: pay, dry_run: true}]
 SetNamespaceQuota: [admin, {namespace: pay, quota: none}]
 "#;
 
-async fn operate(node: &Node, authorization: &str, operation: &str, request: &Value) -> Response {
+pub(super) async fn operate(node: &Node, authorization: &str, operation: &str, request: &Value) -> Response {
     let fields = [("content-type", "application/json"), ("authorization", authorization)];
     let (path, fields) =
         (format!("/api/v1/operations/{operation}"), &fields[..=usize::from(!authorization.is_empty())]);

@@ -277,3 +277,43 @@ async fn the_problems_of_one_team_hide_neither_a_leaver_nor_another_team() {
     let starts: Vec<_> = problems.lines().map(|line| &line[..15]).collect();
     assert_eq!(starts, ["bob has lost th", "the robot pay/a", "the robot web/c", "the robot pay/b"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_robots_of_a_user_share_her_rate_unless_they_have_their_own() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let mut robots = Vec::new();
+    for (by, name) in [("ann", "one"), ("ann", "two"), ("ann", "free"), ("cy", "three"), ("cy", "four")] {
+        robots.push(credentials(stage.create(by, name, &["pay/**:pull"]).await));
+    }
+    let rates =
+        "[{users: ann, requests: 1/h}, {users: 'robot:pay/free', requests: unlimited}, {users: $all, requests: 1/h}]";
+    stage.apply(&format!("{TEAMS}rates: {rates}")).await;
+
+    for (robot, status) in robots.iter().zip([404, 429, 404, 404, 404]) {
+        stage.pull(robot, "pay/api").await.expect(status);
+    }
+}
+
+#[tokio::test]
+async fn a_rule_for_everybody_shows_an_owner_no_strangers() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    stage.create("bob", "layoffs", &["web/**:push"]).await.expect(200);
+    stage
+        .apply(&format!("{TEAMS}  - {{repositories: pay/api, users: ['@{{g}}', $authenticated], rights: pull}}"))
+        .await;
+    let steward = stage.cluster.access.steward().unwrap();
+
+    for (audience, sees_strangers) in [(Audience::Owner, false), (Audience::Operator, true)] {
+        let repository = "pay/api".parse().unwrap();
+        let check = async |user: &str| {
+            let asked = json!({"user": user, "repository": "pay/api", "action": "pull"});
+            steward.check_for(audience, serde_json::from_value(asked).unwrap(), &repository).await
+        };
+        assert_eq!(check("robot:web/layoffs").await.is_ok(), sees_strangers);
+        assert_eq!(check("bob").await.unwrap().group.is_some(), sees_strangers);
+
+        let list = format!("{:?}", steward.who(repository, audience).await.unwrap().entries);
+        assert!(list.contains("\"cy\""), "{list}");
+        assert_eq!(["bob", "team-web", "layoffs"].map(|name| list.contains(name)), [sees_strangers; 3], "{list}");
+    }
+}

@@ -1,9 +1,10 @@
-//! Random documents of the namespace `prod` change nothing outside of it, and weaken no rule of the policy.
+//! Random documents of the namespace `prod` change nothing outside of it, weaken no rule of the policy, and cost others little.
 
 use super::*;
 use crate::auth::Author;
 use flotilla_proto::admin::namespaces::ApplyNamespace;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rustix::time::{ClockId, clock_gettime};
 use std::collections::{BTreeMap, BTreeSet};
 
 const REPOSITORIES: [&str; 6] = ["prod/a", "prod/b/c", "prod", "prod2/a", "web/a", "web/prod/a"];
@@ -18,6 +19,12 @@ struct Writer {
 }
 
 impl Writer {
+    fn new() -> Self {
+        let seed = std::env::var("FLOTILLA_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+        println!("FLOTILLA_SEED={seed}");
+        Self { random: StdRng::seed_from_u64(seed), digests: Vec::new() }
+    }
+
     fn one<T: Clone>(&mut self, choices: &[T]) -> T {
         choices.choose(&mut self.random).unwrap().clone()
     }
@@ -57,6 +64,22 @@ impl Writer {
             }),
             "blocked": [{"digest": self.one(&self.digests.clone()), "reason": "tests"}],
         })
+    }
+
+    /// Rules for `prod` near the limits, or beyond them. Some apply to everybody.
+    fn costly_rules(&mut self) -> Value {
+        let long = format!("prod/**{}*N", "a*".repeat(110));
+        let pattern = self.one(&["prod/N", "prod/*N*", "prod/{u}/N", &long]);
+        let user = self.one(&["uN", "@ldap:N", "{u}", "@ldap:{u}", "bob", "$authenticated"]);
+        let numbered = |text: &str, count| Vec::from_iter((0..count).map(|n: usize| text.replace('N', &n.to_string())));
+
+        let rule = json!({
+            "repositories": numbered(pattern, self.one(&[1, 5, 100, 100, 3_000])),
+            "users": numbered(user, self.one(&[1, 5, 3_000])),
+            "rights": self.one(&["pull", "manage"]),
+        });
+        let most_copies = (50_000 / rule.to_string().len()).max(1);
+        json!({"rules": vec![rule; self.one(&[1, most_copies])]})
     }
 }
 
@@ -99,13 +122,67 @@ impl Site {
         effects.goes.extend(fates.iter().map(|fate| (fate.tag.name.clone(), fate.is_due(view.mono().unwrap()))));
         effects
     }
+
+    async fn apply_document(&self, text: String) -> Result<Plan, crate::auth::Error> {
+        let steward = self.stage.cluster.access.steward().unwrap();
+        let plan = steward.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
+        let removes = plan.removals.and_then(|removals| removals.number);
+        let request = ApplyNamespace { namespace: "prod".to_owned(), text, replaces: plan.version, removes };
+        steward.apply_namespace(request, None, Author::Operator).await
+    }
+
+    /// The median CPU time of the process for a request of bob. A `#` in its path becomes a new name each time.
+    async fn cost(&self, path: &str) -> Duration {
+        let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap();
+        let mut times = Vec::new();
+        for number in 0..21 {
+            let before = cpu_time();
+            let answer = self.stage.get(&basic("bob", "secret"), &path.replace('#', &number.to_string())).await;
+            times.push(cpu_time().saturating_sub(before));
+            answer.expect(200);
+        }
+        times.sort();
+        times[times.len() / 2]
+    }
+}
+
+#[tokio::test]
+async fn no_document_makes_the_requests_of_another_team_much_dearer() {
+    let mut writer = Writer::new();
+    let [plain, burdened] = [Site::new("").await, Site::new("").await];
+    for site in [&plain, &burdened] {
+        for repository in REPOSITORIES {
+            site.push(repository, "v1").await;
+        }
+        site.stage.apply("rules: [{repositories: 'web/**', users: bob, rights: own}]").await;
+    }
+
+    let mut accepted = 0;
+    while accepted < 20 {
+        let document = writer.costly_rules().to_string();
+        if burdened.apply_document(document.clone()).await.is_err() {
+            continue;
+        }
+        accepted += 1;
+
+        for path in [
+            "/v2/web/a/manifests/v1",
+            "/auth/token?scope=repository:web/#:push",
+            "/v2/_catalog",
+            "/api/v1/repositories",
+            "/api/v1/robots",
+        ] {
+            let ratio = burdened.cost(path).await.div_duration_f64(plain.cost(path).await);
+            println!("{ratio:.1} {path}");
+            assert!(ratio < 5.0, "{path} is {ratio:.1} times as dear under {document:.600}");
+        }
+    }
 }
 
 #[tokio::test]
 async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
-    let seed = std::env::var("FLOTILLA_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
-    println!("FLOTILLA_SEED={seed}");
-    let (site, mut writer) = (Site::new("").await, Writer { random: StdRng::seed_from_u64(seed), digests: Vec::new() });
+    let site = Site::new("").await;
+    let mut writer = Writer::new();
     for tag in TAGS {
         // All repositories have the same images.
         for repository in REPOSITORIES {
@@ -118,20 +195,9 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
     }
     site.pass(48 * HOUR);
     let steward = site.stage.cluster.access.steward().unwrap();
-    let apply = async |text: String| {
-        let plan = steward.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
-        let removes = plan.removals.and_then(|removals| removals.number);
-        steward
-            .apply_namespace(
-                ApplyNamespace { namespace: "prod".to_owned(), text, replaces: plan.version, removes },
-                None,
-                Author::Operator,
-            )
-            .await
-    };
     let mut changes = [0; 5];
     for _ in 0..60 {
-        apply("rules: []".to_owned()).await.unwrap();
+        site.apply_document("rules: []".to_owned()).await.unwrap();
         let mut policy = writer.document(0.3);
         policy["groups"] = json!({"ops": ["bob"]});
         policy["rules"].as_array_mut().unwrap().push(json!({"repositories": "**", "users": "ann", "rights": "pull"}));
@@ -149,7 +215,7 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
         }
         for _ in 0..12 {
             let document = writer.document(0.05);
-            if apply(document.to_string()).await.is_err() {
+            if site.apply_document(document.to_string()).await.is_err() {
                 continue;
             }
             for (repository, before) in REPOSITORIES.into_iter().zip(&without) {

@@ -412,3 +412,20 @@ async fn a_late_report_restores_what_retention_has_removed_and_names_what_was_de
     assert_eq!([1, 2, 3].map(|image| world.has("app", image)), [true, true, false]);
     assert!(world.registry.missed_images()[0].contains("app:b3 has left the trash"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn deletes_that_trip_the_breaker_do_not_stop_confirmed_retention() {
+    let mut world = World::with_breaker();
+    world.apply("retention: [{repositories: other, tags: '*', last: 1}]").await;
+    world.push_builds(0..10);
+    world.desk.delete_repository("app").await.unwrap();
+    assert!(world.has_tripped());
+
+    (20..23).for_each(|n| world.push("other", n, &[], &[format!("b{n}")]));
+    world.pass(30 * DAY).await;
+    assert_eq!(world.tags("other"), ["b22"]);
+
+    world.pass(30 * DAY).await;
+    assert_eq!(world.desk.undo(1).await.unwrap().tags, 2, "the trash lasts as long as the pause");
+    world.check();
+}

@@ -3,13 +3,14 @@
 use super::{
     BlockTickets, Caller, People, Person, Policy, Realm, Steward, StoredLogins, Tickets, Users, Workload, Workloads,
     people::{Freshness, accounts::Asked},
-    records::{Records, Stored},
+    records::{LoginFacts, Records, Stored},
     robots::{self, Robots},
     token::{Claims, Proof, TOKEN_BYTES_MAX, TokenError, own::Issuer},
 };
 use crate::metadata::MetadataStore;
 use async_trait::async_trait;
 use base64::{Engine, engine::general_purpose::STANDARD};
+use flotilla_proto::metadata::V2_TOKEN_LEVEL;
 use std::{
     collections::BTreeSet,
     net::IpAddr,
@@ -31,6 +32,10 @@ const NO_LOGIN: NotVerified = NotVerified::Ended("authentication is required");
 
 /// Path of the cluster's own token service.
 pub const TOKEN_PATH: &str = "/auth/token";
+/// The same behind a proxy that passes only `/v2/`. Challenges name it when all nodes answer there.
+const V2_TOKEN_PATH: &str = "/v2/token";
+/// All its paths. Some clients, like pixi, always ask `/token`.
+pub(crate) const TOKEN_PATHS: [&str; 3] = [TOKEN_PATH, V2_TOKEN_PATH, "/token"];
 
 /// Authentication methods and the policy. Several methods may be enabled at once.
 pub struct Access {
@@ -50,6 +55,7 @@ pub struct Access {
 struct Own {
     issuer: Arc<Issuer>,
     tokens: Tokens,
+    tokens_below_v2: Tokens,
     /// False if it only runs while the cluster's policy needs it.
     is_always_on: bool,
 }
@@ -168,9 +174,13 @@ impl Access {
     /// Adds the cluster's own token service, which answers at [`TOKEN_PATH`]. Unless it `is_always_on`, clients are only sent to
     /// it while the cluster's policy allows anonymous access: docker would not send its password otherwise.
     pub fn add_issuer(&self, issuer: Arc<Issuer>, is_always_on: bool) {
-        let (verifier, realm) = (issuer.clone(), Realm::Here(TOKEN_PATH.to_owned()));
-        let tokens = Tokens { verifier, realm, service: issuer.service().to_owned(), signer: Signer::Cluster };
-        self.own.get_or_init(|| Own { issuer, tokens, is_always_on });
+        let [tokens, tokens_below_v2] = [TOKEN_PATH, V2_TOKEN_PATH].map(|path| Tokens {
+            verifier: issuer.clone(),
+            realm: Realm::Here(path.to_owned()),
+            service: issuer.service().to_owned(),
+            signer: Signer::Cluster,
+        });
+        self.own.get_or_init(|| Own { issuer, tokens, tokens_below_v2, is_always_on });
     }
 
     /// The cluster's own token service, if it is enabled. It stays when the policy stops to need it, for pushes that have begun.
@@ -481,7 +491,15 @@ impl Access {
     pub(super) fn offered_tokens(&self) -> Option<&Tokens> {
         let is_needed = || matches!(self.stored(), Stored::Policy(policy) if policy.admits(&Caller::Anonymous));
         let own = self.own.get().filter(|own| own.is_always_on || is_needed());
-        own.map(|own| &own.tokens).or(self.tokens.as_ref())
+        own.map(|own| self.tokens_of(own)).or(self.tokens.as_ref())
+    }
+
+    fn tokens_of<'a>(&self, own: &'a Own) -> &'a Tokens {
+        if self.login_facts().feature_level >= V2_TOKEN_LEVEL { &own.tokens_below_v2 } else { &own.tokens }
+    }
+
+    pub(super) fn login_facts(&self) -> LoginFacts {
+        self.records().map(|records| records.login_facts()).unwrap_or_default()
     }
 }
 

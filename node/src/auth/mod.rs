@@ -32,6 +32,7 @@ pub mod token;
 mod users;
 mod workloads;
 
+pub(crate) use access::TOKEN_PATHS;
 pub use access::{Access, NotVerified, Passwords, Signer, TOKEN_PATH, Tokens, Verify};
 pub(crate) use block_tickets::BlockTickets;
 pub use caller::Caller;

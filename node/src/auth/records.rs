@@ -54,11 +54,20 @@ pub(super) enum Stored {
     Policy(Policy),
 }
 
+/// The facts about the cluster that decide how clients are asked to log in.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LoginFacts {
+    pub(super) feature_level: u32,
+    pub(super) has_robots: bool,
+}
+
 /// Reads and changes the records.
 pub(super) struct Records {
     pub(super) metadata: Arc<dyn MetadataStore>,
     /// With the time at which it was read.
     known: RwLock<(Stored, Option<Instant>)>,
+    /// Read together with `known`.
+    facts: RwLock<LoginFacts>,
     /// Time of the last barrier that failed.
     failed: Mutex<Option<Instant>>,
     asking: Semaphore,
@@ -94,6 +103,7 @@ impl Records {
         Self {
             metadata,
             known,
+            facts: RwLock::default(),
             failed: Mutex::default(),
             asking: Semaphore::new(ASKING_MAX),
             namesakes: Mutex::default(),
@@ -106,12 +116,20 @@ impl Records {
         if looked.is_some_and(|looked| looked.elapsed() < FRESH) { stored } else { self.look() }
     }
 
+    pub(super) fn login_facts(&self) -> LoginFacts {
+        self.stored();
+        *self.facts.read()
+    }
+
     /// Reads the local state now. Returns the last result if it cannot be read.
     pub(super) fn look(&self) -> Stored {
         let (looked, before) = (Instant::now(), self.known.read().0.clone());
         let former = if let Stored::Policy(policy) = &before { Some(policy) } else { None };
+        let mut facts = LoginFacts::default();
         let read = self.metadata.view().and_then(|view| {
             let cluster = view.cluster()?;
+            facts.feature_level = cluster.feature_level;
+            facts.has_robots = cluster.access.is_some_and(|access| access.robots > 0);
             match cluster.access.map(|access| access.policy_version) {
                 None => Ok(Stored::Nothing),
                 Some(0) => Ok(Stored::Accounts),
@@ -129,6 +147,7 @@ impl Records {
         // Another thread may have begun later, and finished earlier.
         if known.1 <= Some(looked) {
             *known = (stored, Some(looked));
+            *self.facts.write() = facts;
         }
         known.0.clone()
     }

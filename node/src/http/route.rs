@@ -3,7 +3,7 @@
 use super::front::Front;
 use super::query::Query;
 use super::v2::endpoint::{Endpoint, PathError};
-use crate::auth::TOKEN_PATH;
+use crate::auth::TOKEN_PATHS;
 use crate::proxy::{Image, Place};
 use crate::stateless::protocol::BlocksTarget;
 use flotilla_proto::oci::ReferenceError;
@@ -110,7 +110,7 @@ fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
         "/" => Route::Root,
         "/livez" => Route::Probe("/livez"),
         "/readyz" => Route::Probe("/readyz"),
-        TOKEN_PATH if inner.is_some() && front.access().issuer().is_some() => Route::Token,
+        path if TOKEN_PATHS.contains(&path) && inner.is_some() && front.access().issuer().is_some() => Route::Token,
         crate::registry::sites::PATH if inner.is_some() => Route::Site,
         super::search::PATH if inner.is_some() => Route::Search,
         path if inner.is_some() => match Endpoint::parse(path) {

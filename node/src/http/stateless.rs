@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     admission::{Admission, FREE_BYTES_MAX},
-    auth::{NotVerified, TOKEN_PATH},
+    auth::{NotVerified, TOKEN_PATHS},
     health::Health,
     lifecycle::{Lifecycle, Readiness},
     registry,
@@ -205,17 +205,19 @@ fn route(path: &str) -> Route {
     if let Some(target) = BlocksTarget::parse(path) {
         return Route::Blocks(target);
     }
+    let is_token_path = TOKEN_PATHS.iter().any(|known| path.ends_with(known));
     let after = |start: &str| path.find(start).map(|at| &path[at..]);
     match path {
         "/" => Route::Root,
         _ => match after("/v2/").map(Endpoint::parse) {
             Some(Ok(endpoint)) => Route::Endpoint(endpoint, None),
+            Some(Err(_)) if is_token_path => Route::Token,
             Some(Err(error)) => Route::Nothing(error),
             None if after("/api/v1/").is_some() => Route::Api(String::new()),
             None if after("/ui/").is_some() => Route::Ui(String::new()),
             None if path.ends_with("/livez") => Route::Probe("/livez"),
             None if path.ends_with("/readyz") => Route::Probe("/readyz"),
-            None if path.ends_with(TOKEN_PATH) => Route::Token,
+            None if is_token_path => Route::Token,
             None => Route::Nothing(PathError::NotFound),
         },
     }

@@ -151,6 +151,8 @@ pub const HEARTBEAT_LEVEL: u32 = 6;
 pub const KEPT_COPIES_LEVEL: u32 = 6;
 /// Feature level from which namespaces are created, transferred, suspended and deleted, and have a default quota.
 pub const OWNERSHIP_LEVEL: u32 = 6;
+/// Feature level from which challenges name the token service below `/v2/`.
+pub const V2_TOKEN_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

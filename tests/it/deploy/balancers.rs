@@ -24,19 +24,20 @@ async fn token_requests_are_repeated_on_another_node() {
     let follower = (cluster.leader().await + 1) % 3;
 
     cluster.nodes[follower].process().signal(Signal::STOP);
-    // One request for each node.
-    let at_nginx: JoinSet<_> = (0..3).map(|_| ask_for_token(format!("127.0.0.1:{port}"))).collect();
-    let at_haproxy: JoinSet<_> = (0..3).map(|_| ask_for_token(haproxy.listen.clone())).collect();
-    assert_eq!(at_haproxy.join_all().await, [ANSWER; 3]);
+    // For each path, one request for each node.
+    let paths = [["/v2/token"; 3], ["/auth/token"; 3]].concat();
+    let at_nginx: JoinSet<_> = paths.iter().map(|path| ask_for_token(format!("127.0.0.1:{port}"), path)).collect();
+    let at_haproxy: JoinSet<_> = paths.iter().map(|path| ask_for_token(haproxy.listen.clone(), path)).collect();
+    assert_eq!(at_haproxy.join_all().await, [ANSWER; 6]);
     // nginx has no health checks, and would wait for two minutes.
     cluster.nodes[follower].kill();
-    assert_eq!(at_nginx.join_all().await, [ANSWER; 3]);
+    assert_eq!(at_nginx.join_all().await, [ANSWER; 6]);
 }
 
 /// Returns the status line. The body arrives later than the header, as it can on a real network.
-async fn ask_for_token(balancer: String) -> String {
+async fn ask_for_token(balancer: String, path: &'static str) -> String {
     let form = "grant_type=password&username=ann&password=secret";
-    let header = format!("POST /auth/token HTTP/1.1\r\nHost: {balancer}\r\nContent-Length: {}\r\n\r\n", form.len());
+    let header = format!("POST {path} HTTP/1.1\r\nHost: {balancer}\r\nContent-Length: {}\r\n\r\n", form.len());
     let mut stream = TcpStream::connect(balancer).await.unwrap();
     stream.write_all(header.as_bytes()).await.unwrap();
     sleep(Duration::from_millis(100)).await;

@@ -174,7 +174,7 @@ async fn members_get_the_clients_scheme_and_its_real_address() {
 
     let forged = [("x-forwarded-for", "203.0.113.9"), ("x-forwarded-host", "evil"), ("x-forwarded-proto", "https")];
     let answer = get(node, "/r/v2/", &forged).await.expect(401).unwrap();
-    let realm = format!("realm=\"https://{}/r/auth/token\"", node.http);
+    let realm = format!("realm=\"https://{}/r/v2/token\"", node.http);
     assert!(answer.header("www-authenticate").contains(&realm), "{answer:?}");
 
     let log = cluster.nodes[0].wait_log("/r/v2/").await;

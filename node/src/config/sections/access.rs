@@ -122,9 +122,9 @@ pub(in crate::config) const KEYS: &[Key] = keys! {
     /// Everything that no rule allows is denied, also if the list is empty. Without this key, every user has full access.
     /// After the first [`flotillactl policy apply`](policy.md), these rules have no effect
     key(RULES);
-    /// clients exchange their password for a short-lived token at `/auth/token` of this cluster. Enabled by default, and
+    /// clients exchange their password for a short-lived token at `/v2/token` of this cluster. Enabled by default, and
     /// required, if there are users with passwords and `access.rules` also allow anonymous access (`$all`). Also enabled by
-    /// default with `auth.ldap`, `auth.oidc` and `auth.workloads`. While the [policy](policy.md) has a rule for `$all`, clients get tokens in any case
+    /// default with `auth.ldap`, `auth.oidc` and `auth.workloads`. While the [policy](policy.md) has a rule for `$all` and somebody can log in, clients get tokens in any case
     key(ENABLED, "false");
     /// lifetime of a token
     key(EXPIRATION, "5m");

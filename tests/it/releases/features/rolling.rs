@@ -137,10 +137,13 @@ impl Clients {
             Work::Robot => self.begin_and_cancel_upload(&self.facts.robots.after_rotation, "pay/api").await?,
             Work::DirectoryUser => self.begin_and_cancel_upload(&own("bob"), "ci/app").await?,
             Work::Logins => {
+                // One node names the token service, and another one is asked.
+                let challenge = self.balancer.send(Method::GET, "/v2/").await?.expect(401)?;
+                let realm = path_of(challenge.header("www-authenticate").split('"').nth(1).unwrap());
                 for secret in [&self.facts.logins.job, &self.facts.logins.client] {
                     let form =
                         format!("grant_type=refresh_token&refresh_token={secret}&scope=repository:pay/api:pull,push");
-                    let answer = json_of(self.send(Method::POST, "/auth/token", &[], form).await?);
+                    let answer = json_of(self.send(Method::POST, &realm, &[], form).await?);
                     let token = format!("Bearer {}", answer["access_token"].as_str().unwrap());
                     self.begin_and_cancel_upload(&token, "pay/api").await?;
                 }

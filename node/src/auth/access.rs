@@ -2,6 +2,7 @@
 
 use super::{
     BlockTickets, Caller, People, Person, Policy, Realm, Steward, StoredLogins, Tickets, Users, Workload, Workloads,
+    foreign::ForeignLogins,
     people::{Freshness, accounts::Asked},
     records::{LoginFacts, Records, Stored},
     robots::{self, Robots},
@@ -49,6 +50,7 @@ pub struct Access {
     tickets: OnceLock<Tickets>,
     block_tickets: OnceLock<BlockTickets>,
     replicated: Option<Replicated>,
+    pub(super) foreign_logins: ForeignLogins,
 }
 
 /// The cluster's own token service.
@@ -148,6 +150,7 @@ impl Access {
             tickets: OnceLock::new(),
             block_tickets: OnceLock::new(),
             replicated: None,
+            foreign_logins: ForeignLogins::default(),
         }
     }
 
@@ -308,7 +311,23 @@ impl Access {
     /// Realm for passwords; `None` if nobody has one.
     pub(super) fn password_realm(&self) -> Option<&str> {
         let realm = self.passwords.as_ref().map(|passwords| passwords.realm.as_str());
-        realm.or_else(|| (!self.workloads.is_empty() || !self.people.is_empty() || self.has_records()).then_some(REALM))
+        realm.or_else(|| {
+            let has_sources = !self.workloads.is_empty() || !self.people.is_empty();
+            (has_sources || self.has_records() && !self.asks_nobody_to_log_in()).then_some(REALM)
+        })
+    }
+
+    /// True if the configuration has a section `auth`.
+    pub(super) fn has_users(&self) -> bool {
+        self.passwords.is_some() || self.tokens.is_some() || !self.workloads.is_empty() || !self.people.is_empty()
+    }
+
+    /// The path of the cluster's token service, if clients are not sent to it now.
+    pub(super) fn unused_token_path(&self) -> Option<&str> {
+        match &self.tokens_of(self.own.get()?).realm {
+            Realm::Here(path) if !self.has_tokens() => Some(path),
+            _ => None,
+        }
     }
 
     /// Makes sure that this node has missed no change of access, if it reaches a leader. [`Access::caller`] does this itself.
@@ -336,6 +355,7 @@ impl Access {
         };
         match authorization.trim().split_once(' ') {
             Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => self.bearer(token.trim()).await,
+            _ if self.is_for_proxy(authorization) => Ok(Caller::Anonymous),
             _ => self.basic(authorization, client, freshness).await,
         }
     }
@@ -419,7 +439,7 @@ impl Access {
         client: Option<IpAddr>,
         freshness: Freshness,
     ) -> Option<Result<Arc<Person>, NotVerified>> {
-        if !self.people.has_passwords() || self.is_in_file(user).await || self.is_in_file(&user.to_lowercase()).await {
+        if !self.is_for_directory(user).await {
             return None;
         }
         Some(match self.people.verify(self.records().cloned(), user, password, client, freshness).await {
@@ -428,6 +448,10 @@ impl Access {
             }
             verified => verified,
         })
+    }
+
+    pub(super) async fn is_for_directory(&self, user: &str) -> bool {
+        self.people.has_passwords() && !self.is_in_file(user).await && !self.is_in_file(&user.to_lowercase()).await
     }
 
     /// The user name in Basic credentials, if such a user exists; the password is not verified. An unknown name may be a password
@@ -490,7 +514,7 @@ impl Access {
 
     pub(super) fn offered_tokens(&self) -> Option<&Tokens> {
         let is_needed = || matches!(self.stored(), Stored::Policy(policy) if policy.admits(&Caller::Anonymous));
-        let own = self.own.get().filter(|own| own.is_always_on || is_needed());
+        let own = self.own.get().filter(|own| own.is_always_on || is_needed() && !self.asks_nobody_to_log_in());
         own.map(|own| self.tokens_of(own)).or(self.tokens.as_ref())
     }
 
@@ -504,7 +528,7 @@ impl Access {
 }
 
 /// User and password of a Basic header (RFC 7617). The password may contain colons and any UTF-8.
-fn basic(authorization: &str) -> Option<(String, String)> {
+pub(super) fn basic(authorization: &str) -> Option<(String, String)> {
     let (scheme, encoded) = authorization.trim().split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") || encoded.len() > CREDENTIALS_MAX {
         return None;

@@ -11,6 +11,7 @@ mod challenge;
 mod confirmation;
 mod delay;
 mod document;
+mod foreign;
 mod grant;
 mod htpasswd;
 mod left_behind;

@@ -35,6 +35,8 @@ struct Inner {
     is_open: bool,
     /// True if anonymous clients may do anything.
     is_public: bool,
+    /// True if they may push and delete everywhere.
+    is_unrestricted: bool,
     /// Recent decisions by a hash over their question, so that the cost of a request does not grow with rules and groups.
     decided: Option<Cache<[u8; 32], bool>>,
     /// The same for the patterns on which a caller has a right. Finding them reads all documents.
@@ -138,7 +140,7 @@ impl Policy {
 
     /// The role that the caller would have under another policy.
     pub(crate) fn role_under(policy: wire::Policy, caller: &Caller) -> Role {
-        Self::of(Rules::of_policy(policy), 0, 0, false).role(caller)
+        Self::planned(policy).role(caller)
     }
 
     /// True if the caller may pair another site with this one, or report what it uses. Both overrule retention, so a right in some
@@ -182,7 +184,9 @@ impl Policy {
         let decided = (version > 0 || rules.written().len() > FEW).then(|| Cache::new(DECIDED_MAX));
         let patterns = (version > 0).then(|| Cache::with_weighter(PATTERN_SETS, PATTERNS_MAX, PatternCount));
         let is_public = rules.gives(Identity::default(), Right::Pull);
-        Self(Arc::new(Inner { rules, version, revision, is_open, is_public, decided, patterns }))
+        let is_unrestricted =
+            is_public && Right::ALL.iter().all(|right| rules.patterns(Identity::default(), *right).contains(ALL));
+        Self(Arc::new(Inner { rules, version, revision, is_open, is_public, is_unrestricted, decided, patterns }))
     }
 
     /// Version of the policy in the cluster's log; 0 for the rules of a configuration.
@@ -193,6 +197,16 @@ impl Policy {
     /// True for [`Policy::open`].
     pub fn is_open(&self) -> bool {
         self.0.is_open
+    }
+
+    /// True if anonymous clients may pull, push and delete everywhere.
+    pub(crate) fn is_unrestricted(&self) -> bool {
+        self.0.is_unrestricted
+    }
+
+    /// A policy that is not in force, without the documents of namespaces.
+    pub(super) fn planned(policy: wire::Policy) -> Self {
+        Self::of(Rules::of_policy(policy), 0, 0, false)
     }
 
     pub(super) fn rules(&self) -> &Rules {

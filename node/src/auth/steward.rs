@@ -133,7 +133,7 @@ impl Steward<'_> {
         let too_new = document.needs_level_5();
         let default_quota = document.needs_level_6();
         let (mut plan, mut record) = compare(&in_force, document, text);
-        plan.warnings = warnings;
+        plan.warnings = [self.access.login_changes(&in_force, &record), warnings].concat();
         let cluster = self.records.metadata.view()?.cluster()?;
         if cluster.feature_level < ACCOUNTS_LEVEL {
             plan.mistakes.extend(too_new);

@@ -72,7 +72,7 @@ async fn a_document_keeps_its_comments_and_replaces_only_its_version() {
     assert!(steward.plan(&configured).await.unwrap().changes.is_empty());
 
     let plan = steward.apply(FIRST, 0, None).await.unwrap();
-    assert_eq!((plan.version, plan.changes.len(), plan.warnings.len()), (1, 3, 1), "{plan:?}");
+    assert_eq!((plan.version, plan.changes.len(), plan.warnings.len()), (1, 3, 2), "{plan:?}");
     let got = steward.policy().await.unwrap().text;
     assert_eq!(got, format!("version: 1\n{FIRST}"));
     assert!(matches!(steward.apply(FIRST, 0, None).await, Err(Error::Conflict(_))));

@@ -168,9 +168,13 @@ impl Front {
 
     /// True if the caller has access to anything. If the registry uses tokens, anonymous callers are always refused first:
     /// without a challenge, clients would never send credentials.
-    pub(super) fn admits(&self, caller: &Caller) -> bool {
+    pub(super) fn admits(&self, head: &Parts, caller: &Caller) -> bool {
         let access = &self.0.setup.access;
-        access.policy().admits(caller) && !(access.has_tokens() && *caller == Caller::Anonymous)
+        // A client that has sent the password of a proxy would not understand a second challenge.
+        let needs_challenge = *caller == Caller::Anonymous
+            && access.has_tokens()
+            && !(authorization(head).is_some() && access.is_open_to_all());
+        access.policy().admits(caller) && !needs_challenge
     }
 
     /// Authentication and permissions of callers.

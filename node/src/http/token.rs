@@ -1,4 +1,4 @@
-//! `/auth/token`: the built-in token service. It implements the token authentication of the distribution project.
+//! The built-in token service. It implements the token authentication of the distribution project.
 //!
 //! Only workloads and users of the directory get refresh tokens, which they send by OAuth2 `POST`. With one, docker forgets the
 //! password, and the kubelet cannot use docker's file any more. Other kinds of `POST` get 405, after which containerd uses `GET`. `issued_at` is omitted
@@ -14,13 +14,13 @@ use super::{
 };
 use crate::{
     auth::{
-        self, Caller, NotVerified,
+        self, Caller, NotVerified, Pull,
         people::Freshness,
         token::{Resource, granted, own},
     },
     metadata,
 };
-use http::{Method, Response, request::Parts};
+use http::{Method, Response, header, request::Parts};
 use serde::Serialize;
 use tracing::warn;
 
@@ -57,8 +57,13 @@ pub async fn answer(
             }
             let query = Query::of(&head.uri);
             let stays = head.method == Method::GET && query.get("offline_token").is_some_and(|value| value == "true");
-            let caller = front.caller_as_of(head, who, if stays { Freshness::Now } else { Freshness::Recent }).await?;
             let asked = scopes(&query)?;
+            let caller = match authorization(head) {
+                Some(credentials) if !stays && is_public_pull(front, &asked) => {
+                    caller_or_anonymous(front, head, credentials, who).await?
+                }
+                _ => front.caller_as_of(head, who, if stays { Freshness::Now } else { Freshness::Recent }).await?,
+            };
             let (caller, refresh_token) = if stays { begin_login(front, caller, who).await? } else { (caller, None) };
             (caller, asked, refresh_token)
         }
@@ -81,6 +86,32 @@ pub async fn answer(
     let own::Issued { token, expires_in } = &issued;
     let body = Answer { token, access_token: token, expires_in: expires_in.as_secs(), refresh_token };
     Ok(headers::json(serde_json::to_vec(&body).unwrap_or_default()))
+}
+
+/// True if there are scopes, and all are pulls that need no login. `docker login` asks for none.
+fn is_public_pull(front: &Front, asked: &[Resource]) -> bool {
+    let policy = front.access().policy();
+    let is_public = |name| policy.grant::<Pull>(&Caller::Anonymous, &front.stored_name(name)).is_ok();
+    let is_for_everybody = |resource: &Resource| {
+        resource.kind == "repository" && resource.actions == ["pull"] && resource.name.parse().is_ok_and(is_public)
+    };
+    !asked.is_empty() && asked.iter().all(is_for_everybody)
+}
+
+/// Credentials that were valid here once are still refused, so that their user learns the reason.
+async fn caller_or_anonymous(front: &Front, head: &Parts, credentials: &str, who: &Who) -> Result<Caller, NotVerified> {
+    let access = front.access();
+    let is_docker = head.headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"docker/"));
+    match access.caller_of_public_pull(credentials, front.client(head), is_docker).await {
+        Ok(caller) => {
+            who.is(&caller);
+            Ok(caller)
+        }
+        Err(error) => {
+            who.claims_to_be(access.known_name(credentials).await);
+            if matches!(error, NotVerified::Ended(_)) { Err(error) } else { Ok(Caller::Anonymous) }
+        }
+    }
 }
 
 /// Gives a workload or a person a login and its refresh token. If the cluster takes no more logins, or has no leader, a workload

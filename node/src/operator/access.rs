@@ -93,8 +93,8 @@ impl Operators {
 
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.
     async fn ensure_rules_are_chosen(&self) -> anyhow::Result<()> {
-        self.steward()?.policy().await.map_err(refused)?;
-        if !self.access.checks_credentials() {
+        let has_policy = self.steward()?.policy().await.map_err(refused)?.version > 0;
+        if !has_policy && !self.access.checks_credentials() {
             let next = "say first who may do what: flotillactl policy get > policy.yml, edit it, flotillactl policy apply policy.yml";
             return Err(Refused(format!("this registry has no users and asks nobody for a password; {next}")).into());
         }

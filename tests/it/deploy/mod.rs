@@ -7,6 +7,7 @@ mod kube;
 mod kubernetes;
 mod packages;
 mod reporter;
+mod steps;
 mod workloads;
 
 use flotilla_tests::{cluster::server, process::run};

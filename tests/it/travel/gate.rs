@@ -85,6 +85,8 @@ async fn a_pairing_ends_with_its_robot_and_takes_no_image_along() {
     until_names(&west.client(), "app", &["v1", "v2"]).await;
     assert!(standby.ask(&["replication", "status"]).await.contains("paired by robot:east"));
 
+    // Without any robot, this open registry would ask nobody to log in, and let the rule go on.
+    robot(standby, "other", "own:pull").await;
     standby.ask(&["robot", "delete", "east"]).await;
     let status = until_printed(standby, "status", "robot:east has lost its right").await;
     assert!(status.contains("garbage collection is paused: the pairing west@"), "{status}");

@@ -111,6 +111,8 @@ fn describe<'a>(event: &'static str, status: StatusCode, head: &'a Parts, who: &
         event,
         time: clock::rfc3339(clock::wall_ms()),
         outcome: match status.as_u16() {
+            // Wrong credentials can get an anonymous token.
+            ..400 if event == "login" && who.sender.get().is_some() && who.caller().is_none() => "refused",
             ..400 => "ok",
             400..500 => "refused",
             _ => "failed",

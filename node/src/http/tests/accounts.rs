@@ -1,5 +1,6 @@
 //! Tests of robots, workloads and their logins that need control over time. `tests/it/access` has real clients and nodes.
 
+mod foreign;
 mod limits;
 mod ownership;
 mod teams;

@@ -42,7 +42,7 @@ pub async fn answer(
 ) -> Result<Response<Body>, Error> {
     let request = Context { front, head, body, caller, origin, endpoint, image };
     let is_head = head.method == Method::HEAD;
-    if endpoint.repository().is_none() && !front.admits(caller) {
+    if endpoint.repository().is_none() && !front.admits(head, caller) {
         return Err(Error::Unauthenticated);
     }
     if !matches!(endpoint, Endpoint::Base) {

@@ -260,6 +260,7 @@ impl<'a> Call<'a> {
         let policy = self.front.access().policy();
         let is_allowed = matches!(caller, Caller::User(_) | Caller::Person(_)) || policy.listing(caller).is_some();
         policy.is_open()
+            || self.front.access().asks_nobody_to_log_in()
             || policy.role(caller) != Role::User
             || is_allowed && self.web.observers.iter().any(|observer| Some(observer.as_str()) == caller.name())
     }

@@ -300,3 +300,20 @@ async fn people_see_and_end_their_own_logins_and_only_those() {
     assert_eq!(ask_json(node, &["login", "list"]).await["count"], 101);
     node.ask(&["verify"]).await;
 }
+
+#[tokio::test]
+#[ignore = "needs slapd"]
+async fn the_hub_password_that_docker_sends_to_its_mirror_does_not_reach_the_directory() {
+    let directory = Directory::open_ldap().await.unwrap();
+    let cluster = start(1, json!({"ldap": open_ldap(&directory, json!({}))})).await;
+    let node = &cluster.nodes[0];
+    apply(node, "rules: [{repositories: 'pay/**', users: $all, rights: pull}]").await;
+
+    let login = basic("ann", "of the hub");
+    let fields = [("authorization", login.as_str()), ("user-agent", "docker/26.1.5 go/go1.22")];
+    let answer =
+        node.client().send_body(Method::GET, "/v2/token?scope=repository:pay/api:pull", &fields, empty()).await;
+    let token = bearer(&serde_json::from_slice(&answer.unwrap().expect(200).unwrap().body).unwrap());
+    assert!(may_pull(node, &token).await);
+    assert_eq!(directory.binds("ann"), 0);
+}

@@ -62,7 +62,7 @@ async fn the_images_of_a_file_outlast_retention_until_they_leave_it() {
     for (file, changed) in [("images", true), ("- <images", false)] {
         let answer = place.sh(&format!("{REPORT} --json --file {file}")).await.unwrap();
         let answer: Value = serde_json::from_str(&answer).unwrap();
-        assert_eq!(answer, json!({"protected": 2, "unknown": 1, "changed": changed}));
+        assert_eq!(answer, json!({"protected": 2, "unknown": 1, "unmatched": ["nginx"], "changed": changed}));
     }
     apply(node, format!("{OPEN}\nretention: [{{repositories: '**', tags: '*', pushed: 1s}}]")).await;
     node.client().push_image("app", "unused", "three").await.unwrap();

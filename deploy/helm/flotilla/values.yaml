@@ -137,6 +137,7 @@ reporter:
   source: "" # a name for this Kubernetes cluster; each needs its own
   registry: "" # by default the Service, without TLS; needed if the nodes have TLS or http.prefix
   interval: 1m
+  mirrors: [] # like quay.io=mirror/quay, if the nodes of Kubernetes get those images from this registry
   env: {} # like SSL_CERT_FILE; the keys of the Secret are files in /login
   resources:
     requests: {cpu: 10m, memory: 64Mi}

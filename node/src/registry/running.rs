@@ -3,13 +3,14 @@
 use super::{Error, Registry, missed::image_name};
 use crate::{
     auth::{Grant, Scope},
-    metadata::View,
+    config::DOCKER_HUB,
+    metadata::{View, state::keys::Table},
 };
 use flotilla_client::words::{count, duration};
 use flotilla_proto::{
     admin::running::{Accepted, IMAGES_MAX, Report, SOURCES_MAX},
     metadata::{HOUR_MS, REMOVAL_LEVEL, WORK_MAX},
-    oci::{Reference, RepositoryName},
+    oci::{Digest, Reference, RepositoryName},
     wire::metadata as wire,
 };
 use std::collections::HashSet;
@@ -24,6 +25,12 @@ const STEP_MS: u64 = 5_000;
 
 /// Number of references that one report restores, and of those that it names as deleted.
 const TRASHED_MAX: usize = 100;
+/// Number of the references without a match that an answer names, and the characters of each.
+const UNMATCHED_MAX: usize = 1_000;
+const REFERENCE_CHARS_MAX: usize = 512;
+/// Number of repositories in which a digest is looked for, and of the records that such copies can add to one report.
+const COPIES_MAX: usize = 1_000;
+const RECORDS_MAX: usize = 4 * IMAGES_MAX;
 
 type Images = HashSet<wire::RunningImage>;
 
@@ -51,6 +58,24 @@ impl Resolved {
         let list = if returns { &mut self.removed } else { &mut self.deleted };
         list.extend((is_new && list.len() < TRASHED_MAX).then(|| (name.clone(), reference.clone())));
         Ok(returns)
+    }
+
+    /// Adds a digest in each repository of the scope that has it in `table`. Returns true if that protects any.
+    fn add_copies(&mut self, view: &View, scope: &Scope, digest: Digest, table: Table) -> Result<bool, Error> {
+        let mut is_here = false;
+        for (name, _) in view.located(table, &digest, COPIES_MAX)? {
+            if self.images.len() < RECORDS_MAX
+                && scope.contains(&name)
+                && let Ok(name) = name.parse()
+            {
+                // Nothing says that a copy that somebody has deleted is the one that runs.
+                let reference = Reference::Digest(digest);
+                if view.removed(&name, &reference)?.is_none_or(|removed| removed.is_automatic()) {
+                    is_here |= self.add(view, &name, &reference)?;
+                }
+            }
+        }
+        Ok(is_here)
     }
 }
 
@@ -263,6 +288,18 @@ impl Registry {
                     is_here |= resolved.add(view, name, reference)?;
                 }
             }
+
+            // A pod keeps the original name of an image that a mirror has served under another one.
+            if let Some(&Reference::Digest(digest)) = references.last() {
+                if !is_here {
+                    is_here = resolved.add_copies(view, scope, digest, Table::Trash)?;
+                }
+                is_here |= resolved.add_copies(view, scope, digest, Table::Manifest)?;
+            }
+
+            if !is_here && resolved.accepted.unmatched.len() < UNMATCHED_MAX {
+                resolved.accepted.unmatched.push(text.chars().take(REFERENCE_CHARS_MAX).collect());
+            }
             resolved.accepted.protected += u64::from(is_here);
             resolved.accepted.unknown += u64::from(!is_here);
         }
@@ -286,6 +323,16 @@ impl Registry {
             {
                 names.push(whole);
             }
+        }
+
+        // Engines ask a mirror for `library/nginx` when they run `nginx`.
+        let host = written.strip_suffix(path).unwrap_or_default().trim_end_matches('/');
+        let is_official = !path.contains('/') && (matches!(host, "" | "docker.io") || DOCKER_HUB.contains(&host));
+        if is_official
+            && let Ok(copy) = format!("library/{path}").parse()
+            && view.repository(&copy)?.is_some()
+        {
+            names.push(copy);
         }
         Ok(names)
     }

@@ -668,6 +668,7 @@ components:
       properties:
         protected: {type: integer, description: Number of references to content of this registry.}
         unknown: {type: integer, description: 'Number of the others, and of those that the caller may not report.'}
+        unmatched: {type: array, items: {type: string}, description: 'The first 1,000 of those.'}
         changed: {type: boolean, description: True if it differs from the last report.}
         restored: {type: array, items: {type: string}, description: Images that the report has brought back from the trash.}
         deleted: {type: array, items: {type: string}, description: 'Images that stay there, because somebody has deleted them.'}

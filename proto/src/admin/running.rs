@@ -38,6 +38,9 @@ pub struct Accepted {
     pub protected: u64,
     /// Number of the others: the registry lacks them, or the caller may not report their repository.
     pub unknown: u64,
+    /// The first 1,000 of those.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmatched: Vec<String>,
     /// True if the report differs from the last one.
     pub changed: bool,
     /// Up to 100 images that retention or collection had moved to the trash, and that are back now.

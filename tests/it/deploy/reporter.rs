@@ -24,7 +24,9 @@ pub async fn images_stay_as_long_as_their_workloads(kube: &Kube, registry: &str,
             assert!(why.contains("runs in prod"), "{why}");
         }
     };
-    kube.sh(&push("pay/kept/live")).await;
+    // A digest that runs protects all its copies, so the running image needs one of its own.
+    kube.sh("kubectl -n pay delete pod/pay").await;
+    kube.sh(&format!("{} --format oci", push("pay/kept/live"))).await;
     kube.sh(&push("pay/kept/idle")).await;
     kube.sh(&format!(
         "kubectl -n pay run live --image {registry}/pay/kept/live:v1 --command -- sleep 3600

@@ -41,7 +41,7 @@ pub(crate) fn split(text: &str) -> anyhow::Result<(Endpoint, &str)> {
     if host.contains('@') {
         return Err(Usage("a name has no user and no password: run docker login first".to_owned()).into());
     }
-    if !(host.contains(['.', ':']) || host == "localhost") || host.parse::<http::uri::Authority>().is_err() {
+    if !is_host(host) || host.parse::<http::uri::Authority>().is_err() {
         return Err(Usage(format!("{text} names no registry: write it like registry.example.com/team/app:v1")).into());
     }
     Ok((Endpoint { host: host.to_ascii_lowercase(), scheme, prefix: String::new() }, path))
@@ -51,6 +51,11 @@ pub(crate) fn split(text: &str) -> anyhow::Result<(Endpoint, &str)> {
 pub(crate) fn registry(text: &str) -> anyhow::Result<Endpoint> {
     let (endpoint, path) = split(text)?;
     Ok(Endpoint { prefix: format!("/{path}").trim_end_matches('/').to_owned(), ..endpoint })
+}
+
+/// True if the first part of an image's name is a registry, by the rule of docker.
+pub(crate) fn is_host(first_part: &str) -> bool {
+    first_part.contains(['.', ':']) || first_part == "localhost"
 }
 
 /// Reads the name of an image.

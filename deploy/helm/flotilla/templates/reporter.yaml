@@ -60,6 +60,9 @@ spec:
           args:
             - {{ .Values.reporter.registry | default $service | quote }}
             - --source={{ $source }}
+            {{- range .Values.reporter.mirrors }}
+            - {{ print "--mirror=" . | quote }}
+            {{- end }}
             {{- with .Values.reporter.interval }}
             - --interval={{ . }}
             {{- end }}

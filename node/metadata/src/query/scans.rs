@@ -49,12 +49,16 @@ impl View {
     /// The repositories that share the results for a digest.
     #[doc(hidden)]
     pub fn copies(&self, digest: &Digest) -> Result<Vec<(String, RepositoryId)>, Error> {
+        self.located(Table::Manifest, digest, COPIES_MAX)
+    }
+
+    /// The same for at most `limit` repositories that have the digest in `table`.
+    #[doc(hidden)]
+    pub fn located(&self, table: Table, digest: &Digest, limit: usize) -> Result<Vec<(String, RepositoryId)>, Error> {
         let mut copies = Vec::new();
-        for id in
-            self.page(Table::Location, &[&digest.to_bytes(), &[Table::Manifest as u8]], None, COPIES_MAX, |id| {
-                id.try_into().ok().map(RepositoryId)
-            })?
-        {
+        for id in self.page(Table::Location, &[&digest.to_bytes(), &[table as u8]], None, limit, |id| {
+            id.try_into().ok().map(RepositoryId)
+        })? {
             let name = self.tables.get(&key(Table::RepositoryName, &[&id.0]))?;
             copies.extend(name.and_then(|name| String::from_utf8(name).ok()).map(|name| (name, id)));
         }

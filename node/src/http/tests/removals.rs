@@ -62,7 +62,8 @@ async fn a_report_needs_its_right_and_its_source_and_a_delete_warns() {
     stage.post(&basic("ann", "secret"), "running/prod", report.clone()).await.expect(403);
     stage.post(&own, "running/No%20name", report.clone()).await.expect(400);
     let accepted = stage.post(&own, "running/prod", report).await.expect(200).json();
-    assert_eq!(accepted, json!({"protected": 1, "unknown": 3, "changed": true}));
+    let unmatched = ["web:v1", "pay/api", "no reference"];
+    assert_eq!(accepted, json!({"protected": 1, "unknown": 3, "unmatched": unmatched, "changed": true}));
     stage.post(&other, "running/prod", json!({"images": []})).await.expect(409);
     assert_eq!(cluster.image("pay/api:v1").await["runs"], json!(["prod"]));
     assert_eq!(cluster.image("web:v1").await["runs"], json!([]));

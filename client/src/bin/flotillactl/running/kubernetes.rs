@@ -27,6 +27,8 @@ const PAGE_ITEMS: usize = 250;
 const PAGES_MAX: usize = 10_000;
 /// Longest wait for a page.
 const PAGE_LIMIT: Duration = Duration::from_secs(60);
+/// Longest wait for all pages of one resource from kubectl.
+const LIST_LIMIT: Duration = Duration::from_secs(300);
 
 /// The way to the API server.
 pub(super) enum Kubernetes {
@@ -70,15 +72,31 @@ impl Kubernetes {
     /// The images of all namespaces. Fails if any page is missing.
     pub(super) async fn images(&self) -> anyhow::Result<BTreeSet<String>> {
         match self {
-            Self::Kubectl { context } => {
-                list_all(async |path| kubectl(&["--context", context, "get", "--raw", path]).await).await
-            }
+            Self::Kubectl { context } => list_by_kubectl(context).await,
             Self::Pod { url } => {
                 let api = pod::Api::open(url)?;
                 list_all(async |path| api.get(path).await).await
             }
         }
     }
+}
+
+/// Lets kubectl make the paths: up to version 1.33, `get --raw` drops the path of the server's URL, and may reach another cluster.
+async fn list_by_kubectl(context: &str) -> anyhow::Result<BTreeSet<String>> {
+    let mut images = BTreeSet::new();
+    for (group, resource) in RESOURCES {
+        let name =
+            group.strip_prefix("apis/").map_or_else(|| resource.to_owned(), |group| format!("{resource}.{group}"));
+        let list = async {
+            let arguments = ["--context", context, "get", &name, "--all-namespaces", "--output=json"];
+            let json = timeout(LIST_LIMIT, kubectl(&arguments)).await.context("the API server does not answer")??;
+            serde_json::from_slice::<Page>(&json).context("the answer is not a list")
+        };
+
+        let all = list.await.with_context(|| format!("cannot list the {resource} of Kubernetes"))?;
+        all.items.iter().for_each(|object| object.add_images(&mut images));
+    }
+    Ok(images)
 }
 
 async fn list_all(get: impl AsyncFn(&str) -> anyhow::Result<Bytes>) -> anyhow::Result<BTreeSet<String>> {

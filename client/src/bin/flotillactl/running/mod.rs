@@ -2,6 +2,7 @@
 
 mod file;
 mod kubernetes;
+mod mirror;
 mod reference;
 mod report;
 mod workloads;

@@ -1,6 +1,10 @@
 //! The command `running report`.
 
-use super::{file, kubernetes::Kubernetes};
+use super::{
+    file,
+    kubernetes::Kubernetes,
+    mirror::{self, Mirror},
+};
 use crate::{
     Node,
     endpoint::{self, Endpoint},
@@ -19,6 +23,8 @@ use tokio::{
 
 /// Default of `--silent-after` with `--follow`, in intervals.
 const SILENT_INTERVALS: u32 = 10;
+/// Number of the references without a match that are printed.
+const SHOWN_MAX: usize = 20;
 /// Longest pause after a failure.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
@@ -45,6 +51,9 @@ pub(crate) struct Arguments {
     /// Context of the kubeconfig [default: the current one at the start]
     #[arg(long, value_name = "NAME", conflicts_with = "file")]
     context: Option<String>,
+    /// The images below FROM, like quay.io, are below the path TO in this registry; can be repeated
+    #[arg(long = "mirror", value_name = "FROM=TO")]
+    mirrors: Vec<Mirror>,
     /// Also send an empty list, after which the source protects nothing
     #[arg(long)]
     allow_empty: bool,
@@ -131,7 +140,14 @@ impl Reporter<'_> {
         let report = self.collect().await.context("nothing was reported")?;
         let (registry, _) = self.endpoint.connect(Credentials::Anonymous).await?;
         let path = format!("/api/v1/running/{}", self.arguments.source);
-        post(&registry.authorized(&format!("Basic {login}"))?, &path, &report).await.map_err(with_advice)
+        let mut accepted: Accepted =
+            post(&registry.authorized(&format!("Basic {login}"))?, &path, &report).await.map_err(with_advice)?;
+
+        // For a mirrored image, only the name at the mirror is expected to match.
+        let listed = accepted.unmatched.len();
+        accepted.unmatched.retain(|image| !mirror::is_original(&self.arguments.mirrors, image, &report.images));
+        accepted.unknown = accepted.unknown.saturating_sub((listed - accepted.unmatched.len()) as u64);
+        Ok(accepted)
     }
 
     async fn collect(&self) -> anyhow::Result<Report> {
@@ -143,7 +159,9 @@ impl Reporter<'_> {
         ensure!(allow_empty || !images.is_empty(), "the list of images is empty; if nothing runs, pass --allow-empty");
         let silence = silent_after.or(follow.then(|| interval.saturating_mul(SILENT_INTERVALS)));
         let mut report = Report::default();
-        report.images = Vec::from_iter(images);
+        report.images = images.iter().flat_map(|image| mirror::names_at(&self.arguments.mirrors, image)).collect();
+        // The original names count, too: an engine may fall back to them.
+        report.images.extend(images);
         report.silence_ms = silence.map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
         ensure!(
             report.images.len() <= IMAGES_MAX && serde_json::to_vec(&report)?.len() <= REPORT_BYTES_MAX,
@@ -161,6 +179,11 @@ impl Reporter<'_> {
                 text += &format!("; not in this registry or not permitted: {}", accepted.unknown);
             }
             output::line(&text)?;
+            let (shown, others) = accepted.unmatched.split_at(accepted.unmatched.len().min(SHOWN_MAX));
+            output::lines("no match: ", shown)?;
+            if !others.is_empty() {
+                output::line("--json lists more references without a match")?;
+            }
             output::lines("restored from the trash: ", &accepted.restored)?;
             output::lines("warning: deleted, and in the trash: ", &accepted.deleted)
         })

@@ -1,7 +1,12 @@
 //! What is in use stays, and what goes can be restored.
 
 use super::*;
-use flotilla_proto::{admin::keeping::UndeleteRepository, metadata::GC_DELAYS, oci::content::referrers_tag};
+use crate::auth::{Caller, Policy, Right, Rule, Who};
+use flotilla_proto::{
+    admin::{keeping::UndeleteRepository, running},
+    metadata::GC_DELAYS,
+    oci::content::referrers_tag,
+};
 
 const STRICTEST: &str = "retention: [{repositories: '**', tags: '*', pushed: 1s, untagged: 1s}]\nundo: 2d";
 
@@ -428,4 +433,28 @@ async fn deletes_that_trip_the_breaker_do_not_stop_confirmed_retention() {
     world.pass(30 * DAY).await;
     assert_eq!(world.desk.undo(1).await.unwrap().tags, 2, "the trash lasts as long as the pause");
     world.check();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_report_protects_the_copies_of_a_mirror_within_its_scope() {
+    let mut world = World::new();
+    for (repository, image) in [("mirror/pause", 1), ("secret/pause", 1), ("library/nginx", 2), ("mirror/late", 3)] {
+        world.push(repository, image, &[], &["v1"]);
+    }
+    let repositories = vec!["mirror/**".to_owned(), "library/**".to_owned()];
+    let rule = Rule { repositories, who: vec![Who::Anyone], rights: vec![Right::Pull] };
+    let scope = Policy::new(vec![rule]).listing(&Caller::Anonymous).unwrap().scope();
+    let mut report = running::Report::default();
+    report.images = vec![format!("k8s.io/pause@{}", digest(1)), "nginx:v1".to_owned(), "quay.io/nginx:v1".to_owned()];
+
+    let accepted = world.registry.report_running("prod", "robot:prod", scope.clone(), report.clone()).await.unwrap();
+    assert_eq!(accepted.unmatched, ["quay.io/nginx:v1"]);
+    world.apply(STRICTEST).await;
+    world.pass(DAY).await;
+    assert!(world.has("mirror/pause", 1) && world.has("library/nginx", 2));
+    assert!(!world.has("secret/pause", 1) && !world.has("mirror/late", 3));
+
+    report.images.push(format!("k8s.io/late@{}", digest(3)));
+    world.registry.report_running("prod", "robot:prod", scope, report).await.unwrap();
+    assert!(world.has("mirror/late", 3));
 }

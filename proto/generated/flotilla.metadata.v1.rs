@@ -1711,6 +1711,19 @@ pub struct RetentionRule {
     pub pulled_ms: u64,
     #[prost(uint64, tag = "5")]
     pub untagged_ms: u64,
+    /// Needs feature level 6. With it, `last` is the largest number, so a standby that does not know this field keeps all tags.
+    #[prost(message, optional, tag = "6")]
+    pub counts: ::core::option::Option<KeptCounts>,
+}
+/// The keys `last`, `lastimages` and `lastpulled`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptCounts {
+    #[prost(uint64, tag = "1")]
+    pub tags: u64,
+    #[prost(uint64, tag = "2")]
+    pub images: u64,
+    #[prost(uint64, tag = "3")]
+    pub pulled_images: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Quota {

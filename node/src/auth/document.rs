@@ -16,7 +16,7 @@ use crate::config::whole_yaml;
 use flotilla_proto::{
     admin::access::{Mistake, POLICY_BYTES_MAX},
     admin::namespaces::EACH_NAMESPACE,
-    metadata::{ACCOUNTS_LEVEL, OWNERSHIP_LEVEL},
+    metadata::{ACCOUNTS_LEVEL, IMAGE_COUNTS_LEVEL, OWNERSHIP_LEVEL},
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -207,6 +207,9 @@ impl Document {
 
     /// The same for feature level 6.
     pub(super) fn needs_level_6(&self) -> Option<Mistake> {
+        if self.keep.retention.iter().any(|rule| rule.counts.is_some()) {
+            return Some(too_new("retention", "each of `lastimages` and `lastpulled`", IMAGE_COUNTS_LEVEL));
+        }
         let has_default_quota = self.keep.quotas.iter().any(|quota| quota.namespace == EACH_NAMESPACE);
         has_default_quota.then(|| too_new("quotas", "a default quota", OWNERSHIP_LEVEL))
     }

@@ -131,7 +131,7 @@ impl Steward<'_> {
         };
         let warnings = self.warnings(&document).await?;
         let too_new = document.needs_level_5();
-        let default_quota = document.needs_level_6();
+        let needs_level_6 = document.needs_level_6();
         let (mut plan, mut record) = compare(&in_force, document, text);
         plan.warnings = [self.access.login_changes(&in_force, &record), warnings].concat();
         let cluster = self.records.metadata.view()?.cluster()?;
@@ -139,7 +139,7 @@ impl Steward<'_> {
             plan.mistakes.extend(too_new);
         }
         if cluster.feature_level < OWNERSHIP_LEVEL {
-            plan.mistakes.extend(default_quota);
+            plan.mistakes.extend(needs_level_6);
         }
 
         let suspensions = self.plan_suspensions(record.clone()).await?;

@@ -1,6 +1,9 @@
 //! The verdict of the rules on the tags and untagged images of one repository.
 
-use super::{Rules, names};
+use super::{
+    Rules, counts, names,
+    rank::{self, LastPull, Named, Rank},
+};
 use crate::metadata::query::{Order, Repository, RepositoryId};
 use crate::metadata::state::holds::{Hold, Holds, is_by_adoption};
 use crate::metadata::{Error, View};
@@ -39,15 +42,6 @@ pub struct Fate {
     pub(super) has_home: bool,
 }
 
-/// A rule that keeps a tag as one of the last.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Rank {
-    pub(super) rule: usize,
-    pub(super) last: u64,
-    /// True if the tag only may be one of them, because its push time is not exact.
-    pub(super) is_doubtful: bool,
-}
-
 impl Fate {
     /// True if only time keeps the tag, or nothing.
     pub fn expires(&self) -> bool {
@@ -69,15 +63,6 @@ impl Fate {
     }
 }
 
-/// A tag that a rule names.
-struct Named {
-    name: String,
-    record: wire::Tag,
-    /// Unix milliseconds within which it was pushed.
-    pushed: RangeInclusive<u64>,
-    among_last: Option<Rank>,
-}
-
 /// registry:2 writes the links of a manifest and of its tag together. If their times are apart, the tree was probably copied, and
 /// neither says more than the other.
 fn push_time(view: &View, id: RepositoryId, tag: &wire::Tag) -> Result<RangeInclusive<u64>, Error> {
@@ -85,20 +70,6 @@ fn push_time(view: &View, id: RepositoryId, tag: &wire::Tag) -> Result<RangeIncl
     let manifest = adopted.map(|digest| view.manifest(id, &digest)).transpose()?.flatten();
     let linked = manifest.filter(|it| is_by_adoption(it.by.as_ref())).map_or(tag.at_wall, |it| it.created_wall);
     Ok(linked.min(tag.at_wall)..=linked.max(tag.at_wall))
-}
-
-/// Marks the tags that a rule keeps by `last`. `own` are those that it names, the newest first.
-fn rank(own: Vec<&mut Named>, rule: usize, last: u64) {
-    let Some(lowest) = usize::try_from(last).unwrap_or(usize::MAX).checked_sub(1) else { return };
-    let mut earliest: Vec<u64> = own.iter().map(|tag| *tag.pushed.start()).collect();
-    earliest.sort_unstable_by_key(|wall| Reverse(*wall));
-    // At least `last` tags were pushed at this time or later.
-    let certain = earliest.get(lowest).copied().unwrap_or(0);
-    for (place, tag) in own.into_iter().enumerate() {
-        if place <= lowest || is_by_adoption(tag.record.by.as_ref()) && *tag.pushed.end() >= certain {
-            tag.among_last.get_or_insert(Rank { rule, last, is_doubtful: place > lowest });
-        }
-    }
 }
 
 impl Rules {
@@ -135,6 +106,10 @@ impl Rules {
         id: RepositoryId,
         wanted: &[&str],
     ) -> Result<Option<Vec<Named>>, Error> {
+        // The place of an image depends on its other tags, wherever they are in the index.
+        if self.retention_of(repository).iter().any(|(_, rule, _)| rule.counts.is_some()) {
+            return Ok(None);
+        }
         let read = |name: &str| -> Result<Option<Named>, Error> {
             let Some(record) = view.tag_record(id, name)? else { return Ok(None) };
             Ok(Some(Named { pushed: push_time(view, id, &record)?, name: name.to_owned(), record, among_last: None }))
@@ -168,17 +143,18 @@ impl Rules {
         Ok((view.has_push_order()? && !named.values().any(is_misplaced)).then(|| named.into_values().collect()))
     }
 
-    /// Sorts tags, the newest first, and marks those that `last` keeps.
-    fn ranked(&self, repository: &str, mut named: Vec<Named>) -> Vec<Named> {
+    /// Sorts tags, the newest first, and marks those that rules keep as one of the last.
+    fn ranked(&self, repository: &str, mut named: Vec<Named>, last_pull: &LastPull<'_>) -> Result<Vec<Named>, Error> {
         // Only the tags from before the upgrade have no `order`. Those from another registry arrive in any order.
         let has_copies = named.iter().any(|tag| tag.record.copied);
         named.sort_by_key(|Named { record, .. }| {
             Reverse((has_copies.then_some(record.at_wall), record.order, record.at_wall))
         });
         for (number, rule, set) in self.retention_of(repository) {
-            rank(named.iter_mut().filter(|tag| names(set, &tag.name)).collect(), number, rule.last);
+            let mut own: Vec<&mut Named> = named.iter_mut().filter(|tag| names(set, &tag.name)).collect();
+            rank::mark_kept(&mut own, number, counts(rule), last_pull)?;
         }
-        named
+        Ok(named)
     }
 
     /// The fates of those tags of a repository that are `wanted`, the newest first. Reads all its tags if a rule names it.
@@ -218,7 +194,12 @@ impl Rules {
         let holds = self.holds(view, &cluster, (name, repository));
         let mut fates = Vec::new();
         let named = named.map_or_else(|| self.named(view, name, repository.id), Ok)?;
-        for Named { name: tag, record, among_last, .. } in self.ranked(name, named) {
+        let last_pull = |digest: &[u8]| {
+            let Some(digest) = Digest::from_bytes(digest) else { return Ok(None) };
+            let recorded = holds.last_pull(&view.manifest(repository.id, &digest)?.unwrap_or_default())?;
+            Ok(recorded.map(|recorded| recorded..=holds.pulled_at_most(recorded)))
+        };
+        for Named { name: tag, record, among_last, .. } in self.ranked(name, named, &last_pull)? {
             let is_wanted = wanted(&tag) && self.immutable(name, &tag).is_none() && !self.is_excepted(name, &tag);
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));

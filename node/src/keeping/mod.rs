@@ -3,6 +3,7 @@
 
 mod fate;
 mod forecast;
+mod rank;
 mod reasons;
 mod takeover;
 
@@ -97,6 +98,11 @@ impl Latest {
 /// True if a tag matches one of `tags` and none of `except`.
 pub fn is_among(tag: &str, tags: &[String], except: &[String]) -> bool {
     matches_any(tags, tag) && !matches_any(except, tag)
+}
+
+/// The keys `last`, `lastimages` and `lastpulled` of a rule.
+pub(crate) fn counts(rule: &wire::RetentionRule) -> wire::KeptCounts {
+    rule.counts.unwrap_or(wire::KeptCounts { tags: rule.last, ..Default::default() })
 }
 
 fn matches_any(patterns: &[String], name: &str) -> bool {
@@ -265,6 +271,11 @@ impl Rules {
     /// Time after a recorded pull of a manifest in which no further one is recorded.
     pub fn pull_step_ms(&self) -> u64 {
         holds::pull_step_ms(&self.retention)
+    }
+
+    /// True if the pull of one image can end the place of another among the last.
+    pub(crate) fn ranks_by_pull(&self, repository: &str) -> bool {
+        self.retention_of(repository).iter().any(|(_, rule, _)| counts(rule).pulled_images > 0)
     }
 
     /// The longest `untagged` of the rules for a repository.

@@ -1,10 +1,10 @@
 //! Why a tag or an image stays, in words, for `why` and the page.
 
-use super::{Fate, Rules, fate::Rank, names};
+use super::{Fate, Rules, names, rank::Rank};
 use crate::clock;
 use crate::metadata::state::holds::{Hold, Holds};
 use crate::metadata::{Error, View, query::Repository};
-use flotilla_client::words::{count, duration};
+use flotilla_client::words::duration;
 use flotilla_proto::browse::{Kept, Time};
 use flotilla_proto::metadata::REMOVAL_LEVEL;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName};
@@ -46,16 +46,13 @@ impl Fate {
             (Some(hold), _) => explain(hold, mono),
             _ if self.is_spared => "it was restored, and stays until the retention rules change".to_owned(),
             (_, Some((rule, Rank { last, is_doubtful: true, .. }))) => {
-                format!(
-                    "its push time is doubtful, so retention {rule} keeps it while it may be among the last {}",
-                    count(last, "tag")
-                )
+                format!("its push time is doubtful, so retention {rule} keeps it while it may be among the last {last}")
             }
             (_, Some((rule, Rank { last, .. }))) if left > 0 => {
-                format!("{by_time}, and {rule} while it is among the last {}", count(last, "tag"))
+                format!("{by_time}, and {rule} while it is among the last {last}")
             }
             (_, Some((rule, Rank { last, .. }))) => {
-                format!("retention {rule} keeps it while it is among the last {}", count(last, "tag"))
+                format!("retention {rule} keeps it while it is among the last {last}")
             }
             _ if left == 0 => format!("retention {own} does not keep it any longer"),
             _ if self.by_pull => format!("{by_time}, or longer if it is pulled"),

@@ -2,7 +2,7 @@
 //! operator if that could let somebody back in. New blocks and bound names never wait.
 
 use super::{link::Course, local::failed};
-use crate::registry::sites::access_hash;
+use crate::registry::sites::{access_hash, drop_level_6_fields};
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
 use flotilla_proto::wire::{
@@ -15,7 +15,7 @@ const RESTORED: &str = "the home was restored, and the copy would undo later cha
 const OWN: &str = "the standby has robots, documents or blocks that the home lacks, and the copy would remove them";
 const CHANGED: &str = "the standby has changes that the home lacks, and the copy would undo them";
 const TOO_OLD: &str =
-    "the standby lacks the owners, quotas and suspensions of namespaces: upgrade it to feature level 6";
+    "the standby lacks the newer settings of namespaces and of retention: upgrade it to feature level 6";
 /// Stands for the id of the standby while a copy is incomplete, so that its part does not count as a change there.
 const INCOMPLETE: &str = "incomplete";
 /// Number of the differences that a reason names.
@@ -28,8 +28,9 @@ fn names(copy: &AccessCopy) -> BTreeSet<(&str, &String)> {
 }
 
 fn needs_level_6(copy: &AccessCopy) -> bool {
-    let mut all = copy.documents.iter().flat_map(|named| &named.document).chain(&copy.policy);
-    all.any(|policy| policy.assignment.is_some() || !policy.suspensions.is_empty())
+    let mut reduced = copy.clone();
+    drop_level_6_fields(&mut reduced);
+    reduced != *copy
 }
 
 /// The reason to wait for an operator. `last` has the record of the last copy.

@@ -148,7 +148,11 @@ impl Retention {
         let untagged_ms = rules.untagged_ms(name);
         let earliest = settled + 1 + repository.tags + untagged_ms.map_or(0, |_| repository.manifests);
         // An image that loses its tag after this reading is not due earlier.
-        let latest = untagged_ms.map_or(u64::MAX, |ms| settled.saturating_add(ms));
+        let mut latest = untagged_ms.map_or(u64::MAX, |ms| settled.saturating_add(ms));
+        // Pulls do not wake this worker.
+        if rules.ranks_by_pull(name) {
+            latest = latest.min(settled.saturating_add(rules.pull_step_ms()));
+        }
         let policy_version = rules.version();
         let document_version = rules.document_version();
         let owned = name.to_owned();

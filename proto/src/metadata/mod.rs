@@ -84,7 +84,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      right are reported; a standby that gets its access from the home refuses users' changes of robots and documents; \
      docker's pushes take less CPU time, and blobs that came in chunks can be redirected; one node and the second store \
      serve pulls, and the leader's heartbeats no longer slow down a versioned bucket; admins create, transfer and delete \
-     namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota",
+     namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota; retention can count \
+     images; clients get their tokens at /v2/token",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -151,6 +152,8 @@ pub const HEARTBEAT_LEVEL: u32 = 6;
 pub const KEPT_COPIES_LEVEL: u32 = 6;
 /// Feature level from which namespaces are created, transferred, suspended and deleted, and have a default quota.
 pub const OWNERSHIP_LEVEL: u32 = 6;
+/// Feature level from which retention counts images, and a pulled platform keeps its untagged index.
+pub const IMAGE_COUNTS_LEVEL: u32 = 6;
 /// Feature level from which challenges name the token service below `/v2/`.
 pub const V2_TOKEN_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.

@@ -216,6 +216,7 @@ fn records_of_what_is_kept_keep_their_bytes() {
     let keep = wire::KeepRules {
         immutable: vec![set.clone()],
         retention: vec![wire::RetentionRule {
+            counts: None,
             set: Some(set),
             last: 1,
             pushed_ms: 2,
@@ -346,6 +347,8 @@ fn records_of_namespaces_keep_their_bytes() {
         "deleted_namespace",
         wire::Namespace { deleted: true, first_run: 1, first_tag_write: 2, ..Default::default() },
     );
+    let counts = Some(wire::KeptCounts { tags: 1, images: 2, pulled_images: 3 });
+    check_record("rule_for_images", wire::RetentionRule { last: u64::MAX, counts, ..Default::default() });
     let owners = vec!["ldap:ann".to_owned()];
     let suspension = wire::Suspension { namespace: "pay".to_owned(), epoch: 1, former_owners: owners.clone() };
     check_record("policy_with_suspension", wire::Policy { suspensions: vec![suspension], ..Default::default() });

@@ -57,10 +57,11 @@ impl Hold {
 }
 
 /// Time after a recorded pull of a manifest in which no further one is recorded: a day, or a quarter of the shortest time for which
-/// a pull keeps something.
+/// a pull keeps something. With `lastpulled`, it is at most an hour.
 pub fn pull_step_ms(rules: &[wire::RetentionRule]) -> u64 {
     let times = rules.iter().flat_map(|rule| [rule.pulled_ms, rule.untagged_ms]).filter(|ms| *ms > 0);
-    times.map(|ms| ms / 4).fold(PULL_STEP_MAX_MS, u64::min)
+    let ranks_by_pull = rules.iter().filter_map(|rule| rule.counts).any(|counts| counts.pulled_images > 0);
+    times.map(|ms| ms / 4).fold(if ranks_by_pull { HOUR_MS } else { PULL_STEP_MAX_MS }, u64::min)
 }
 
 pub fn is_by_adoption(by: Option<&wire::Actor>) -> bool {

@@ -1,7 +1,7 @@
 //! The keys of the policy about what is kept.
 
 use super::{Reader, Template, is_pattern, list};
-use crate::config;
+use crate::{config, keeping};
 use flotilla_proto::oci::{RepositoryName, Tag};
 use flotilla_proto::{admin::namespaces::EACH_NAMESPACE, metadata::UNDO_MS, time, wire::metadata as wire};
 use serde_json::{Value, json};
@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 pub(super) const KEYS: &[&str] = &["immutable", "retention", "quotas", "undo", "ignorepulls"];
 const SET_KEYS: [&str; 3] = ["repositories", "tags", "except"];
+const COUNT_KEYS: [&str; 3] = ["last", "lastimages", "lastpulled"];
 /// Maximum number of items in each list.
 const ITEMS_MAX: usize = 1_000;
 const DAY_MS: u64 = 24 * 3_600_000;
@@ -39,8 +40,11 @@ fn sections(keep: &wire::KeepRules) -> [(&'static str, Vec<String>); 4] {
     let set =
         |set: &wire::TagSet| format!("repositories: {}{}", list(&set.repositories), tag_fields(&set.tags, &set.except));
     let retention = |rule: &wire::RetentionRule| {
+        let counts = keeping::counts(rule);
         let values = [
-            ("last", rule.last),
+            ("last", counts.tags),
+            ("lastimages", counts.images),
+            ("lastpulled", counts.pulled_images),
             ("pushed", rule.pushed_ms),
             ("pulled", rule.pulled_ms),
             ("untagged", rule.untagged_ms),
@@ -48,7 +52,7 @@ fn sections(keep: &wire::KeepRules) -> [(&'static str, Vec<String>); 4] {
         .into_iter();
         let add = |text, (key, value): (&str, u64)| match (key, value) {
             (_, 0) => text,
-            ("last", count) => format!("{text}, last: {count}"),
+            (key, count) if COUNT_KEYS.contains(&key) => format!("{text}, {key}: {count}"),
             (key, ms) => format!("{text}, {key}: {}", span(ms)),
         };
         format!("{{{}}}", values.fold(rule.set.as_ref().map(set).unwrap_or_default(), add))
@@ -94,7 +98,7 @@ pub(super) fn facts(keep: &wire::KeepRules) -> impl Iterator<Item = String> {
 impl Reader {
     pub(super) fn keep(&mut self, document: &Value) -> wire::KeepRules {
         let immutable = self.items(document, ("immutable", "immutable rule"), &SET_KEYS, IMMUTABLE, Self::tag_set);
-        let keys = [&SET_KEYS[..], &["last", "pushed", "pulled", "untagged"]].concat();
+        let keys = [&SET_KEYS[..], &COUNT_KEYS, &["pushed", "pulled", "untagged"]].concat();
         let retention = self.items(document, ("retention", "retention rule"), &keys, RETENTION, Self::retention);
         let quotas = self.items(document, ("quotas", "quota"), &["namespace", "bytes"], QUOTA, Self::quota);
         let mut seen = BTreeSet::new();
@@ -191,27 +195,47 @@ impl Reader {
     }
 
     fn retention(&mut self, place: &str, rule: &Value) -> wire::RetentionRule {
-        let keeps_tags = ["last", "pushed", "pulled"].iter().any(|key| rule.get(key).is_some());
+        let keeps_tags = ["last", "lastimages", "pushed", "pulled"].iter().any(|key| rule.get(key).is_some());
         let selects_tags = rule.get("except").is_some() || rule.get("tags").is_some_and(|tags| *tags != json!(["*"]));
         let is_only_untagged = rule.get("untagged").is_some() && !keeps_tags && !selects_tags;
         let set = Some(match is_only_untagged {
             true => wire::TagSet { repositories: self.repositories(place, rule), ..Default::default() },
             false => self.tag_set(place, rule),
         });
-        let last = rule.get("last").map(Value::as_u64);
-        if matches!(last, Some(None | Some(0))) {
-            self.note(place, "`last` must be a number above 0", "write it like `last: 10`, or remove it");
-        }
-        if !keeps_tags && !is_only_untagged {
+        let [tags, images, pulled_images] = COUNT_KEYS.map(|key| self.count(place, rule, key));
+        if !keeps_tags && pulled_images > 0 {
+            self.note(
+                place,
+                "`lastpulled` alone would remove each new image before its first pull",
+                "add `lastimages` or `pushed`",
+            );
+        } else if !keeps_tags && !is_only_untagged {
             self.note(
                 place,
                 "it keeps nothing",
-                "add `last`, `pushed` or `pulled`; a rule with only `untagged` has no `tags`",
+                "add `last`, `lastimages`, `pushed` or `pulled`; a rule with only `untagged` has no `tags`",
             );
         }
         let [pushed_ms, pulled_ms, untagged_ms] =
             ["pushed", "pulled", "untagged"].map(|key| self.span(place, rule, key).unwrap_or(0));
-        wire::RetentionRule { set, last: last.flatten().unwrap_or(0), pushed_ms, pulled_ms, untagged_ms }
+
+        let counts = (images > 0 || pulled_images > 0).then_some(wire::KeptCounts { tags, images, pulled_images });
+        // An older standby reads only `last`, and must keep everything.
+        let last = if counts.is_some() { u64::MAX } else { tags };
+        wire::RetentionRule { set, last, pushed_ms, pulled_ms, untagged_ms, counts }
+    }
+
+    /// 0 if the key is not there.
+    fn count(&mut self, place: &str, rule: &Value, key: &str) -> u64 {
+        let count = rule[key].as_u64().unwrap_or(0);
+        if count == 0 && rule.get(key).is_some() {
+            self.note(
+                place,
+                format!("`{key}` must be a number above 0"),
+                format!("write it like `{key}: 10`, or remove it"),
+            );
+        }
+        count
     }
 
     fn quota(&mut self, place: &str, quota: &Value) -> wire::Quota {

@@ -21,7 +21,7 @@ use flotilla_proto::{
         namespaces::{ApplyNamespace, Settings, namespace_of},
     },
     browse::Time,
-    metadata::{DOCUMENTS_MAX, NAMESPACES_LEVEL},
+    metadata::{DOCUMENTS_MAX, IMAGE_COUNTS_LEVEL, NAMESPACES_LEVEL},
     wire::metadata as wire,
 };
 use std::collections::BTreeSet;
@@ -103,7 +103,11 @@ impl Steward<'_> {
             Err(mistakes) => return refuse(Plan { version: in_force.version, mistakes, ..Plan::default() }),
         };
         let warnings = self.warnings(&document).await?;
+        let needs_level_6 = document.needs_level_6();
         let (mut plan, mut record) = compare(&in_force, document, text);
+        if self.records.ensure_level(IMAGE_COUNTS_LEVEL).is_err() {
+            plan.mistakes.extend(needs_level_6);
+        }
         record.assignment =
             in_force.assignment.clone().map(|assignment| wire::Assignment { deleted: false, ..assignment });
         plan.warnings = suspended.into_iter().chain(warnings).collect();

@@ -23,7 +23,10 @@ fn content(policy: &wire::Policy) -> &str {
 
 /// The parts of a policy or a document that decide if two sites have the same.
 fn comparable(policy: &wire::Policy) -> wire::Policy {
+    // The text says all, except where a site below feature level 6 has dropped fields.
+    let counts_images = |keep: &wire::KeepRules| keep.retention.iter().any(|rule| rule.counts.is_some());
     wire::Policy {
+        keep: policy.keep.clone().filter(counts_images),
         text: content(policy).to_owned(),
         suspensions: policy.suspensions.clone(),
         assignment: policy.assignment.clone(),
@@ -32,10 +35,11 @@ fn comparable(policy: &wire::Policy) -> wire::Policy {
 }
 
 /// Below feature level 6, some nodes of this site would drop these fields, and their states would differ.
-fn drop_ownership(copy: &mut site::AccessCopy) {
+pub(crate) fn drop_level_6_fields(copy: &mut site::AccessCopy) {
     for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
         policy.suspensions.clear();
         policy.assignment = None;
+        policy.keep.iter_mut().flat_map(|keep| &mut keep.retention).for_each(|rule| rule.counts = None);
     }
 }
 
@@ -128,7 +132,7 @@ impl Registry {
         }
 
         if self.0.metadata.view()?.cluster()?.feature_level < OWNERSHIP_LEVEL {
-            drop_ownership(&mut home);
+            drop_level_6_fields(&mut home);
         }
 
         let policy = home.policy.ok_or_else(|| Error::Conflict("the home has no policy".to_owned()))?;

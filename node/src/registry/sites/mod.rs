@@ -10,7 +10,7 @@ mod store_check;
 mod survey;
 mod takeover;
 
-pub(crate) use access::hash as access_hash;
+pub(crate) use access::{drop_level_6_fields, hash as access_hash};
 pub(crate) use store_check::Depth;
 pub(super) use store_check::StoreCheck;
 pub(crate) use takeover::is_paused_for_lost_home;

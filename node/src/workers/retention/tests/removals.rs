@@ -458,3 +458,52 @@ async fn a_report_protects_the_copies_of_a_mirror_within_its_scope() {
     world.registry.report_running("prod", "robot:prod", scope, report).await.unwrap();
     assert!(world.has("mirror/late", 3));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_rule_counts_tags_or_images_or_pulled_images() {
+    for (keys, expected) in [
+        ("last: 3", &["b4", "c0", "c4"][..]),
+        ("lastimages: 3", &["b0", "b3", "b4", "c0", "c3", "c4"]),
+        ("last: 1, lastpulled: 2", &["b1", "b3", "c0", "c1", "c3"]),
+    ] {
+        let mut world = World::new();
+        world.apply(&format!("retention: [{{repositories: app, tags: '*', {keys}}}]")).await;
+        (0..5).for_each(|n| world.push("app", n, &[], &[format!("b{n}"), format!("c{n}")]));
+        world.push("app", 0, &[], &["c0"]);
+        for image in [1, 2, 3, 1] {
+            world.wait(DAY / 12);
+            world.pull("app", image).await;
+        }
+
+        compare_single_fates(&world);
+        world.pass(DAY).await;
+        assert_eq!(world.tags("app"), expected, "{keys}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pull_that_was_too_soon_to_be_recorded_does_not_lose_its_place() {
+    let mut world = World::new();
+    world.apply("retention: [{repositories: app, tags: '*', lastpulled: 1, last: 1}]").await;
+    world.push_builds(0..3);
+    for image in [0, 1, 0] {
+        world.wait(60_000);
+        world.pull("app", image).await;
+    }
+    world.pass(DAY).await;
+    assert_eq!(world.tags("app"), ["b0", "b1", "b2"]);
+
+    world.pull("app", 0).await;
+    world.pass(DAY).await;
+    assert_eq!(world.tags("app"), ["b0", "b2"]);
+}
+
+#[tokio::test]
+async fn counts_of_images_need_level_6_and_a_key_for_new_images() {
+    for (level, keys, problem) in
+        [(5, "lastimages: 1", "feature level 6"), (6, "lastpulled: 1", "before its first pull")]
+    {
+        let rules = format!("retention: [{{repositories: app, tags: '*', {keys}}}]");
+        assert!(World::at_level(level).try_apply(&rules, None).await.unwrap_err().to_string().contains(problem));
+    }
+}

@@ -4,7 +4,7 @@
 
 use super::Registry;
 use crate::auth::{Grant, Pull};
-use crate::metadata::Error;
+use crate::metadata::{Error, state::holds::platform_step_ms};
 use flotilla_proto::{
     metadata::{NAMESPACES_LEVEL, WORK_MAX},
     oci::{Digest, RepositoryName},
@@ -117,7 +117,9 @@ impl Registry {
         cached_ttl: Option<Duration>,
     ) -> Result<Vec<wire::LinkId>, Error> {
         let view = self.0.metadata.view()?;
-        let wire::Cluster { mono, keeping, .. } = view.cluster()?;
+        let cluster = view.cluster()?;
+        let platform_step = platform_step_ms(&cluster).unwrap_or(u64::MAX);
+        let wire::Cluster { mono, keeping, .. } = cluster;
         let cached_age = match cached_ttl {
             Some(ttl) => u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
             None => mono.saturating_sub(view.longest_unused()?.unwrap_or(mono)),
@@ -131,6 +133,7 @@ impl Registry {
             {
                 true
             }
+            _ if manifest.tags == 0 && mono.saturating_sub(manifest.pulled_mono) >= platform_step => true,
             _ => keeping.is_some() && (manifest.pulled_wall == 0 || mono >= manifest.pulled_mono + step),
         };
         let mut outdated = BTreeSet::new();

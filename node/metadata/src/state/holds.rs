@@ -8,7 +8,7 @@ use super::records::{get, scan};
 use super::tables::{Tables, TablesError};
 use super::{cached::is_cached, running, sites};
 use bytes::Bytes;
-use flotilla_proto::metadata::{GC_DELAYS, HOUR_MS, ITEMS_MAX, WORK_MAX};
+use flotilla_proto::metadata::{GC_DELAYS, HOUR_MS, IMAGE_COUNTS_LEVEL, ITEMS_MAX, WORK_MAX};
 use flotilla_proto::{
     oci::{Digest, Reference, content},
     pattern::matches,
@@ -62,6 +62,12 @@ pub fn pull_step_ms(rules: &[wire::RetentionRule]) -> u64 {
     let times = rules.iter().flat_map(|rule| [rule.pulled_ms, rule.untagged_ms]).filter(|ms| *ms > 0);
     let ranks_by_pull = rules.iter().filter_map(|rule| rule.counts).any(|counts| counts.pulled_images > 0);
     times.map(|ms| ms / 4).fold(if ranks_by_pull { HOUR_MS } else { PULL_STEP_MAX_MS }, u64::min)
+}
+
+/// The same for a manifest without a tag, whose pull keeps its index from `gc.deleteuntagged`; `None` if nothing removes that.
+pub fn platform_step_ms(cluster: &wire::Cluster) -> Option<u64> {
+    let untagged_ms = cluster.gc.as_ref()?.delays?.untagged_ms;
+    (untagged_ms > 0 && cluster.feature_level >= IMAGE_COUNTS_LEVEL).then(|| PULL_STEP_MAX_MS.min(untagged_ms / 4))
 }
 
 pub fn is_by_adoption(by: Option<&wire::Actor>) -> bool {
@@ -137,8 +143,8 @@ impl<'a> Holds<'a> {
             return Ok(restored);
         }
         let undo = Hold::Undo(self.undo_end(manifest)?);
-        let holds =
-            [self.wait(manifest).map(Hold::Waits), Some(undo), restored, self.used_until(manifest)?.map(Hold::Pulled)];
+        let used_until = self.used_until(manifest)?.max(self.platform_used_until(manifest)?);
+        let holds = [self.wait(manifest).map(Hold::Waits), Some(undo), restored, used_until.map(Hold::Pulled)];
         Ok(holds.into_iter().flatten().max_by_key(Hold::until))
     }
 
@@ -171,6 +177,16 @@ impl<'a> Holds<'a> {
         let judged = manifest.alone_mono.filter(|_| matches!(manifest.waits, Some(Waits::LostMono(_))));
         let pulled = self.last_pull(manifest)?.filter(|pulled| self.use_ms > 0 && Some(*pulled) > judged);
         Ok(pulled.map(|pulled| self.pulled_at_most(pulled).saturating_add(self.use_ms)))
+    }
+
+    /// Time until which the pulls of its platforms keep an index from `gc.deleteuntagged`. A pull of the index itself renews its wait.
+    fn platform_used_until(&self, manifest: &wire::Manifest) -> Result<Option<u64>, TablesError> {
+        let Some(step_ms) = platform_step_ms(self.cluster) else { return Ok(None) };
+        let is_left_to_collection = matches!(manifest.waits, Some(Waits::UntaggedMono(_))) && self.untagged.is_none();
+        if !is_left_to_collection || manifest.children.is_empty() {
+            return Ok(None);
+        }
+        Ok(self.last_pull(manifest)?.map(|pulled| (pulled + step_ms).saturating_add(self.delays().untagged_ms)))
     }
 
     /// End of the wait of an untagged image, as far as its queue does not see to that.

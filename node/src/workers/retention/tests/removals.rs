@@ -507,3 +507,21 @@ async fn counts_of_images_need_level_6_and_a_key_for_new_images() {
         assert!(World::at_level(level).try_apply(&rules, None).await.unwrap_err().to_string().contains(problem));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_platform_that_is_pulled_by_digest_keeps_its_untagged_index() {
+    let mut world = World::new();
+    let delays = Some(wire::GcDelays { untagged_ms: 2 * DAY, ..GC_DELAYS });
+    world.apply_command(Command::ConfigureGc(wire::ConfigureGc { delays }));
+    world.push("app", 10, &[11, 12], NO_TAGS);
+    world.push("app", 20, &[21, 22], NO_TAGS);
+    for _ in 0..6 {
+        world.pull("app", 11).await;
+        world.pass(DAY).await;
+    }
+    assert!(world.has("app", 10) && world.has("app", 12) && !world.has("app", 20));
+
+    world.pass(3 * DAY).await;
+    assert!(!world.has("app", 10));
+    world.check();
+}

@@ -81,6 +81,8 @@ impl std::fmt::Debug for Names {
 struct Inner {
     /// Name of each upstream, and the first part of its repositories.
     upstreams: Vec<(String, String)>,
+    /// For each upstream, the host of its URL as images name it.
+    hosts: Vec<String>,
     /// The upstream to which plain names belong.
     default: Option<usize>,
     /// Patterns of plain names that are local nevertheless.
@@ -126,6 +128,7 @@ impl Names {
         let upstreams = names.map(|name| (name.clone(), name.replace(':', "_"))).collect();
         let configured = Arc::new(Inner {
             upstreams,
+            hosts: config.upstreams.iter().map(|upstream| image_host(&upstream.host()).to_owned()).collect(),
             default: config.default,
             local: config.local.clone(),
             aliases: config.aliases.clone(),
@@ -146,37 +149,61 @@ impl Names {
 
     /// Finds the owner of `name`. `ns` is the registry that the client names besides, as containerd does.
     pub fn find(&self, name: &RepositoryName, ns: Option<&str>) -> Place {
-        let Inner { upstreams, default, local, aliases } = &*self.configured;
-        if let Some(ns) = ns.map(str::to_ascii_lowercase) {
-            let named = |wanted: &str| upstreams.iter().position(|(name, _)| name == wanted);
-            // docker asks a mirror for the same images, without `ns`.
-            let is_hub = ns == DOCKER_HUB || config::DOCKER_HUB.contains(&ns.as_str());
-            if let Some(at) = named(&ns).or_else(|| named(DOCKER_HUB).or(*default).filter(|_| is_hub)) {
-                // With `override_path` in `hosts.toml`, the name has the upstream, too.
-                let rest = name.as_str().split_once('/').filter(|(first, _)| *first == upstreams[at].1);
-                return self.image(at, rest.map_or(name.as_str(), |(_, rest)| rest), false);
-            }
-            let is_same = |alias: &String| alias.trim_end_matches(":443") == ns.trim_end_matches(":443");
-            if !aliases.iter().any(is_same) && !is_loopback(&ns) {
-                return Place::Unknown;
-            }
+        if let Some(place) = ns.and_then(|ns| self.find_in_registry(name, &ns.to_ascii_lowercase())) {
+            return place;
         }
-        if let Some((first, rest)) = name.as_str().split_once('/')
-            && let Some(at) = upstreams.iter().position(|(_, prefix)| prefix == first)
-        {
+        if let Some((at, rest)) = self.split_upstream(name) {
             return self.image(at, rest, false);
         }
-        match default {
-            Some(at) if !local.iter().any(|pattern| matches(pattern, name.as_str())) && !self.is_pushed(name) => {
-                self.image(*at, name.as_str(), true)
-            }
+        match self.configured.default {
+            Some(at) if !self.is_local(name) && !self.is_pushed(name) => self.image(at, name.as_str(), true),
             _ => Place::Here,
         }
     }
 
+    /// The owner of a name in the registry `ns`; `None` if the name alone decides.
+    ///
+    /// A mirror setting with a path puts that path before the name, and still sends `ns`. But the registry may have an image of
+    /// the longer name, too, and nothing here must take its place.
+    fn find_in_registry(&self, name: &RepositoryName, ns: &str) -> Option<Place> {
+        let Inner { upstreams, default, aliases, hosts, .. } = &*self.configured;
+        let named = |wanted: &str| upstreams.iter().position(|(name, _)| name == wanted);
+        let registry = image_host(ns);
+        let is_hub = registry == DOCKER_HUB;
+        let by_path = self.split_upstream(name);
+
+        // docker asks a mirror for the same images, without `ns`.
+        let mirror_of_hub = if is_hub { named(DOCKER_HUB).or(*default) } else { None };
+        let Some(upstream) = named(ns).or(mirror_of_hub) else {
+            let is_alias = |alias: &String| alias.trim_end_matches(":443") == ns.trim_end_matches(":443");
+            let is_this_registry = aliases.iter().any(is_alias) || is_loopback(ns);
+            let is_known = is_this_registry || by_path.is_some() || self.is_local(name);
+            return (!is_known).then_some(Place::Unknown);
+        };
+
+        // Names at Docker Hub have two parts.
+        let has_three_parts = name.as_str().matches('/').count() >= 2;
+        let has_mirror_path = match by_path {
+            Some((in_path, _)) => in_path == upstream || hosts[in_path] == registry || is_hub && has_three_parts,
+            None => has_three_parts && self.is_local(name) && (is_hub || self.is_pushed(name)),
+        };
+        (!has_mirror_path).then(|| self.image(upstream, name.as_str(), false))
+    }
+
+    /// The upstream with whose name a name begins, and the rest of it.
+    fn split_upstream<'a>(&self, name: &'a RepositoryName) -> Option<(usize, &'a str)> {
+        let (first, rest) = name.as_str().split_once('/')?;
+        Some((self.configured.upstreams.iter().position(|(_, prefix)| prefix == first)?, rest))
+    }
+
+    fn is_local(&self, name: &RepositoryName) -> bool {
+        self.configured.local.iter().any(|pattern| matches(pattern, name.as_str()))
+    }
+
     fn image(&self, upstream: usize, remote: &str, is_plain: bool) -> Place {
         let (name, prefix) = &self.configured.upstreams[upstream];
-        let library = if name == DOCKER_HUB && !remote.contains('/') { "library/" } else { "" };
+        let is_hub = name == DOCKER_HUB || self.configured.hosts[upstream] == DOCKER_HUB;
+        let library = if is_hub && !remote.contains('/') { "library/" } else { "" };
         let remote = format!("{library}{remote}");
         // Too long with the prefix, or `docker.io` alone.
         let (Ok(repository), Ok(remote)) = (format!("{prefix}/{remote}").parse(), remote.parse()) else {
@@ -238,6 +265,11 @@ impl Names {
             }
         }
     }
+}
+
+/// A host as the names of images have it.
+fn image_host(host: &str) -> &str {
+    if config::DOCKER_HUB.contains(&host) { DOCKER_HUB } else { host }
 }
 
 /// True for a host, which may have a port, that means the client's own machine.
@@ -305,13 +337,32 @@ mod tests {
         }
         for ns in ["localhost:5001", "k3d-a.localhost", "127.0.0.1:1", "[::1]:1", "kind-registry:5000"] {
             assert_eq!(find(&mirror, "team/app", Some(ns)), "here", "{ns}");
+            assert_eq!(find(&mirror, "other/app", Some(ns)), "mirror.test/other/app other/app", "{ns}");
         }
         for ns in ["ghcr.io", "kind-registry", "localhost.example"] {
-            assert_eq!(find(&mirror, "team/app", Some(ns)), "unknown", "{ns}");
+            assert_eq!(find(&mirror, "other/app", Some(ns)), "unknown", "{ns}");
         }
         let both = names("{remoteurl: 'http://localhost:1', upstreams: [{name: docker.io, remoteurl: 'https://h'}]}");
         assert_eq!(find(&both, "a/b", Some("docker.io")), "docker.io/a/b a/b");
         assert_eq!(find(&both, "a/b", Some("localhost:1")), "localhost_1/a/b a/b");
+    }
+
+    #[test]
+    fn a_mirror_setting_may_put_a_path_before_the_name() {
+        let projects = "[{name: dockerhub, remoteurl: 'https://registry-1.docker.io'}, {name: quay, remoteurl: 'https://quay.io'}]";
+        let names =
+            names(&format!("{{remoteurl: 'https://index.docker.io', local: [vendor/**], upstreams: {projects}}}"));
+        for (name, ns, expected) in [
+            ("vendor/library/tool", Some("docker.io"), "here"),
+            ("vendor/pause", Some("registry.k8s.io"), "here"),
+            ("vendor/tool", Some("docker.io"), "docker.io/vendor/tool vendor/tool"),
+            ("dockerhub/library/app", Some("docker.io"), "dockerhub/library/app library/app"),
+            ("dockerhub/app", None, "dockerhub/library/app library/app"),
+            ("quay/org/app", Some("quay.io"), "quay/org/app org/app"),
+            ("quay/app", Some("docker.io"), "docker.io/quay/app quay/app"),
+        ] {
+            assert_eq!(find(&names, name, ns), expected, "{name} {ns:?}");
+        }
     }
 
     #[test]

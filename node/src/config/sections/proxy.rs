@@ -47,6 +47,13 @@ pub struct Upstream {
     pub trusted_hosts: Vec<String>,
 }
 
+impl Upstream {
+    /// The host and port of its URL, in lower case.
+    pub fn host(&self) -> String {
+        authority(&self.url).unwrap_or_default().to_ascii_lowercase()
+    }
+}
+
 /// Credentials for an upstream.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Login {
@@ -160,9 +167,6 @@ impl Loader {
         }
         if local.iter().any(|pattern| !is_pattern(pattern)) {
             self.mistake(LOCAL, "expected patterns of repository names", "write a list like `[team/**, tools]`");
-        }
-        if url.is_none() && !local.is_empty() {
-            self.ignored(LOCAL, "without `remoteurl`, all names without the name of an upstream are local");
         }
         let default = url.and_then(|url| {
             let login = login(user, password, file, command, lifetime);

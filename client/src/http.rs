@@ -34,7 +34,8 @@ use url::Url;
 /// Maximum number of idle connections per server.
 const IDLE_MAX: usize = 256;
 /// Headers that are also sent after a redirect to another server.
-const HARMLESS: [header::HeaderName; 4] = [header::ACCEPT, header::ACCEPT_ENCODING, header::RANGE, header::USER_AGENT];
+pub(crate) const HARMLESS: [header::HeaderName; 4] =
+    [header::ACCEPT, header::ACCEPT_ENCODING, header::RANGE, header::USER_AGENT];
 /// Size of a body, and the wait for it, up to which it is read only to use its connection again.
 const DISCARDED_MAX: usize = 64 << 10;
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -167,6 +168,7 @@ impl Client {
             (reply, uri) = (self.exchange(request).await?, next);
         }
         reply.redirected = redirected;
+        reply.redirected_to = redirected.then_some(uri);
         Ok(reply)
     }
 
@@ -189,7 +191,7 @@ impl Client {
             false => Error::exchange(&server, error),
         })?;
         let (head, body) = answer.into_parts();
-        Ok(Reply { status: head.status, headers: head.headers, redirected: false, body, server })
+        Ok(Reply { status: head.status, headers: head.headers, redirected: false, redirected_to: None, body, server })
     }
 }
 
@@ -208,6 +210,8 @@ pub struct Reply {
     pub headers: HeaderMap,
     /// True if a redirect led to another server, which did not get the credentials of the request.
     pub redirected: bool,
+    /// The URL that has answered after such a redirect.
+    pub(crate) redirected_to: Option<Uri>,
     body: Incoming,
     server: Authority,
 }

@@ -148,10 +148,6 @@ impl Login {
     /// Session for the login that `reply` asks for; `None` if another login cannot change the response. `sent` is the
     /// authorization of the request.
     pub(super) fn challenged(&self, area: &Area, reply: &Reply, sent: Option<&Authorization>) -> Option<Arc<Session>> {
-        // The credentials are not for servers to which the registry redirects.
-        if reply.redirected {
-            return None;
-        }
         let known = self.session(area);
         match reply.status {
             StatusCode::UNAUTHORIZED => {

@@ -20,6 +20,7 @@ mod login;
 mod once;
 mod pull;
 mod push;
+mod redirected;
 
 pub use blob::Blob;
 pub use credentials::Credentials;
@@ -66,6 +67,8 @@ struct Inner {
     prefix: String,
     next: AtomicUsize,
     access: Access,
+    /// For the registries to which this one redirects.
+    anonymous: Arc<Login>,
     /// Sent with each request.
     headers: HeaderMap,
     is_site: AtomicBool,
@@ -131,6 +134,7 @@ impl Registry {
         let bases: Vec<_> = parsed.into_iter().map(|(scheme, authority, _)| (scheme, authority)).collect();
         let access = Access::Login(Arc::new(Login::new(client.clone(), &bases[0], credentials)));
         Ok(Self(Arc::new(Inner {
+            anonymous: Arc::new(Login::new(client.clone(), &bases[0], Credentials::Anonymous)),
             client,
             bases,
             prefix,
@@ -191,6 +195,7 @@ impl Registry {
             prefix: prefix.clone(),
             next: AtomicUsize::new(0),
             access: access.clone(),
+            anonymous: self.0.anonymous.clone(),
             headers: headers.clone(),
             is_site: AtomicBool::new(false),
         }
@@ -222,6 +227,10 @@ impl Registry {
         let again = body.copy();
         let reply = self.send(&method, path, headers, known.as_ref().map(|known| &known.value), body).await?;
         let Some(body) = again else { return Ok(reply) };
+        // The credentials are not for servers to which the registry redirects.
+        if reply.redirected {
+            return Ok(reply);
+        }
         let mut session = login.challenged(&area, &reply, known.as_ref());
         if session.is_none() && known.is_none() && login.may_be_hidden(&area, &reply) {
             let root = self.send(&Method::GET, "/v2/", &[], None, Body::empty()).await?;
@@ -264,6 +273,9 @@ impl Registry {
         let reply = self.0.client.send(request.body(body).map_err(Error::Request)?).await?;
         if reply.headers.contains_key(SITE) {
             self.0.is_site.store(true, Ordering::Relaxed);
+        }
+        if reply.redirected {
+            return Box::pin(self.log_in_after_redirect(method, headers, reply)).await;
         }
         Ok(reply)
     }

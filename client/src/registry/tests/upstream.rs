@@ -304,3 +304,26 @@ async fn lists_have_all_pages_and_referrers_may_be_under_a_tag() {
     assert_eq!(referrers.iter().map(|one| (one.digest, one.size)).collect::<Vec<_>>(), [(subject, 5)]);
     assert!(registry.referrers(&repository(), &digest_of(b"other")).await.expect("referrers").is_empty());
 }
+
+#[tokio::test]
+async fn a_registry_behind_a_redirect_gets_an_anonymous_token() {
+    let target = Server::start(|request| match (request.uri().path(), text(request, header::AUTHORIZATION)) {
+        ("/token", _) => json(r#"{"token":"public"}"#),
+        (_, "Bearer public") => json(r#"{"tags":["v1"]}"#),
+        _ => {
+            let challenge = format!(r#"Bearer realm="http://{}/token""#, text(request, header::HOST));
+            respond(401, &[(header::WWW_AUTHENTICATE, challenge.as_str())], ())
+        }
+    })
+    .await;
+    let location = format!("{}/v2/org/b/tags/list", target.url);
+    let front = Server::start(move |_| respond(307, &[(header::LOCATION, location.as_str())], ())).await;
+    let credentials = Credentials::Password { username: "ann".into(), password: "secret".into() };
+    let registry = Registry::with(&front.url, credentials, Settings::default()).expect("an address");
+
+    for _ in 0..2 {
+        assert_eq!(registry.tags(&repository()).await.expect("a list"), ["v1"]);
+    }
+    let token_requests = Vec::from_iter(target.seen().into_iter().filter(|line| line.contains("/token")));
+    assert_eq!(token_requests, ["GET /token?scope=repository:org/b:pull none"]);
+}

@@ -38,6 +38,17 @@ impl Challenge {
 }
 
 impl Bearer {
+    /// Body of the request that exchanges a refresh token.
+    pub(super) fn refresh_form(&self, refresh_token: &str) -> String {
+        let mut form = url::form_urlencoded::Serializer::new(String::new());
+        form.append_pair("grant_type", "refresh_token")
+            .append_pair("refresh_token", refresh_token)
+            .append_pair("client_id", "flotilla")
+            .append_pair("service", &self.service)
+            .append_pair("scope", &self.scopes.join(" "))
+            .finish()
+    }
+
     /// URL that returns the token.
     pub(super) fn uri(&self) -> Result<Uri, Error> {
         let service = (!self.service.is_empty()).then_some(("service", &self.service));

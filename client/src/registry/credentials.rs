@@ -6,6 +6,11 @@ use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
 /// Longest run of a credential helper. Some of them ask a cloud provider.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The answer of a helper that has no login for a host.
+const NOT_FOUND: &str = "credentials not found";
+/// In place of a user, this marks the password as an identity token, which is a refresh token of OAuth2.
+pub(super) const IDENTITY_TOKEN_USER: &str = "<token>";
+
 /// Credentials for a registry.
 #[derive(Clone)]
 pub enum Credentials {
@@ -46,12 +51,17 @@ pub(super) struct Secret {
     pub(super) secret: String,
 }
 
-/// Asks a credential helper for the password for `host`.
-pub(super) async fn ask(command: &str, host: &str) -> Result<Secret, Error> {
-    let output = call(command, "get", host).await?;
+/// Asks a credential helper for the password for `host`; `None` if it has none.
+pub(super) async fn ask(command: &str, host: &str) -> Result<Option<Secret>, Error> {
+    let output = match call(command, "get", host).await {
+        Err(Error::Helper { source, .. }) if source.to_string().contains(NOT_FOUND) => return Ok(None),
+        output => output?,
+    };
     // The error of the parser could contain the password.
     let source = "its output is not JSON with 'Username' and 'Secret'".into();
-    serde_json::from_slice(&output).map_err(|_| Error::Helper { command: command.to_owned(), source })
+    let found: Secret =
+        serde_json::from_slice(&output).map_err(|_| Error::Helper { command: command.to_owned(), source })?;
+    Ok((!found.secret.is_empty()).then_some(found))
 }
 
 /// Runs a credential helper, and returns its output.
@@ -90,7 +100,7 @@ mod tests {
         fs::write(&program, script).expect("written");
         fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("executable");
         let command = program.to_str().expect("text");
-        let secret = ask(command, "registry.example").await.expect("found");
+        let secret = ask(command, "registry.example").await.expect("it runs").expect("found");
         assert_eq!((secret.username.as_str(), secret.secret.as_str()), ("ann", "a:b"));
         let error = ask(command, "other.example").await.err().expect("refused");
         let cause = std::error::Error::source(&error).map(ToString::to_string);

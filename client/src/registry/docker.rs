@@ -2,7 +2,7 @@
 
 use super::{
     Credentials,
-    credentials::{ask, call},
+    credentials::{IDENTITY_TOKEN_USER, ask, call},
 };
 use crate::{Error, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -63,16 +63,15 @@ impl Credentials {
                 let mut names = std::iter::successors(Some(host), |name| Some(name.rsplit_once('/')?.0));
                 names.find_map(|name| logins.iter().find(|(key, _)| host_of(key) == name))
             };
-            let (login, own) = (find("auths"), find("credHelpers"));
-            // docker leaves an empty entry for each login in its general store.
-            let helper = own.or_else(|| Some((login?.0, &file["credsStore"])));
-            if let Some((key, name)) =
-                helper.and_then(|(key, name)| Some((key, name.as_str().filter(|name| !name.is_empty())?)))
-            {
-                let secret = ask(&format!("docker-credential-{name}"), key).await?;
-                return Ok(Self::Password { username: secret.username, password: secret.secret });
-            }
-            if let Some(credentials) = login.and_then(|(_, login)| of_entry(login)) {
+            let login = find("auths");
+            let from_helper = match (find("credHelpers"), login) {
+                (Some((key, helper)), _) => ask_helper(helper, key).await?,
+                // docker leaves an empty entry for each login in its general store.
+                (None, Some((key, _))) => ask_helper(&file["credsStore"], key).await?,
+                // Some stores need no login, like that of Amazon. A store that does not work must not stop anonymous pulls.
+                (None, None) => ask_helper(&file["credsStore"], key_of(host)).await.unwrap_or_default(),
+            };
+            if let Some(credentials) = from_helper.or_else(|| of_entry(login?.1)) {
                 return Ok(credentials);
             }
         }
@@ -134,10 +133,26 @@ fn replace(path: &Path, content: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// Flotilla and Azure take an identity token as the password, too.
+/// The key under which docker stores the login for a host, which may be followed by a repository.
+fn key_of(name: &str) -> &str {
+    match name.split('/').next().unwrap_or_default() {
+        "docker.io" => "https://index.docker.io/v1/",
+        host => host,
+    }
+}
+
+/// `name` is the value in docker's file, which may be absent or empty.
+async fn ask_helper(name: &Value, key: &str) -> Result<Option<Credentials>, Error> {
+    let Some(name) = name.as_str().filter(|name| !name.is_empty()) else { return Ok(None) };
+    let found = ask(&format!("docker-credential-{name}"), key).await?;
+    Ok(found.map(|found| Credentials::Password { username: found.username, password: found.secret }))
+}
+
 fn of_entry(login: &Value) -> Option<Credentials> {
+    if let Some(token) = login["identitytoken"].as_str().filter(|token| !token.is_empty()) {
+        return Some(Credentials::Password { username: IDENTITY_TOKEN_USER.to_owned(), password: token.to_owned() });
+    }
     let pair = String::from_utf8(STANDARD.decode(login["auth"].as_str()?).ok()?).ok()?;
     let (username, password) = pair.split_once(':')?;
-    let password = login["identitytoken"].as_str().filter(|token| !token.is_empty()).unwrap_or(password);
     Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() })
 }

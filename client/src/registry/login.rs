@@ -4,7 +4,7 @@
 use super::{
     AGENT,
     challenge::{Bearer, Challenge},
-    credentials::{self, Credentials},
+    credentials::{self, Credentials, IDENTITY_TOKEN_USER},
     once::Once,
     refused,
 };
@@ -13,9 +13,10 @@ use crate::{
     http::{Body, Client, Reply},
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use http::{
     HeaderValue, Method, Request, StatusCode, Uri,
-    header::{AUTHORIZATION, USER_AGENT},
+    header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT},
     uri::{Authority, Scheme},
 };
 use parking_lot::{Mutex, MutexGuard};
@@ -79,17 +80,20 @@ pub(super) struct Authorization {
     pub(super) value: HeaderValue,
     /// `None` if it has no end.
     until: Option<Instant>,
+    /// The password, if it is an identity token.
+    refresh_token: Option<Arc<str>>,
 }
 
 impl Authorization {
     fn new(text: &str, life: Option<Duration>) -> Result<Self, Error> {
         let mut value = HeaderValue::from_str(text).map_err(|error| Error::Request(error.into()))?;
         value.set_sensitive(true);
-        Ok(Self { value, until: life.and_then(|life| Instant::now().checked_add(life)) })
+        Ok(Self { value, until: life.and_then(|life| Instant::now().checked_add(life)), refresh_token: None })
     }
 
     fn password(username: &str, password: &str, life: Option<Duration>) -> Result<Self, Error> {
-        Self::new(&format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))), life)
+        let basic = Self::new(&format!("Basic {}", STANDARD.encode(format!("{username}:{password}"))), life)?;
+        Ok(Self { refresh_token: (username == IDENTITY_TOKEN_USER).then(|| password.into()), ..basic })
     }
 
     /// True if it has not ended, and is not the one that was refused.
@@ -110,8 +114,8 @@ pub(super) struct Login {
     server: Authority,
     is_encrypted: bool,
     credentials: Credentials,
-    /// Password from the credential helper.
-    helper: Once<Authorization>,
+    /// Password from the credential helper, if it has one.
+    helper: Once<Option<Authorization>>,
     /// Time at which status 403 has last made the helper run.
     rerun: Mutex<Option<Instant>>,
     sessions: Mutex<HashMap<Area, Arc<Session>>>,
@@ -263,10 +267,12 @@ impl Login {
             Credentials::Helper { command, lifetime } => {
                 let (command, host, lifetime) = (command.clone(), host.to_owned(), *lifetime);
                 let fetch = || async move {
-                    let secret = credentials::ask(&command, &host).await?;
-                    Ok::<_, Arc<Error>>(Authorization::password(&secret.username, &secret.secret, lifetime)?)
+                    let Some(secret) = credentials::ask(&command, &host).await? else { return Ok(None) };
+                    Ok::<_, Arc<Error>>(Some(Authorization::password(&secret.username, &secret.secret, lifetime)?))
                 };
-                self.helper.get(|password| password.is_good(refused), fetch).await.map(Some)
+                self.helper
+                    .get(|password| password.as_ref().is_some_and(|password| password.is_good(refused)), fetch)
+                    .await
             }
         }
     }
@@ -280,32 +286,48 @@ impl Login {
             let reason = "the registry names a token server without TLS, which must not get the password";
             return Err(Arc::new(Error::Address { url: bearer.realm.clone(), reason }));
         }
-        let first = self.ask(&uri, password.as_ref()).await;
+        let first = self.ask(bearer, password.as_ref()).await;
         let is_doubtful = |error: &Error| {
             is_unauthorized(error) || error.status() == Some(StatusCode::FORBIDDEN) && self.doubt_helper()
         };
         let Some(password) = password.filter(|_| first.as_ref().is_err_and(is_doubtful)) else { return Ok(first?) };
         // The password of a credential helper can expire.
         match self.password(host, Some(&password.value)).await? {
-            Some(other) if other.value != password.value => Ok(self.ask(&uri, Some(&other)).await?),
+            Some(other) if other.value != password.value => Ok(self.ask(bearer, Some(&other)).await?),
             _ => Ok(first?),
         }
     }
 
-    async fn ask(&self, uri: &Uri, password: Option<&Authorization>) -> Result<Authorization, Error> {
-        let mut request = Request::get(uri.clone()).header(USER_AGENT, AGENT);
+    async fn ask(&self, bearer: &Bearer, password: Option<&Authorization>) -> Result<Authorization, Error> {
+        if let Some(refresh_token) = password.and_then(|password| password.refresh_token.as_deref()) {
+            let request = Request::post(&bearer.realm).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+            match self.fetch_token(request, Bytes::from(bearer.refresh_form(refresh_token)).into()).await {
+                // A token server without OAuth2 may take it as a password.
+                Err(error)
+                    if matches!(error.status(), Some(StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED)) => {}
+                answered => return answered,
+            }
+        }
+
+        let mut request = Request::get(bearer.uri()?);
         if let Some(password) = password {
             request = request.header(AUTHORIZATION, &password.value);
         }
-        let request = request.body(Body::empty()).map_err(Error::Request)?;
+        self.fetch_token(request, Body::empty()).await
+    }
+
+    async fn fetch_token(&self, request: http::request::Builder, body: Body) -> Result<Authorization, Error> {
+        let request = request.header(USER_AGENT, AGENT).body(body).map_err(Error::Request)?;
+        let method = request.method().clone();
+        let uri: Uri = request.uri().clone();
         let exchange = async { self.client.send(request).await?.read(TOKEN_BYTES_MAX).await };
         let late = |late| Error::exchange(uri.authority().unwrap_or(&self.server), io::Error::from(late));
         let answer = timeout(TOKEN_TIMEOUT, exchange).await.map_err(late)??;
         if answer.status != StatusCode::OK {
-            return Err(refused(Method::GET, &uri.to_string(), &answer));
+            return Err(refused(method, &uri.to_string(), &answer));
         }
         // Parsed in two steps, because an error for an unexpected type could contain the token.
-        let json = |source| Error::Json { request: format!("GET {uri}"), source };
+        let json = |source| Error::Json { request: format!("{method} {uri}"), source };
         let body: Value = serde_json::from_slice(&answer.body).map_err(json)?;
         let mut tokens = ["token", "access_token"].into_iter().filter_map(|key| body[key].as_str());
         let token = tokens.find(|token| !token.is_empty());

@@ -48,7 +48,11 @@ impl Registry {
     pub async fn patch_upload(&self, upload: &mut Upload, range: Option<&str>, body: Body) -> Result<(), Error> {
         let mut headers = vec![(header::CONTENT_TYPE, OCTETS)];
         headers.extend(range.map(|range| (header::CONTENT_RANGE, range)));
-        let answer = self.expect(Method::PATCH, &upload.location, &headers, body, StatusCode::ACCEPTED).await?;
+        let answer = self.raw(Method::PATCH, &upload.location, &headers, body).await?;
+        // The specification says 202, but Amazon ECR answers 201. The last request verifies the digest either way.
+        if !answer.status.is_success() {
+            return Err(refused(Method::PATCH, &upload.location, &answer));
+        }
         *upload = Upload::of(&answer, &upload.location)?;
         Ok(())
     }

@@ -8,7 +8,7 @@ use super::{
     sync::{Pair, digest_of},
 };
 use crate::clock;
-use flotilla_client::transfer::Error;
+use flotilla_client::transfer::{Error, Source as _};
 use flotilla_proto::{
     oci::{
         Digest, Reference, RepositoryName, Tag,
@@ -50,6 +50,20 @@ impl Course {
 }
 
 impl Place<'_> {
+    /// True if the registry has the referrers API. `sample` is one of the tags here.
+    async fn lists_referrers(&self, sample: Option<&Tag>) -> Result<bool, Error> {
+        let Metadata::Foreign(remote) = &self.end.metadata else { return Ok(true) };
+        let Some(tag) = sample else { return Ok(false) };
+
+        // Quay answers only for an image that it has.
+        match remote.resolve(&self.name, &Reference::Tag(tag.clone())).await {
+            Ok(Some(image)) => remote.lists_referrers(&self.name, image.digest).await,
+            Err(error) if error.is_transient() => Err(error),
+            // In doubt, each image is asked for its referrers.
+            Ok(None) | Err(_) => Ok(true),
+        }
+    }
+
     /// `None` if a foreign registry lacks the repository.
     async fn tags(&self) -> Result<Option<BTreeSet<Tag>>, Error> {
         Ok(match &self.end.metadata {
@@ -72,12 +86,7 @@ impl Pair<'_> {
         }
         let source = source.unwrap_or_default();
         // Without the API, a new referrer shows as a new fallback tag.
-        let lists_referrers = match &self.source.end.metadata {
-            Metadata::Foreign(remote) => {
-                remote.lists_referrers(&self.source.name, flotilla_client::registry::digest_of(b"")).await?
-            }
-            Metadata::Site(_) => true,
-        };
+        let lists_referrers = self.source.lists_referrers(rule.choose(&source).first().copied()).await?;
         let attached = source.iter().filter(|tag| subject(tag.as_str()).is_some());
         let tags: Vec<Tag> = rule.choose(&source).into_iter().chain(attached).cloned().collect();
         let confirmed = task.confirmed && !self.course.is_push;

@@ -9,6 +9,7 @@ mod homes;
 mod hosts;
 mod mirrors;
 mod rules;
+mod services;
 mod sites;
 mod standby_access;
 mod takeover;

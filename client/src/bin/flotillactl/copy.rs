@@ -115,11 +115,10 @@ impl Job {
             Some(Reference::Tag(tag)) => {
                 let present = route.target.resolve(route.to, &Reference::Tag(tag.clone())).await?;
                 ensure!(!if_absent || present.is_none_or(|present| present.digest == digest), Error::Taken);
-                present.is_none_or(|present| present.digest != digest).then_some(Tagging {
-                    tag,
-                    if_absent,
-                    pushed: None,
-                })
+                // At a Flotilla, which tells the time of a tag, a repeated push counts for retention. Others may refuse it.
+                let is_done =
+                    present.is_some_and(|present| present.digest == digest && (if_absent || present.pushed.is_none()));
+                (!is_done).then_some(Tagging { tag, if_absent, pushed: None })
             }
             Some(Reference::Digest(wanted)) if *wanted != digest => {
                 return Err(anyhow!("the image has the digest {digest}"));

@@ -327,3 +327,12 @@ async fn a_registry_behind_a_redirect_gets_an_anonymous_token() {
     let token_requests = Vec::from_iter(target.seen().into_iter().filter(|line| line.contains("/token")));
     assert_eq!(token_requests, ["GET /token?scope=repository:org/b:pull none"]);
 }
+
+#[tokio::test]
+async fn a_chunk_may_be_answered_with_201() {
+    let server = Server::start(|_| respond(201, &[(header::LOCATION, "/v2/a/b/blobs/uploads/next")], ())).await;
+    let mut upload = crate::registry::Upload { location: "/v2/a/b/blobs/uploads/first".to_owned() };
+    let registry = Registry::new(&server.url).expect("an address");
+    registry.patch_upload(&mut upload, Some("0-0"), Bytes::from("x").into()).await.expect("accepted");
+    assert_eq!(upload.location, "/v2/a/b/blobs/uploads/next");
+}

@@ -796,6 +796,8 @@ pub struct SetRefreshToken {
     pub lease_ms: u64,
     #[prost(bool, tag = "5")]
     pub removes: bool,
+    #[prost(bool, tag = "6")]
+    pub may_be_spent: bool,
 }
 /// Stores what a directory has said about people (max. 1,000), when it was asked at `mono`. Skips those who have logged in since.
 /// `Done` contains the number of changed records.
@@ -1904,6 +1906,9 @@ pub struct RefreshToken {
     pub version: u64,
     #[prost(uint64, tag = "3")]
     pub leased_until_mono: u64,
+    /// from feature level 6 on: it was sent, and no answer was stored
+    #[prost(bool, tag = "4")]
+    pub may_be_spent: bool,
 }
 /// Events have consecutive numbers from 1 on. After a recovery of the cluster, there is a gap of a multiple of 10^12.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -152,6 +152,8 @@ pub const HEARTBEAT_LEVEL: u32 = 6;
 pub const KEPT_COPIES_LEVEL: u32 = 6;
 /// Feature level from which namespaces are created, transferred, suspended and deleted, and have a default quota.
 pub const OWNERSHIP_LEVEL: u32 = 6;
+/// Feature level from which a refresh token records that its last use got no answer.
+pub const LOST_REFRESH_LEVEL: u32 = 6;
 /// Feature level from which retention counts images, and a pulled platform keeps its untagged index.
 pub const IMAGE_COUNTS_LEVEL: u32 = 6;
 /// Feature level from which challenges name the token service below `/v2/`.

@@ -159,6 +159,7 @@ fn commands() -> Vec<(&'static str, Command)> {
         Command::BlockAccount(wire::BlockAccount { account: "ann".to_owned(), block: block() }),
         Command::ReleaseNames(wire::ReleaseNames { names: vec!["ldap:ann".to_owned()] }),
         Command::SetRefreshToken(wire::SetRefreshToken {
+            may_be_spent: false,
             account_key: "id/a".to_owned(),
             expected_version: Some(2),
             token: bytes(3, 3),

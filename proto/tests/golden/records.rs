@@ -317,7 +317,11 @@ fn records_of_accounts_and_teams_keep_their_bytes() {
             ..person()
         },
     );
-    check_record("refresh_token", wire::RefreshToken { token: bytes(1, 3), version: 2, leased_until_mono: 3 });
+    check_record(
+        "refresh_token",
+        wire::RefreshToken { token: bytes(1, 3), version: 2, leased_until_mono: 3, may_be_spent: false },
+    );
+    check_record("unanswered_refresh_token", wire::RefreshToken { may_be_spent: true, ..Default::default() });
     check_record("access_with_accounts", wire::Access { revision: 5, names: 6, ..Default::default() });
     check_record("managing_login", wire::Login { manages: true, ..login() });
     check_record("policy_for_robots", wire::Policy { secret_life_ms: 11, ..Default::default() });

@@ -231,7 +231,10 @@ impl Machine<'_> {
         } else {
             let token = if command.token.is_empty() { before.token } else { command.token.clone() };
             let leased_until_mono = self.cluster.mono.saturating_add(command.lease_ms);
-            self.put(&record, &wire::RefreshToken { token, version, leased_until_mono })?;
+            self.put(
+                &record,
+                &wire::RefreshToken { token, version, leased_until_mono, may_be_spent: command.may_be_spent },
+            )?;
         }
         done(version)
     }

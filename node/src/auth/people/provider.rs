@@ -22,13 +22,16 @@ use anyhow::{Context as _, anyhow, ensure};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use endpoints::{endpoint, form};
-use flotilla_proto::{admin::access::Password, wire::metadata::Standing};
+use flotilla_proto::{
+    admin::access::Password,
+    wire::metadata::{self as wire, Standing},
+};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::{sync::Semaphore, task::JoinSet, time::timeout};
 
-/// Time limit of the requests for one sign-in, and of each request for a review.
+/// Time limit of the requests for one sign-in, and of `userinfo` for a review.
 pub(super) const LIMIT: Duration = Duration::from_secs(15);
 /// Maximum number of sign-ins that wait for the provider. Anybody can invent codes.
 const WAITING_MAX: usize = 64;
@@ -39,7 +42,11 @@ const SUBJECT_BYTES_MAX: usize = 1_024;
 const DISPLAY_NAME_MAX: usize = 100;
 /// Claims that describe a sign-in, not the account. A refresh need not repeat them.
 const SIGN_IN_CLAIMS: [&str; 3] = ["acr", "amr", "idp"];
-const SILENT: &str = "the provider does not answer";
+
+/// A request may have reached the provider, but no answer has come back.
+#[derive(Debug, thiserror::Error)]
+#[error("the provider does not answer")]
+pub(super) struct Unanswered;
 
 /// An OpenID provider.
 pub struct Provider {
@@ -197,7 +204,7 @@ impl Provider {
         }
         let _place = self.waiting.try_acquire().context("too many sign-ins are waiting for the provider")?;
 
-        timeout(LIMIT, self.redeem(callback)).await.context(SILENT)?
+        timeout(LIMIT, self.redeem(callback)).await.context(Unanswered)?
     }
 
     async fn redeem(&self, callback: &Callback) -> Result<Subject, SignInError> {
@@ -222,9 +229,9 @@ impl Provider {
     }
 
     /// New tokens for a refresh token. Fails with [`SignInError::Refused`] if the provider has ended it.
-    pub(super) async fn refresh(&self, token: &str) -> Result<Value, SignInError> {
+    pub(super) async fn refresh(&self, token: &str, limit: Duration) -> Result<Value, SignInError> {
         let grant = [("grant_type", "refresh_token"), ("refresh_token", token)];
-        timeout(LIMIT, async { self.exchange(&*self.keys.issuer().await?, &grant).await }).await.context(SILENT)?
+        timeout(limit, async { self.exchange(&*self.keys.issuer().await?, &grant).await }).await.context(Unanswered)?
     }
 
     /// The refresh token among the provider's tokens, if it is to be kept.
@@ -235,21 +242,33 @@ impl Provider {
     }
 
     /// The meaning of the tokens of a refresh for the account `id`. They need not include an identity token.
-    pub(super) async fn review(&self, id: &str, tokens: &Value) -> anyhow::Result<Answer> {
+    pub(super) async fn review(&self, id: &str, known: &wire::Person, tokens: &Value) -> anyhow::Result<Answer> {
         let mut claims = match tokens["id_token"].as_str() {
             Some(token) => self.verify(token).await?,
             None => json!({}),
         };
-        timeout(LIMIT, self.complete(&*self.keys.issuer().await?, tokens, &mut claims)).await.context(SILENT)??;
+        timeout(LIMIT, self.complete(&*self.keys.issuer().await?, tokens, &mut claims)).await.context(Unanswered)??;
         ensure!(claims.get("sub").is_none() || self.id(&claims) == id, "the refresh describes another user");
         let mut source = self.settings.source.clone();
         if claims.get("sub").is_none() || claims::name(&source, &claims).is_none() {
             return Ok(Answer::Confirmed);
         }
         source.claims.retain(|claim, _| !SIGN_IN_CLAIMS.contains(&claim.as_str()));
-        Ok(self
-            .person(&source, &claims)
-            .map_or_else(|error| error.answer(), |person| Answer::Accepted(Box::new(person))))
+
+        // Some claims are only in identity tokens. Without one, a missing claim says nothing.
+        let is_unknown = |claim: &str| !tokens["id_token"].is_string() && claims::find(&claims, claim).is_none();
+        source.claims.retain(|claim, _| !is_unknown(claim));
+        let mut person = match self.person(&source, &claims) {
+            Ok(person) => person,
+            Err(error) => return Ok(error.answer()),
+        };
+        if source.groups.iter().flat_map(|template| &template.slots).all(|slot| is_unknown(&slot.claim)) {
+            person.groups.clone_from(&known.groups);
+        }
+        if is_unknown(&self.settings.display_claim) {
+            person.display_name.clone_from(&known.display_name);
+        }
+        Ok(Answer::Accepted(Box::new(person)))
     }
 
     fn id(&self, claims: &Value) -> String {

@@ -4,7 +4,7 @@
 use super::{
     Callback, Person, Provider, SignInError,
     accounts::{Answer, Asked},
-    provider::LIMIT,
+    provider::{LIMIT, Unanswered},
 };
 use crate::{
     auth::{
@@ -17,7 +17,7 @@ use crate::{
 use anyhow::{Context as _, bail, ensure};
 use flotilla_proto::{
     admin::access::Password,
-    metadata::secret::is_erased,
+    metadata::{LOST_REFRESH_LEVEL, secret::is_erased},
     wire::metadata::{self as wire, Standing},
 };
 use std::{sync::Arc, time::Duration};
@@ -29,6 +29,8 @@ use tracing::warn;
 
 /// Time after which another node may use a token whose node has failed. A request and the write of its result fit.
 const LEASE: Duration = Duration::from_secs(40);
+/// Longest wait for the answer to a refresh. It may bring the only valid token, so it takes most of the lease.
+const REFRESH_LIMIT: Duration = Duration::from_secs(30);
 /// Time between two checks of a lease.
 const POLL: Duration = Duration::from_millis(50);
 /// Maximum number of refreshes that run on a node.
@@ -80,8 +82,11 @@ impl Records {
                 sleep(POLL).await;
                 continue;
             }
-            let version =
-                self.change(wire::SetRefreshToken { lease_ms: millis(LEASE), ..change_of(id, &kept) }).await?;
+            // The mark stays if this node fails before it has stored the answer.
+            let may_be_spent = self.ensure_level(LOST_REFRESH_LEVEL).is_ok();
+            let version = self
+                .change(wire::SetRefreshToken { lease_ms: millis(LEASE), may_be_spent, ..change_of(id, &kept) })
+                .await?;
             if version > 0 {
                 return Ok(wire::RefreshToken { version, ..kept });
             }
@@ -126,15 +131,30 @@ impl Provider {
         let leased = records.lease_refresh_token(id).await?;
         let (asked, account) = records.read_account(id)?;
         let account = account.context("its record is missing")?;
-        let tokens = self.refresh(&String::from_utf8_lossy(&leased.token)).await;
+        let tokens = self.refresh(&String::from_utf8_lossy(&leased.token), REFRESH_LIMIT).await;
+        let may_be_spent = match &tokens {
+            Ok(_) => false,
+            Err(SignInError::Away(error)) if error.is::<Unanswered>() => {
+                records.ensure_level(LOST_REFRESH_LEVEL).is_ok()
+            }
+            Err(_) => leased.may_be_spent,
+        };
         let next = tokens.as_ref().ok().and_then(|tokens| self.refresh_token(tokens));
         let token = next.map(|Password(token)| token.into()).unwrap_or_default();
-        if records.change(wire::SetRefreshToken { token, ..change_of(id, &leased) }).await? == 0 {
+        if records.change(wire::SetRefreshToken { token, may_be_spent, ..change_of(id, &leased) }).await? == 0 {
             // A sign-in or an operator has decided about the account meanwhile.
             return Ok(());
         }
+
+        let is_within_outage = asked.mono < account.record.confirmed_mono + millis(self.settings.outage);
         let answer = match tokens {
-            Ok(tokens) => self.review(id, &tokens).await?,
+            Ok(tokens) => self.review(id, &account.record, &tokens).await?,
+            // The provider refuses a token that it has replaced, whatever has become of its user.
+            Err(SignInError::Refused(reason)) if may_be_spent && is_within_outage => {
+                bail!(
+                    "an answer of the provider was lost, so the user must sign in again; if they have left, block them: {reason}"
+                )
+            }
             Err(SignInError::Refused(reason)) => Answer::Ended(Standing::SignedOut, reason),
             Err(error) => return Err(error.into()),
         };

@@ -21,6 +21,9 @@ struct State {
     /// `sub` by each refresh token that was not used yet.
     tokens: HashMap<String, String>,
     is_down: bool,
+    omits_identity: bool,
+    /// Replaces the next answer of `/token`, after the token was rotated.
+    next_answer: Option<(u16, Value)>,
     /// The answer of `userinfo`; without one, it refuses the token.
     userinfo: Option<Value>,
 }
@@ -53,7 +56,10 @@ impl State {
                     with(json!({"iss": url, "aud": "flotilla", "sub": sub, "exp": now() + 600, "nonce": nonce}), user);
                 let next = format!("{TOKEN_PREFIX}{}", rand::random::<u64>());
                 self.tokens.insert(next.clone(), sub.to_owned());
-                (200, json!({"id_token": signer.sign(&claims), "access_token": "a", "refresh_token": next}))
+                let identity = (!self.omits_identity).then(|| signer.sign(&claims));
+                self.next_answer
+                    .take()
+                    .unwrap_or((200, json!({"id_token": identity, "access_token": "a", "refresh_token": next})))
             }
             _ => (
                 200,
@@ -140,6 +146,36 @@ async fn logins_follow_the_provider_by_a_refresh_token_that_stays_secret() {
             output(Command::new("grep").args(["-rqs", text]).arg(cluster.dir().join("store")), LIMIT).await.unwrap();
         assert_eq!(found.status.success(), is_archived, "{text}");
     }
+}
+
+#[tokio::test]
+async fn only_a_refusal_of_the_user_ends_their_logins() {
+    let provider = Provider::start().await;
+    let cluster = start(1, provider.auth(json!({"claims": {"groups": "team-pay"}}))).await;
+    let node = &cluster.nodes[0];
+    provider.set("1", "ann", &["team-pay"]);
+    let (page, login) = provider.log_in(node, "1").await;
+
+    // Each new login begins with a review. Here it gets no groups.
+    provider.state.lock().omits_identity = true;
+    provider.state.lock().userinfo = Some(json!({"sub": "1", "email": "ann"}));
+    new_login(node, &page).await.expect(200).unwrap();
+    assert!(may_pull(node, &login).await);
+
+    // A gateway loses the rotated token, and the provider refuses the old one from then on.
+    provider.state.lock().next_answer = Some((504, json!({})));
+    for _ in 0..3 {
+        new_login(node, &page).await.expect(503).unwrap();
+    }
+    assert!(may_pull(node, &login).await);
+
+    // After another sign-in, a refusal in the words of ZITADEL counts.
+    provider.state.lock().omits_identity = false;
+    let (page, _) = provider.log_in(node, "1").await;
+    provider.state.lock().next_answer =
+        Some((400, json!({"error": "invalid_request", "error_description": "Errors.User.NotActive"})));
+    new_login(node, &page).await.expect(403).unwrap();
+    assert!(!may_pull(node, &login).await);
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
 //! Requests to the provider's endpoints for tokens and for claims.
 
-use super::{Provider, SignInError, reveal};
+use super::{Provider, SignInError, Unanswered, reveal};
 use crate::{
     auth::workloads::{
         claims,
@@ -47,15 +47,22 @@ impl Provider {
             None => fields.push(("client_id", id)),
         }
 
-        let reply = send(issuer, request, form(&fields)).await?;
+        let reply = send(issuer, request, form(&fields)).await.map_err(|error| match error.downcast_ref() {
+            Some(flotilla_client::Error::Exchange { .. }) => error.context(Unanswered),
+            _ => error,
+        })?;
         let secrets = fields.iter().filter(|(name, _)| ["refresh_token", "client_secret"].contains(name));
         let said = reply.describe(secrets.map(|(_, value)| *value));
+        if matches!(reply.status, StatusCode::BAD_GATEWAY | StatusCode::GATEWAY_TIMEOUT) {
+            return Err(anyhow!(said).context(Unanswered).into());
+        }
+
         let description = reply.json["error_description"].as_str().unwrap_or_default();
         let is_refused = match reply.json["error"].as_str() {
             None if reply.is_success() => return Ok(reply.json),
             Some("invalid_grant" | "interaction_required") => true,
             // Dex answers so for a revoked refresh token.
-            Some("invalid_request") => description.starts_with("Refresh token"),
+            Some("invalid_request") => description.starts_with("Refresh token") || is_refusal_of_zitadel(description),
             _ => false,
         };
         Err(if is_refused && !reply.status.is_server_error() {
@@ -98,6 +105,12 @@ impl Reply {
             .fold(said, |said, secret| said.replace(secret, "***"));
         format!("{} answers {}{said:.400}", self.url, self.status)
     }
+}
+
+/// ZITADEL has one code for all errors. Those about itself or about this client say nothing about the user.
+fn is_refusal_of_zitadel(description: &str) -> bool {
+    let subject = description.strip_prefix("Errors.").and_then(|rest| rest.split('.').next());
+    subject.is_some_and(|subject| !["Internal", "Instance", "Project", "App"].contains(&subject))
 }
 
 pub(super) fn endpoint(issuer: &Issuer, name: &str) -> anyhow::Result<String> {

@@ -135,6 +135,11 @@ impl Document {
                 "use groups in place of aliases",
             );
         }
+        // YAML takes them for letters, so the other mistakes do not show this cause.
+        let is_explained = reader.0.iter().any(|mistake| mistake.fix.contains("U+00A0"));
+        if !reader.0.is_empty() && !is_explained && text.contains('\u{a0}') {
+            reader.note(FILE, "it has no-break spaces (U+00A0)", "replace them by ordinary ones");
+        }
         if reader.0.is_empty() { Ok(document) } else { Err(reader.0) }
     }
 

@@ -171,9 +171,9 @@ pub(super) fn choice<T: Copy>(value: &Value, words: &[(&str, T)]) -> Result<T, W
     })
 }
 
-/// Parses a size in bytes, like `50GiB` or `500 GB`.
+/// Parses a size in bytes, like `50GiB`, `1.5 TB`, or `500Gi` as Kubernetes writes it.
 pub fn size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
+    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
     let (number, unit) = text.split_at(digits);
     let factor: u64 = match unit.strip_prefix(' ').unwrap_or(unit) {
         "B" => 1,
@@ -181,11 +181,15 @@ pub fn size(text: &str) -> Option<u64> {
         "MB" => 1_000_000,
         "GB" => 1_000_000_000,
         "TB" => 1_000_000_000_000,
-        "KiB" => 1 << 10,
-        "MiB" => 1 << 20,
-        "GiB" => 1 << 30,
-        "TiB" => 1 << 40,
+        "KiB" | "Ki" => 1 << 10,
+        "MiB" | "Mi" => 1 << 20,
+        "GiB" | "Gi" => 1 << 30,
+        "TiB" | "Ti" => 1 << 40,
         _ => return None,
     };
-    number.parse::<u64>().ok()?.checked_mul(factor)
+
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    let fraction_bytes = fraction.parse::<u64>().ok()?.checked_mul(factor)? / scale;
+    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(fraction_bytes)
 }

@@ -252,7 +252,7 @@ impl Reader {
             self.note(
                 place,
                 "`bytes` must be a size above 0",
-                "write a whole number with a unit from B to TB or TiB, like `500GB` or `500GiB`",
+                "write a number with a unit from B to TB or TiB, like `1.5TB` or `500GiB`",
             );
         }
         wire::Quota { namespace: namespace.to_owned(), bytes }

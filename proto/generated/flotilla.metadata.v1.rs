@@ -1654,6 +1654,9 @@ pub struct Assignment {
     /// the document is empty, and stays only so that no version or epoch is used twice
     #[prost(bool, tag = "6")]
     pub deleted: bool,
+    /// `Cluster.wall` at the start of the last deletion, so not later than its tombstones
+    #[prost(uint64, tag = "7")]
+    pub deletion_wall: u64,
 }
 /// A namespace that has lost all its owners by a change of the policy. Its document gives no rights, and its webhooks send nothing.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

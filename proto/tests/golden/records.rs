@@ -356,8 +356,15 @@ fn records_of_namespaces_keep_their_bytes() {
     let owners = vec!["ldap:ann".to_owned()];
     let suspension = wire::Suspension { namespace: "pay".to_owned(), epoch: 1, former_owners: owners.clone() };
     check_record("policy_with_suspension", wire::Policy { suspensions: vec![suspension], ..Default::default() });
-    let assignment =
-        wire::Assignment { owners, quota_bytes: 1, epoch: 4, team_epoch: 3, history_epoch: 2, deleted: true };
+    let assignment = wire::Assignment {
+        owners,
+        quota_bytes: 1,
+        epoch: 4,
+        team_epoch: 3,
+        history_epoch: 2,
+        deleted: true,
+        deletion_wall: 5,
+    };
     check_record("assigned_document", wire::Policy { assignment: Some(assignment), ..Default::default() });
     let owners = wire::OwnerLimits { public: true, exceptions: true, webhooks: vec!["chat.test".to_owned()] };
     check_record(

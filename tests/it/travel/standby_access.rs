@@ -115,6 +115,38 @@ async fn a_standby_follows_the_life_of_a_namespace() {
 }
 
 #[tokio::test]
+async fn the_next_owner_finds_no_image_of_a_deleted_namespace_at_the_standby() {
+    let dir = TempDir::new().unwrap();
+    let rules = json!([{"repositories": ["**"], "users": ["$all"], "rights": ["push"]}]);
+    let (east, mut west) = two_sites(&users(dir.path(), &["cat"]), rules).await;
+    for number in 0..20 {
+        east.client().push_image(&format!("pay/r{number}"), "old", "of the former team").await.unwrap();
+    }
+    compared(&east.nodes[0]).await;
+
+    west.nodes[0].kill();
+    for command in ["namespace delete pay --yes", "namespace create pay --owner cat", "repository undelete pay/r1"] {
+        east.nodes[0].ask(&Vec::from_iter(command.split(' '))).await;
+    }
+    east.client().push_image("pay/r0", "new", "of the next team").await.unwrap();
+    west.restart(0).await.unwrap();
+
+    until_printed(&west.nodes[0], "namespace show pay", "owners: cat").await;
+    for number in 2..20 {
+        assert_eq!(pull(&west.client(), &format!("pay/r{number}"), "old").await, 404);
+    }
+    let trash = post(&west, &basic("cat", "secret"), "/api/v1/operations/ListDeletedRepositories", &json!({})).await;
+    assert_eq!(trash.expect(200).unwrap().body, "[]");
+
+    until_names(&west.client(), "pay/r0", &["new"]).await;
+    until_names(&west.client(), "pay/r1", &["old"]).await;
+
+    // So many deletes need a confirmation at the home.
+    east.nodes[0].ask(&["replication", "run", "west", "--delete"]).await;
+    assert_eq!(until_idle(&east.nodes[0]).await["held"], 0);
+}
+
+#[tokio::test]
 #[ignore = "needs slapd"]
 async fn the_name_of_a_leaver_stays_bound_at_the_standby_until_the_home_releases_it() {
     let ldap = Directory::open_ldap().await.unwrap();

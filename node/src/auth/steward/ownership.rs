@@ -70,10 +70,16 @@ impl OwnershipChange {
         }
     }
 
-    fn next_assignment(&self, present: wire::Assignment) -> wire::Assignment {
+    fn next_assignment(&self, present: wire::Assignment, now_wall: u64) -> wire::Assignment {
         let epoch = present.epoch + 1;
         let team_epoch = if self.ends_team() { epoch } else { present.team_epoch };
-        let fresh = wire::Assignment { epoch, team_epoch, history_epoch: epoch, ..Default::default() };
+        let fresh = wire::Assignment {
+            epoch,
+            team_epoch,
+            history_epoch: epoch,
+            deletion_wall: present.deletion_wall,
+            ..Default::default()
+        };
         let present = wire::Assignment { deleted: false, ..present };
 
         match self {
@@ -83,12 +89,14 @@ impl OwnershipChange {
             Self::Transfer { owners, .. } => wire::Assignment { owners: owners.clone(), epoch, team_epoch, ..present },
             // The epoch stays, and with it a suspension.
             Self::SetQuota { quota_bytes } => wire::Assignment { quota_bytes: *quota_bytes, ..present },
-            Self::BeginDeletion => wire::Assignment { owners: Vec::new(), epoch, team_epoch, ..present },
+            Self::BeginDeletion => {
+                wire::Assignment { owners: Vec::new(), epoch, team_epoch, deletion_wall: now_wall, ..present }
+            }
             Self::Delete => wire::Assignment { deleted: true, ..fresh },
         }
     }
 
-    fn next_document(&self, namespace: &str, in_force: &wire::Policy) -> wire::Policy {
+    fn next_document(&self, namespace: &str, in_force: &wire::Policy, now_wall: u64) -> wire::Policy {
         let present = Document::of_record(in_force.clone());
         let mut document = match self {
             Self::Create { .. } | Self::Delete => Document::default(),
@@ -104,7 +112,7 @@ impl OwnershipChange {
         let mut record = document.record(text, in_force.version + 1);
         record.retention_version =
             if retention(&record) == retention(in_force) { in_force.retention_version } else { record.version };
-        record.assignment = Some(self.next_assignment(in_force.assignment.clone().unwrap_or_default()));
+        record.assignment = Some(self.next_assignment(in_force.assignment.clone().unwrap_or_default(), now_wall));
         record.applied_wall = clock::wall_ms();
         record
     }
@@ -209,7 +217,7 @@ impl Steward<'_> {
 fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<OwnershipPlan, Error> {
     let policy = required_policy(view)?;
     let in_force = view.document(namespace)?;
-    let next = change.next_document(namespace, &in_force);
+    let next = change.next_document(namespace, &in_force, view.cluster()?.wall);
     let webhooks = view.webhooks(Some(namespace))?;
     let robots = affected_robots(view, namespace, change)?;
 

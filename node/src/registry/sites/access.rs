@@ -159,6 +159,7 @@ impl Registry {
             let Some(document) = successor(&view.document(&name)?, document.unwrap_or_default()) else { continue };
             let policy_version = view.cluster()?.access.unwrap_or_default().policy_version;
             drop(view);
+            self.follow_namespace_deletion(visitor, &pairing, &name, &document).await?;
             let summary = "took over the document of the home site".to_owned();
             self.change_access(wire::SetNamespace { name, document: Some(document), policy_version, summary }).await?;
         }

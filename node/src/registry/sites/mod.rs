@@ -3,6 +3,7 @@
 
 mod access;
 pub(crate) mod admission;
+mod deleted_namespace;
 mod inventory;
 mod names;
 pub(crate) mod pairing;

@@ -61,7 +61,10 @@ impl Credentials {
             let find = |section: &str| {
                 let logins = file[section].as_object()?;
                 let mut names = std::iter::successors(Some(host), |name| Some(name.rsplit_once('/')?.0));
-                names.find_map(|name| logins.iter().find(|(key, _)| host_of(key) == name))
+                // The exact key comes first: a URL beside it may be left from an old login.
+                names.find_map(|name| {
+                    logins.get_key_value(name).or_else(|| logins.iter().find(|(key, _)| host_of(key) == name))
+                })
             };
             let login = find("auths");
             let from_helper = match (find("credHelpers"), login) {
@@ -152,7 +155,12 @@ fn of_entry(login: &Value) -> Option<Credentials> {
     if let Some(token) = login["identitytoken"].as_str().filter(|token| !token.is_empty()) {
         return Some(Credentials::Password { username: IDENTITY_TOKEN_USER.to_owned(), password: token.to_owned() });
     }
-    let pair = String::from_utf8(STANDARD.decode(login["auth"].as_str()?).ok()?).ok()?;
+    let pair = match login["auth"].as_str().filter(|encoded| !encoded.is_empty()) {
+        Some(encoded) => String::from_utf8(STANDARD.decode(encoded).ok()?).ok()?,
+        None => {
+            format!("{}:{}", login["username"].as_str().filter(|name| !name.is_empty())?, login["password"].as_str()?)
+        }
+    };
     let (username, password) = pair.split_once(':')?;
     Some(Credentials::Password { username: username.to_owned(), password: password.to_owned() })
 }

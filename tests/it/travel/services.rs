@@ -34,6 +34,31 @@ async fn a_store_without_an_entry_gives_an_identity_token_for_one_host_and_nothi
 }
 
 #[tokio::test]
+async fn a_login_in_plain_fields_wins_over_an_old_one_under_a_url() {
+    let cluster = alone().await;
+    let node = &cluster.nodes[0];
+    node.client().push_image("app", "v1", "one").await.unwrap();
+    let guarded = foreign(node, |asked| {
+        let is_ann = header(asked, "authorization") == "Basic YW5uOnNlY3JldA==";
+        (!is_ann).then(|| reply(401, &[("www-authenticate", r#"Basic realm="tests""#)], ""))
+    })
+    .await;
+
+    // With this name, the URL also comes first in the alphabet.
+    let host = guarded.url.replace("http://127.0.0.1", "localhost");
+    let place = shell(&host, &node.http);
+    let login = |password| json!({"username": "ann", "password": password});
+    let config = json!({"auths": {format!("https://{host}"): login("old"), &host: login("secret")}});
+    std::fs::write(place.dir.path().join("config.json"), config.to_string()).unwrap();
+
+    place
+        .sh("export DOCKER_CONFIG=$PWD; flotillactl copy registry.example.com/app:v1 registry.internal/copy:v1")
+        .await
+        .unwrap();
+    assert_eq!(names(&node.client(), "copy").await, ["v1"]);
+}
+
+#[tokio::test]
 async fn a_repeated_promotion_counts_for_retention() {
     let cluster = alone().await;
     let node = &cluster.nodes[0];

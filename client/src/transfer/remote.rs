@@ -292,12 +292,14 @@ impl Target for Remote {
         headers.extend(pushed.as_deref().map(|pushed| (PUSHED, pushed)));
         let is_ours =
             async || Ok::<_, Error>(self.resolve(repository, &reference).await?.map(|head| head.digest == *digest));
+        let etag = format!("\"{digest}\"");
         if tagging.is_some_and(|tagging| tagging.if_absent) {
-            // Most registries ignore the header.
-            if is_ours().await? == Some(false) {
-                return Err(Error::Taken);
+            // Most registries ignore the headers.
+            match is_ours().await? {
+                Some(false) => return Err(Error::Taken),
+                Some(true) => headers.push((header::IF_MATCH, &etag)),
+                None => headers.push((header::IF_NONE_MATCH, "*")),
             }
-            headers.push((header::IF_NONE_MATCH, "*"));
         }
         let answer = self.send(Method::PUT, &path, &headers, body.clone(), &[201, 412]).await?;
         if answer.status == StatusCode::PRECONDITION_FAILED {

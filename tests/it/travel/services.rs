@@ -65,14 +65,17 @@ async fn a_repeated_promotion_counts_for_retention() {
     let place = shell(&node.http, &node.http);
     for tag in ["v1", "v2", "v1", "v3"] {
         node.client().push_image("dev", tag, tag).await.unwrap();
-        place
-            .sh(&format!("flotillactl copy registry.example.com/dev:{tag} registry.internal/prod:{tag}"))
-            .await
-            .unwrap();
+        for target in ["prod/plain", "prod/careful --if-absent"] {
+            place
+                .sh(&format!("flotillactl copy registry.example.com/dev:{tag} registry.internal/{target}"))
+                .await
+                .unwrap();
+        }
     }
 
-    keep(node, json!({"retention": [{"repositories": ["prod"], "tags": ["*"], "last": 2}]})).await;
-    until_names(&node.client(), "prod", &["v1", "v3"]).await;
+    keep(node, json!({"retention": [{"repositories": ["prod/*"], "tags": ["*"], "last": 2}]})).await;
+    until_names(&node.client(), "prod/plain", &["v1", "v3"]).await;
+    until_names(&node.client(), "prod/careful", &["v1", "v3"]).await;
 }
 
 #[tokio::test]

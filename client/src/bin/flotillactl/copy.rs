@@ -56,6 +56,9 @@ pub(crate) struct Job {
     copier: Copier,
     progress: Progress,
     images: Vec<Outcome>,
+    /// Sets a tag again that has the image already, so that a promotion counts for retention. An import must not: it would
+    /// put all tags into the order of its file.
+    renews_tags: bool,
 }
 
 #[derive(Serialize)]
@@ -100,7 +103,7 @@ pub(crate) async fn resolve(source: &dyn Source, name: &Name) -> anyhow::Result<
 
 impl Job {
     pub(crate) fn new(copier: Copier) -> Self {
-        Self { copier, progress: Progress::shown(), images: Vec::new() }
+        Self { copier, progress: Progress::shown(), images: Vec::new(), renews_tags: false }
     }
 
     /// Copies an image to the reference of `name`, while it shows the progress.
@@ -115,9 +118,11 @@ impl Job {
             Some(Reference::Tag(tag)) => {
                 let present = route.target.resolve(route.to, &Reference::Tag(tag.clone())).await?;
                 ensure!(!if_absent || present.is_none_or(|present| present.digest == digest), Error::Taken);
-                // At a Flotilla, which tells the time of a tag, a repeated push counts for retention. Others may refuse it.
-                let is_done =
-                    present.is_some_and(|present| present.digest == digest && (if_absent || present.pushed.is_none()));
+                // Only a Flotilla tells the time of a tag. Other registries may refuse a repeated push.
+                let is_done = present.is_some_and(|present| {
+                    let is_renewed = self.renews_tags && present.pushed.is_some();
+                    present.digest == digest && !is_renewed
+                });
                 (!is_done).then_some(Tagging { tag, if_absent, pushed: None })
             }
             Some(Reference::Digest(wanted)) if *wanted != digest => {
@@ -211,6 +216,7 @@ pub(crate) async fn copy(node: &Node, Copy { from, to, if_absent, platforms }: C
     let mut job = Job::new(platforms.copier());
     let route =
         Route { is_within: there.host == here.host, ..route(&source, &from.repository, &target, &to.repository) };
+    job.renews_tags = true;
     let result = async { Ok(job.copy(route, resolve(&source, &from).await?, &to, if_absent).await?.digest) }.await;
     job.note(&to, result);
     job.finish(node)

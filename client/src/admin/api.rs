@@ -35,7 +35,7 @@ impl Api {
             || serde_json::from_slice(&answer.body).is_ok_and(|body: Value| body["errors"][0]["code"] != "UNSUPPORTED");
         if answer.status == StatusCode::NOT_FOUND && !is_about_name() {
             let text =
-                "this registry lacks the operation: it is not a Flotilla, or an older one, or api.enabled is false"
+                "this registry lacks the operation: it is not a Flotilla, or an older one, or api.enabled is false, or a proxy does not pass /api/v1/"
                     .to_owned();
             return Err(Error::Refused { status: StatusCode::NOT_IMPLEMENTED.as_u16(), text });
         }

@@ -13,6 +13,7 @@ mod running;
 mod scans;
 mod space;
 mod trash;
+mod undo;
 mod untagged;
 
 use super::Error;

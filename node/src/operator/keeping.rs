@@ -97,10 +97,9 @@ impl Desk {
         drop(view);
         if self.user().is_some() {
             let view = self.registry().metadata().view()?;
-            let quotas = self.registry().rules(&view, &folder)?.quotas().clone();
-            tokio::task::spawn_blocking(move || ensure_undo_fits(&view, run, &quotas))
-                .await
-                .context("the query failed")??;
+            let growth =
+                tokio::task::spawn_blocking(move || view.growth_by_undo(run)).await.context("the query failed")??;
+            self.ensure_room(&self.registry().metadata().view()?, &folder, &growth)?;
         }
 
         let mut after = Bytes::new();
@@ -122,6 +121,18 @@ impl Desk {
         Ok(Undone { tags: record.restored, untagged: record.restored_untagged, left, goes_on })
     }
 
+    /// Fails if a caller without a role would exceed a quota by restoring these bytes in these repositories. All are within `path`.
+    pub(super) fn ensure_room(&self, view: &View, path: &str, growth: &[(String, u64)]) -> Result<()> {
+        for (name, limit) in self.registry().rules(view, path)?.quotas() {
+            let counted = growth.iter().filter(|(repository, _)| paths(repository).any(|above| above == name));
+            let added: u64 = counted.map(|(_, bytes)| bytes).sum();
+            if self.user().is_some() && added > 0 && view.usage(name)?.bytes.saturating_add(added) > *limit {
+                bail!(Refused(format!("the quota of {name} has no room for this: delete images, or ask an operator")));
+            }
+        }
+        Ok(())
+    }
+
     /// Usage of a namespace, or of all if `path` is empty.
     pub async fn usage(&self, path: String) -> Result<Usage> {
         let path = path.trim_end_matches('/').to_owned();
@@ -132,25 +143,6 @@ impl Desk {
         let registry = self.registry().clone();
         tokio::task::spawn_blocking(move || usage(&view, &registry, &path)).await.context("the query failed")?
     }
-}
-
-fn ensure_undo_fits(view: &View, run: u64, quotas: &BTreeMap<String, u64>) -> Result<()> {
-    if quotas.is_empty() {
-        return Ok(());
-    }
-    let paths: Vec<String> = quotas.keys().cloned().collect();
-    for ((path, limit), used_after) in quotas.iter().zip(view.usage_after_undo(run, &paths)?) {
-        ensure_room(view, path, *limit, used_after.saturating_sub(view.usage(path)?.bytes))?;
-    }
-    Ok(())
-}
-
-/// Fails if the quota of `path` has no room for further bytes that a user wants to restore.
-pub(super) fn ensure_room(view: &View, path: &str, limit: u64, added: u64) -> Result<()> {
-    if added > 0 && view.usage(path)?.bytes.saturating_add(added) > limit {
-        bail!(Refused(format!("the quota of {path} has no room for this: delete images, or ask an operator")));
-    }
-    Ok(())
 }
 
 /// Adds up the counters of the repositories in a namespace.

@@ -3,7 +3,6 @@
 use super::{
     Desk,
     desk::refusal,
-    keeping::ensure_room,
     names::{self, repository_name},
 };
 use crate::{auth::Delete, clock, replication::Promotion};
@@ -86,10 +85,7 @@ impl Desk {
             let grant = self.permit::<Delete>(new_name.clone())?;
             self.registry().check_write(&grant).map_err(refusal)?;
             ensure!(grant.has_all_tags(), Refused(format!("this needs the right to delete all tags of {name}")));
-            let view = self.registry().metadata().view()?;
-            for quota in self.registry().rules(&view, &name)?.quotas_of(&name) {
-                ensure_room(&view, &quota.namespace, quota.bytes, deleted.size)?;
-            }
+            self.ensure_room(&self.registry().metadata().view()?, &name, &[(name.clone(), deleted.size)])?;
         }
         if self.registry().check_local(&new_name).is_err() {
             bail!(Refused(format!("{new_name} belongs to an upstream: choose a name of proxy.local with --as")));

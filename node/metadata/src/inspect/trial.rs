@@ -1,4 +1,4 @@
-//! Dry runs of a collection and of an undo: the state machine runs over a temporary copy. Only the records that it changes are copied.
+//! Dry run of a collection: the state machine runs over a temporary copy. Only the records that it changes are copied.
 
 use super::super::state::apply;
 use super::super::state::keys::{Table, key, prefix_end};
@@ -73,25 +73,6 @@ impl View {
             blobs.push((Digest::from_bytes(entry).ok_or_else(|| damaged("blob", &record))?, blob.size));
         }
         Ok(Trial { manifests, blobs, links, more: !swept || !collected })
-    }
-
-    /// The bytes that each of these paths would use after a run of retention is undone. Reads the whole run.
-    #[doc(hidden)]
-    pub fn usage_after_undo(&self, run: u64, paths: &[String]) -> Result<Vec<u64>, Error> {
-        let mut copy = Draft { base: self.tables(), changes: BTreeMap::new() };
-        let mut after = Bytes::new();
-        while let Outcome::RunUndone(step) = copy.run(Command::UndoRun(wire::UndoRun { run, after }))?
-            && !step.next.is_empty()
-        {
-            after = step.next;
-        }
-
-        let mut used = Vec::new();
-        for path in paths {
-            let usage: Option<wire::Usage> = get(&copy, &key(Table::Usage, &[path.as_bytes()]))?;
-            used.push(usage.unwrap_or_default().bytes);
-        }
-        Ok(used)
     }
 
     /// True if the manifest exists.

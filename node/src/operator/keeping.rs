@@ -123,7 +123,12 @@ impl Desk {
 
     /// Fails if a caller without a role would exceed a quota by restoring these bytes in these repositories. All are within `path`.
     pub(super) fn ensure_room(&self, view: &View, path: &str, growth: &[(String, u64)]) -> Result<()> {
-        for (name, limit) in self.registry().rules(view, path)?.quotas() {
+        let rules = self.registry().rules(view, path)?;
+        let mut quotas = rules.quotas().clone();
+        // This adds the default quota, which has no entry of its own.
+        quotas.extend(rules.quotas_of(path).into_iter().map(|quota| (quota.namespace, quota.bytes)));
+
+        for (name, limit) in &quotas {
             let counted = growth.iter().filter(|(repository, _)| paths(repository).any(|above| above == name));
             let added: u64 = counted.map(|(_, bytes)| bytes).sum();
             if self.user().is_some() && added > 0 && view.usage(name)?.bytes.saturating_add(added) > *limit {

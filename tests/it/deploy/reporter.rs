@@ -14,9 +14,14 @@ pub async fn images_stay_as_long_as_their_workloads(kube: &Kube, registry: &str,
     let is_removed = async |name: &str| {
         kube.until(&format!("{IN_NODE} flotillactl trash pay/kept/{name} | grep -w v1")).await;
     };
+    // A digest that runs protects all its copies. So the images that no pod runs have other content.
+    kube.sh("tar -cf $WORK/other.tar -C $WORK policy.yml").await;
+    let runnable = format!("docker-archive:{}", kube.image.display());
+    let push_other = |repository: &str| push(repository).replace(&runnable, "tarball:$WORK/other.tar");
+
     // Once a younger tag has gone, retention has judged the older ones.
     let both_outlast = async |unused: &str| {
-        kube.sh(&push(&format!("pay/kept/{unused}"))).await;
+        kube.sh(&push_other(&format!("pay/kept/{unused}"))).await;
         is_removed(unused).await;
         for name in ["live", "idle"] {
             kube.sh(&format!("{IN_NODE} flotillactl inspect pay/kept/{name}:v1")).await;
@@ -24,10 +29,9 @@ pub async fn images_stay_as_long_as_their_workloads(kube: &Kube, registry: &str,
             assert!(why.contains("runs in prod"), "{why}");
         }
     };
-    // A digest that runs protects all its copies, so the running image needs one of its own.
-    kube.sh("kubectl -n pay delete pod/pay").await;
+    // Another format gives it a digest of its own.
     kube.sh(&format!("{} --format oci", push("pay/kept/live"))).await;
-    kube.sh(&push("pay/kept/idle")).await;
+    kube.sh(&push_other("pay/kept/idle")).await;
     kube.sh(&format!(
         "kubectl -n pay run live --image {registry}/pay/kept/live:v1 --command -- sleep 3600
         kubectl -n pay create deployment idle --image {registry}/pay/kept/idle:v1 --replicas 0

@@ -23,12 +23,19 @@ pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
         return false;
     }
 
+    // Each letter of `wide` needs one of its own in `narrow`. So a long pattern costs little beside short ones.
+    if wide.bytes().filter(|byte| *byte != b'*').nth(narrow.len()).is_some() {
+        return false;
+    }
+
     let narrow = tokens(narrow);
     // For each length of a start of `narrow`: true if the tokens so far cover it.
     let mut covered = vec![false; narrow.len() + 1];
     covered[0] = true;
+    let mut next = Vec::with_capacity(covered.len());
     for token in tokens(wide) {
-        let mut next = vec![covered[0] && token[0] == b'*'];
+        next.clear();
+        next.push(covered[0] && token[0] == b'*');
         for (at, inner) in narrow.iter().enumerate() {
             next.push(match token {
                 b"**" => covered[at + 1] || next[at],
@@ -36,7 +43,7 @@ pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
                 _ => covered[at] && token == *inner,
             });
         }
-        covered = next;
+        std::mem::swap(&mut covered, &mut next);
     }
     covered[narrow.len()]
 }

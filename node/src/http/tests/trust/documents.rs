@@ -165,12 +165,12 @@ async fn no_document_makes_the_requests_of_another_team_much_dearer() {
         }
         accepted += 1;
 
-        // `/api/v1/robots` is missing, because it exceeds this limit under a document with long patterns.
         for path in [
             "/v2/web/a/manifests/v1",
             "/auth/token?scope=repository:web/#:push",
             "/v2/_catalog",
             "/api/v1/repositories",
+            "/api/v1/robots",
         ] {
             let ratio = burdened.cost(path).await.div_duration_f64(plain.cost(path).await);
             println!("{ratio:.1} {path}");

@@ -124,14 +124,16 @@ impl Desk {
     /// Fails if a caller without a role would exceed a quota by restoring these bytes in these repositories. All are within `path`.
     pub(super) fn ensure_room(&self, view: &View, path: &str, growth: &[(String, u64)]) -> Result<()> {
         let rules = self.registry().rules(view, path)?;
-        let mut quotas = rules.quotas().clone();
-        // This adds the default quota, which has no entry of its own.
-        quotas.extend(rules.quotas_of(path).into_iter().map(|quota| (quota.namespace, quota.bytes)));
+        let mut added_by_path: BTreeMap<&str, u64> = BTreeMap::new();
+        for (repository, bytes) in growth {
+            for above in paths(repository) {
+                *added_by_path.entry(above).or_default() += bytes;
+            }
+        }
 
-        for (name, limit) in &quotas {
-            let counted = growth.iter().filter(|(repository, _)| paths(repository).any(|above| above == name));
-            let added: u64 = counted.map(|(_, bytes)| bytes).sum();
-            if self.user().is_some() && added > 0 && view.usage(name)?.bytes.saturating_add(added) > *limit {
+        for (name, added) in added_by_path {
+            let Some(limit) = rules.quota(name) else { continue };
+            if self.user().is_some() && added > 0 && view.usage(name)?.bytes.saturating_add(added) > limit {
                 bail!(Refused(format!("the quota of {name} has no room for this: delete images, or ask an operator")));
             }
         }

@@ -68,7 +68,8 @@ impl Browser {
             if let Some(path) = folder.strip_suffix('/').filter(|_| scope.contains_all(&folder))
                 && view.has_usage()?
             {
-                let (usage, quota) = (view.usage(path)?, registry.rules(view, &folder)?.quota(path));
+                let usage = view.usage(path)?;
+                let quota = registry.rules(view, &folder)?.quota(path);
                 // The namespace also has the repository with its own name.
                 namespace =
                     (usage.own_bytes == 0 || scope.contains(path)).then_some(Namespace { used: usage.bytes, quota });

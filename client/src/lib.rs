@@ -6,12 +6,14 @@
 //! * [`retry`]: retries after temporary errors.
 //! * [`admin`]: the operator API of a Flotilla node.
 //! * [`error`]: the error type.
+//! * [`findings`]: the result of a search for vulnerabilities, in words and as CSV.
 //! * [`text`]: text files, and text for terminals.
 //! * [`words`]: numbers, sizes and times for people.
 //! * `flags`, `manners`, `progress`: command lines of the programs, the commands that all of them have, and progress bars.
 
 pub mod admin;
 pub mod error;
+pub mod findings;
 #[cfg(feature = "cli")]
 pub mod flags;
 pub mod http;

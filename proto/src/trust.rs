@@ -125,6 +125,23 @@ impl Counts {
         Self { critical, high, medium, low, unknown }
     }
 
+    /// Adds to the count of one severity.
+    pub fn add(&mut self, severity: Severity, number: u64) {
+        let count = match severity {
+            Severity::Critical => &mut self.critical,
+            Severity::High => &mut self.high,
+            Severity::Medium => &mut self.medium,
+            Severity::Low => &mut self.low,
+            Severity::Unknown => &mut self.unknown,
+        };
+        *count += number;
+    }
+
+    /// The sum over all severities.
+    pub fn total(self) -> u64 {
+        self.present().map(|(_, count)| count).sum()
+    }
+
     /// The severities that occur, worst first.
     pub fn present(self) -> impl Iterator<Item = (Severity, u64)> {
         let counts = [self.unknown, self.low, self.medium, self.high, self.critical];

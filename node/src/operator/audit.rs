@@ -3,17 +3,18 @@
 use super::{Asker, Sender};
 use crate::{audit::cut, auth::robots, clock};
 use flotilla_proto::{
-    admin::access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, RotateRobot},
-    admin::adoption::Side,
-    admin::ask::{
-        AcceptTag, Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection,
-        SetVoters, TransferLeader, Undelete,
+    admin::{
+        access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, RotateRobot},
+        adoption::Side,
+        ask::{
+            AcceptTag, Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode,
+            SetCollection, SetVoters, TransferLeader, Undelete,
+        },
+        keeping::{Rollback, UndoRun},
+        ownership::OWNERS_MAX,
+        replication::{Order, SiteOrder, SteerReplication, SteerSite},
     },
-    admin::keeping::{Rollback, UndoRun},
-    admin::ownership::OWNERS_MAX,
-    admin::replication::{Order, SiteOrder, SteerReplication, SteerSite},
-    oci::Tag,
-    oci::{Algorithm, Digest, ImageName, Reference, RepositoryName, Selector},
+    oci::{Algorithm, Digest, ImageName, Reference, RepositoryName, Selector, Tag},
 };
 use serde::Serialize;
 use std::net::IpAddr;
@@ -326,6 +327,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::ListWebhooks(_)
         | Ask::GetDescription(_)
         | Ask::GetChart(_)
+        | Ask::SearchFindings(_)
         | Ask::GetPolicy(_)
         | Ask::PlanPolicy(_)
         | Ask::CheckAccess(_)

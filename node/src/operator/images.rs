@@ -13,6 +13,7 @@ use flotilla_proto::{
     admin::{
         Refused,
         ask::{FindAffected, Inspect, ListImages, ListRepositories, Wanted},
+        findings::{Ranking, SearchFindings},
         repositories::Chart,
     },
     browse::{Image, Images, Repositories},
@@ -61,6 +62,11 @@ impl Catalog {
     ) -> Result<Affected> {
         desk.view().await?;
         self.browser.affected(&desk.listing()?, finding, cursor).await.map_err(refusal)
+    }
+
+    pub(super) async fn rank(&self, desk: &Desk, request: &SearchFindings) -> Result<Ranking> {
+        desk.view().await?;
+        self.browser.rank(&desk.listing()?, request).await.map_err(refusal)
     }
 
     pub(super) async fn inspect(&self, desk: &Desk, Inspect { image, platform }: Inspect) -> Result<Image> {

@@ -75,6 +75,7 @@ use flotilla_proto::{
             TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
         },
         certificate::RetryCertificate,
+        findings::SearchFindings,
         keeping::{
             GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
         },
@@ -325,6 +326,7 @@ impl Operators {
             Ask::ListImages(asked) => reply::<ListImages>(images.images(&desk, asked).await?),
             Ask::Inspect(asked) => reply::<Inspect>(images.inspect(&desk, asked).await?),
             Ask::FindAffected(asked) => reply::<FindAffected>(images.affected(&desk, asked).await?),
+            Ask::SearchFindings(asked) => reply::<SearchFindings>(images.rank(&desk, &asked).await?),
             Ask::AcceptTag(AcceptTag { image }) => reply::<AcceptTag>(self.proxy()?.accept(&image).await?.to_string()),
             Ask::Verify(verify) => reply::<Verify>(self.verifier.start(verify)?),
             Ask::GetVerification(_) => reply::<GetVerification>(self.verifier.look()),

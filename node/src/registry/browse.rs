@@ -3,7 +3,6 @@
 //! All reads use the local state, so call [`Browser::refresh`] first. They run on a few threads that may block. Each text of an
 //! image is cut, and each list has a limit. The results are those of `flotilla_proto::browse`.
 
-mod affected;
 mod attached;
 mod chart;
 mod configs;
@@ -12,14 +11,17 @@ mod documents;
 mod image;
 mod lists;
 mod names;
+mod ranking;
 mod raw;
+mod report;
 mod search;
 mod selection;
 mod sorted;
 
-pub(crate) use affected::Filter;
 pub(super) use names::Names;
+pub(super) use ranking::ReportCache;
 pub use raw::{Document, Download};
+pub(crate) use report::Filter;
 pub use search::Found;
 pub use selection::Selection;
 
@@ -27,10 +29,12 @@ pub use selection::Selection;
 pub use crate::released::browse::*;
 
 use super::{Error, Registry, threads::Threads};
-use crate::auth::{Grant, Pull};
-use crate::metadata::{
-    self, View,
-    query::{Repository, RepositoryId},
+use crate::{
+    auth::{Grant, Pull},
+    metadata::{
+        self, View,
+        query::{Repository, RepositoryId},
+    },
 };
 use configs::Configs;
 use flotilla_proto::{

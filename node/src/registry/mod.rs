@@ -95,6 +95,7 @@ struct Inner {
     probed: runnable::Probed,
     threads: threads::Threads,
     reports: reports::Turns,
+    report_cache: browse::ReportCache,
     store_check: sites::StoreCheck,
 }
 
@@ -137,6 +138,7 @@ impl Registry {
             probed: runnable::Probed::default(),
             threads: threads::Threads::new(),
             reports: reports::Turns::default(),
+            report_cache: browse::ReportCache::default(),
             store_check: sites::StoreCheck::default(),
         }))
     }

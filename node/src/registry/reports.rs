@@ -32,7 +32,7 @@ const SCOPE_MAX: usize = 32;
 /// Limit for the records of a result from another site.
 const SUMMARY_BYTES_MAX: usize = 128 << 10;
 /// Number of reports that a node reads at once, and the longest time for one.
-const READING_MAX: usize = 4;
+const READING_MAX: usize = 16;
 const READ_LIMIT: Duration = Duration::from_secs(10);
 
 pub(super) struct Turns(Semaphore);

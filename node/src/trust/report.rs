@@ -21,8 +21,8 @@ pub(crate) struct Report {
     pub(crate) digest: Digest,
 }
 
-/// The texts by which a finding is found. People know `org.apache.logging.log4j:log4j-core` by its last part.
-pub(crate) fn search_names(finding: &Finding) -> [&str; 3] {
+/// The texts that become terms. Nodes of release 9f36b9c3 also look for packages among them, and for the last part of their names.
+fn search_names(finding: &Finding) -> [&str; 3] {
     [&finding.id, &finding.package, finding.package.rsplit([':', '/']).next().unwrap_or_default()]
 }
 

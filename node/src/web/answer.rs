@@ -1,7 +1,10 @@
 //! Login names in answers.
 
-use flotilla_proto::browse::{Deletion, Holders, Image, Images, Repositories, Stamp, Trash};
-use flotilla_proto::trust::{Affected, FindingList};
+use flotilla_proto::{
+    admin::findings::Ranking,
+    browse::{Deletion, Holders, Image, Images, Repositories, Stamp, Trash},
+    trust::{Affected, FindingList},
+};
 use serde::Serialize;
 
 /// An answer. Each must say where it has login names, because anonymous visitors do not see them.
@@ -49,6 +52,12 @@ impl Answer for Holders {
 }
 
 impl Answer for Affected {
+    fn stamps(&mut self) -> Vec<&mut Stamp> {
+        Vec::new()
+    }
+}
+
+impl Answer for Ranking {
     fn stamps(&mut self) -> Vec<&mut Stamp> {
         Vec::new()
     }

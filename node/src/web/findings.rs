@@ -1,10 +1,15 @@
-//! The overview of images with findings, and the report of one image as a page and as CSV.
+//! The report of one image as a page and as CSV, and the parts that it shares with `ranking`.
 
-use super::words::{ago, count, short};
-use super::{Frame, trust};
+use super::{
+    Frame, trust,
+    words::{ago, count, short},
+};
 use crate::{registry::browse::Filter, trust::report::is_link};
-use flotilla_client::text::visible;
-use flotilla_proto::trust::{Affected, Case, DetailedFinding, Finding, FindingList, Severity};
+use flotilla_client::{
+    findings::{CSV_START, csv_row},
+    text::visible,
+};
+use flotilla_proto::trust::{DetailedFinding, Finding, FindingList, Severity};
 use maud::{Markup, html};
 
 pub(super) const PATH: &str = "-/findings";
@@ -16,14 +21,14 @@ pub(super) fn report_page(repository: &str, digest: &str) -> String {
 }
 
 /// Path of a page with a filter and further values.
-fn filtered(frame: &Frame, page: &str, filter: &Filter, more: &[(&str, &str)]) -> String {
+pub(super) fn filtered(frame: &Frame, page: &str, filter: &Filter, more: &[(&str, &str)]) -> String {
     let fixable = if filter.is_fixable { "true" } else { "" };
     let values =
         [("text", filter.text.as_str()), ("severity", filter.least.map_or("", Severity::as_str)), ("fixable", fixable)];
     frame.query(page, &[&values, more].concat())
 }
 
-fn form(frame: &Frame, page: &str, filter: &Filter, hint: &str, more: &Markup) -> Markup {
+pub(super) fn form(frame: &Frame, page: &str, filter: &Filter, hint: &str, more: &Markup) -> Markup {
     html! {
         form.bar.filter action=(frame.path(page)) {
             input type="text" name="text" value=(visible(&filter.text)) aria-label=(hint) placeholder=(hint);
@@ -53,54 +58,6 @@ pub(super) fn brief(frame: &Frame, finding: &Finding) -> Markup {
             (visible(&finding.package)) " " (visible(&finding.installed))
             @if let Some(fixed) = &finding.fixed { " · fixed in " (visible(fixed)) } @else { " · no fix" }
             @if let Some(seen) = finding.seen { " · first seen " (ago(seen)) }
-        }
-    }
-}
-
-pub(crate) fn overview(frame: &Frame, namespace: &str, filter: &Filter, list: &Affected) -> Markup {
-    let within =
-        html! { input type="text" name="namespace" value=(namespace) aria-label="Namespace" placeholder="Namespace"; };
-    let content = html! {
-        div.head { div {
-            h1 { "Findings" @if !namespace.is_empty() { " in " (namespace) } }
-            p.facts { "Vulnerabilities (CVEs) that the last scan has found in each image. Running images come first." }
-        } }
-        div.card {
-            (form(frame, PATH, filter, "Whole ID or package name", &within))
-            @if !list.images.is_empty() {
-                table {
-                    thead { tr { th scope="col" { "Image" } th scope="col" { "Worst matching finding" } } }
-                    tbody { @for case in &list.images { (image_row(frame, filter, case)) } }
-                }
-            } @else if list.next.is_none() {
-                p.text { "No scan of an image that you may see has such a finding." }
-            }
-            @if list.uncertain > 0 {
-                p.bar.soft { "Only the worst findings of " (count(list.uncertain, "other image")) " could be searched." }
-            }
-            @if list.unscanned > 0 { p.bar.soft { "The scan of " (count(list.unscanned, "image")) " is missing." } }
-            @if let Some(next) = &list.next {
-                @let path = filtered(frame, PATH, filter, &[("namespace", namespace), ("cursor", next)]);
-                p.bar { a.btn rel="next" href=(path) { "Search further" } }
-            }
-        }
-    };
-    frame.page("Findings", &content)
-}
-
-fn image_row(frame: &Frame, filter: &Filter, Case { holder, finding, state }: &Case) -> Markup {
-    let report = filtered(frame, &report_page(&holder.repository, &holder.image.digest), filter, &[]);
-    html! {
-        tr {
-            td.name {
-                (holder.repository) " " (frame.link(&holder.repository, &holder.image))
-                @if let Some(index) = &holder.index { ", part of " (frame.link(&holder.repository, index)) }
-                @if let Some(state) = state {
-                    (trust::marks(state))
-                    @if !state.runs.is_empty() { small { "runs in " (state.runs.join(", ")) } }
-                }
-            }
-            td.user { (visible(&finding.to_string())) small { a href=(report) { "Report" } } }
         }
     }
 }
@@ -176,8 +133,8 @@ fn package_rows(frame: &Frame, findings: &[DetailedFinding]) -> Markup {
 
 /// The findings by RFC 4180, with the mark by which spreadsheets recognize UTF-8.
 pub(crate) fn csv(list: &FindingList) -> String {
-    let mut text = "\u{feff}package,installed,id,severity,fixed,title,link\r\n".to_owned();
-    let mut add = |fields: [&str; 7]| text += &(fields.map(cell).join(",") + "\r\n");
+    let mut text = format!("{CSV_START}package,installed,id,severity,fixed,title,link\r\n");
+    let mut add = |fields: [&str; 7]| text += &csv_row(&fields);
     for DetailedFinding { finding, title, link, .. } in &list.findings {
         let [fixed, title, link] = [&finding.fixed, title, link].map(|text| text.as_deref().unwrap_or_default());
         add([&finding.package, &finding.installed, &finding.id, finding.severity.as_str(), fixed, title, link]);
@@ -186,10 +143,4 @@ pub(crate) fn csv(list: &FindingList) -> String {
         add(["", "", "", "", "", &not_kept(list.unlisted), ""]);
     }
     text
-}
-
-/// An apostrophe keeps a spreadsheet from running a text as a formula.
-fn cell(text: &str) -> String {
-    let guard = if text.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
-    format!("\"{guard}{}\"", visible(text).replace('"', "\"\""))
 }

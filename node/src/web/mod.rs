@@ -14,6 +14,7 @@ pub mod lists;
 pub mod logins;
 mod markdown;
 pub(crate) mod namespace;
+pub(crate) mod ranking;
 pub(crate) mod repository;
 pub mod robots;
 pub mod trust;

@@ -90,27 +90,31 @@ paths:
   /findings:
     get:
       operationId: listAffected
-      summary: List the images that have findings; running ones come first
+      summary: Rank the images, CVEs or packages that have findings; running ones come first, and then the worst
       parameters:
         - $ref: '#/components/parameters/namespace'
         - $ref: '#/components/parameters/severity'
         - $ref: '#/components/parameters/fixable'
+        - {name: by, in: query, schema: {type: string, enum: [image, cve, package], default: image}}
+        - {name: format, in: query, schema: {type: string, enum: [json, csv]}, description: 'An export, with up to 10,000 rows.'}
         - $ref: '#/components/parameters/cursor'
       responses:
-        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Affected'}}}}
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Affected'}}, text/csv: {schema: {type: string}}}}
         default: {$ref: '#/components/responses/Errors'}
   /findings/{finding}:
     get:
       operationId: findAffected
-      summary: Find the images whose last scan has a finding; running ones come first
+      summary: The same for the findings that match a text
       parameters:
-        - {name: finding, in: path, required: true, schema: {type: string}, description: 'An id like CVE-2024-3094, or the name of a package.'}
+        - {name: finding, in: path, required: true, schema: {type: string}, description: 'Part of an id or of a package name, in any letter case. A whole CVE id matches only itself.'}
         - $ref: '#/components/parameters/namespace'
         - $ref: '#/components/parameters/severity'
         - $ref: '#/components/parameters/fixable'
+        - {name: by, in: query, schema: {type: string, enum: [image, cve, package], default: image}}
+        - {name: format, in: query, schema: {type: string, enum: [json, csv]}, description: 'An export, with up to 10,000 rows.'}
         - $ref: '#/components/parameters/cursor'
       responses:
-        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Affected'}}}}
+        '200': {description: Success, content: {application/json: {schema: {$ref: '#/components/schemas/Affected'}}, text/csv: {schema: {type: string}}}}
         default: {$ref: '#/components/responses/Errors'}
   /reports/{image}:
     get:
@@ -526,14 +530,41 @@ components:
         unlisted: {type: integer, description: 'Number of the others.'}
         system: {oneOf: [{$ref: '#/components/schemas/System'}, {type: 'null'}], description: 'Null if the scanner has named none.'}
     Affected:
-      description: Images with a finding.
+      description: One page of a search. Its totals and its coverage are those of the whole search.
       type: object
-      required: [images, uncertain, unscanned, next]
+      required: [images, groups, totals, running, coverage, uncertain, unscanned, next]
       properties:
-        images: {type: array, items: {$ref: '#/components/schemas/Case'}, description: 'Up to 100.'}
-        uncertain: {type: integer, description: 'Number of other examined images whose whole report is missing or cannot be read.'}
-        unscanned: {type: integer, description: 'Number of examined images without a result.'}
+        images: {type: array, items: {$ref: '#/components/schemas/Case'}, description: 'The rows by image; up to 100.'}
+        groups: {type: array, items: {$ref: '#/components/schemas/Group'}, description: 'The rows by CVE or by package.'}
+        totals: {$ref: '#/components/schemas/Counts'}
+        running: {type: integer, description: 'Number of the matching images that run. totals has all, by their worst match.'}
+        coverage: {$ref: '#/components/schemas/Searched'}
+        uncertain: {type: integer, description: 'The sum of coverage.unreadable and coverage.pending on the first page, and 0 on all others.'}
+        unscanned: {type: integer, description: 'The same for coverage.unscanned.'}
         next: {$ref: '#/components/schemas/Next'}
+    Group:
+      description: A vulnerability or a package, with its worst finding, and its images by severity.
+      type: object
+      required: [name, finding, images, running]
+      properties:
+        name: {type: string}
+        finding: {$ref: '#/components/schemas/Finding'}
+        images: {$ref: '#/components/schemas/Counts'}
+        running: {type: integer}
+    Searched:
+      description: The extent of a search, in numbers of images.
+      type: object
+      required: [scanned, unscanned, uncovered, end_of_life, unreadable, pending, oldest_database, is_limited_by_rights, is_cut]
+      properties:
+        scanned: {type: integer}
+        unscanned: {type: integer}
+        uncovered: {type: integer, description: 'Scanned, but the scanner does not cover their system or content.'}
+        end_of_life: {type: integer, description: 'Scanned, but their system gets no more advisories.'}
+        unreadable: {type: integer, description: 'Only their 100 worst findings were searched, because the report cannot be read.'}
+        pending: {type: integer, description: 'The same because the time was up. The next search at this node continues.'}
+        oldest_database: {type: [string, 'null'], format: date-time, description: 'Advisories after this time can be missing.'}
+        is_limited_by_rights: {type: boolean, description: 'True if the caller may not pull everywhere in the namespace or registry.'}
+        is_cut: {type: boolean, description: 'True if the search has reached its limit of manifests or of groups.'}
     Case:
       description: An image with a finding.
       type: object

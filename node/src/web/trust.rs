@@ -1,11 +1,15 @@
 //! The state of an image as marks, and the parts of its page about rules and its scan.
 
-use super::words::{ago, count};
-use super::{Frame, findings};
+use super::{
+    Frame, findings, ranking,
+    words::{ago, count},
+};
 use crate::registry::browse::Filter;
 use flotilla_client::text::visible;
-use flotilla_proto::admin::namespaces::of_document;
-use flotilla_proto::trust::{Admission, Affected, ImageState, Outcome, Ruling, ScanState, Severity, System, Trust};
+use flotilla_proto::{
+    admin::namespaces::of_document,
+    trust::{Admission, Affected, ImageState, Outcome, Ruling, ScanState, Severity, System, Trust},
+};
 use maud::{Markup, html};
 
 /// Number of findings on the page of an image.
@@ -101,5 +105,16 @@ pub(super) fn scan(frame: &Frame, trust: &Trust, platform: &str, report: &str) -
 
 /// Images that have a finding.
 pub fn affected(frame: &Frame, id: &str, list: &Affected) -> Markup {
-    findings::overview(frame, "", &Filter { text: id.to_owned(), ..Filter::default() }, list)
+    let filter = Filter { text: id.to_owned(), ..Filter::default() };
+    let content = html! {
+        div.head { h1 { "Images with " (visible(id)) } }
+        div.card {
+            (ranking::image_table(frame, &filter, &list.images))
+            p.bar.soft { "Not searched in full: " (count(list.unscanned + list.uncertain, "image")) "." }
+            @if let Some(next) = &list.next {
+                p.bar { a.btn rel="next" href=(frame.query(findings::PATH, &[("text", id), ("cursor", next)])) { "Next page" } }
+            }
+        }
+    };
+    frame.page("Findings", &content)
 }

@@ -26,3 +26,9 @@ pub(super) fn ago(time: Time) -> Markup {
     let exact = clock::rfc3339(time.0);
     html! { time datetime=(exact) title=(exact) { (words::ago(time.0, clock::wall_ms())) } }
 }
+
+/// A message with a capital at its start, and a full stop.
+pub(super) fn sentence(message: &str) -> String {
+    let mut letters = message.trim_end_matches('.').chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
+}

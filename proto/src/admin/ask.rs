@@ -11,6 +11,7 @@ use super::adoption::{
     AcceptAdoption, Adoption, CommitAdoption, GetAdoption, ResolveAdoption, ReviewAdoption, RunAdoption,
 };
 use super::certificate::RetryCertificate;
+use super::findings::{Ranking, SearchFindings};
 use super::keeping::{
     self, GetRetention, GetUsage, ListDeletedRepositories, PurgeRepository, Rollback, UndeleteRepository, UndoRun,
 };
@@ -199,6 +200,7 @@ asks! {
     TransferNamespace => NamespaceChange, changes, [Admin];
     DeleteNamespace => NamespaceChange, changes, [Admin];
     SetNamespaceQuota => NamespaceChange, changes, [Admin];
+    SearchFindings => Ranking, reads, [List];
 }
 
 impl Ask {

@@ -9,6 +9,7 @@ mod audit;
 mod backup;
 pub mod certificate;
 mod events;
+pub mod findings;
 mod garbage_collection;
 pub mod keeping;
 pub mod load;

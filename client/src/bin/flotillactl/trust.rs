@@ -1,13 +1,15 @@
 //! The command `trust`.
 
+mod find;
+
 use crate::{
     Node,
     output::{self, ago, count, line, short},
 };
 use clap::Subcommand;
 use flotilla_proto::{
-    admin::ask::{FindAffected, Inspect},
-    trust::{self, Admission, Affected, Case, System},
+    admin::ask::Inspect,
+    trust::{self, Admission, System},
 };
 use serde::Serialize;
 use std::process::ExitCode;
@@ -22,12 +24,7 @@ pub(crate) enum Trust {
         /// The image, by tag or digest
         image: String,
     },
-    /// List the images whose last scan has a finding; running ones come first
-    #[command(after_help = "flotillactl trust find CVE-2024-3094\nflotillactl trust find openssl")]
-    Find {
-        /// Id of the finding, or the name of a package
-        finding: String,
-    },
+    Find(find::Arguments),
 }
 
 #[derive(Serialize)]
@@ -40,7 +37,7 @@ struct Platform {
 pub(crate) async fn run(node: &Node, command: Trust) -> anyhow::Result<ExitCode> {
     match command {
         Trust::Why { image } => why(node, image).await,
-        Trust::Find { finding } => find(node, finding).await.map(|()| ExitCode::SUCCESS),
+        Trust::Find(arguments) => find::run(node, arguments).await.map(|()| ExitCode::SUCCESS),
     }
 }
 
@@ -87,29 +84,4 @@ fn describe(Platform { platform, digest, trust }: &Platform) -> anyhow::Result<(
         line(&format!("    {finding}{seen}"))?;
     }
     output::lines("    and ", (scan.unlisted > 0).then(|| count(scan.unlisted, "more finding")).as_slice())
-}
-
-async fn find(node: &Node, finding: String) -> anyhow::Result<()> {
-    let (asked, mut all) = (node.open()?, Affected { next: Some(String::new()), ..Affected::default() });
-    while let Some(cursor) = all.next.take() {
-        let Affected { images, uncertain, unscanned, next } =
-            asked.ask(FindAffected { finding: finding.trim().to_owned(), cursor }).await?;
-        all.images.extend(images);
-        all.uncertain += uncertain;
-        all.unscanned += unscanned;
-        all.next = next;
-    }
-    node.show(&all, |all| {
-        for Case { holder, finding, state } in &all.images {
-            let tag = holder.image.tag.as_ref().or(holder.index.as_ref().and_then(|index| index.tag.as_ref()));
-            let tag = tag.map(|tag| format!(":{tag}")).unwrap_or_default();
-            let runs = state.as_ref().filter(|state| !state.runs.is_empty());
-            let runs = runs.map(|state| format!("; runs in {}", state.runs.join(", "))).unwrap_or_default();
-            line(&format!("{}{tag}@{}  {finding}{runs}", holder.repository, holder.image.digest))?;
-        }
-        line(&format!("{} with {finding}", count(all.images.len() as u64, "image")))?;
-        output::lines("not scanned: ", (all.unscanned > 0).then(|| count(all.unscanned, "image")).as_slice())?;
-        let others = (all.uncertain > 0).then(|| count(all.uncertain, "other image"));
-        output::lines("it may also be among the unlisted findings of ", others.as_slice())
-    })
 }

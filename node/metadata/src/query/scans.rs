@@ -20,9 +20,8 @@ impl View {
         if findings.report.is_empty() {
             return Ok(Some(findings));
         }
-        let summary = key(Table::ReportSummary, &[&findings.report]);
-        findings.worst =
-            get::<wire::Findings>(self.tables(), &summary)?.ok_or_else(|| damaged("report of a scan", &summary))?.worst;
+        let missing = || damaged("report of a scan", &key(Table::ReportSummary, &[&findings.report]));
+        findings.worst = self.report_summary(&findings.report)?.ok_or_else(missing)?.worst;
         findings.worst.iter_mut().for_each(|finding| finding.seen_wall = findings.first_wall);
         for late in &findings.late {
             if let Some(finding) = findings.worst.get_mut(late.position as usize) {
@@ -38,6 +37,12 @@ impl View {
     #[doc(hidden)]
     pub fn stored_findings(&self, repository: RepositoryId, digest: &Digest) -> Result<Option<wire::Findings>, Error> {
         Ok(get(self.tables(), &key(Table::Findings, &[&repository.0, &digest.to_bytes()]))?)
+    }
+
+    /// The worst findings of a report; `None` if there is no such report.
+    #[doc(hidden)]
+    pub fn report_summary(&self, report: &[u8]) -> Result<Option<wire::Findings>, Error> {
+        Ok(get(self.tables(), &key(Table::ReportSummary, &[report]))?)
     }
 
     /// The search terms of a report; `None` if there is no such report.

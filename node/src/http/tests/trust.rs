@@ -1,6 +1,7 @@
 //! Scans and the trust rules, with control over time. `tests/it/trust` has the real Trivy and cosign.
 
 mod documents;
+mod ranking;
 mod reports;
 mod scanners;
 mod signatures;

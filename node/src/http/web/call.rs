@@ -137,7 +137,7 @@ impl<'a> Call<'a> {
                 let list = browser.holders(&listing?, digest.clone()).await?;
                 show(caller, frame, list, move |frame, list| lists::holders(frame, &digest.to_string(), list))
             }
-            Read::Affected(id) => self.overview(caller, &listing?, id, query, &selection, frame).await?,
+            Read::Affected(id) => self.ranking(caller, listing, id, query, &selection, frame).await?,
             Read::Report(name, digest) => self.report(caller, &name, digest, query, frame).await?,
             Read::Tags(name) => {
                 let list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;

@@ -1,44 +1,77 @@
-//! The overview of findings, and the report of one image with its exports.
+//! The search for findings and the report of one image, with their exports.
 
 use super::{
     Call,
     call::{Writer, show},
 };
 use crate::{
-    auth::{Caller, Listing},
+    auth::{Caller, Grant, Listing, Role},
+    clock,
     http::{body::Body, error::Error, query::Query},
     registry::browse::{Filter, Selection},
-    web::{Frame, findings},
+    web::{Frame, findings, ranking},
 };
 use flotilla_proto::{
+    admin::findings::{Grouping, ROWS_MAX, SearchFindings},
     oci::{Digest, RepositoryName},
     trust::{Severity, TITLE_BYTES_MAX},
 };
 use http::{HeaderValue, Response, header};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Export {
+    Json,
+    Csv,
+}
+
+impl Export {
+    fn of(query: Query<'_>) -> Result<Option<Self>, Error> {
+        match query.get("format").as_deref() {
+            None => Ok(None),
+            Some("json") => Ok(Some(Self::Json)),
+            Some("csv") => Ok(Some(Self::Csv)),
+            Some(_) => Err(Error::Parameter("`format` must be `json` or `csv`")),
+        }
+    }
+}
+
 impl Call<'_> {
-    /// `id` is the finding or the package in the path, or empty.
-    pub(super) async fn overview(
+    /// `text` is the finding or the package in the path, or empty. `listing` has the repositories that the caller may pull.
+    pub(super) async fn ranking(
         &self,
         caller: &Caller,
-        listing: &Listing,
-        id: String,
+        listing: Result<Listing, Error>,
+        text: String,
         query: Query<'_>,
         selection: &Selection,
         frame: Option<&Frame>,
     ) -> Result<Writer, Error> {
-        let mut filter = filter(query)?;
-        if !id.is_empty() {
-            filter.text = id;
+        let listing = if self.sees_all_findings(caller) { Listing::of_operator() } else { listing? };
+        let export = Export::of(query)?;
+        let filter = filter(query)?;
+        let by = query.get("by").map_or(Some(Grouping::Image), |name| Grouping::named(&name));
+
+        let mut request = SearchFindings::default();
+        request.text = if text.is_empty() { filter.text } else { text };
+        request.namespace = query.get("namespace").unwrap_or_default();
+        request.severity = filter.least;
+        request.fixable = filter.is_fixable;
+        request.by = by.ok_or(Error::Parameter("`by` must be `image`, `cve` or `package`"))?;
+        request.limit = Some(if export.is_some() { ROWS_MAX } else { selection.limit });
+        request.cursor = String::from_utf8_lossy(&selection.cursor).into_owned();
+
+        let mut found = self.web.browser.rank(&listing, &request).await?;
+        found.next = found.next.map(hex::encode);
+        if export == Some(Export::Csv) {
+            return Ok(Box::new(move || csv(flotilla_client::findings::csv(request.by, &found, clock::wall_ms()))));
         }
-        let namespace = query.get("namespace").unwrap_or_default().trim().trim_end_matches('/').to_owned();
-        if !namespace.is_empty() && namespace.parse::<RepositoryName>().is_err() {
-            return Err(Error::Parameter("`namespace` must be the name of a folder or a repository, like prod/pay"));
-        }
-        let cursor = String::from_utf8_lossy(&selection.cursor).into_owned();
-        let mut list = self.web.browser.overview(listing, namespace.clone(), filter.clone(), cursor).await?;
-        list.next = list.next.map(hex::encode);
-        Ok(show(caller, frame, list, move |frame, list| findings::overview(frame, &namespace, &filter, list)))
+        let frame = frame.filter(|_| export.is_none());
+        Ok(show(caller, frame, found, move |frame, found| ranking::page(frame, &request, found)))
+    }
+
+    /// Admins and auditors read all findings, as in the operations of the API.
+    fn sees_all_findings(&self, caller: &Caller) -> bool {
+        self.front.access().policy().role(caller) != Role::User
     }
 
     pub(super) async fn report(
@@ -49,14 +82,16 @@ impl Call<'_> {
         query: Query<'_>,
         frame: Option<&Frame>,
     ) -> Result<Writer, Error> {
-        let grant = self.grant(caller, name)?;
+        let grant = match self.sees_all_findings(caller) {
+            true => Grant::of_operator(self.front.stored_name(name.clone()), None),
+            false => self.grant(caller, name)?,
+        };
         let filter = filter(query)?;
         let list = self.web.browser.findings(&grant, digest, filter.clone()).await?;
-        let frame = match query.get("format").as_deref() {
+        let frame = match Export::of(query)? {
             None => frame,
-            Some("json") => None,
-            Some("csv") => return Ok(Box::new(move || csv(findings::csv(&list)))),
-            Some(_) => return Err(Error::Parameter("`format` must be `json` or `csv`")),
+            Some(Export::Json) => None,
+            Some(Export::Csv) => return Ok(Box::new(move || csv(findings::csv(&list)))),
         };
         Ok(show(caller, frame, list, move |frame, list| findings::report(frame, &filter, list)))
     }

@@ -4,7 +4,7 @@ use super::*;
 use flotilla_proto::wire::metadata::EventKind;
 
 /// A hundred high findings, and then a low one in another package.
-fn many() -> Value {
+pub(super) fn many() -> Value {
     let last = json!({"id": "CVE-2099-500", "package": "zlib", "installed": "1", "severity": "low", "fixed": "2"});
     (0..100).map(|number| finding(&format!("A-{number}"), "high", None)).chain([last]).collect()
 }
@@ -15,7 +15,7 @@ impl Site {
         self.stage.cluster.push_image(name, "v1", b"same").await.0
     }
 
-    async fn found(&self, path: &str) -> Vec<String> {
+    pub(super) async fn found(&self, path: &str) -> Vec<String> {
         let page = self.api(path).await;
         page["images"].as_array().unwrap().iter().map(|case| case["repository"].as_str().unwrap().to_owned()).collect()
     }
@@ -123,12 +123,18 @@ async fn a_search_covers_whole_reports_with_running_images_first_and_only_visibl
     site.push("prod/z", "unscanned").await;
     let reporter = basic("kube", &site.stage.robot("kube", &["**:report"]).await);
     site.stage.post(&reporter, "running/east", json!({"images": ["prod/z:all"]})).await.expect(200);
-    for path in ["findings", "findings/cve-2099-500", "findings/ZLIB", "findings/A-7", "findings?fixable=true"] {
+    for path in
+        ["findings", "findings/cve-2099-500", "findings/ZLIB", "findings/zli", "findings/A-7", "findings?fixable=true"]
+    {
         assert_eq!(site.found(path).await, ["prod/z", "prod/a", "prod/a/b", "prod/ab"], "{path}");
     }
     assert_eq!(site.found("findings?namespace=prod/a").await, ["prod/a", "prod/a/b"]);
-    for path in ["findings/zli", "findings/zlib?severity=high", "findings?severity=critical"] {
-        assert_eq!(site.api(path).await, json!({"images": [], "uncertain": 0, "unscanned": 1, "next": null}));
+    for path in ["findings/zlip", "findings/zlib?severity=high", "findings?severity=critical"] {
+        let page = site.api(path).await;
+        assert_eq!(
+            json!([page["images"], page["uncertain"], page["unscanned"], page["next"]]),
+            json!([[], 0, 1, null])
+        );
     }
 
     for number in 0..100 {

@@ -1,0 +1,138 @@
+//! The command `trust find`.
+
+use crate::{
+    Node,
+    output::{self, Table, count, line},
+};
+use clap::Args;
+use flotilla_client::{admin, findings};
+use flotilla_proto::{
+    admin::{
+        ask::FindAffected,
+        findings::{FindingGroup, Grouping, ROWS_MAX, Ranking, SearchFindings},
+    },
+    trust::{Affected, Case, Severity},
+};
+
+/// Rank the images, CVEs or packages that have findings; running ones come first, and then the worst
+///
+/// The last lines say which images could not be searched.
+#[derive(Args)]
+#[command(after_help = "flotillactl trust find CVE-2024-3094\n\
+    flotillactl trust find log4j\n\
+    flotillactl trust find --by cve --severity critical --namespace prod --csv")]
+pub(crate) struct Arguments {
+    /// Part of an id or of a package name, in any letter case; a whole CVE id matches only itself
+    finding: Option<String>,
+    /// The subject of a row
+    #[arg(long, default_value = "image", value_parser = Grouping::ALL.map(Grouping::as_str))]
+    by: String,
+    /// Only this repository, and those below it
+    #[arg(long, value_name = "PATH")]
+    namespace: Option<String>,
+    /// Only findings of this severity or a worse one
+    #[arg(long, ignore_case = true, value_parser = Severity::ALL.map(Severity::as_str))]
+    severity: Option<String>,
+    /// Only findings with a fixed version
+    #[arg(long)]
+    fixable: bool,
+    /// Print CSV
+    #[arg(long)]
+    csv: bool,
+}
+
+pub(super) async fn run(node: &Node, arguments: Arguments) -> anyhow::Result<()> {
+    let mut request = SearchFindings::default();
+    request.by = Grouping::named(&arguments.by).unwrap_or_default();
+    request.namespace = arguments.namespace.unwrap_or_default();
+    request.severity = arguments.severity.as_deref().and_then(Severity::named);
+    request.fixable = arguments.fixable;
+    arguments.finding.unwrap_or_default().trim().clone_into(&mut request.text);
+    request.limit = Some(ROWS_MAX);
+
+    let has_filter = !request.namespace.is_empty() || request.severity.is_some() || request.fixable;
+    let has_options = has_filter || arguments.csv || request.by != Grouping::Image;
+    let connection = node.open()?;
+    let ranking = match search(&connection, request.clone()).await {
+        Err(admin::Error::Refused { status: 501, .. }) if !has_options => {
+            return search_older_node(node, &connection, &request.text).await;
+        }
+        ranking => ranking?,
+    };
+    if arguments.csv {
+        return output::raw(&findings::csv(request.by, &ranking, output::now()));
+    }
+    node.show(&ranking, |ranking| print(ranking, &request.text))
+}
+
+/// All pages of a search.
+async fn search(connection: &admin::Node, mut request: SearchFindings) -> Result<Ranking, admin::Error> {
+    let mut all = connection.ask(request.clone()).await?;
+
+    // A node reads reports for a limited time, and keeps them for the next search.
+    let mut pending_before = u64::MAX;
+    while all.coverage.pending > 0 && all.coverage.pending < pending_before {
+        pending_before = all.coverage.pending;
+        output::complain(&format!("still reading the reports of {}", count(pending_before, "image")));
+        all = connection.ask(request.clone()).await?;
+    }
+
+    while let Some(cursor) = all.next.take() {
+        request.cursor = cursor;
+        let page = connection.ask(request.clone()).await?;
+        all.images.extend(page.images);
+        all.groups.extend(page.groups);
+        all.next = page.next;
+
+        // Each page is a search of its own, perhaps at another node.
+        if page.totals != all.totals || page.running != all.running {
+            output::complain("the findings have changed during the search, so rows may be missing or repeated");
+        }
+        all.coverage.is_cut |= page.coverage.is_cut;
+        all.coverage.pending = all.coverage.pending.max(page.coverage.pending);
+        all.coverage.unreadable = all.coverage.unreadable.max(page.coverage.unreadable);
+    }
+    Ok(all)
+}
+
+fn print(ranking: &Ranking, text: &str) -> anyhow::Result<()> {
+    let row = |FindingGroup { name, finding, images, running }: &FindingGroup| {
+        [name.clone(), images.total().to_string(), running.to_string(), finding.to_string()]
+    };
+    Table::new(["NAME", "IMAGES", "RUNNING", "WORST FINDING"]).print(ranking.groups.iter().map(row))?;
+    ranking.images.iter().try_for_each(print_image)?;
+
+    let subject = if text.is_empty() { "findings" } else { text };
+    line(&format!("{} with {subject}", count(ranking.totals.total(), "image")))?;
+    if ranking.totals.total() > 0 {
+        line(&format!("by their worst finding: {}; {} running", ranking.totals, ranking.running))?;
+    }
+    line(&findings::extent(&ranking.coverage, output::now()))?;
+    output::lines("", &findings::gaps(&ranking.coverage))
+}
+
+fn print_image(case: &Case) -> anyhow::Result<()> {
+    let tag = findings::tag_of(case).map(|tag| format!(":{tag}")).unwrap_or_default();
+    let running = case.state.as_ref().filter(|state| !state.runs.is_empty());
+    let runs = running.map(|state| format!("; runs in {}", state.runs.join(", "))).unwrap_or_default();
+    line(&format!("{}{tag}@{}  {}{runs}", case.holder.repository, case.holder.image.digest, case.finding))
+}
+
+/// Nodes up to release 9f36b9c3 have only this request.
+async fn search_older_node(node: &Node, connection: &admin::Node, text: &str) -> anyhow::Result<()> {
+    output::complain("this node is of an older version, which finds only whole ids and whole package names");
+    let mut all = Affected { next: Some(String::new()), ..Affected::default() };
+    while let Some(cursor) = all.next.take() {
+        let page = connection.ask(FindAffected { finding: text.to_owned(), cursor }).await?;
+        all.images.extend(page.images);
+        all.uncertain += page.uncertain;
+        all.unscanned += page.unscanned;
+        all.next = page.next;
+    }
+
+    node.show(&all, |all| {
+        all.images.iter().try_for_each(print_image)?;
+        line(&format!("{} with {text}", count(all.images.len() as u64, "image")))?;
+        line(&format!("not searched in full: {}", count(all.unscanned + all.uncertain, "image")))
+    })
+}

@@ -1,0 +1,283 @@
+//! The steps of one search: it finds the images and their findings, and counts those that it cannot search.
+
+use super::{
+    cache::Entry,
+    tally::{Image, ImageRow, Tally},
+};
+use crate::{
+    auth::Scope,
+    keeping::runs_in,
+    metadata::{View, query::RepositoryId},
+    registry::{
+        Error, Registry,
+        browse::Filter,
+        walk::{Place, Walk},
+    },
+    trust::{
+        findings::describe,
+        report::{has_term, term},
+    },
+};
+use flotilla_proto::{
+    admin::findings::{Ranking, SearchCoverage, SearchFindings},
+    browse::Time,
+    oci::{Digest, Reference, RepositoryName, content::Kind},
+    trust::{DetailedFinding, Finding},
+    wire::metadata as wire,
+};
+use std::{collections::HashMap, sync::Arc};
+
+/// Number of manifests in one step, and in one search.
+const STEP_MANIFESTS: usize = 10_000;
+const MANIFESTS_MAX: usize = 2_000_000;
+
+/// The result of reading a report from the store.
+pub(super) enum ReportRead {
+    Whole(Vec<DetailedFinding>),
+    Failed,
+    /// The time of the search was up.
+    Late,
+}
+
+pub(super) struct Search {
+    registry: Registry,
+    scope: Scope,
+    namespace: String,
+    /// Its text is in lower case.
+    filter: Filter,
+    /// `CVE-2024-3094` must not find `CVE-2024-30940`.
+    is_for_one_cve: bool,
+    /// The cursor of the walk; `None` after its end.
+    position: Option<String>,
+    manifests_seen: usize,
+    /// The images whose reports must be read from the store before the walk goes on.
+    waiting: HashMap<Digest, Vec<Image>>,
+    /// For the repositories of this step: true if any of their images runs.
+    has_running: HashMap<RepositoryId, bool>,
+    coverage: SearchCoverage,
+    tally: Tally,
+}
+
+/// True for a whole id like `cve-2024-3094`.
+fn is_cve(text: &str) -> bool {
+    let is_number = |part: &str| part.len() >= 4 && part.bytes().all(|byte| byte.is_ascii_digit());
+    let parts = text.strip_prefix("cve-").and_then(|rest| rest.split_once('-'));
+    parts.is_some_and(|(year, number)| is_number(year) && is_number(number))
+}
+
+/// A summary lists its worst findings one by one. Each further entry only counts those of one severity, in `more`.
+fn is_listed(entry: &wire::Finding) -> bool {
+    entry.more == 0
+}
+
+fn listed(summary: &wire::Findings) -> impl Iterator<Item = Finding> {
+    summary.worst.iter().filter(|entry| is_listed(entry)).map(describe)
+}
+
+impl Search {
+    pub(super) fn new(registry: Registry, scope: Scope, request: &SearchFindings) -> Result<Self, Error> {
+        let namespace = request.namespace.trim().trim_end_matches('/').to_owned();
+        let sees_all = if namespace.is_empty() {
+            scope.contains_all("")
+        } else if namespace.parse::<RepositoryName>().is_ok() {
+            scope.contains(&namespace) && scope.contains_all(&format!("{namespace}/"))
+        } else {
+            return Err(Error::Invalid("`namespace` must be the name of a folder or a repository, like prod/pay"));
+        };
+        let mut coverage = SearchCoverage::default();
+        coverage.is_limited_by_rights = !sees_all;
+
+        let mut filter = Filter::of_search(request);
+        filter.text = filter.text.to_lowercase();
+        Ok(Self {
+            registry,
+            scope,
+            namespace,
+            is_for_one_cve: is_cve(&filter.text),
+            filter,
+            position: Some(String::new()),
+            manifests_seen: 0,
+            waiting: HashMap::new(),
+            has_running: HashMap::new(),
+            coverage,
+            tally: Tally::new(request)?,
+        })
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.position.is_none() && self.waiting.is_empty()
+    }
+
+    pub(super) fn missing_reports(&self) -> impl Iterator<Item = Digest> {
+        self.waiting.keys().copied()
+    }
+
+    /// Takes some of the missing reports. Once none is missing, walks the next manifests.
+    pub(super) fn step(mut self, view: &View, reports: Vec<(Digest, ReportRead)>) -> Result<Self, Error> {
+        for (report, read) in reports {
+            self.search_read_report(view, report, read)?;
+        }
+        if !self.waiting.is_empty() {
+            return Ok(self);
+        }
+
+        let is_first_step = self.position.as_deref() == Some("");
+        if is_first_step {
+            self.registry.0.report_cache.make_room(view)?;
+        }
+        self.has_running.clear();
+        let mut by_report: HashMap<Digest, Vec<Image>> = HashMap::new();
+        for (repository, repository_id, digest) in self.next_manifests(view)? {
+            let image = Image { repository, repository_id, digest, is_running: false };
+            let Some(result) = view.stored_findings(repository_id, &digest)? else {
+                self.coverage.unscanned += u64::from(self.needs_scan(view, &image)?);
+                continue;
+            };
+            self.count_scanned(&view.scan(repository_id, &digest)?.unwrap_or_default());
+            if let Some(report) = Digest::from_bytes(&result.report) {
+                by_report.entry(report).or_default().push(image);
+                continue;
+            }
+
+            // A result has no report if it has no findings, or was stored below feature level 5.
+            self.coverage.unreadable += u64::from(self.may_match_unlisted(&result));
+            self.search_summary(view, &result, vec![image])?;
+        }
+
+        for (report, images) in by_report {
+            self.search_without_store(view, report, images)?;
+        }
+        Ok(self)
+    }
+
+    /// The answer without its images, and the rows for these.
+    pub(super) fn finish(self) -> (Ranking, Vec<ImageRow>) {
+        self.tally.finish(self.coverage)
+    }
+
+    fn next_manifests(&mut self, view: &View) -> Result<Vec<Place>, Error> {
+        let Some(position) = self.position.take() else { return Ok(Vec::new()) };
+        let is_wanted = |name: &str| {
+            let rest = name.strip_prefix(&self.namespace);
+            let is_inside =
+                rest.is_some_and(|rest| self.namespace.is_empty() || rest.is_empty() || rest.starts_with('/'));
+            is_inside && self.scope.contains(name)
+        };
+
+        let mut walk = Walk::new(&position, is_wanted)?;
+        let mut manifests = Vec::new();
+        while manifests.len() < STEP_MANIFESTS {
+            let Some(manifest) = walk.next(view)? else { return Ok(manifests) };
+            manifests.push(manifest);
+        }
+
+        self.manifests_seen += manifests.len();
+        if self.manifests_seen < MANIFESTS_MAX {
+            self.position = Some(walk.cursor());
+        } else {
+            self.coverage.is_cut = true;
+        }
+        Ok(manifests)
+    }
+
+    /// Indexes, signatures and charts get no scan. In doubt, the media types decide: a search reads no layers.
+    fn needs_scan(&self, view: &View, image: &Image) -> Result<bool, Error> {
+        let body = view.manifest_body(image.repository_id, &image.digest)?.unwrap_or_default();
+        Ok(self.registry.known_as_runnable(image.digest, &body).unwrap_or_else(|| Kind::of(&body) == Kind::Image))
+    }
+
+    fn count_scanned(&mut self, scan: &wire::Scan) {
+        let database = Time(scan.database_wall);
+        let coverage = &mut self.coverage;
+        coverage.scanned += 1;
+        coverage.uncovered += u64::from(scan.coverage() == wire::Coverage::Uncovered);
+        coverage.end_of_life += u64::from(scan.coverage() == wire::Coverage::EndOfLife);
+        coverage.oldest_database = Some(coverage.oldest_database.map_or(database, |oldest| oldest.min(database)));
+    }
+
+    /// Searches a report in memory or in the state. If neither is enough, its images wait for the store.
+    fn search_without_store(&mut self, view: &View, report: Digest, images: Vec<Image>) -> Result<(), Error> {
+        if let Some(entries) = self.registry.0.report_cache.get(&report) {
+            return self.add_matches(view, &entries, images);
+        }
+        if self.is_for_one_cve
+            && let Some(terms) = view.report_terms(&report.to_bytes())?
+            && !has_term(&terms, term(&self.filter.text))
+        {
+            return Ok(());
+        }
+
+        let Some(summary) = view.report_summary(&report.to_bytes())? else {
+            self.waiting.insert(report, images);
+            return Ok(());
+        };
+        let has_all_findings = summary.worst.iter().all(is_listed);
+        if has_all_findings {
+            let entries = self.registry.0.report_cache.insert(report, listed(&summary));
+            self.add_matches(view, &entries, images)
+        } else if self.may_match_unlisted(&summary) {
+            self.waiting.insert(report, images);
+            Ok(())
+        } else {
+            self.search_summary(view, &summary, images)
+        }
+    }
+
+    fn search_read_report(&mut self, view: &View, report: Digest, read: ReportRead) -> Result<(), Error> {
+        let images = self.waiting.remove(&report).unwrap_or_default();
+        match read {
+            ReportRead::Whole(all) => {
+                let findings = all.into_iter().map(|detailed| detailed.finding);
+                let entries = self.registry.0.report_cache.insert(report, findings);
+                return self.add_matches(view, &entries, images);
+            }
+            ReportRead::Failed => self.coverage.unreadable += images.len() as u64,
+            ReportRead::Late => self.coverage.pending += images.len() as u64,
+        }
+
+        let summary = view.report_summary(&report.to_bytes())?.unwrap_or_default();
+        self.search_summary(view, &summary, images)
+    }
+
+    /// True if the severity and the fix of a finding that the summary only counts would pass the filter.
+    fn may_match_unlisted(&self, summary: &wire::Findings) -> bool {
+        summary.worst.iter().any(|entry| !is_listed(entry) && self.filter.has_class(&describe(entry)))
+    }
+
+    fn search_summary(&mut self, view: &View, summary: &wire::Findings, images: Vec<Image>) -> Result<(), Error> {
+        let entries: Vec<Arc<Entry>> = listed(summary).map(Entry::new).collect();
+        self.add_matches(view, &entries, images)
+    }
+
+    fn matches(&self, entry: &Entry) -> bool {
+        let has_text = || match self.is_for_one_cve {
+            true => entry.finding.id.eq_ignore_ascii_case(&self.filter.text),
+            false => entry.search_text.contains(&self.filter.text),
+        };
+        self.filter.has_class(&entry.finding) && has_text()
+    }
+
+    /// All `images` have the findings `entries`.
+    fn add_matches(&mut self, view: &View, entries: &[Arc<Entry>], mut images: Vec<Image>) -> Result<(), Error> {
+        let matches: Vec<&Finding> =
+            entries.iter().filter(|entry| self.matches(entry)).map(|entry| &entry.finding).collect();
+        if matches.is_empty() {
+            return Ok(());
+        }
+
+        for image in &mut images {
+            image.is_running = self.is_running(view, image)?;
+        }
+        self.tally.add(&matches, images);
+        Ok(())
+    }
+
+    fn is_running(&mut self, view: &View, image: &Image) -> Result<bool, Error> {
+        let may_run = match self.has_running.get(&image.repository_id) {
+            Some(known) => *known,
+            None => view.has_running(image.repository.as_str())?,
+        };
+        self.has_running.insert(image.repository_id, may_run);
+        Ok(may_run && !runs_in(view, &image.repository, &Reference::Digest(image.digest))?.is_empty())
+    }
+}

@@ -130,10 +130,12 @@ async fn a_scanner_that_hangs_or_dies_loses_no_work() {
         r#"trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
         await() {{ timeout 45 sh -c "until [ -s $1 ]; do sleep 0.1; done"; }}
         flotillactl import image registry.example.com/prod/api
-        printf '#!/bin/sh\ncase $* in *@sha256:*) echo $$ >hung; exec sleep 100;; esac\nexec trivy "$@"\n' >slow; chmod +x slow
+        printf '#!/bin/sh\ncase $* in *@sha256:*) touch $TMPDIR/unpacked-$$; echo $$ >hung; exec sleep 100;; esac\nexec trivy "$@"\n' >slow; chmod +x slow
         {0} --follow --trivy ./slow & await hung
         kill -9 $! $(cat hung); rm hung
         if {0} --trivy ./slow --limit 5s; then exit 1; fi
+        [ -z "$(find run -name unpacked-$(cat hung))" ]
+        if TRIVY_SERVER=http://registry.example.com {0} 2>&1; then exit 1; fi
         flotillactl trust why prod/api
         {0} --follow >output & await output
         kill $!; wait $!; cat output; ls run | grep -c flotilla-scan"#,
@@ -141,6 +143,7 @@ async fn a_scanner_that_hangs_or_dies_loses_no_work() {
     );
     let printed = place.sh(&script).await.unwrap();
     assert!(printed.contains("the last scan has failed: trivy has not ended within 5 s"), "{printed}");
+    assert!(printed.contains("TRIVY_SERVER is not supported"), "{printed}");
     // Only the killed one has left its folder.
     assert!(printed.trim().ends_with("  1 critical\n1"), "{printed}");
 }

@@ -1,6 +1,7 @@
 //! The `trivy` command, as `scan` runs it. It inherits the environment, except for filters of severity and fix: those
 //! are for the rules to decide.
 
+use crate::output::Usage;
 use anyhow::{Context as _, anyhow, bail, ensure};
 use flotilla_client::text;
 use flotilla_proto::{
@@ -139,6 +140,14 @@ pub(crate) fn cut(text: &str, bytes: usize, keeps_end: bool) -> String {
 impl Trivy {
     /// `limit` is the longest time of one scan.
     pub(crate) fn new(program: PathBuf, limit: Duration) -> anyhow::Result<Self> {
+        if std::env::var_os("TRIVY_SERVER").is_some_and(|server| !server.is_empty()) {
+            bail!(Usage(
+                "TRIVY_SERVER is not supported, because each result must name the database that made it: unset the variable; \
+                 scanners can share a database by TRIVY_DB_REPOSITORY"
+                    .to_owned()
+            ));
+        }
+
         let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
         let dir = tempfile::Builder::new().prefix("flotilla-scan-").permissions(private).tempdir();
         Ok(Self { program, limit, dir: dir.context("cannot create a temporary folder")? })
@@ -182,22 +191,32 @@ impl Trivy {
     async fn run(&self, arguments: &[&str], is_insecure: bool, limit: Duration) -> anyhow::Result<()> {
         let (dir, mut command) = (self.dir.path(), Command::new(&self.program));
         command.args(arguments).arg("--quiet").args(is_insecure.then_some("--insecure")).kill_on_drop(true);
+        // Trivy unpacks layers there, and cannot clean up if it is killed.
+        let unpacked = self.folder()?;
+        command.env("TMPDIR", unpacked.path());
         command.env("DOCKER_CONFIG", dir).env("TRIVY_TIMEOUT", format!("{}s", limit.as_secs() + 1));
         command.envs(["TRIVY_DISABLE_TELEMETRY", "TRIVY_SKIP_VERSION_CHECK"].map(|name| (name, "true")));
         command
             .stdin(Stdio::null())
             .stdout(File::create(dir.join("output"))?)
             .stderr(File::create(dir.join("messages"))?);
-        let Ok(status) = timeout(limit, command.status()).await else {
+        let mut child = command.spawn().with_context(|| format!("cannot run {}", self.program.display()))?;
+        let Ok(status) = timeout(limit, child.wait()).await else {
+            child.kill().await?;
             bail!("trivy has not ended within {} s", limit.as_secs());
         };
-        let status = status.with_context(|| format!("cannot run {}", self.program.display()))?;
+        let status = status?;
         if status.success() {
             return Ok(());
         }
         let messages = text::read(&dir.join("messages"), MESSAGES_BYTES_MAX).unwrap_or_default();
         let words = messages.rsplit("Fatal error").next().unwrap_or_default().split_whitespace();
         Err(anyhow!("trivy ended with {status}: {}", cut(&words.collect::<Vec<_>>().join(" "), 400, true)))
+    }
+
+    /// An empty folder, which goes when it is dropped.
+    fn folder(&self) -> anyhow::Result<TempDir> {
+        tempfile::tempdir_in(&self.dir).context("cannot create a temporary folder")
     }
 
     fn output<T: DeserializeOwned>(&self) -> anyhow::Result<T> {

@@ -158,6 +158,7 @@ async fn trivy_names_systems_that_it_cannot_judge_and_links_its_findings() {
     let images = [
         ("old", "echo 8.11 >etc/debian_version", "served, end of life"),
         ("fedora", "rm -r etc/* var; echo 'Fedora release 40 (Forty)' >etc/fedora-release", "served, not covered"),
+        ("testing", "echo forky/sid >etc/debian_version", "served, not covered"),
         ("bare", "rm -r etc var", "served, not covered"),
         ("stripped", "rm -r var", "served, not covered"),
         ("new", "echo 99.1 >etc/debian_version", "served, no findings"),

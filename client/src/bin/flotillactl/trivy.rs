@@ -121,7 +121,9 @@ fn system(os: Option<Os>, targets: &[Target]) -> System {
     let mut with_packages =
         targets.iter().filter(|target| target.packages.is_some() || target.vulnerabilities.is_some());
     let is_checked = with_packages.any(|target| family.is_empty() || target.class.as_deref() == Some("os-pkgs"));
-    let coverage = match (is_checked, has_ended) {
+    // Trivy looks up Debian's advisories by the number of a release. For testing and sid, it lists the packages and finds nothing.
+    let is_rolling = family == "debian" && !name.starts_with(|letter: char| letter.is_ascii_digit());
+    let coverage = match (is_checked && !is_rolling, has_ended) {
         (false, _) => Coverage::Uncovered,
         (true, true) => Coverage::EndOfLife,
         (true, false) => Coverage::Covered,

@@ -2,7 +2,7 @@
 
 mod runnable;
 
-pub use runnable::{Probe, Runnability};
+pub use runnable::{Probe, Runnability, diff_ids};
 
 use super::{Digest, Tag, cosign};
 use serde::Deserialize;

@@ -26,6 +26,10 @@ const DOCKER_LAYER: &str = "application/vnd.docker.image.rootfs.diff.tar.gzip";
 const MODEL: &str = "application/vnd.ollama.image.model";
 const SIGNATURE: &str = "application/vnd.dev.cosign.simplesigning.v1+json";
 const BUNDLE: &str = "application/vnd.dev.sigstore.bundle.v0.3+json";
+pub(super) const FLUX: &str = "application/vnd.cncf.flux.config.v1+json";
+pub(super) const FLUX_LAYER: &str = "application/vnd.cncf.flux.content.v1.tar+gzip";
+pub(super) const TIMONI: &str = "application/vnd.timoni.config.v1+json";
+pub(super) const TIMONI_LAYER: &str = "application/vnd.timoni.content.v1.tar+gzip";
 const IN_TOTO: &str = "application/vnd.in-toto+json";
 
 /// Writes the files that the rows use as layers. The archives can run `echo`. The digest of `chain` is the chain ID of two of them.
@@ -137,6 +141,9 @@ fn disguises() -> Vec<(&'static str, Row)> {
         ("layers-mixed", row(OCI, CONFIG, &[(SIGNATURE, "json"), (LAYER, "gzip")])),
         ("layers-none", row(OCI, CONFIG, &[])),
         ("borrowed-layer", Row { diff_ids: vec!["tar"], ..with_layer(SIGNATURE, "json") }),
+        ("config-flux", with_config(FLUX)),
+        ("flux", row(OCI, FLUX, &[(FLUX_LAYER, "gzip")])),
+        ("timoni", row(OCI, TIMONI, &[(TIMONI_LAYER, "gzip")])),
         ("borrowed-chain", with_layer(SIGNATURE, "chain")),
     ]
 }

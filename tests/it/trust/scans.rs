@@ -1,5 +1,6 @@
 //! The real Trivy, with a database that the registry serves.
 
+use super::engines::{FLUX, FLUX_LAYER, TIMONI, TIMONI_LAYER};
 use super::*;
 use flotilla_proto::time::rfc3339;
 use flotilla_tests::{
@@ -182,4 +183,42 @@ async fn trivy_names_systems_that_it_cannot_judge_and_links_its_findings() {
     let digest = found["images"][0]["image"]["digest"].as_str().unwrap();
     let report = read(&client, &format!("/api/v1/reports/prod/openssl@{digest}")).await;
     assert!(report["findings"][0]["link"].as_str().unwrap().ends_with("cve-2099-0001"), "{report}");
+}
+
+#[tokio::test]
+#[ignore = "needs jq, trivy"]
+async fn artifacts_of_flux_and_timoni_are_served_and_no_image_hides_behind_their_types() {
+    let site = Site::start("trivy", 1).await;
+    let place = &site.place;
+    site.publish("2025-01-01T00:00:00Z", &[OPENSSL]).await;
+    site.apply("trust: [{repositories: 'prod/**', severity: critical}]").await;
+    let archives = "root openssl; echo 'kind: Pod' >pod.yaml; tar -cf yaml.tar pod.yaml; gzip -1k yaml.tar openssl.tar";
+    place.sh(&format!("{}{ROOT}{archives}", site.book.block("robot"))).await.unwrap();
+
+    // Each has its layer, the file that its config lists, and its state.
+    let artifacts = [
+        ("flux", [FLUX, FLUX_LAYER], "yaml.tar.gz", "yaml.tar", "served, not covered"),
+        ("timoni", [TIMONI, TIMONI_LAYER], "yaml.tar.gz", "yaml.tar", "served, not covered"),
+        ("static", [FLUX, FLUX_LAYER], "yaml.tar.gz", "yaml.tar.gz", "served, not covered"),
+        ("disguised", [FLUX, FLUX_LAYER], "openssl.tar.gz", "openssl.tar", "blocked, 1 critical"),
+        ("borrowed", [FLUX, FLUX_LAYER], "yaml.tar.gz", "openssl.tar", "blocked, scan failed"),
+    ];
+    let content = |file: &str| std::fs::read(place.path(file)).unwrap();
+    for (name, [config_type, layer_type], layer, listed, _) in artifacts {
+        let repository = format!("prod/{name}");
+        let rootfs = json!({"type": "layers", "diff_ids": [digest_of(&content(listed))]});
+        let config = json!({"architecture": "", "os": "", "config": {}, "rootfs": rootfs}).to_string();
+        let manifest = json!({
+            "schemaVersion": 2,
+            "config": site.store(&repository, config_type, config.into()).await,
+            "layers": [site.store(&repository, layer_type, content(layer)).await],
+        });
+        site.cluster.client().put_manifest(&repository, "v1", manifest.to_string().as_bytes()).await.unwrap();
+    }
+
+    let scanned = place.sh(&format!("! {}", site.scan_once())).await.unwrap();
+    for (name, .., state) in artifacts {
+        let printed = site.cluster.nodes[0].ask(&["tags", &format!("prod/{name}")]).await;
+        assert!(printed.contains(state), "{name}: {printed}\n{scanned}");
+    }
 }

@@ -147,7 +147,7 @@ impl Scanner<'_> {
         let Some(image) = image else { return Ok(self.cursor.is_some()) };
         let digest = image.rsplit('@').next().unwrap_or_default().to_owned();
         let mut report = DetailedReport::from(Report { digest, database, findings: None, failure: None });
-        match self.trivy.scan(&format!("{}/{image}", self.endpoint.host), is_plain).await {
+        match self.trivy.scan(&registry, &self.endpoint.host, &image, is_plain).await {
             Ok((findings, system)) => {
                 report.findings = Some(findings);
                 report.system = Some(system);

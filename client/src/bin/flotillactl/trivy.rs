@@ -1,9 +1,11 @@
 //! The `trivy` command, as `scan` runs it. It inherits the environment, except for filters of severity and fix: those
 //! are for the rules to decide.
 
+mod artifact;
+
 use crate::output::Usage;
 use anyhow::{Context as _, anyhow, bail, ensure};
-use flotilla_client::text;
+use flotilla_client::{Registry, text};
 use flotilla_proto::{
     browse::Time,
     trust::{
@@ -32,6 +34,10 @@ const OUTPUT_BYTES_MAX: u64 = 512 << 20;
 const MESSAGES_BYTES_MAX: u64 = 16 << 20;
 /// Longest time for fetching or reading the database.
 const DATABASE_LIMIT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, thiserror::Error)]
+#[error("trivy does not support the type of this artifact")]
+struct UnsupportedArtifact;
 
 /// The program and its settings.
 pub(crate) struct Trivy {
@@ -174,11 +180,35 @@ impl Trivy {
         Ok(self.output::<Version>()?.database.context("trivy has no database")?.updated_at)
     }
 
-    /// The findings of an image with its host and digest, worst first, and its system.
-    pub(crate) async fn scan(&self, image: &str, is_plain: bool) -> anyhow::Result<(Vec<DetailedFinding>, System)> {
-        let fixed = "image --skip-db-update --image-src remote --scanners vuln --format json --list-all-pkgs=true --exit-code 0 \
+    /// The findings of an image like `team/app@sha256:…`, worst first, and its system.
+    pub(crate) async fn scan(
+        &self,
+        registry: &Registry,
+        host: &str,
+        image: &str,
+        is_plain: bool,
+    ) -> anyhow::Result<(Vec<DetailedFinding>, System)> {
+        match self.scan_source("--image-src=remote", &format!("{host}/{image}"), is_plain).await {
+            Err(error) if error.is::<UnsupportedArtifact>() => {}
+            result => return result,
+        }
+
+        let layout = self.folder()?;
+        let download = timeout(self.limit, artifact::save_as_image(registry, image, layout.path())).await;
+        download.context("the download of the artifact has not ended in time")??;
+        self.scan_source("--input", &layout.path().to_string_lossy(), is_plain).await
+    }
+
+    /// `flag` tells Trivy what kind of source `image` is.
+    async fn scan_source(
+        &self,
+        flag: &str,
+        image: &str,
+        is_plain: bool,
+    ) -> anyhow::Result<(Vec<DetailedFinding>, System)> {
+        let fixed = "image --skip-db-update --scanners vuln --format json --list-all-pkgs=true --exit-code 0 \
             --severity UNKNOWN,LOW,MEDIUM,HIGH,CRITICAL --ignore-unfixed=false";
-        self.run(&fixed.split(' ').chain([image]).collect::<Vec<_>>(), is_plain, self.limit).await?;
+        self.run(&fixed.split(' ').chain([flag, image]).collect::<Vec<_>>(), is_plain, self.limit).await?;
         let Output { artifact_name, metadata, results } = self.output()?;
         ensure!(artifact_name == image, "trivy has reported on another image");
         let targets = results.unwrap_or_default();
@@ -212,6 +242,7 @@ impl Trivy {
             return Ok(());
         }
         let messages = text::read(&dir.join("messages"), MESSAGES_BYTES_MAX).unwrap_or_default();
+        ensure!(!messages.contains("unsupported artifact type"), UnsupportedArtifact);
         let words = messages.rsplit("Fatal error").next().unwrap_or_default().split_whitespace();
         Err(anyhow!("trivy ended with {status}: {}", cut(&words.collect::<Vec<_>>().join(" "), 400, true)))
     }

@@ -165,10 +165,19 @@ impl Probe {
         if self.role == Role::OtherConfig && !has(&config, "rootfs") {
             return Some(true);
         }
-        let diff_ids = list(field(&config, "rootfs")?, "diff_ids")?.iter().map(digest).collect::<Option<_>>()?;
+        let diff_ids = listed_diff_ids(&config)?;
         self.diff_ids.get_or_init(|| diff_ids);
         Some(false)
     }
+}
+
+/// The digests of the unpacked layers in a config, as engines read them. `None` if it is malformed or ambiguous.
+pub fn diff_ids(config: &[u8]) -> Option<Vec<Digest>> {
+    listed_diff_ids(&json::parse(config).ok()?)
+}
+
+fn listed_diff_ids(config: &Json) -> Option<Vec<Digest>> {
+    list(field(config, "rootfs")?, "diff_ids")?.iter().map(digest).collect()
 }
 
 /// True if the descriptor is that of a layer which some engine supports.

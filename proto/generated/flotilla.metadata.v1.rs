@@ -1630,6 +1630,8 @@ pub struct Policy {
     /// only in the document of a namespace
     #[prost(message, optional, tag = "17")]
     pub assignment: ::core::option::Option<Assignment>,
+    #[prost(string, tag = "18")]
+    pub contact: ::prost::alloc::string::String,
 }
 /// The part of a namespace's document that only admins change. It is not in the text.
 ///
@@ -2765,8 +2767,14 @@ pub struct KeylessSigner {
     pub root: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub issuer: ::prost::alloc::string::String,
+    /// a pattern
     #[prost(string, tag = "3")]
     pub identity: ::prost::alloc::string::String,
+    /// From feature level 6 on, patterns for the source of the build; empty for any:
+    #[prost(string, tag = "4")]
+    pub source_repository: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub source_ref: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrustedRoot {

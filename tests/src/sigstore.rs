@@ -22,6 +22,8 @@ pub const NOT_AFTER: u64 = NOT_BEFORE + 600;
 const STATEMENT: &str = "application/vnd.in-toto+json";
 const HOST: &str = "sigstore.invalid";
 const OID_ISSUER: &[u64] = &[1, 3, 6, 1, 4, 1, 57264, 1, 8];
+const OID_SOURCE_REPOSITORY: &[u64] = &[1, 3, 6, 1, 4, 1, 57264, 1, 12];
+const OID_SOURCE_REF: &[u64] = &[1, 3, 6, 1, 4, 1, 57264, 1, 14];
 const OID_SCT_LIST: &[u64] = &[1, 3, 6, 1, 4, 1, 11129, 2, 4, 2];
 const DER_OCTET_STRING: u8 = 0x04;
 const DER_UTF8_STRING: u8 = 0x0c;
@@ -87,8 +89,18 @@ impl Sigstore {
 
     /// Signs an image with a new key and certificate, and returns the bundle.
     pub fn sign(&self, signing: Signing<'_>) -> Result<Value> {
+        self.sign_with(signing, Vec::new())
+    }
+
+    /// The same for a job that has run on this repository and ref.
+    pub fn sign_from(&self, signing: Signing<'_>, repository: &str, git_ref: &str) -> Result<Value> {
+        let claims = [(OID_SOURCE_REPOSITORY, repository), (OID_SOURCE_REF, git_ref)];
+        self.sign_with(signing, claims.map(|(oid, text)| extension(oid, DER_UTF8_STRING, text.as_bytes())).into())
+    }
+
+    fn sign_with(&self, signing: Signing<'_>, claims: Vec<CustomExtension>) -> Result<Value> {
         let key = KeyPair::generate()?;
-        let certificate = self.certify(&key, signing)?;
+        let certificate = self.certify(&key, signing, claims)?;
         let statement = json!({
             "_type": "https://in-toto.io/Statement/v1",
             "subject": [{"digest": {"sha256": signing.digest.trim_start_matches("sha256:")}, "annotations": {}}],
@@ -123,7 +135,7 @@ impl Sigstore {
     }
 
     /// Issues a certificate as Fulcio does, with an embedded signed certificate timestamp (SCT).
-    fn certify(&self, key: &KeyPair, signing: Signing<'_>) -> Result<Certificate> {
+    fn certify(&self, key: &KeyPair, signing: Signing<'_>, claims: Vec<CustomExtension>) -> Result<Certificate> {
         let epoch = date_time_ymd(1970, 1, 1);
         let mut params = CertificateParams::default();
         params.distinguished_name = DistinguishedName::new();
@@ -132,6 +144,7 @@ impl Sigstore {
         params.subject_alt_names = vec![SanType::URI(signing.identity.try_into()?)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
+        params.custom_extensions = claims;
         params.custom_extensions.push(extension(OID_ISSUER, DER_UTF8_STRING, signing.issuer.as_bytes()));
         let sct = self.sct(params.signed_by(key, &self.authority)?.der())?;
         params.custom_extensions.push(extension(OID_SCT_LIST, DER_OCTET_STRING, &vector(2, &vector(2, &sct))));

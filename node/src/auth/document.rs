@@ -14,9 +14,11 @@ use super::{
 };
 use crate::config::whole_yaml;
 use flotilla_proto::{
-    admin::access::{Mistake, POLICY_BYTES_MAX},
-    admin::namespaces::EACH_NAMESPACE,
-    metadata::{ACCOUNTS_LEVEL, IMAGE_COUNTS_LEVEL, OWNERSHIP_LEVEL},
+    admin::{
+        access::{Mistake, POLICY_BYTES_MAX},
+        namespaces::EACH_NAMESPACE,
+    },
+    metadata::{ACCOUNTS_LEVEL, IMAGE_COUNTS_LEVEL, OWNERSHIP_LEVEL, SIGNER_SOURCE_LEVEL},
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -214,6 +216,9 @@ impl Document {
     pub(super) fn needs_level_6(&self) -> Option<Mistake> {
         if self.keep.retention.iter().any(|rule| rule.counts.is_some()) {
             return Some(too_new("retention", "each of `lastimages` and `lastpulled`", IMAGE_COUNTS_LEVEL));
+        }
+        if crate::trust::names_a_source(&self.trust) {
+            return Some(too_new("keys", "each of `repository` and `ref`", SIGNER_SOURCE_LEVEL));
         }
         let has_default_quota = self.keep.quotas.iter().any(|quota| quota.namespace == EACH_NAMESPACE);
         has_default_quota.then(|| too_new("quotas", "a default quota", OWNERSHIP_LEVEL))

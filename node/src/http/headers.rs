@@ -28,6 +28,9 @@ pub(super) const CLUSTER: HeaderName = HeaderName::from_static(CLUSTER_HEADER);
 /// `Flotilla-Degraded-Read`: age in seconds of the local state that was read because no leader was reachable
 pub const DEGRADED_READ: HeaderName = HeaderName::from_static("flotilla-degraded-read");
 
+/// Longest sentence in a header. By default, nginx takes 4 KiB for all headers of a response, and a refusal can have three.
+const TEXT_CHARS_MAX: usize = 800;
+
 /// `registry/2.0`
 pub const REGISTRY_2_0: HeaderValue = HeaderValue::from_static("registry/2.0");
 /// `nosniff`
@@ -78,4 +81,10 @@ pub fn json(document: impl Into<Bytes>) -> Response<Body> {
 /// `Content-Length`, if it is present and a valid number.
 pub fn content_length(headers: &HeaderMap) -> Option<u64> {
     headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.trim().parse().ok()
+}
+
+/// A sentence as it can stand in a header, also between quotes.
+pub(super) fn plain_text(sentence: &str) -> String {
+    let is_plain = |letter: char| matches!(letter, ' '..='~') && !matches!(letter, '"' | '\\');
+    sentence.chars().take(TEXT_CHARS_MAX).map(|letter| if is_plain(letter) { letter } else { '?' }).collect()
 }

@@ -38,7 +38,6 @@ impl Front {
         if refuses {
             return Err(Error::Untrusted(sentence));
         }
-        let plain = sentence.replace(|letter: char| !letter.is_ascii() || "\"\\".contains(letter), "?");
-        Ok(Some(headers::value(format!("299 - \"{plain}\""))))
+        Ok(Some(headers::value(format!("299 - \"{}\"", headers::plain_text(&sentence)))))
     }
 }

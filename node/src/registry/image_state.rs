@@ -203,7 +203,8 @@ impl Assessment<'_> {
             for digest in digests {
                 yield_now().await;
                 let key = Signers::named(rules, std::slice::from_ref(&name));
-                if !self.registry.is_signed(self.grant, (self.id, *digest), key).await.unwrap_or(false) {
+                let found = self.registry.find_signature(self.grant, (self.id, *digest), key).await;
+                if !found.is_ok_and(|evidence| evidence.is_signed) {
                     continue 'keys;
                 }
             }

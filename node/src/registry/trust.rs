@@ -1,7 +1,10 @@
 //! The verdicts of the trust rules about one manifest. The gate and all views use [`Registry::rulings`]. It reads the local state,
 //! which the caller has refreshed by its read of the manifest.
 
-use super::{Error, Registry, signers::with_indexes};
+use super::{
+    Error, Registry,
+    signers::{Evidence, with_indexes},
+};
 use crate::{
     auth::{Grant, Pull},
     metadata::{self, ByNamespace, View, query::RepositoryId},
@@ -217,11 +220,15 @@ impl Registry {
         }
         if !rule.signed_by.is_empty() {
             let signers = rule.signed_by.join(" or ");
-            checks.push(match id {
-                Some(id) if self.is_signed(grant, (id, digest), Signers::named(rules, &rule.signed_by)).await? => {
-                    Ok(format!("it is signed by {signers}"))
-                }
-                Some(_) | None => Err(format!("it has no signature by {signers}")),
+            let evidence = match id {
+                Some(id) => self.find_signature(grant, (id, digest), Signers::named(rules, &rule.signed_by)).await?,
+                None => Evidence::default(),
+            };
+            checks.push(if evidence.is_signed {
+                Ok(format!("it is signed by {signers}"))
+            } else {
+                let found: String = evidence.rejected.iter().map(|rejected| format!("; found {rejected}")).collect();
+                Err(format!("it has no signature by {signers}{found}"))
             });
         }
         let failures: Vec<String> = checks.iter().cloned().filter_map(Result::err).collect();

@@ -4,13 +4,19 @@
 
 mod provider;
 
-use flotilla_proto::oci::{Algorithm, Digest};
+use flotilla_proto::{
+    oci::{Algorithm, Digest},
+    pattern::matches,
+    wire::metadata as wire,
+};
 use serde_json::Value;
 use sigstore_verify::{
     VerificationPolicy, Verifier,
+    crypto::{CertificateInfo, parse_certificate_info},
     trust_root::TrustedRoot,
     types::{ArtifactDigest, Bundle, HashAlgorithm, SignatureContent},
 };
+use std::fmt;
 
 /// Maximum number of log entries and timestamps in a bundle. Each one costs a verification of the certificate chain.
 const PROOFS_MAX: usize = 16;
@@ -22,6 +28,51 @@ pub(crate) struct Signer {
     pub(crate) issuer: String,
     /// Email address or URI in the certificate's subject alternative name.
     pub(crate) identity: String,
+    /// URL of the repository whose job has signed; empty if the certificate has none. With a reusable workflow, `identity` names
+    /// only the workflow that was called.
+    source_repository: String,
+    /// Its branch or tag, like `refs/heads/main`.
+    source_ref: String,
+}
+
+impl Signer {
+    /// The keys of a signer in the policy that this one does not match.
+    pub(super) fn mismatches(&self, wanted: &wire::KeylessSigner) -> Vec<&'static str> {
+        let fits = |pattern: &str, claim: &str| pattern.is_empty() || !claim.is_empty() && matches(pattern, claim);
+        let checks = [
+            ("`issuer`", self.issuer == wanted.issuer),
+            ("`identity`", matches(&wanted.identity, &self.identity)),
+            ("`repository`", fits(&wanted.source_repository, &self.source_repository)),
+            ("`ref`", fits(&wanted.source_ref, &self.source_ref)),
+        ];
+        checks.into_iter().filter(|(_, holds)| !holds).map(|(key, _)| key).collect()
+    }
+
+    fn of(certificate: &CertificateInfo) -> Result<Self, String> {
+        let identity = certificate.identity.as_ref().ok_or("the certificate has no email address or URI")?;
+        Ok(Self {
+            issuer: certificate.issuer.clone().ok_or("the certificate has no OpenID issuer")?,
+            identity: identity.to_string(),
+            source_repository: certificate.ci_claims.source_repository_uri.clone().unwrap_or_default(),
+            source_ref: certificate.ci_claims.source_repository_ref.clone().unwrap_or_default(),
+        })
+    }
+
+    /// The signer that a bundle names, without any verification. `None` for a signature by a key.
+    pub(super) fn claimed_by(bundle: &[u8]) -> Option<Self> {
+        let bundle = Bundle::from_json(&compact(bundle).ok()?).ok()?;
+        Self::of(&parse_certificate_info(bundle.signing_certificate()?).ok()?).ok()
+    }
+}
+
+impl fmt::Display for Signer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.200} (issuer {:.100}", self.identity, self.issuer)?;
+        if !self.source_repository.is_empty() {
+            write!(f, ", repository {:.100}, ref {:.100}", self.source_repository, self.source_ref)?;
+        }
+        f.write_str(")")
+    }
 }
 
 /// Validates a `trusted_root.json`, and returns it as compact JSON in one line. The error is a short reason.
@@ -45,9 +96,7 @@ pub(crate) fn verify(bundle: &[u8], subject: &Digest, root: &str) -> Result<Sign
     let digest = ArtifactDigest::new(algorithm, subject.raw().to_vec()).map_err(|error| error.to_string())?;
     let policy = VerificationPolicy::any_identity();
     let verified = verifier.verify(digest, &bundle, &policy).map_err(|error| error.to_string())?;
-    let issuer = verified.issuer().ok_or("the certificate has no OpenID issuer")?;
-    let identity = verified.identity().ok_or("the certificate has no email address or URI")?;
-    Ok(Signer { issuer: issuer.to_owned(), identity: identity.to_string() })
+    Signer::of(verified.certificate().ok_or("the bundle has no certificate")?)
 }
 
 /// Removes whitespace and duplicate keys, so that the library sees the same fields as a caller that reads a [`Value`].

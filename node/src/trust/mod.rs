@@ -23,6 +23,12 @@ pub fn names(patterns: &[String], repository: &str) -> bool {
     patterns.iter().any(|pattern| matches(pattern, repository))
 }
 
+/// True if a keyless signer has `repository` or `ref`.
+pub(crate) fn names_a_source(rules: &wire::TrustRules) -> bool {
+    let mut signers = rules.keys.iter().flat_map(|key| &key.keyless);
+    signers.any(|signer| !signer.source_repository.is_empty() || !signer.source_ref.is_empty())
+}
+
 /// Time for which no scanner was heard, in milliseconds; `None` if no rule needs one.
 pub fn silence(view: &View, rules: &wire::TrustRules) -> Result<Option<u64>, Error> {
     let cluster = view.cluster()?;

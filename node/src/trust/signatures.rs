@@ -3,7 +3,7 @@
 use super::keyless;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bytes::Bytes;
-use flotilla_proto::{oci::Digest, pattern::matches, wire::metadata as wire};
+use flotilla_proto::{oci::Digest, wire::metadata as wire};
 use prost::Message as _;
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
 use serde_json::Value;
@@ -17,6 +17,8 @@ pub(super) const PAYLOAD: &str = "application/vnd.dev.cosign.simplesigning.v1+js
 /// The predicate type by which a signature differs from an attestation.
 const SIGNS: &str = "https://sigstore.dev/cosign/sign/v1";
 const STATEMENT: &str = "application/vnd.in-toto+json";
+const BY_ANOTHER_KEY: &str = "a signature by another key, or a damaged one";
+const OF_ANOTHER_IMAGE: &str = "a signature of another image";
 const BEGIN: &str = "-----BEGIN PUBLIC KEY-----";
 const END: &str = "-----END PUBLIC KEY-----";
 /// Number of the newest layers of the tag that are verified, and of the signatures in a bundle.
@@ -34,6 +36,8 @@ pub struct Claim {
     pub blob: Digest,
     /// The signatures over its bytes; empty for a bundle, which has them inside.
     signatures: Vec<Vec<u8>>,
+    /// True if the newest of these is keyless.
+    has_certificate: bool,
 }
 
 fn verify(
@@ -72,12 +76,14 @@ pub fn claims(manifest: &[u8]) -> Vec<Claim> {
         let (kind, signature) =
             (&layer["mediaType"], decode(&layer["annotations"]["dev.cosignproject.cosign/signature"]));
         if let Some(signature) = signature.filter(|_| kind == PAYLOAD) {
+            let certificate = layer["annotations"]["dev.sigstore.cosign/certificate"].as_str();
+            let has_certificate = certificate.is_some_and(|pem| !pem.is_empty());
             match claims.iter_mut().find(|claim| claim.blob == blob) {
                 Some(claim) => claim.signatures.push(signature),
-                None => claims.push(Claim { blob, signatures: vec![signature] }),
+                None => claims.push(Claim { blob, signatures: vec![signature], has_certificate }),
             }
         } else if claims.is_empty() && kind.as_str().is_some_and(|kind| kind.starts_with(BUNDLE)) {
-            return vec![Claim { blob, signatures: Vec::new() }];
+            return vec![Claim { blob, signatures: Vec::new(), has_certificate: false }];
         }
     }
     claims
@@ -136,23 +142,67 @@ impl Signers {
         !self.keyless.is_empty()
     }
 
-    /// True if one of them has signed the image `subject`. `bytes` are those of the claim's blob. Blocks the thread.
-    pub(crate) fn have_signed(&self, claim: Claim, bytes: &[u8], subject: &Digest) -> bool {
-        let is_signature = || {
-            serde_json::from_slice(bytes).is_ok_and(|json: Value| enveloped(&json["dsseEnvelope"], subject).is_some())
-        };
-        let has_signed = |(wanted, root): &(wire::KeylessSigner, Bytes)| {
-            let signer = keyless::verify(bytes, subject, &String::from_utf8_lossy(root));
-            let is_wanted = signer
-                .as_ref()
-                .is_ok_and(|signer| signer.issuer == wanted.issuer && matches(&wanted.identity, &signer.identity));
-            if !is_wanted {
-                tracing::debug!("a bundle for {subject} is not by {}: {signer:?}", wanted.identity);
-            }
-            is_wanted
-        };
-        claim.holds(bytes, subject, &self.keys)
-            || self.has_keyless() && is_signature() && self.keyless.iter().any(has_signed)
+    /// Checks that one of them has signed the image `subject`. `bytes` are those of the claim's blob. Blocks the thread.
+    ///
+    /// The error says what the blob is instead, in the words after "found". All who may pull can read it, so it quotes nothing
+    /// from the policy.
+    pub(crate) fn check(&self, claim: Claim, bytes: &[u8], subject: &Digest) -> Result<(), String> {
+        let is_bundle = claim.signatures.is_empty();
+        let has_certificate = claim.has_certificate;
+        if claim.holds(bytes, subject, &self.keys) {
+            return Ok(());
+        }
+
+        let json: Value = serde_json::from_slice(bytes).unwrap_or_default();
+        if !is_bundle {
+            let found = if json["critical"]["image"]["docker-manifest-digest"] != subject.to_string() {
+                OF_ANOTHER_IMAGE
+            } else if has_certificate {
+                "a keyless signature in a .sig tag, but only bundles count: sign with cosign 3"
+            } else {
+                BY_ANOTHER_KEY
+            };
+            return Err(found.to_owned());
+        }
+        if enveloped(&json["dsseEnvelope"], subject).is_none() {
+            return Err(describe_other_statement(&json["dsseEnvelope"]));
+        }
+        self.check_keyless(bytes, subject)
+    }
+
+    fn check_keyless(&self, bundle: &[u8], subject: &Digest) -> Result<(), String> {
+        let claimed = keyless::Signer::claimed_by(bundle).ok_or(BY_ANOTHER_KEY)?;
+
+        // The signer in the policy that comes closest explains the most.
+        let mut candidates: Vec<_> = self.keyless.iter().collect();
+        candidates.sort_by_key(|(wanted, _)| claimed.mismatches(wanted).len());
+        let mut first_reason = None;
+        for (wanted, root) in candidates {
+            let reason = match keyless::verify(bundle, subject, &String::from_utf8_lossy(root)) {
+                Ok(signer) if signer.mismatches(wanted).is_empty() => return Ok(()),
+                Ok(signer) => {
+                    let fields = signer.mismatches(wanted).join(" and ");
+                    format!("a keyless signature by {signer}, which does not match {fields}")
+                }
+                Err(problem) => format!(
+                    "a keyless signature in the name of {claimed}, which the trusted root does not verify ({problem:.200})"
+                ),
+            };
+            first_reason.get_or_insert(reason);
+        }
+        Err(first_reason
+            .unwrap_or_else(|| format!("a keyless signature in the name of {claimed}, but the rule needs a key")))
+    }
+}
+
+/// Says what an envelope has in place of a signature of the image.
+fn describe_other_statement(envelope: &Value) -> String {
+    let payload = decode(&envelope["payload"]).unwrap_or_default();
+    let statement: Value = serde_json::from_slice(&payload).unwrap_or_default();
+    match statement["predicateType"].as_str() {
+        Some(SIGNS) => OF_ANOTHER_IMAGE.to_owned(),
+        Some(predicate) => format!("an attestation ({predicate:.100}), which is no signature: run cosign sign"),
+        None => "a bundle that is no signature of an image".to_owned(),
     }
 }
 

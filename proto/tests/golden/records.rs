@@ -351,6 +351,9 @@ fn records_of_namespaces_keep_their_bytes() {
         "deleted_namespace",
         wire::Namespace { deleted: true, first_run: 1, first_tag_write: 2, ..Default::default() },
     );
+    let signer =
+        wire::KeylessSigner { source_repository: "a".to_owned(), source_ref: "b".to_owned(), ..Default::default() };
+    check_record("signer_with_source", signer);
     let counts = Some(wire::KeptCounts { tags: 1, images: 2, pulled_images: 3 });
     check_record("rule_for_images", wire::RetentionRule { last: u64::MAX, counts, ..Default::default() });
     let owners = vec!["ldap:ann".to_owned()];

@@ -281,7 +281,7 @@ pub fn trust_rules_of_level_5() -> wire::TrustRules {
     wire::TrustRules {
         roots: vec![wire::TrustedRoot { name: root.clone(), json: "{}".into() }],
         keys: vec![wire::SigningKey {
-            keyless: Some(wire::KeylessSigner { root, issuer, identity }),
+            keyless: Some(wire::KeylessSigner { root, issuer, identity, ..Default::default() }),
             ..Default::default()
         }],
         rules: vec![

@@ -104,3 +104,52 @@ async fn the_verdict_on_a_keyless_signature_equals_that_of_cosign() {
     site.trust_root(&foreign.trusted_root()).await;
     site.assert_verdicts("root", true).await;
 }
+
+#[tokio::test]
+#[ignore = "needs cosign"]
+async fn a_refusal_says_what_was_found_and_a_signer_can_name_its_source() {
+    const SOURCE: &str = "https://github.com/acme/pay";
+    const MAIN: &str = "refs/heads/main";
+    let site = Site::start("cosign", 1).await;
+    let sigstore = Sigstore::generate().unwrap();
+    let trust = async |root: Value| {
+        let signer = json!({"root": "a", "issuer": ISSUER, "identity": PATTERN, "repository": SOURCE, "ref": MAIN});
+        let rule = "{repositories: 'prod/**', signedby: ci, exempt: 'robot:ci'}";
+        site.apply(&format!("roots: {{a: {root}}}\nkeys: {{ci: {signer}}}\ntrust: [{rule}]")).await;
+    };
+    trust(sigstore.trusted_root()).await;
+
+    let sign = |signing: Signing<'_>| sigstore.sign_from(signing, SOURCE, MAIN).unwrap();
+    let attest = |signing: Signing<'_>| {
+        let mut bundle = sign(signing);
+        bundle["dsseEnvelope"]["payload"] = STANDARD.encode(r#"{"predicateType": "https://spdx.dev/Document"}"#).into();
+        bundle
+    };
+    let other_digest = digest_of(b"another image");
+    site.push_with_bundle("good", sign).await;
+    site.push_with_bundle("identity", |good| sign(Signing { identity: "https://a.test/x", ..good })).await;
+    site.push_with_bundle("digest", |good| sign(Signing { digest: &other_digest, ..good })).await;
+    site.push_with_bundle("caller", |good| sigstore.sign_from(good, "https://github.com/a/b", MAIN).unwrap()).await;
+    site.push_with_bundle("branch", |good| sigstore.sign_from(good, SOURCE, "refs/heads/try").unwrap()).await;
+    site.push_with_bundle("no-source", |good| sigstore.sign(good).unwrap()).await;
+    site.push_with_bundle("attested", attest).await;
+
+    let explains = async |tag: &str, words: &str| {
+        let printed = site.place.sh(&format!("! flotillactl trust why {REPOSITORY}:{tag}")).await.unwrap();
+        assert!(printed.contains(words), "{tag}: {printed}");
+        assert!(site.refusal(REPOSITORY, tag).await.unwrap().contains(words), "{tag}");
+    };
+    assert_eq!(site.refusal(REPOSITORY, "good").await, None);
+    explains("identity", &format!("by https://a.test/x (issuer {ISSUER}, ")).await;
+    explains("identity", "which does not match `identity`").await;
+    explains("digest", "found a signature of another image").await;
+    explains("caller", "https://github.com/a/b, ref refs/heads/main), which does not match `repository`").await;
+    explains("branch", "ref refs/heads/try), which does not match `ref`").await;
+    explains("no-source", "which does not match `repository` and `ref`").await;
+    explains("attested", "found an attestation (https://spdx.dev/Document)").await;
+
+    let mut without_log = sigstore.trusted_root();
+    without_log["tlogs"] = Sigstore::generate().unwrap().trusted_root()["tlogs"].take();
+    trust(without_log).await;
+    explains("good", "unknown transparency log").await;
+}

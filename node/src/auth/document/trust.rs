@@ -27,6 +27,7 @@ const RULE_KEYS: [&str; 10] = [
     "exempt",
     "mode",
 ];
+const KEYLESS_KEYS: [&str; 5] = ["root", "issuer", "identity", "repository", "ref"];
 const EXCEPTION_KEYS: [&str; 5] = ["repositories", "finding", "digest", "until", "reason"];
 /// Maximum number of keys in the policy, and in a rule.
 const KEYS_MAX: usize = 100;
@@ -77,14 +78,11 @@ fn sections(
     let digest = |bytes: &[u8]| Digest::from_bytes(bytes).map(|digest| format!("digest: \"{digest}\""));
     let root = |root: &wire::TrustedRoot| format!("{}: {}", quoted(&root.name), quoted(&show_root(&root.json)));
     let key = |key: &wire::SigningKey| match &key.keyless {
-        Some(wire::KeylessSigner { root, issuer, identity }) => {
-            format!(
-                "{}: {{root: {}, issuer: {}, identity: {}}}",
-                quoted(&key.name),
-                quoted(root),
-                quoted(issuer),
-                quoted(identity)
-            )
+        Some(wire::KeylessSigner { root, issuer, identity, source_repository, source_ref }) => {
+            let fields = KEYLESS_KEYS.into_iter().zip([root, issuer, identity, source_repository, source_ref]);
+            let set =
+                fields.filter(|(_, value)| !value.is_empty()).map(|(key, value)| format!("{key}: {}", quoted(value)));
+            format!("{}: {{{}}}", quoted(&key.name), set.collect::<Vec<_>>().join(", "))
         }
         None => format!("{}: {}", quoted(&key.name), quoted(&write_key(&key.der))),
     };
@@ -167,9 +165,9 @@ impl Reader {
 
     fn keyless(&mut self, name: &str, signer: &Value, roots: &[wire::TrustedRoot]) -> wire::SigningKey {
         let place = &format!("key {name:.24}");
-        let keys = ["root", "issuer", "identity"];
-        signer.as_object().into_iter().for_each(|fields| self.known_keys(place, fields, &keys));
-        let [root, issuer, identity] = keys.map(|key| self.required_text(place, signer, key, KEYLESS));
+        signer.as_object().into_iter().for_each(|fields| self.known_keys(place, fields, &KEYLESS_KEYS));
+        let [root, issuer, identity] =
+            ["root", "issuer", "identity"].map(|key| self.required_text(place, signer, key, KEYLESS));
         if !root.is_empty() && !roots.iter().any(|known| known.name == root) {
             self.note(place, format!("`roots` has no `{root:.24}`"), "add it to `roots`");
         }
@@ -185,11 +183,23 @@ impl Reader {
         } else if identity.contains('*') && !identity.contains(char::is_alphanumeric) {
             self.note(place, "`identity` accepts every user of the issuer", KEYLESS);
         }
+        let source_repository = self.source_pattern(place, signer, "repository", "https://github.com/acme/pay");
+        let source_ref = self.source_pattern(place, signer, "ref", "refs/heads/main");
         wire::SigningKey {
             name: name.to_owned(),
             der: Bytes::new(),
-            keyless: Some(wire::KeylessSigner { root, issuer, identity }),
+            keyless: Some(wire::KeylessSigner { root, issuer, identity, source_repository, source_ref }),
         }
+    }
+
+    /// An optional pattern. A short form like `acme/pay` or `main` would match no certificate, so it must begin like the example.
+    fn source_pattern(&mut self, place: &str, signer: &Value, key: &str, example: &str) -> String {
+        let Some(value) = signer.get(key) else { return String::new() };
+        let pattern = value.as_str().unwrap_or_default().trim();
+        if pattern.split('/').next() != example.split('/').next() {
+            self.note(place, format!("`{key}` is not written in full"), format!("write it like `{key}: {example}`"));
+        }
+        pattern.to_owned()
     }
 
     fn required_text(&mut self, place: &str, item: &Value, key: &str, example: &str) -> String {

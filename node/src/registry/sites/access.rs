@@ -27,6 +27,7 @@ fn comparable(policy: &wire::Policy) -> wire::Policy {
     let counts_images = |keep: &wire::KeepRules| keep.retention.iter().any(|rule| rule.counts.is_some());
     wire::Policy {
         keep: policy.keep.clone().filter(counts_images),
+        trust: policy.trust.clone().filter(crate::trust::names_a_source),
         text: content(policy).to_owned(),
         suspensions: policy.suspensions.clone(),
         assignment: policy.assignment.clone(),
@@ -40,6 +41,10 @@ pub(crate) fn drop_level_6_fields(copy: &mut site::AccessCopy) {
         policy.suspensions.clear();
         policy.assignment = None;
         policy.keep.iter_mut().flat_map(|keep| &mut keep.retention).for_each(|rule| rule.counts = None);
+        for signer in policy.trust.iter_mut().flat_map(|trust| &mut trust.keys).flat_map(|key| &mut key.keyless) {
+            signer.source_repository.clear();
+            signer.source_ref.clear();
+        }
     }
 }
 

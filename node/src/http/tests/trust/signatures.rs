@@ -73,7 +73,9 @@ async fn one_right_signature_is_found_among_a_thousand_and_a_huge_one_is_not_rea
     site.sign("a", two, &key, 8 << 20).await;
     cluster.blobs.refuse(cluster.blobs.keys().into_iter().filter(|key| !before.contains(key)));
     for tag in ["one", "two"] {
-        assert!(blocked(site.pull("a", tag).await).contains("no signature by release"));
+        assert!(
+            blocked(site.pull("a", tag).await).contains("no signature by release; found a signature by another key")
+        );
     }
     site.sign("a", one, &key, 0).await;
     site.sign_by_tag("a", two, &[&[&key][..], &[&wrong; 1_000]].concat()).await;

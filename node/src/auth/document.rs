@@ -18,7 +18,7 @@ use flotilla_proto::{
         access::{Mistake, POLICY_BYTES_MAX},
         namespaces::EACH_NAMESPACE,
     },
-    metadata::{ACCOUNTS_LEVEL, IMAGE_COUNTS_LEVEL, OWNERSHIP_LEVEL, SIGNER_SOURCE_LEVEL},
+    metadata::{ACCOUNTS_LEVEL, CONTACT_LEVEL, IMAGE_COUNTS_LEVEL, OWNERSHIP_LEVEL, SIGNER_SOURCE_LEVEL},
     wire::metadata as wire,
 };
 use prost::Message as _;
@@ -30,6 +30,8 @@ const RULES_MAX: usize = 5_000;
 const NAME_BYTES_MAX: usize = 512;
 /// Largest policy in bytes, with all aliases written out.
 const EXPANDED_BYTES_MAX: usize = 2 * POLICY_BYTES_MAX;
+/// Longest contact in bytes. Refusals repeat it.
+const CONTACT_BYTES_MAX: usize = 200;
 /// Maximum number of mistakes that are named.
 const MISTAKES_MAX: usize = 200;
 /// Longest word that is checked for a typo.
@@ -56,6 +58,8 @@ pub(super) struct Document {
     pub(super) admins: Vec<String>,
     pub(super) auditors: Vec<String>,
     pub(super) owners: wire::OwnerLimits,
+    /// The address at which users get help; may be empty.
+    pub(super) contact: String,
     /// `None` for the policy.
     pub(super) namespace: Option<String>,
 }
@@ -65,7 +69,7 @@ pub(super) struct Document {
 struct Reader(Vec<Mistake>);
 
 fn policy_keys() -> Vec<&'static str> {
-    [&["version", "groups", "rules", "robots", "rates"], owners::KEYS, keep::KEYS, trust::KEYS].concat()
+    [&["version", "groups", "rules", "robots", "rates", "contact"], owners::KEYS, keep::KEYS, trust::KEYS].concat()
 }
 
 /// A rule in one line.
@@ -171,7 +175,8 @@ impl Document {
     fn single_lines(&self) -> impl Iterator<Item = String> {
         let robots =
             (self.secret_life_ms > 0).then(|| format!("robots: {{maxlife: {}}}", keep::span(self.secret_life_ms)));
-        robots.into_iter().chain(owners::lines(self))
+        let contact = (!self.contact.is_empty()).then(|| format!("contact: {}", Value::from(self.contact.as_str())));
+        robots.into_iter().chain(contact).chain(owners::lines(self))
     }
 
     /// The document of a record, without its version.
@@ -188,6 +193,7 @@ impl Document {
             admins,
             auditors,
             owners: owners.unwrap_or_default(),
+            contact: record.contact,
             namespace: None,
         }
     }
@@ -220,6 +226,9 @@ impl Document {
         if crate::trust::names_a_source(&self.trust) {
             return Some(too_new("keys", "each of `repository` and `ref`", SIGNER_SOURCE_LEVEL));
         }
+        if !self.contact.is_empty() {
+            return Some(too_new("contact", "a contact", CONTACT_LEVEL));
+        }
         let has_default_quota = self.keep.quotas.iter().any(|quota| quota.namespace == EACH_NAMESPACE);
         has_default_quota.then(|| too_new("quotas", "a default quota", OWNERSHIP_LEVEL))
     }
@@ -244,6 +253,7 @@ impl Document {
             rates: this.rates,
             admins: this.admins,
             auditors: this.auditors,
+            contact: this.contact,
             owners: Some(this.owners).filter(|owners| owners.encoded_len() > 0),
             trust: Some(this.trust).filter(|trust| trust.encoded_len() > 0),
             ..Default::default()
@@ -325,8 +335,21 @@ impl Reader {
             auditors: self.role("auditors", value),
             owners: self.owner_limits(&value["owners"]),
             namespace: None,
+            contact: self.contact(value),
             secret_life_ms: self.secret_life(&value["robots"]),
         }
+    }
+
+    fn contact(&mut self, document: &Value) -> String {
+        let Some(value) = document.get("contact") else { return String::new() };
+        let text = value.as_str().map(str::trim).filter(|text| text.len() <= CONTACT_BYTES_MAX);
+        let line = text.filter(|text| flotilla_client::text::visible(text) == *text);
+        if line.is_none() {
+            // Without quotes, `#platform` is a comment.
+            let fix = "write it in quotes, like `contact: \"#platform or platform@example.com\"`";
+            self.note("contact", format!("expected one line of at most {CONTACT_BYTES_MAX} bytes"), fix);
+        }
+        line.unwrap_or_default().to_owned()
     }
 
     fn secret_life(&mut self, robots: &Value) -> u64 {

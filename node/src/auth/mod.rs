@@ -17,6 +17,7 @@ mod htpasswd;
 mod left_behind;
 mod login;
 mod lookup;
+mod own_access;
 mod pattern;
 pub mod people;
 mod policy;

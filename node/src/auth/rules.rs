@@ -56,6 +56,7 @@ pub(super) struct Rules {
     /// The groups that documents name in full, and the patterns of further ones.
     groups_in_documents: HashSet<String>,
     patterns_in_documents: Vec<Template>,
+    pub(super) contact: String,
     /// `owners.public`
     allows_public: bool,
     admins: Vec<Subject>,
@@ -250,6 +251,7 @@ impl Rules {
             index: RuleIndex::of(&rules),
             rules,
             suspensions: policy.suspensions,
+            contact: policy.contact,
             groups,
             parents,
             defined,

@@ -12,6 +12,7 @@ use flotilla_proto::{
         access::{CheckAccess, Credentials, Verdict},
         accounts::AccessList,
         ask::Ask,
+        own_access::OwnAccess,
     },
     oci::RepositoryName,
 };
@@ -99,5 +100,14 @@ impl Operators {
             return Err(Refused(format!("this registry has no users and asks nobody for a password; {next}")).into());
         }
         Ok(())
+    }
+}
+
+pub(super) fn own_access(from: &Sender) -> Result<OwnAccess, Refused> {
+    match from {
+        Sender::User(user) if user.caller.claims().is_none() => Ok(user.policy.own_access(&user.caller)),
+        // A token is given to other programs, and must tell no more than its scopes.
+        Sender::User(_) => Err(Refused("this needs a password or a login, not a token".to_owned())),
+        Sender::Operator(_) => Err(Refused("operators may do everything; for your account, add --registry".to_owned())),
     }
 }

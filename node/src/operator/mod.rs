@@ -84,6 +84,7 @@ use flotilla_proto::{
             AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
             PlanNamespace, TestWebhook,
         },
+        own_access::GetOwnAccess,
         ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, SetDescription, TagImage},
@@ -271,6 +272,7 @@ impl Operators {
         let manager = || access::manager(from, &desk);
         match ask {
             Ask::GetCaller(_) => reply::<GetCaller>(desk.who()),
+            Ask::GetOwnAccess(_) => reply::<GetOwnAccess>(access::own_access(from)?),
             Ask::ListNamespaces(_) => reply::<ListNamespaces>(desk.namespaces().await?),
             Ask::GetNamespace(GetNamespace { namespace }) => reply::<GetNamespace>(
                 self.steward()?.namespace(namespaces::checked(&namespace)?).await.map_err(refused)?,

@@ -1,8 +1,10 @@
 //! Pages that ask a question or report a failure.
 
-use super::Frame;
-use super::frame::label;
-use super::words::{count, size, until};
+use super::{
+    Frame,
+    frame::label,
+    words::{count, size, until},
+};
 use flotilla_proto::browse::{Deletion, Doomed};
 use maud::{Markup, html};
 
@@ -124,6 +126,7 @@ pub fn failure(frame: &Frame, title: &str, reasons: &[String], back: &str) -> Ma
         div.card.question {
             h1 { (title) }
             @for reason in reasons { p { (reason) } }
+            (super::slots::CONTACT)
             p { a href=(frame.path(back)) { "Back to " @if back.is_empty() { "the repositories" } @else { (back) } } }
         }
     };

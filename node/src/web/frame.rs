@@ -1,7 +1,7 @@
 //! Parts that all pages share.
 
 use super::{
-    assets,
+    assets, slots,
     words::{duration, short},
 };
 use flotilla_proto::{browse::Named, metadata::QUOTA_WARNING_PERCENT};
@@ -96,6 +96,7 @@ impl Frame {
                         span { (self.host) }
                         @if self.has_api { a href={ (self.prefix) "/api/v1/openapi.json" } { "API" } }
                         @if let Some(obstacle) = self.obstacle { span { (obstacle) } }
+                        (slots::CONTACT)
                         span { "Flotilla" }
                     }
                     div id="said" role="status" {}
@@ -129,7 +130,10 @@ impl Frame {
                             placeholder="Search for a name, name:tag or digest" aria-keyshortcuts="/" autocomplete="off";
                     }
                     @if let Some(user) = &self.user {
-                        form.me method="post" action=(self.path("-/sign-out")) { b { (user) } button.btn { "Sign out" } }
+                        form.me method="post" action=(self.path("-/sign-out")) {
+                            a href=(self.path(super::own_access::PATH)) title="Your groups and rights" { b { (user) } }
+                            button.btn { "Sign out" }
+                        }
                     } @else if self.has_users {
                         a.btn.me href=(self.sign_in()) { "Sign in" }
                     }

@@ -14,12 +14,15 @@ pub mod lists;
 pub mod logins;
 mod markdown;
 pub(crate) mod namespace;
+pub(crate) mod own_access;
 pub(crate) mod ranking;
 pub(crate) mod repository;
 pub mod robots;
+mod slots;
 pub mod trust;
 mod words;
 
 pub use answer::Answer;
 pub use frame::Frame;
 pub use maud::Markup;
+pub(crate) use slots::Slots;

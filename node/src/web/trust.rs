@@ -56,7 +56,7 @@ pub(super) fn notice(state: &ImageState) -> Markup {
         Admission::Served => html! {},
         Admission::Warned => html! { p.note.warn { "Pulls get a warning from " (reason) } },
         Admission::Unknown => html! { p.note.warn { "Pulls may fail: " (reason) } },
-        Admission::Blocked => html! { p.note.bad { "New pulls are blocked by " (reason) } },
+        Admission::Blocked => html! { p.note.bad { "New pulls are blocked by " (reason) (super::slots::CONTACT) } },
     }
 }
 

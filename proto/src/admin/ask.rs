@@ -21,6 +21,7 @@ use super::namespaces::{
     PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
+use super::own_access::{GetOwnAccess, OwnAccess};
 use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace};
 use super::replication::{
     self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
@@ -201,6 +202,7 @@ asks! {
     DeleteNamespace => NamespaceChange, changes, [Admin];
     SetNamespaceQuota => NamespaceChange, changes, [Admin];
     SearchFindings => Ranking, reads, [List];
+    GetOwnAccess => OwnAccess, reads, [Login];
 }
 
 impl Ask {

@@ -85,7 +85,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      docker's pushes take less CPU time, and blobs that came in chunks can be redirected; one node and the second store \
      serve pulls, and the leader's heartbeats no longer slow down a versioned bucket; admins create, transfer and delete \
      namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota; retention can count \
-     images; clients get their tokens at /v2/token; keyless signers can name their source",
+     images; clients get their tokens at /v2/token; keyless signers can name their source; the registry and its namespaces \
+     can have a contact",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -158,6 +159,8 @@ pub const LOST_REFRESH_LEVEL: u32 = 6;
 pub const IMAGE_COUNTS_LEVEL: u32 = 6;
 /// Feature level from which a keyless signer can name its source repository and ref.
 pub const SIGNER_SOURCE_LEVEL: u32 = 6;
+/// Feature level from which the policy and the document of a namespace can have a contact.
+pub const CONTACT_LEVEL: u32 = 6;
 /// Feature level from which challenges name the token service below `/v2/`.
 pub const V2_TOKEN_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.

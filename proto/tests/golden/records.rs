@@ -354,6 +354,7 @@ fn records_of_namespaces_keep_their_bytes() {
     let signer =
         wire::KeylessSigner { source_repository: "a".to_owned(), source_ref: "b".to_owned(), ..Default::default() };
     check_record("signer_with_source", signer);
+    check_record("policy_with_contact", wire::Policy { contact: "#pay".to_owned(), ..Default::default() });
     let counts = Some(wire::KeptCounts { tags: 1, images: 2, pulled_images: 3 });
     check_record("rule_for_images", wire::RetentionRule { last: u64::MAX, counts, ..Default::default() });
     let owners = vec!["ldap:ann".to_owned()];

@@ -85,6 +85,7 @@ impl Policy {
                 {"repositories": ["**"], "users": [ADMIN], "rights": ["own", "scan"]},
                 {"repositories": ["prod/**"], "users": ["@prod"], "rights": ["manage"]},
             ],
+            "contact": "#registry",
             "admins": [super::standby::ACCOUNT],
             "groups": {"prod": [LEAVER]},
             "robots": {"maxlife": "30d"},

@@ -12,6 +12,7 @@ use flotilla_proto::admin::access::{CheckAccess, Password, TestAccess, Trial, Ve
 use flotilla_proto::{
     admin::accounts::{AccessEntry, AccessList, ListAccess},
     admin::namespaces::of_document,
+    admin::own_access::{GetOwnAccess, OwnAccess, OwnRights},
     browse::with_display_name,
 };
 use std::{
@@ -45,6 +46,9 @@ pub(crate) enum Access {
         #[arg(long = "group", value_name = "GROUP")]
         groups: Vec<String>,
     },
+    /// Show your own groups and rights, and whom to ask for more
+    #[command(after_help = "flotillactl access me --registry registry.example.com")]
+    Me,
     /// List the groups, robots and people that can reach a repository, with the rule
     #[command(after_help = "flotillactl access who pay/api")]
     Who {
@@ -81,6 +85,10 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
             node.show(&verdict, |verdict| describe(verdict, &what))?;
             Ok(verdict.allowed)
         }
+        Access::Me => {
+            node.show(&node.open()?.ask(GetOwnAccess::default()).await?, list_own_access)?;
+            Ok(true)
+        }
         Access::Who { repository } => {
             let mut request = ListAccess::default();
             request.repository = repository::name(&repository)?.to_string();
@@ -94,6 +102,25 @@ async fn answer(node: &Node, command: Access) -> anyhow::Result<bool> {
             Ok(trial.user.is_some())
         }
     }
+}
+
+fn list_own_access(access: &OwnAccess) -> anyhow::Result<()> {
+    output::line(&format!("you are {}", access.name.as_deref().unwrap_or("not logged in")))?;
+    output::lines("role: ", access.role.as_slice())?;
+    output::lines("group: @", &access.groups)?;
+
+    let row = |entry: &OwnRights| {
+        let contact = entry.contact.clone().unwrap_or_default();
+        [entry.repositories.clone(), entry.rights.join(","), entry.source.clone(), contact]
+    };
+    Table::new(["REPOSITORIES", "RIGHTS", "BY", "CONTACT"]).print(access.rights.iter().map(row))?;
+    if access.rights.is_empty() {
+        output::line("no rule gives you access to a repository")?;
+    }
+    if access.more > 0 {
+        output::line(&format!("and {} more", access.more))?;
+    }
+    output::lines("contact of the registry: ", access.contact.as_slice())
 }
 
 fn list_access(list: &AccessList) -> anyhow::Result<()> {

@@ -4,8 +4,19 @@ use super::{ANYONE, Document, FILE, Reader, Right, gives, keep, policy_keys, tru
 use flotilla_proto::{admin::namespaces::DOCUMENT_BYTES_MAX, pattern::matches};
 use serde_json::json;
 
-const KEYS: &[&str] =
-    &["version", "rules", "immutable", "retention", "quotas", "roots", "keys", "trust", "exceptions", "blocked"];
+const KEYS: &[&str] = &[
+    "version",
+    "rules",
+    "immutable",
+    "retention",
+    "quotas",
+    "roots",
+    "keys",
+    "trust",
+    "exceptions",
+    "blocked",
+    "contact",
+];
 
 impl Document {
     /// The rules of a policy about tags, bytes and trust that can apply in a namespace, without the patterns for others.

@@ -19,6 +19,8 @@ pub(in crate::auth) struct NamespaceRules {
     rules: Vec<Prepared>,
     exempt: Vec<Subject>,
     is_suspended: bool,
+    /// Empty while the namespace is suspended, because its team has left.
+    pub(in crate::auth) contact: String,
 }
 
 impl NamespaceRules {
@@ -108,7 +110,8 @@ impl Rules {
             rules.push(Prepared { is_assignment: true, ..prepare(rule) });
         }
 
-        Arc::new(NamespaceRules { version: document.version, rules, exempt, is_suspended })
+        let contact = if is_suspended { String::new() } else { document.contact };
+        Arc::new(NamespaceRules { version: document.version, rules, exempt, is_suspended, contact })
     }
 
     pub(in crate::auth) fn add_document(&mut self, namespace: String, document: Arc<NamespaceRules>) {

@@ -100,7 +100,9 @@ impl OwnershipChange {
         let present = Document::of_record(in_force.clone());
         let mut document = match self {
             Self::Create { .. } | Self::Delete => Document::default(),
-            Self::Transfer { keep_team: false, .. } => Document { rules: Vec::new(), ..present },
+            Self::Transfer { keep_team: false, .. } => {
+                Document { rules: Vec::new(), contact: String::new(), ..present }
+            }
             Self::Transfer { keep_team: true, .. } | Self::SetQuota { .. } => present,
             // Blocked images must stay blocked until they are gone.
             Self::BeginDeletion => Document { trust: present.trust, ..Document::default() },

@@ -1,9 +1,11 @@
 //! Paths of the web page and of its API.
 
 use crate::http::v2::endpoint::PathError;
-use flotilla_proto::admin::{ask::Ask, operations::Operation};
-use flotilla_proto::oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName};
-use flotilla_proto::trust::TEXT_BYTES_MAX;
+use flotilla_proto::{
+    admin::{ask::Ask, operations::Operation},
+    oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName},
+    trust::TEXT_BYTES_MAX,
+};
 use percent_encoding::percent_decode_str;
 
 /// Subject of a request.
@@ -27,6 +29,7 @@ pub(super) enum Target {
 }
 
 pub(super) enum Work {
+    OwnAccess,
     Namespaces,
     /// With the name of the tab.
     Namespace(String, String),
@@ -44,6 +47,7 @@ impl Work {
     fn of(path: &str) -> Result<Option<Self>, PathError> {
         let (kind, rest) = path.split_once('/').unwrap_or((path, ""));
         Ok(Some(match kind {
+            "me" if rest.is_empty() => Self::OwnAccess,
             "namespaces" if rest.is_empty() => Self::Namespaces,
             "namespaces" => {
                 let (name, tab) = rest.split_once('/').unwrap_or((rest, ""));
@@ -171,7 +175,7 @@ impl Target {
             | Self::Scan(None)
             | Self::Running(_)
             | Self::Operation(_)
-            | Self::Work(Work::Namespaces | Work::Namespace(..))
+            | Self::Work(Work::OwnAccess | Work::Namespaces | Work::Namespace(..))
             | Self::Robots(_)
             | Self::Logins
             | Self::EndLogin => None,

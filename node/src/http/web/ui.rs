@@ -18,9 +18,12 @@ use crate::{
         v2::endpoint::PathError,
     },
     registry,
-    web::{Frame, assets, forms, logins, robots},
+    web::{Frame, Slots, assets, forms, logins, own_access, robots},
 };
-use flotilla_proto::{admin::namespaces::namespace_of, oci::RepositoryName};
+use flotilla_proto::{
+    admin::{namespaces::namespace_of, own_access::GetOwnAccess},
+    oci::RepositoryName,
+};
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use std::time::Duration;
 
@@ -48,11 +51,14 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     };
     let (prefix, host) = (call.origin.prefix.to_owned(), call.origin.authority.to_owned());
     let frame = Frame { prefix, host, here, has_users: call.has_users(), has_api: call.web.api, ..Frame::default() };
-    let mut visit = Visit { call, is_post, frame };
-    let response = match visit.answer(path, target).await {
+    let contact_of_registry = call.front.access().policy().contact().map(str::to_owned);
+    let mut visit = Visit { call, is_post, frame, slots: Slots { contact_of_registry, ..Slots::default() } };
+    let mut response = match visit.answer(path, target).await {
         Ok(response) => response,
         Err(error) => visit.fail(&error, repository.as_ref()).await,
     };
+    visit.fill_slots(&mut response);
+
     // The browser signs out whatever fails here.
     let signs_out = path == SIGN_OUT && is_post && call.is_from_our_page() == Some(true);
     Ok(if signs_out { call.with_login(response, &visit.frame, "", Duration::ZERO) } else { response })
@@ -73,6 +79,7 @@ struct Visit<'a> {
     call: &'a Call<'a>,
     is_post: bool,
     frame: Frame,
+    slots: Slots,
 }
 
 impl Visit<'_> {
@@ -123,6 +130,7 @@ impl Visit<'_> {
         call.front.enter(call.head, &caller, target.repository()).await?;
         self.frame.stale = if let Target::Read(Read::Cluster) = target { fresh.unwrap_or_default() } else { fresh? };
         if let Some(name) = target.repository() {
+            self.slots.contact_of_namespace = policy.contact_of(&caller, name).map(str::to_owned);
             self.check_deletes(&caller, name);
             let is_writable = |grant| call.front.registry().check_write(&grant).is_ok();
             self.frame.pushes = call.grant::<Push>(&caller, name).is_ok_and(is_writable) && self.frame.stale.is_none();
@@ -156,6 +164,10 @@ impl Visit<'_> {
     async fn work(&self, caller: &Caller, work: Work, form: Query<'_>) -> Result<Response<Body>, Error> {
         let page = Page { call: self.call, caller, frame: &self.frame, form, is_post: self.is_post };
         match work {
+            Work::OwnAccess => {
+                let access = page.ask(GetOwnAccess::default()).await?;
+                page.show(None, move |frame, _| own_access::page(frame, &access)).await
+            }
             Work::Namespaces => page.namespaces().await,
             Work::Namespace(name, tab) => page.namespace(&name, &tab).await,
             Work::About(name) => page.about(&name).await,
@@ -164,6 +176,14 @@ impl Visit<'_> {
             Work::Tag(name) => page.tag(name.as_str()).await,
             Work::Rollback(name) => page.rollback(name.as_str()).await,
             Work::Chart(name, digest) => page.chart(name.as_str(), digest).await,
+        }
+    }
+
+    fn fill_slots(&self, response: &mut Response<Body>) {
+        let is_page =
+            response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
+        if is_page && let Body::Full(Some(page)) = response.body_mut() {
+            *page = self.slots.fill(&String::from_utf8_lossy(page)).into();
         }
     }
 

@@ -31,6 +31,7 @@ fn comparable(policy: &wire::Policy) -> wire::Policy {
         text: content(policy).to_owned(),
         suspensions: policy.suspensions.clone(),
         assignment: policy.assignment.clone(),
+        contact: policy.contact.clone(),
         ..Default::default()
     }
 }
@@ -40,6 +41,7 @@ pub(crate) fn drop_level_6_fields(copy: &mut site::AccessCopy) {
     for policy in copy.documents.iter_mut().flat_map(|named| &mut named.document).chain(&mut copy.policy) {
         policy.suspensions.clear();
         policy.assignment = None;
+        policy.contact.clear();
         policy.keep.iter_mut().flat_map(|keep| &mut keep.retention).for_each(|rule| rule.counts = None);
         for signer in policy.trust.iter_mut().flat_map(|trust| &mut trust.keys).flat_map(|key| &mut key.keyless) {
             signer.source_repository.clear();

@@ -29,7 +29,7 @@ impl Form {
         let names = sections::ALL.iter().flat_map(|section| section.fields).map(|field| field.name);
         Self(
             names
-                .chain(["action", "version", "remove"])
+                .chain(["action", "version", "remove", "contact"])
                 .map(|name| (name, field(name)))
                 .filter(|(_, value)| !value.is_empty())
                 .collect(),
@@ -46,6 +46,11 @@ impl Form {
 
     /// The document with one item more or less. Its plan finds the mistakes.
     pub(crate) fn apply(&self, namespace: &str, mut document: Value) -> Result<Value, &'static str> {
+        if self.get("action") == "contact" {
+            document["contact"] = self.get("contact").into();
+            return Ok(document);
+        }
+
         let section = self.section().ok_or(INCOMPLETE)?;
         let empty = if section.key == "keys" { json!({}) } else { json!([]) };
         match (document.as_object_mut().ok_or(INCOMPLETE)?.entry(section.key).or_insert(empty), self.get("remove")) {
@@ -100,6 +105,10 @@ impl Form {
 
     /// Reduces a plan to what this form causes. Returns false for a change of the members that has no warning.
     pub(crate) fn needs_preview(&self, plan: &mut Plan) -> bool {
+        if self.get("action") == "contact" {
+            return false;
+        }
+
         let tab = self.section().map(|section| section.tab);
         if !matches!(tab, Some(Tab::Retention | Tab::Immutable)) {
             plan.removals = None;

@@ -115,6 +115,7 @@ impl Page<'_> {
             }
             div.stack {
                 @for section in sections::ALL.iter().filter(|section| section.tab == self.tab) { (self.section(section)) }
+                @if self.tab == Tab::Members && self.edits { (self.contact_form()) }
                 @match content {
                     Content::Nothing => {}
                     Content::Robots(robots) => (self.robots(robots)),
@@ -125,6 +126,26 @@ impl Page<'_> {
             }
         };
         frame.page(&title, &content)
+    }
+
+    fn contact_form(&self) -> Markup {
+        let was_refused = self.form.get("action") == "contact";
+        let stored = self.settings.document["contact"].as_str().unwrap_or_default();
+        html! {
+            form.card id="contact" method="post" action=(self.path()) {
+                h2 { "Contact" }
+                div.text {
+                    input type="hidden" name="action" value="contact";
+                    input type="hidden" name="version" value=(self.settings.version);
+                    label {
+                        "Address, channel or link"
+                        input type="text" name="contact" value=(if was_refused { self.form.get("contact") } else { stored });
+                        small { "Refusals and pages show it to everybody who may pull here." }
+                    }
+                    div.buttons { button.btn { "Set the contact" } }
+                }
+            }
+        }
     }
 
     fn path(&self) -> String {

@@ -25,7 +25,7 @@ const ENUMS: [(&str, &[&str]); 4] = [
 const CHANGE_NOTHING: &str = "Route::Root Route::Probe Route::Token Route::Site Route::Blocks Route::Search Route::Ui Route::Api \
     Route::Endpoint Route::Moved Route::Nothing Endpoint::Base Endpoint::Catalog Endpoint::Discover Endpoint::Tags \
     Endpoint::Referrers Target::Read Target::Change Target::Stored Target::Robots Target::Operation Target::Work Work::Namespaces \
-    Work::Chart Kind::GetSurvey Kind::GetInventory Kind::GetScan";
+    Work::Chart Work::OwnAccess Kind::GetSurvey Kind::GetInventory Kind::GetScan";
 
 /// The variant, the request, its body, and what a caller needs, with `|` between alternatives. `DIGEST` is in no repository, and
 /// no request changes anything that a later one sees.

@@ -1,0 +1,37 @@
+//! The page with the reader's own groups and rights.
+
+use super::{Frame, slots, words::number};
+use flotilla_client::text::visible;
+use flotilla_proto::admin::own_access::OwnAccess;
+use maud::{Markup, html};
+
+/// Its path after `/ui/`.
+pub(crate) const PATH: &str = "-/me";
+
+pub(crate) fn page(frame: &Frame, access: &OwnAccess) -> Markup {
+    let content = html! {
+        div.head { div {
+            h1 { "Your access" }
+            p.facts {
+                @if let Some(name) = &access.name { "Rules know you as " b { (visible(name)) } "." } @else { "You are not signed in." }
+                @if let Some(role) = &access.role { " You are an " b { (role) } " of the registry." }
+            }
+        } }
+        div.two {
+            section.card { h2 { "Rights" } ul.plain {
+                @for entry in &access.rights { li { div {
+                    code { (entry.repositories) } @for right in &entry.rights { " " span.tag { (right) } }
+                    small { "By " (visible(&entry.source)) }
+                    @if let Some(contact) = &entry.contact { small { "Contact: " (slots::address(contact)) } }
+                } } }
+                @if access.rights.is_empty() { li { "No rule gives you access to a repository." } }
+                @if access.more > 0 { li.soft { "and " (number(access.more as u64)) " more" } }
+            } }
+            section.card { h2 { "Groups" } ul.plain {
+                @for group in &access.groups { li { "@" (visible(group)) } }
+                @if access.groups.is_empty() { li { "You are in no group." } }
+            } }
+        }
+    };
+    frame.page("Your access", &content)
+}

@@ -21,7 +21,7 @@ tokio::task_local! {
 pub(crate) enum Refusal {
     #[error("this node is short of {}: try again later, with fewer requests at once", .0.describe())]
     Short(Resource),
-    #[error("the policy allows this caller {} requests in {}", .0.requests, duration(.0.period_ms))]
+    #[error("the policy allows this caller {} requests in {}: try again later, or ask for a higher rate", .0.requests, duration(.0.period_ms))]
     Rate(Rate),
 }
 

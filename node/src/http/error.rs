@@ -1,9 +1,7 @@
 //! Maps errors to HTTP statuses and to the error codes of the specification. The matches that choose a status have no `_` arm, so
 //! that every new error needs an explicit mapping.
 
-use super::body::Body;
-use super::headers;
-use super::v2::endpoint::PathError;
+use super::{body::Body, headers, refusal, v2::endpoint::PathError};
 use crate::{auth, blobstore, metadata, proxy, registry};
 use bytes::Bytes;
 use flotilla_proto::oci::{DigestError, ErrorCode, ManifestError, ReferenceError};
@@ -167,9 +165,17 @@ pub fn respond(error: &Error) -> Response<Body> {
 
 /// Like [`respond`], with this `detail` unless the error has its own.
 pub fn respond_with(error: &Error, detail: Option<serde_json::Value>) -> Response<Body> {
+    respond_saying(error, &message(error, classify(error).0), detail)
+}
+
+/// The same with another message.
+pub(super) fn respond_saying(error: &Error, text: &str, detail: Option<serde_json::Value>) -> Response<Body> {
     let (status, code) = classify(error);
-    let mut response = headers::json(document(error, status, code, detail));
+    let mut response = headers::json(document(error, text, code, detail));
     *response.status_mut() = status;
+    if refusal::is_refusal(error) {
+        refusal::add_text(&mut response, text);
+    }
     let fields = response.headers_mut();
     if matches!(status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
         fields.insert(header::RETRY_AFTER, RETRY_AFTER);
@@ -384,9 +390,8 @@ pub fn message(error: &Error, status: StatusCode) -> String {
 }
 
 /// Response body.
-fn document(error: &Error, status: StatusCode, code: ErrorCode, detail: Option<serde_json::Value>) -> Bytes {
-    let text = message(error, status);
-    let entry = |detail| Entry { code: code.as_str(), message: &text, detail };
+fn document(error: &Error, text: &str, code: ErrorCode, detail: Option<serde_json::Value>) -> Bytes {
+    let entry = |detail| Entry { code: code.as_str(), message: text, detail };
     let errors = match error {
         Error::Registry(registry::Error::ManifestBlobUnknown(missing)) => {
             missing.iter().map(|digest| entry(Some(serde_json::json!({ "digest": digest.to_string() })))).collect()

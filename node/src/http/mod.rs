@@ -24,6 +24,7 @@ pub mod origin;
 mod query;
 mod range;
 mod record;
+mod refusal;
 mod request_info;
 mod route;
 mod router;
@@ -36,8 +37,7 @@ mod v2;
 mod web;
 
 pub use access_log::AccessLog;
-pub use connection::client::Client;
-pub use connection::listener::Listener;
+pub use connection::{client::Client, listener::Listener};
 pub use front::{Front, Setup};
 pub use limits::Limits;
 pub use metrics::Metrics;

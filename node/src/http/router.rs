@@ -13,6 +13,7 @@ use super::{
     origin::Origin,
     query::Query,
     record::Record,
+    refusal::{self, RefusedRequest},
     request_info::RequestId,
     route::{Route, is_read, route},
     token,
@@ -109,8 +110,8 @@ impl Front {
         let pass = admission::pass(self.admission(), head, route);
         let result = pass.scope(self.dispatch(head, route, body, origin, who)).await;
         admission::leave(pass, head, result).await.unwrap_or_else(|error| {
-            let mut response = error::respond(&error);
-            error::report(&error, response.status());
+            let mut response =
+                RefusedRequest { front: self, head, origin, caller: None, repository: None }.respond(&error);
             if response.status() == StatusCode::UNAUTHORIZED
                 && let Some(challenge) = self.access().password_challenge()
             {
@@ -176,7 +177,6 @@ impl Front {
         origin: &Origin<'_>,
         who: &Who,
     ) -> Result<Response<Body>, Error> {
-        let access = self.access();
         let caller = match ollama::ticket_holder(self, head, endpoint, who).await {
             Some(holder) => holder,
             None => self.caller(head, who).await,
@@ -185,12 +185,15 @@ impl Front {
             Ok(caller) => v2::answer(self, head, (endpoint, image), body, caller, origin).await,
             Err(error) => Err((*error).into()),
         };
+        let repository = endpoint.repository();
+        let request = RefusedRequest { front: self, head, origin, caller: caller.as_ref().ok(), repository };
         match result {
             Err(error) if error::is_about_caller(&error) => {
                 debug!("access denied: {}", error::with_causes(&error));
                 let wanted = challenge::wanted(endpoint, head);
-                Ok(challenge::respond(&error, access, origin, &wanted, caller.as_ref().ok()))
+                Ok(challenge::respond(&error, &request, &wanted))
             }
+            Err(error) if refusal::is_refusal(&error) => Ok(request.respond(&error)),
             result => result,
         }
     }

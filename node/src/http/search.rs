@@ -8,6 +8,7 @@ use super::{
     error::{self, Error},
     headers,
     query::Query,
+    refusal::RefusedRequest,
     route::is_read,
     v2::endpoint::PathError,
 };
@@ -40,7 +41,8 @@ pub(super) async fn answer(
     };
     match result {
         Err(error) if error::is_about_caller(&error) => {
-            Ok(challenge::respond(&error, front.access(), origin, &[Resource::catalog()], caller.as_ref().ok()))
+            let request = RefusedRequest { front, head, origin, caller: caller.as_ref().ok(), repository: None };
+            Ok(challenge::respond(&error, &request, &[Resource::catalog()]))
         }
         result => result,
     }

@@ -169,6 +169,7 @@ impl StatelessFront {
         });
         *response.status_mut() = status;
         *response.headers_mut() = headers;
+        super::refusal::set_status_line(&mut response);
         Ok(response)
     }
 

@@ -81,10 +81,10 @@ pub enum Error {
     #[error("{0} is an image of another registry, which this one caches: push to a local name (proxy.local)")]
     Cached(RepositoryName),
     /// The registry is read-only.
-    #[error("the registry is in read-only mode")]
+    #[error("the registry is in read-only mode; try again after its maintenance")]
     ReadOnly,
     /// The operator has not enabled deletes.
-    #[error("deletes are disabled")]
+    #[error("deletes are disabled; an operator can set storage.delete.enabled")]
     DeletesDisabled,
     /// The metadata could not be read or changed.
     #[error("the metadata store failed")]

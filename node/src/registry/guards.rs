@@ -147,7 +147,12 @@ fn build_caches(view: &View, id: RepositoryId, tags: &[String]) -> Result<Vec<By
 }
 
 fn check_right<K>(grant: &Grant<K>, tag: &str) -> Result<(), Error> {
-    let refusal = || format!("your rights in {} are for other tags than {tag}", grant.repository());
+    let refusal = || {
+        format!(
+            "your rights in {} are for other tags than {tag}: choose one of those, or ask its owners",
+            grant.repository()
+        )
+    };
     grant.has_tag(tag).then_some(()).ok_or_else(|| Error::Forbidden(refusal()))
 }
 
@@ -159,6 +164,6 @@ fn check_tag<K>(rules: &Rules, grant: &Grant<K>, tag: &str) -> Result<(), Error>
     let rule = rules.immutable_origin(rule);
     let document = if rule.namespace.is_none() { " of the policy" } else { "" };
     Err(Error::Forbidden(format!(
-        "the tag {name}:{tag} is immutable and cannot be moved or deleted (immutable {rule}{document})"
+        "the tag {name}:{tag} is immutable and cannot be moved or deleted (immutable {rule}{document}): push under another tag"
     )))
 }

@@ -64,7 +64,7 @@ async fn a_kubelet_pulls_without_a_pull_secret_and_running_images_are_kept() {
     assert!(kube.sh(&format!("{}; {wait}; kubectl -n pay logs pay", run("pay"))).await.contains("registry flotilla v"));
     kube.sh(&run("web")).await;
     let said = kube.until("kubectl -n pay get pod web -o jsonpath='{..waiting.message}' | grep -i 'failed to'").await;
-    assert!(said.contains("insufficient_scope"), "{said}");
+    assert!(said.contains("k8s:pay/default may not pull from web/app"), "{said}");
     assert!(kube.sh("kubectl logs flotilla-0").await.contains("k8s:pay/default"));
     book.close();
 

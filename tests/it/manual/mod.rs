@@ -16,11 +16,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Messages in `troubleshooting.md` that come from docker. `production` makes it print them.
 const OF_DOCKER: [&str; 2] = ["server gave HTTP response to HTTPS client", "certificate signed by unknown authority"];
 /// The same for skopeo and podman, which share their code.
-const OF_SKOPEO: [&str; 3] = [
-    "invalid username/password",
-    "unauthorized: authentication required",
-    "requested access to the resource is denied",
-];
+const OF_SKOPEO: [&str; 1] = ["invalid username/password"];
 
 /// The files with this extension below a folder of the repository.
 fn files(folder: &Path, extension: &str) -> Vec<PathBuf> {

@@ -154,7 +154,8 @@ async fn usual_tasks(book: &Book, place: &Place) {
 
 /// skopeo prints the messages that `troubleshooting.md` quotes.
 async fn refusals_of_skopeo(place: &Place) {
-    let [wrong_password, without_public_rule, with_public_rule] = OF_SKOPEO;
+    let [wrong_password] = OF_SKOPEO;
+    let missing_right = "bob may not pull from or push to pya/api: check the name";
     let refusal = async |arguments: &str| {
         let printed = place.sh(&format!("! skopeo --insecure-policy {arguments} 2>&1")).await;
         printed.unwrap()
@@ -165,7 +166,7 @@ async fn refusals_of_skopeo(place: &Place) {
     for (arguments, message) in [
         (format!("inspect --no-creds docker://{REGISTRY}/pay/api:v1"), "authentication is required"),
         (format!("login --authfile logins.json -u bob -p wrong {REGISTRY}"), wrong_password),
-        (push.clone(), without_public_rule),
+        (push.clone(), missing_right),
     ] {
         let printed = refusal(&arguments).await;
         assert!(printed.contains(message), "{arguments}: {printed}");
@@ -173,7 +174,8 @@ async fn refusals_of_skopeo(place: &Place) {
 
     edit_policy(place, "$authenticated", "$all");
     place.sh("flotillactl policy apply policy.yml").await.unwrap();
-    wait_for(with_public_rule, LIMIT, || async { refusal(&push).await.contains(with_public_rule).then_some(()) }).await;
+    let printed = refusal(&push).await;
+    assert!(printed.contains(missing_right), "{printed}");
 }
 
 /// docker trusts every registry on a loopback address, so these are at an address of a network namespace.

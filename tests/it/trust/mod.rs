@@ -3,6 +3,7 @@
 mod engines;
 mod events;
 mod keyless;
+mod messages;
 mod scans;
 mod signatures;
 

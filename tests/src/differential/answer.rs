@@ -82,6 +82,14 @@ impl Answer {
                 add(name, sorted_scopes(&values.join(" | ")));
             }
         }
+        // The description is a property of its own, so that the rest of the challenge must still be equal.
+        if let Some((before, rest)) =
+            self.header("www-authenticate").and_then(|text| text.split_once(",error_description=\""))
+            && let Some((description, after)) = rest.split_once('"')
+        {
+            add("www-authenticate", sorted_scopes(&format!("{before}{after}")));
+            add("error-description", description.to_owned());
+        }
         if self.header("docker-upload-uuid").is_some() {
             add("docker-upload-uuid", "present".into());
         }

@@ -100,10 +100,10 @@ fn token(material: &Material) -> Group {
         manifest().bearer(&pull),
         manifest().bearer(&named),
         get("/v2/").bearer(&pull),
-        post("/v2/team/app/blobs/uploads/").bearer(&pull),
-        delete(format!("/v2/team/app/manifests/{}", material.image.digest)).bearer(&pull),
-        manifest().bearer(&other),
-        get("/v2/team/absent/tags/list").bearer(&other),
+        post("/v2/team/app/blobs/uploads/").bearer(&pull).rule("refusal-text"),
+        delete(format!("/v2/team/app/manifests/{}", material.image.digest)).bearer(&pull).rule("refusal-text"),
+        manifest().bearer(&other).rule("refusal-text"),
+        get("/v2/team/absent/tags/list").bearer(&other).rule("refusal-text"),
         post(format!("/v2/team/other/blobs/uploads/?mount={}&from=team/app", material.layer.digest))
             .bearer(&other)
             .rule("mount-without-pull"),

@@ -121,7 +121,10 @@ async fn a_rule_can_give_rights_for_some_tags() {
         (Method::DELETE, "latest".to_owned()),
         (Method::DELETE, digest.to_string()),
     ] {
-        assert!(denied(cluster.by("ann", method, &path(&reference), &body).await).ends_with("other tags than latest"));
+        assert!(
+            denied(cluster.by("ann", method, &path(&reference), &body).await)
+                .ends_with("other tags than latest: choose one of those, or ask its owners")
+        );
     }
     cluster.by("ann", Method::GET, &path("latest"), "").await.expect(200);
     cluster.by("ann", Method::DELETE, &path("dev"), "").await.expect(202);

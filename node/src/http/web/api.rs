@@ -6,10 +6,19 @@ use super::{
     operations,
     target::{Read, RobotAction, Target},
 };
-use crate::auth::{Caller, Resource, people::Freshness};
-use crate::http::error::{self, Error};
-use crate::http::{body::Body, challenge, query::Query, route::is_read, v2::endpoint::PathError};
-use crate::web::assets::OPENAPI;
+use crate::{
+    auth::{Caller, Resource, people::Freshness},
+    http::{
+        body::Body,
+        challenge,
+        error::{self, Error},
+        query::Query,
+        refusal::RefusedRequest,
+        route::is_read,
+        v2::endpoint::PathError,
+    },
+    web::assets::OPENAPI,
+};
 use http::{Method, Response};
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -52,7 +61,14 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     }
     let action = if matches!(target, Target::Change(..)) { "delete" } else { "pull" };
     let wanted = target.repository().map_or_else(Resource::catalog, |name| Resource::repository(name, &[action]));
-    Ok(challenge::respond(&error, call.front.access(), call.origin, &[wanted], caller.as_ref().ok()))
+    let request = RefusedRequest {
+        front: call.front,
+        head: call.head,
+        origin: call.origin,
+        caller: caller.as_ref().ok(),
+        repository: target.repository(),
+    };
+    Ok(challenge::respond(&error, &request, &[wanted]))
 }
 
 async fn run(call: &Call<'_>, caller: &Caller, target: &Target) -> Result<Response<Body>, Error> {

@@ -447,6 +447,14 @@ pub const RULES: &[Rule] = &[
         ],
     },
     Rule {
+        id: "refusal-text",
+        request: "a token that lacks a right",
+        theirs: "a challenge without a description",
+        ours: "the challenge has an `error_description`",
+        why: "some clients print only this text",
+        changes: &[change("error-description", "-", "*")],
+    },
+    Rule {
         id: "upload-scope",
         request: "`GET` of an upload",
         theirs: "asks for `pull`",

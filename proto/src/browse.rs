@@ -255,6 +255,8 @@ pub struct Image {
     pub kept: Option<Kept>,
     #[serde(default)]
     pub history: Vec<Former>,
+    #[serde(default)]
+    pub former_images: BTreeMap<String, FormerImage>,
     pub trust: Option<Trust>,
     pub state: Option<ImageState>,
 }
@@ -273,6 +275,13 @@ pub struct Former {
     pub digest: String,
     pub set: Stamp,
     pub exists: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct FormerImage {
+    pub tags: Vec<String>,
+    pub state: Option<ImageState>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

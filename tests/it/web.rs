@@ -4,6 +4,7 @@ mod api;
 mod browser;
 mod daily;
 mod foreign;
+mod guidance;
 mod hostile;
 mod logins;
 mod namespaces;

@@ -327,6 +327,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::ListWebhooks(_)
         | Ask::GetDescription(_)
         | Ask::GetChart(_)
+        | Ask::PlanTag(_)
         | Ask::GetOwnAccess(_)
         | Ask::SearchFindings(_)
         | Ask::GetPolicy(_)

@@ -11,11 +11,12 @@ use flotilla_proto::{
     admin::{
         Refused,
         keeping::{DeletedRepository, UndeleteRepository},
-        repositories::{Description, SetDescription, TagImage},
+        repositories::{Description, PlanTag, SetDescription, TagImage},
     },
     browse::Time,
     metadata::changes::UndeleteRepositoryOutcome,
     oci::{Digest, ImageName, Selector},
+    trust::ImageState,
     wire::metadata as wire,
 };
 use tracing::info;
@@ -33,6 +34,14 @@ impl Desk {
     pub(super) async fn describe(&self, SetDescription { repository, text, replaces }: SetDescription) -> Result<()> {
         self.view_with_namespaces().await?;
         self.registry().describe(&self.grant(&repository).await?, text, replaces).await.map_err(refusal)
+    }
+
+    pub(super) async fn plan_tag(&self, PlanTag { from, to }: PlanTag) -> Result<ImageState> {
+        let source: ImageName = names::parse(&from, "image")?;
+        let target: ImageName = names::parse(&to, "image")?;
+        let digest = names::image(&self.view().await?, &source)?;
+        let source = self.permit(source.repository)?;
+        self.registry().state_after_promotion(&source, digest, &self.permit(target.repository)?).await.map_err(refusal)
     }
 
     pub(super) async fn tag(&self, TagImage { from, to, replace }: TagImage) -> Result<Digest> {

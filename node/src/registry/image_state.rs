@@ -49,6 +49,29 @@ impl Registry {
         top: Digest,
         tag: Option<&str>,
     ) -> Result<ImageState, Error> {
+        let rules = self.trust_rules(&self.0.metadata.view()?, grant.repository().as_str())?;
+        self.state_under(&rules, grant, top, tag).await
+    }
+
+    /// The state that an image would have in `target`, with the scan and the signatures that it has in `source`.
+    pub(crate) async fn state_after_promotion(
+        &self,
+        source: &Grant<Pull>,
+        digest: Digest,
+        target: &Grant<Pull>,
+    ) -> Result<ImageState, Error> {
+        let target = target.repository().as_str();
+        let rules = self.trust_rules(&self.0.metadata.view()?, target)?.as_if_in(target);
+        self.state_under(&rules, source, digest, None).await
+    }
+
+    async fn state_under(
+        &self,
+        rules: &InForce,
+        grant: &Grant<Pull>,
+        top: Digest,
+        tag: Option<&str>,
+    ) -> Result<ImageState, Error> {
         let view = self.0.metadata.view()?;
         let name = grant.repository();
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
@@ -58,7 +81,6 @@ impl Registry {
         if view.has_running(name.as_str())? {
             state.runs = runs_in(&view, name, &Reference::Digest(top))?;
         }
-        let rules = self.trust_rules(&view, name.as_str())?;
         let has_scanner =
             view.cluster()?.scanning.is_some() || rules.rules_for(name.as_str()).any(|rule| rule.severity.is_some());
         drop(view);
@@ -67,7 +89,7 @@ impl Registry {
         }
 
         let mut assessment =
-            Assessment { registry: self, grant, id, rules: &rules, has_scanner, top, state, platforms: Vec::new() };
+            Assessment { registry: self, grant, id, rules, has_scanner, top, state, platforms: Vec::new() };
         match timeout(LIMIT, assessment.add_all()).await {
             Ok(Ok(true)) => assessment.state.signed_by = timeout(LIMIT, assessment.signers()).await.unwrap_or_default(),
             Ok(Ok(false)) => assessment.give_up(format!("it has more than {MANIFESTS_MAX} manifests")),

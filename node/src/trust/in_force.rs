@@ -51,6 +51,18 @@ impl InForce {
         self.sets().any(|(_, set)| !set.blocked.is_empty()) || self.rules_for(repository).next().is_some()
     }
 
+    /// Rules that judge an image of any repository as if it were in this one. They keep their numbers.
+    pub(crate) fn as_if_in(&self, repository: &str) -> Self {
+        let mut moved = self.clone();
+        for set in once(Arc::make_mut(&mut moved.policy)).chain(moved.document.as_mut().map(|(_, set)| set)) {
+            let of_rules = set.rules.iter_mut().map(|rule| &mut rule.repositories);
+            for patterns in of_rules.chain(set.exceptions.iter_mut().map(|exception| &mut exception.repositories)) {
+                *patterns = if names(patterns, repository) { vec!["**".to_owned()] } else { Vec::new() };
+            }
+        }
+        moved
+    }
+
     /// The same rules for an image that may still get its scan and its signature.
     pub(crate) fn for_young_images(&self) -> Self {
         let mut lenient = self.clone();

@@ -1,8 +1,11 @@
 //! Page of an image or artifact, and of its manifest and configuration.
 
-use super::frame::{command, label, suffix, tab};
-use super::words::{ago, by, command_line, count, number, pull, short, size};
-use super::{Frame, findings, trust};
+use super::{
+    Frame, findings,
+    frame::{command, label, suffix, tab},
+    trust,
+    words::{ago, by, command_line, count, number, pull, short, size},
+};
 use crate::{registry::browse::Document, trust::report::is_link};
 use flotilla_client::text::visible;
 use flotilla_proto::browse::{Config, Content, Image};
@@ -213,6 +216,10 @@ fn history(frame: &Frame, image: &Image) -> Markup {
                     a href={ (frame.path(&image.repository)) "@" (former.digest) } { code { (short(&former.digest)) } }
                 } @else {
                     code { (short(&former.digest)) } " (deleted)"
+                }
+                @if let Some(known) = image.former_images.get(&former.digest) {
+                    @if let Some(state) = &known.state { (trust::marks(state)) }
+                    @if !known.tags.is_empty() { small { "has the tags " (known.tags.join(", ")) } }
                 }
                 small { "pushed " (ago(former.set.at)) " by " (by(&former.set)) }
             }

@@ -415,7 +415,7 @@ components:
     Image:
       description: An image or artifact. Texts are cut after about 240 bytes, and lists after 20 or 30 items.
       type: object
-      required: [repository, tag, digest, media_type, pushed, platforms, content, annotations, attached, tags, tag_count, indexes, subject, pulled, runs, kept, history, trust, state]
+      required: [repository, tag, digest, media_type, pushed, platforms, content, annotations, attached, tags, tag_count, indexes, subject, pulled, runs, kept, history, former_images, trust, state]
       properties:
         repository: {type: string}
         tag: {type: [string, 'null']}
@@ -434,6 +434,7 @@ components:
         runs: {$ref: '#/components/schemas/Runs'}
         kept: {oneOf: [{$ref: '#/components/schemas/Kept'}, {type: 'null'}], description: 'Null unless a rule of the policy names the tag, or retention or collection would remove the untagged image.'}
         history: {type: array, items: {$ref: '#/components/schemas/Former'}, description: 'Up to 10 earlier targets of the tag, newest first.'}
+        former_images: {type: object, additionalProperties: {$ref: '#/components/schemas/FormerImage'}, description: 'Those of them that still exist, by digest.'}
         trust: {oneOf: [{$ref: '#/components/schemas/Trust'}, {type: 'null'}], description: 'Of the chosen platform; null without a trust rule and without a scan.'}
         state: {$ref: '#/components/schemas/State'}
     Kept:
@@ -539,7 +540,7 @@ components:
         totals: {$ref: '#/components/schemas/Counts'}
         running: {type: integer, description: 'Number of the matching images that run. totals has all, by their worst match.'}
         coverage: {$ref: '#/components/schemas/Searched'}
-        uncertain: {type: integer, description: 'The sum of coverage.unreadable and coverage.pending on the first page, and 0 on all others.'}
+        uncertain: {type: integer, description: 'The sum of coverage.unreadable and coverage.pending on the first page (plus 1 if it is cut), and 0 on all others.'}
         unscanned: {type: integer, description: 'The same for coverage.unscanned.'}
         next: {$ref: '#/components/schemas/Next'}
     Group:
@@ -605,6 +606,13 @@ components:
       required: [recorded]
       properties:
         recorded: {type: boolean, description: 'False if the image has a result that is newer, or as new as a failure.'}
+    FormerImage:
+      description: The present tags and state of an earlier target.
+      type: object
+      required: [tags, state]
+      properties:
+        tags: {type: array, items: {type: string}, description: 'Up to 20.'}
+        state: {$ref: '#/components/schemas/State'}
     Former:
       description: An earlier target of a tag.
       type: object

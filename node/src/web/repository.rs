@@ -1,11 +1,20 @@
 //! Pages of daily work in a repository: its description, a new tag, a rollback, a chart, and its deletion.
 
-use super::words::{count, short, size, until};
-use super::{Frame, frame::alert, lists, markdown};
+use super::{
+    Frame,
+    frame::alert,
+    lists, markdown,
+    words::{count, sentence, short, size, until},
+};
 use flotilla_client::text::visible;
-use flotilla_proto::admin::keeping::{DeletedRepository, Rollback};
-use flotilla_proto::admin::repositories::{Chart, Description};
-use flotilla_proto::{browse::Repository, oci::Digest};
+use flotilla_proto::{
+    admin::{
+        keeping::{DeletedRepository, Rollback},
+        repositories::{Chart, Description},
+    },
+    browse::Repository,
+    oci::Digest,
+};
 use maud::{Markup, html};
 
 /// `typed` is the text that could not be saved.
@@ -94,11 +103,19 @@ pub(crate) struct NewTag {
     pub(crate) digest: Digest,
     pub(crate) repository: String,
     pub(crate) tag: String,
+    pub(crate) replace: bool,
+    /// Set if the image would be blocked there. Sending the same target again confirms it.
+    pub(crate) warning: Option<String>,
 }
 
-pub(crate) fn tag(frame: &Frame, NewTag { source, digest, repository, tag }: &NewTag, failure: Option<&str>) -> Markup {
+pub(crate) fn tag(frame: &Frame, typed: &NewTag, failure: Option<&str>) -> Markup {
+    let NewTag { source, digest, repository, tag, replace, warning } = typed;
     let fields = html! {
         (alert(failure))
+        @if let Some(warning) = warning {
+            p.note.bad role="alert" { (sentence(warning)) }
+            input type="hidden" name="confirmed" value={ (repository) ":" (tag) };
+        }
         input type="hidden" name="digest" value=(digest);
         label {
             "Repository"
@@ -106,7 +123,7 @@ pub(crate) fn tag(frame: &Frame, NewTag { source, digest, repository, tag }: &Ne
             small { "To promote the image, name another one. Its platforms and signatures go with it." }
         }
         label { "Tag" input type="text" name="tag" value=(tag) spellcheck="false" required; }
-        label { input type="checkbox" name="replace"; " Replace the tag if it exists" }
+        label { input type="checkbox" name="replace" checked[*replace]; " Replace the tag if it exists" }
     };
     let title = format!("Tag {source}@{}", short(&digest.to_string()));
     question(
@@ -115,12 +132,17 @@ pub(crate) fn tag(frame: &Frame, NewTag { source, digest, repository, tag }: &Ne
         &format!("-/tag/{source}"),
         &format!("{source}@{digest}"),
         &fields,
-        &html! { button.btn.main { "Set the tag" } },
+        &html! { button.btn.main { "Set the tag" @if warning.is_some() { " anyway" } } },
     )
 }
 
-pub(crate) fn rollback(frame: &Frame, Rollback { repository, tag, from, to }: &Rollback) -> Markup {
+pub(crate) fn rollback(
+    frame: &Frame,
+    Rollback { repository, tag, from, to }: &Rollback,
+    warning: Option<&str>,
+) -> Markup {
     let fields = html! {
+        @if let Some(warning) = warning { p.note.bad { (sentence(warning)) } }
         p { "The tag will point to " code { (short(to)) } " in place of " code { (short(from)) } ". Another rollback undoes this." }
         @for (name, value) in [("tag", tag), ("from", from), ("to", to)] { input type="hidden" name=(name) value=(value); }
     };

@@ -26,7 +26,7 @@ use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNam
 use super::replication::{
     self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
 };
-use super::repositories::{self, GetChart, GetDescription, SetDescription, TagImage};
+use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescription, TagImage};
 use super::running::{ForgetSource, ListSources, Source};
 use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
 use super::{
@@ -34,7 +34,7 @@ use super::{
     Undeleted, Upgrade, Verification, Verify, Why, Workers,
 };
 use crate::browse::{Image, Images, Order, Repositories};
-use crate::trust::Affected;
+use crate::trust::{Affected, ImageState};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 /// A request, and the type of its response.
@@ -203,6 +203,7 @@ asks! {
     SetNamespaceQuota => NamespaceChange, changes, [Admin];
     SearchFindings => Ranking, reads, [List];
     GetOwnAccess => OwnAccess, reads, [Login];
+    PlanTag => ImageState, reads, [Pull(from), Push(to)];
 }
 
 impl Ask {

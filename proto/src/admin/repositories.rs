@@ -19,6 +19,17 @@ pub struct TagImage {
     pub replace: bool,
 }
 
+/// Asks for the state that an image would have under the trust rules of a repository, before a promotion or a rollback.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct PlanTag {
+    /// The image, like `dev/api:v1` or `dev/api@sha256:…`.
+    pub from: String,
+    /// Repository and tag, like `prod/api:v1`.
+    pub to: String,
+}
+
 /// Asks for the description of a repository.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

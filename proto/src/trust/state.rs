@@ -54,6 +54,16 @@ impl fmt::Display for ScanState {
 }
 
 impl ImageState {
+    /// The warning before the tag `image` is set to an image in this state, if its pulls would or may fail.
+    pub fn warning_for(&self, image: &str) -> Option<String> {
+        let reason = self.reason.as_deref().unwrap_or_default();
+        match self.pull {
+            Admission::Served | Admission::Warned => None,
+            Admission::Unknown => Some(format!("pulls of {image} may fail: {reason}")),
+            Admission::Blocked => Some(format!("pulls of {image} will be blocked by {reason}")),
+        }
+    }
+
     /// True if views may say "no findings": every platform has a whole scan without any, and can be pulled.
     pub fn is_clean(&self) -> bool {
         self.findings == Some(Counts::default()) && self.pull <= Admission::Warned

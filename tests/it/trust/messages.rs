@@ -25,9 +25,9 @@ const PUBLIC_RULE: &str = "  - {repositories: 'public/**', users: $all, rights: 
 const REFUSALS: [[&str; 4]; 9] = [
     ["pull", "hidden/app", "carol may not pull from hidden/app: check the name", "#registry"],
     ["pull", "absent/app", "carol may not pull from absent/app: check the name", "#registry"],
-    ["push", "hidden/app", "hidden/app: check the name, or ask its owners for the right", "#registry"],
+    ["push", "hidden/app", "push to hidden/app: check the name, or ask its owners for the right", "#registry"],
     ["push", "base/app", "carol may not push to base/app", "#base"],
-    ["push", "main/app", "the tag", "#registry"],
+    ["push", "main/app", "your rights in main/app are for other tags than v1", "#registry"],
     ["push", "team/fixed", "is immutable and cannot be moved or deleted", "#team"],
     ["push", "team/full", "ask for a larger quota", "#team"],
     ["pull", "team/leaked", "blocks this image: it has a leaked key", "#team"],
@@ -83,7 +83,7 @@ async fn each_engine_prints_the_cause_of_each_refusal_and_a_contact() {
     let stateless = Stateless::start(std::slice::from_ref(&node.http), 1).await.unwrap();
 
     // With passwords through a stateless node, and with tokens through the load balancer.
-    for (host, rule, scheme) in [(&stateless.nodes[0].http, "", "Basic"), (&balancer.address, PUBLIC_RULE, "Bearer")] {
+    for (host, rule, scheme) in [(&stateless.nodes[0].http, "", "Basic"), (&balancer.listen, PUBLIC_RULE, "Bearer")] {
         apply(node, format!("{policy}{rule}")).await;
         wait_for("the challenge", LIMIT, || async {
             let answer = node.client().send(Method::GET, "/v2/").await.unwrap();

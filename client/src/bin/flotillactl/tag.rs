@@ -1,8 +1,14 @@
 //! The command `tag`.
 
-use crate::{Node, images::exact, output};
+use crate::{Node, images::exact, output, repository::agrees};
+use anyhow::ensure;
 use clap::Args;
-use flotilla_proto::{admin::repositories::TagImage, oci::ImageName};
+use flotilla_client::admin;
+use flotilla_proto::{
+    admin::repositories::{PlanTag, TagImage},
+    oci::ImageName,
+};
+use std::io::{self, IsTerminal as _};
 
 /// Give an image another tag, or promote it to another repository
 ///
@@ -17,11 +23,40 @@ pub(crate) struct Arguments {
     /// Move the tag if it points to another image
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    check: BlockCheck,
 }
 
-pub(crate) async fn run(node: &Node, Arguments { image, target, replace }: Arguments) -> anyhow::Result<()> {
+// The warning before a tag is set to an image that a trust rule blocks.
+#[derive(Args)]
+pub(crate) struct BlockCheck {
+    /// Do not ask if a trust rule would block the image. Without a terminal, there is only a warning
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl BlockCheck {
+    pub(crate) async fn run(&self, connection: &admin::Node, from: &str, to: &str) -> anyhow::Result<()> {
+        let state = match connection.ask(PlanTag { from: from.to_owned(), to: to.to_owned() }).await {
+            // An older node lacks this request. For any other refusal, the change itself has the better message.
+            Err(admin::Error::Refused { status: 400..=409 | 501, .. }) => return Ok(()),
+            state => state?,
+        };
+        let Some(warning) = state.warning_for(to) else { return Ok(()) };
+
+        output::complain(&format!("warning: {warning}"));
+        if !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal() {
+            ensure!(agrees("Set the tag anyway?")?, "nothing was changed");
+        }
+        Ok(())
+    }
+}
+
+pub(crate) async fn run(node: &Node, Arguments { image, target, replace, check }: Arguments) -> anyhow::Result<()> {
     let to = exact(&target)?.to_string();
-    let digest = node.open()?.ask(TagImage { from: image.to_string(), to: to.clone(), replace }).await?;
+    let connection = node.open()?;
+    check.run(&connection, &image.to_string(), &to).await?;
+    let digest = connection.ask(TagImage { from: image.to_string(), to: to.clone(), replace }).await?;
     node.show(&serde_json::json!({ "image": to, "digest": digest }), |_| {
         output::line(&format!("{to} points to {}", output::short(&digest)))
     })

@@ -9,7 +9,7 @@ use flotilla_proto::{
     admin::{
         ask::{DeleteRepository, ListImages},
         keeping::{ListDeletedRepositories, Rollback, UndeleteRepository},
-        repositories::{GetChart, GetDescription, SetDescription, TagImage},
+        repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
     },
     browse::Repository,
     oci::{Digest, RepositoryName},
@@ -68,30 +68,45 @@ impl Page<'_> {
     }
 
     pub(super) async fn tag(&self, name: &str) -> Result<Response<Body>, Error> {
-        let typed = pages::NewTag {
+        let mut typed = pages::NewTag {
             source: name.to_owned(),
             digest: self.field("digest").parse()?,
             repository: if self.is_post { self.field("repository") } else { name.to_owned() },
             tag: self.field("tag"),
+            replace: self.form.get("replace").is_some(),
+            warning: None,
         };
         let mut error = None;
         if self.is_post {
-            let to = format!("{}:{}", typed.repository, typed.tag);
-            let request = TagImage {
-                from: format!("{name}@{}", typed.digest),
-                to: to.clone(),
-                replace: self.form.get("replace").is_some(),
-            };
-            // An image may begin with a host, which would be ignored.
-            error = match typed.repository.parse::<RepositoryName>() {
-                Ok(_) => self.ask(request).await.err(),
-                Err(_) => Some(Error::Parameter("write the repository without a host, like prod/api")),
-            };
-            if error.is_none() {
-                return Ok(self.go_to(&to));
+            match self.set_tag(&typed).await {
+                Ok(None) => return Ok(self.go_to(&format!("{}:{}", typed.repository, typed.tag))),
+                Ok(warning) => typed.warning = warning,
+                Err(refusal) => error = Some(refusal),
             }
         }
         self.show(error, move |frame, failure| pages::tag(frame, &typed, failure)).await
+    }
+
+    /// Changes nothing if there is a warning that the user has not seen, and returns that.
+    async fn set_tag(&self, typed: &pages::NewTag) -> Result<Option<String>, Error> {
+        // An image may begin with a host, which would be ignored.
+        if typed.repository.parse::<RepositoryName>().is_err() {
+            return Err(Error::Parameter("write the repository without a host, like prod/api"));
+        }
+        let from = format!("{}@{}", typed.source, typed.digest);
+        let to = format!("{}:{}", typed.repository, typed.tag);
+        if self.field("confirmed") != to
+            && let Some(warning) = self.warning(&from, &to).await?
+        {
+            return Ok(Some(warning));
+        }
+
+        self.ask(TagImage { from, to, replace: typed.replace }).await?;
+        Ok(None)
+    }
+
+    async fn warning(&self, from: &str, to: &str) -> Result<Option<String>, Error> {
+        Ok(self.ask(PlanTag { from: from.to_owned(), to: to.to_owned() }).await?.warning_for(to))
     }
 
     pub(super) async fn rollback(&self, name: &str) -> Result<Response<Body>, Error> {
@@ -103,7 +118,8 @@ impl Page<'_> {
             to: to?.to_string(),
         };
         if !self.is_post {
-            return self.show(None, move |frame, _| pages::rollback(frame, &request)).await;
+            let warning = self.warning(&format!("{name}@{}", request.to), &format!("{name}:{}", request.tag)).await?;
+            return self.show(None, move |frame, _| pages::rollback(frame, &request, warning.as_deref())).await;
         }
         self.ask(request.clone()).await?;
         Ok(self.go_to(&format!("{name}:{}", request.tag)))

@@ -1,15 +1,21 @@
 //! Description of one image or artifact.
 
-use super::attached::{self, attached_to};
-use super::documents::{self, Manifest, Manifests};
-use super::{Browser, Error, NAMED_MAX, configs, indexes_of, last_pull, named, repository, resolve, tags_of};
-use crate::auth::{Everything, Grant, Pull};
+use super::{
+    Browser, Error, NAMED_MAX,
+    attached::{self, attached_to},
+    configs,
+    documents::{self, Manifest, Manifests},
+    indexes_of, last_pull, named, repository, resolve, tags_of,
+};
 use crate::{
+    auth::{Everything, Grant, Pull},
     keeping::{Rules, runs_in},
     metadata::View,
 };
-use flotilla_proto::browse::{self, Content, Former, Image, Layer, Platform};
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, Tag};
+use flotilla_proto::{
+    browse::{self, Content, Former, FormerImage, Image, Layer, Platform},
+    oci::{Digest, Reference, RepositoryName, Tag},
+};
 use futures_util::future::try_join_all;
 
 /// Number of layers that are shown.
@@ -61,6 +67,11 @@ impl Browser {
             try_join_all(image.platforms.iter().map(|platform| self.state(grant, &platform.digest, None))).await?;
         for (platform, state) in image.platforms.iter_mut().zip(states) {
             platform.state = state;
+        }
+
+        let states = try_join_all(image.former_images.keys().map(|digest| self.state(grant, digest, None))).await?;
+        for (former, state) in image.former_images.values_mut().zip(states) {
+            former.state = state;
         }
         Ok(image)
     }
@@ -125,6 +136,7 @@ fn describe(
         runs: runs_in(view, name, &Reference::Digest(digest))?,
         kept: None,
         history: Vec::new(),
+        former_images: Default::default(),
         trust: None,
         state: None,
     };
@@ -145,6 +157,10 @@ fn describe_tag(
         let Some(digest) = Digest::from_bytes(&former.digest) else { continue };
         let (set, exists) = (view.stamp(former.at_wall, former.by), view.manifest(found.id, &digest)?.is_some());
         image.history.push(Former { digest: digest.to_string(), set, exists });
+        if exists {
+            let tags = tags_of(view, found.id, &digest, NAMED_MAX)?;
+            image.former_images.insert(digest.to_string(), FormerImage { tags, state: None });
+        }
     }
     Ok(())
 }

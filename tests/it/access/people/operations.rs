@@ -87,6 +87,7 @@ FindAffected: [list | audit, {finding: CVE-2099-0001}]
 AcceptTag: [admin, {image: "pay/api:v1"}]
 SearchFindings: [list | audit, {by: cve}]
 GetOwnAccess: [login | audit, {}]
+PlanTag: [push | audit, {from: "pay/api:v1", to: "pay/api:v1"}]
 GetCaller: [login | audit, {}]
 ListNamespaces: [login list | audit, {}]
 GetNamespace: [own | audit, {namespace: pay}]
@@ -189,6 +190,8 @@ async fn each_operation_and_route_admits_exactly_its_callers() {
     for (operation, request) in [
         ("TagImage", json!({"from": "hidden/api:v1", "to": "pay/api:v2"})),
         ("TagImage", json!({"from": "pay/api:v1", "to": "hidden/api:v2"})),
+        ("PlanTag", json!({"from": "hidden/api:v1", "to": "pay/api:v2"})),
+        ("PlanTag", json!({"from": "pay/spare:v1", "to": "hidden/api:v2"})),
         ("UndeleteRepository", json!({"name": "pay/api", "new_name": "hidden/new"})),
         ("Explain", json!({"repository": "pay/api", "what": "hidden/api:v1"})),
     ] {

@@ -2,6 +2,9 @@
 //! `tests/run.sh costs` runs them. Each prints all of its figures, and then fails if one has become worse by a half. A speed is always
 //! a ratio to a baseline from the same test, so that a slow machine passes.
 
+mod pages;
+mod teams;
+
 use crate::{
     access::apply,
     garage, on_garage,
@@ -122,99 +125,6 @@ async fn the_cache_does_not_slow_down_local_images() {
     let mut results = Results::default();
     let proxy = "proxy: {remoteurl: 'http://127.0.0.1:9', local: ['bench/**']}\n";
     results.ratio("CPU of a manifest GET beside the cache", cpu_ratio(proxy, "manifest-tag").await, 1.0);
-    results.check();
-}
-
-#[tokio::test]
-async fn a_large_policy_does_not_slow_down_pulls() {
-    let with_rules = async |rules: usize, groups: usize| {
-        let site = Site::prepare(Cluster::builder().nodes(1), "").start().await;
-        let others = (1..rules)
-            .map(|n| format!("- {{repositories: '{{t}}/service-{n}/**', users: '@team-{{t}}', rights: push}}\n"));
-        let groups: String = (1..groups).map(|n| format!("team-{n}: [ann], ")).collect();
-        let last = "- {repositories: '{t}/**', users: '@team-{t}', rights: [push, delete]}";
-        let policy = format!("groups: {{{groups}team-bench: [ann]}}\nrules:\n{}{last}", others.collect::<String>());
-        apply(&site.cluster.nodes[0], policy).await;
-        site.cluster
-    };
-    let pair = async || [with_rules(1, 1).await, with_rules(1_000, 200).await];
-    let ratio = cpu_ratio_of(pair, "manifest-tag --user ann --password secret").await;
-    let mut results = Results::default();
-    results.ratio("CPU of a manifest GET under 1,000 rules and 200 groups", ratio, 1.0);
-    results.check();
-}
-
-#[tokio::test]
-async fn many_documents_do_not_slow_down_pulls() {
-    let with_documents = async |count: usize| {
-        let site = Site::prepare(Cluster::builder().nodes(1), "").start().await;
-        site.name_owners(&[]).await;
-        for namespace in (1..count).map(|n| format!("team-{n}")).chain(["bench".to_owned()]) {
-            let all = format!("{namespace}/**");
-            let document = json!({
-                "rules": [{"repositories": all, "users": "kim", "rights": ["push", "delete"]}],
-                "retention": [{"repositories": all, "tags": "pr-*", "pulled": "14d"}],
-                "trust": [{"repositories": all, "severity": "high", "mode": "warn"}],
-            });
-            let request = json!({"namespace": namespace, "text": document.to_string(), "replaces": 0});
-            site.operate("ann", "ApplyNamespace", request).await.expect(200).unwrap();
-        }
-        site.cluster
-    };
-    let pair = async || [with_documents(1).await, with_documents(1_000).await];
-    let ratio = cpu_ratio_of(pair, "manifest-tag --user kim --password secret").await;
-    let mut results = Results::default();
-    results.ratio("CPU of a manifest GET under 1,000 documents", ratio, 1.0);
-    results.check();
-}
-
-/// Seconds of a `policy plan`, and of the CPU in an idle minute. Each team has a rule, 20 members and a robot.
-async fn costs_of_teams(teams: usize) -> [f64; 2] {
-    let mut site = Site::prepare(Cluster::builder().nodes(1), "").start().await;
-    let rules =
-        (0..teams).map(|n| json!({"repositories": format!("t{n}/**"), "users": format!("@lead-{n}"), "rights": "own"}));
-    let rules = Vec::from_iter(rules.chain([json!({"repositories": "**", "users": "ann", "rights": "own"})]));
-    let groups = Value::from_iter((0..teams).map(|n| (format!("lead-{n}"), ["bob"])));
-    apply(&site.cluster.nodes[0], "rules: [{repositories: '**', users: ann, rights: own}]").await;
-    for n in 0..teams {
-        let members = Vec::from_iter((0..20).map(|member| format!("ldap:u{n}-{member}")));
-        let text =
-            json!({"rules": [{"repositories": format!("t{n}/**"), "users": members, "rights": "push"}]}).to_string();
-        let document = json!({"namespace": format!("t{n}"), "text": text, "replaces": 0});
-        site.operate("ann", "ApplyNamespace", document).await.expect(200).unwrap();
-        let robot = json!({"name": "ci", "allow": [format!("t{n}/**:push")]});
-        site.operate("ann", "CreateRobot", robot).await.expect(200).unwrap();
-    }
-
-    let node = &mut site.cluster.nodes[0];
-    apply(node, json!({"groups": groups, "rules": rules}).to_string()).await;
-    let file = node.config.with_extension("policy");
-    let mut plans = Vec::new();
-    for _ in 0..5 {
-        plans.push(seconds(node.ask(&["policy", "plan", file.to_str().unwrap()])).await);
-    }
-
-    let pid = node.process().pid();
-    let before = cpu_seconds(pid);
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    [quantile(plans, 50), cpu_seconds(pid) - before]
-}
-
-fn cpu_seconds(pid: u32) -> f64 {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
-    let user_and_system = stat.rsplit(')').next().unwrap().split_whitespace().skip(11).take(2);
-    user_and_system.map(|ticks| ticks.parse::<f64>().unwrap() / 100.0).sum()
-}
-
-#[tokio::test]
-async fn ten_times_the_teams_cost_at_most_in_proportion() {
-    // A policy has at most 5,000 rules, and one is not for a team.
-    let [few, many] = [costs_of_teams(500).await, costs_of_teams(4_999).await];
-    println!("seconds of a plan and of an idle minute: {few:.2?} and {many:.2?}");
-
-    let mut results = Results::default();
-    results.add("time of policy plan", many[0] / few[0], 15.0);
-    results.add("CPU of an idle node", many[1] / few[1], 2.0);
     results.check();
 }
 
@@ -479,128 +389,6 @@ async fn ten_minutes_at_full_load_cause_no_election() {
     let rate = load(&leader.http, "--scenario mixed --concurrency 32 --seconds 600", "/ops_per_second").await;
     println!("{rate:.0} operations per second");
     assert_eq!(leader.status().await.unwrap().term, term);
-}
-
-/// Requests the pages in turn, 20 in a second. Returns the milliseconds of each request.
-async fn read_pages(client: &Client, pages: &[(&str, String)], requests: usize) -> Vec<f64> {
-    let (mut pace, mut times) = (tokio::time::interval(Duration::from_millis(50)), Vec::new());
-    for (cookie, path) in pages.iter().cycle().take(requests) {
-        pace.tick().await;
-        let read = async {
-            let (status, html) = page(client, cookie, path).await;
-            assert!(status == 200 && html.len() < 100_000, "{path}: {status}, {} bytes", html.len());
-        };
-        times.push(seconds(read).await * 1e3);
-    }
-    times
-}
-
-/// The node's CPU time for the GET of a manifest, in milliseconds. It is the unit for the times of pages; the comparison with
-/// registry:2 watches the GET itself.
-async fn manifest_get_ms(node: &mut Node) -> f64 {
-    let arguments = format!("--scenario manifest-tag --warmup 0.05 --seconds 0.3 --pid {}", node.process().pid());
-    let mut turns = Vec::new();
-    for _ in 0..15 {
-        turns.push(load(&node.http, &arguments, "/cpu_us_per_op").await / 1e3);
-    }
-    quantile(turns, 50)
-}
-
-/// Measures while pages are read. The readers stand for browsers on other machines, so they only get the CPU time that is left.
-/// `page_ms` is the mean time of a page without the measurement.
-fn beside_readers(
-    client: &Client,
-    pages: &[(&str, String)],
-    page_ms: f64,
-    measure: impl Future<Output = f64> + Send,
-) -> f64 {
-    const REQUESTS: usize = 60;
-    // On a slow machine, the readers fall behind their pace by themselves.
-    let rate_min = f64::min(18.0, 1e3 / (3.0 * page_ms));
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            let thread = rustix::thread::gettid().as_raw_nonzero().to_string();
-            assert!(Command::new("chrt").args(["--idle", "--pid", "0", &thread]).status().unwrap().success());
-            let took = runtime().block_on(seconds(read_pages(client, pages, REQUESTS)));
-            assert!(REQUESTS as f64 / took > rate_min, "the readers fell behind: {took} s");
-        });
-        scope.spawn(|| runtime().block_on(measure)).join().unwrap()
-    })
-}
-
-#[tokio::test]
-async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
-    // bob may see ten of the seeded repositories. kim may see 1,110, which are the last ones in the index by time.
-    let rules = "    - {repositories: ['seed/f7/**'], users: [bob], rights: [pull]}\n    \
-                 - {repositories: ['seed/f99*/**'], users: [kim], rights: [pull]}\n    \
-                 - {repositories: ['bench/**'], users: [$all], rights: [push]}\n  tokens: {enabled: false}\n";
-    let quiet = "gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n";
-    let mut site = Site::prepare(Cluster::builder().nodes(1), &format!("{rules}{quiet}")).start().await;
-    site.cluster.nodes[0].stop().await.unwrap();
-    let mut seed = Command::new(flotilla_tests::programs::built("seed"));
-    seed.args("metadata --live 200000 --objects 200000 --per-manifest 1 --repositories 100000 --config".split(' '));
-    run(seed.arg(&site.cluster.nodes[0].config), LIMIT).await.unwrap();
-    site.cluster.restart(0).await.unwrap();
-    let (client, address) = (site.cluster.client(), site.cluster.nodes[0].http.clone());
-    let p99 = || load(&address, "--scenario manifest-tag --rate 2000 --warmup 0.2 --seconds 2", "/latency_us/p99");
-    p99().await;
-    let (ann, bob, before) = (site.sign_in("ann").await, site.sign_in("bob").await, mib(&mut site.cluster.nodes[0]));
-    let for_both = |paths: &[String]| -> Vec<(&str, String)> {
-        paths.iter().flat_map(|path| [(&*ann, path.clone()), (&*bob, path.clone())]).collect()
-    };
-    let mut lists = for_both(&["", "?order=name", "seed/"].map(str::to_owned));
-    for path in ["", "?order=name", "seed/large", "seed/large?order=name", "-/untagged/seed/large"] {
-        let (mut path, mut html) = (path.to_owned(), String::new());
-        for number in 0..=15 {
-            lists.extend((number % 15 == 0).then(|| (&*ann, path.clone())));
-            html = page(&client, &ann, &path).await.1;
-            path =
-                html.split("rel=\"next\" href=\"/ui/").nth(1).unwrap().split('"').next().unwrap().replace("&amp;", "&");
-        }
-        assert_eq!(html.matches("<tr><td").count(), if path.starts_with("-/untagged") { 0 } else { 100 }, "{path}");
-    }
-    let kim = site.sign_in("kim").await;
-    assert_eq!(page(&client, &kim, "").await.1.matches("<tr><td").count(), 100);
-    lists.extend([(&*kim, String::new()), (&*ann, "-/deleted/seed/large".to_owned())]);
-    let mut searches = for_both(&["?q=r99999", "?q=absent", "?q=r777&order=name"].map(str::to_owned));
-    searches.push((&ann, "seed/large?q=t199999".to_owned()));
-    let digests = [77_u64, 150_000, 199_999].map(|blob| format!("?q={}", digest_of(&blob.to_be_bytes())));
-    assert!(page(&client, &ann, &digests[2]).await.1.contains("seed/large:t199999"));
-    assert_eq!(page(&client, &bob, "seed/").await.1.matches("<tr><td").count(), 10);
-
-    let mut results = Results::default();
-    let times = read_pages(&client, &lists, lists.len() * 101).await;
-    let each =
-        (0..lists.len()).map(|list| quantile(times.iter().copied().skip(list).step_by(lists.len()).collect(), 99));
-    let list_ms = each.fold(0.0, f64::max);
-    let name_ms = quantile(read_pages(&client, &searches, 200).await, 99);
-    let tag_ms = quantile(read_pages(&client, &searches[searches.len() - 1..], 50).await, 50);
-    let digest_ms = quantile(read_pages(&client, &for_both(&digests), 12).await, 99);
-    // Each of the following turns pushes images, and these would count too.
-    results.add("MiB of further memory", mib(&mut site.cluster.nodes[0]) - before, 25.0);
-
-    let get_ms = manifest_get_ms(&mut site.cluster.nodes[0]).await;
-    println!(
-        "ms: list {list_ms:.0}, name {name_ms:.0}, tag {tag_ms:.1}, digest {digest_ms:.0}, manifest GET {get_ms:.3}"
-    );
-    results.add("p99 of the slowest list, in manifest GETs", list_ms / get_ms, 2_500.0);
-    results.add("p99 of a search for a name, in manifest GETs", name_ms / get_ms, 2_500.0);
-    results.add("median of a search for a tag, in manifest GETs", tag_ms / get_ms, 150.0);
-    results.add("slowest search for a digest, in manifest GETs", digest_ms / get_ms, 5_000.0);
-
-    let (mut pages, mut ratios) = ([lists, searches].concat(), Vec::new());
-    let page_ms = read_pages(&client, &pages, pages.len() * 3).await.iter().sum::<f64>() / (pages.len() * 3) as f64;
-    println!("a page takes {page_ms:.0} ms on average");
-    // On a shared machine, single turns differ by a factor of two. Each begins with other pages, so that all of them count.
-    for _ in 0..61 {
-        let usual = p99().await;
-        ratios.push(beside_readers(&client, &pages, page_ms, p99()) / usual);
-        pages.rotate_left(1);
-    }
-    println!("{ratios:.2?}");
-    results.ratio("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.0);
-    results.check();
 }
 
 #[tokio::test]

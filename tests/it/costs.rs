@@ -2,6 +2,7 @@
 //! `tests/run.sh costs` runs them. Each prints all of its figures, and then fails if one has become worse by a half. A speed is always
 //! a ratio to a baseline from the same test, so that a slow machine passes.
 
+mod findings;
 mod pages;
 mod teams;
 

@@ -36,7 +36,7 @@ impl Story {
     pub async fn check_findings(&mut self) {
         let pulled = self.site.download(PROMOTED, TAG, &Content::image(STAGED)).await;
         self.expect_refusal(pulled, "CVE-2099-100");
-        let found = self.site.operate("trust find CVE-2099-200").await.unwrap();
+        let found = self.site.operate("trust find 2099-200").await.unwrap();
         if !found.contains(PROMOTED) {
             self.violation("the last finding of a report is not found", found);
         }

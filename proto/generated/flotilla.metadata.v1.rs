@@ -2104,6 +2104,31 @@ pub struct Usage {
     #[prost(uint64, tag = "5")]
     pub own_loose_bytes: u64,
 }
+/// One day in UTC of a namespace, or of the whole registry. From feature level 6 on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UsageDay {
+    /// of tags
+    #[prost(uint64, tag = "1")]
+    pub pushes: u64,
+    #[prost(uint64, tag = "2")]
+    pub pulls: u64,
+    /// only for a namespace: the change of its `Usage.bytes`
+    #[prost(sint64, tag = "3")]
+    pub growth: i64,
+    /// only for the registry: `Cluster.blob_bytes` at the last tick of the day
+    #[prost(uint64, tag = "4")]
+    pub stored_bytes: u64,
+}
+/// One of the last versions of the policy. From feature level 6 on.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PolicyVersion {
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub applied_wall: u64,
+    #[prost(message, optional, tag = "3")]
+    pub by: ::core::option::Option<Actor>,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Session {
     #[prost(string, tag = "1")]

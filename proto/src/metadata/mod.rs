@@ -86,7 +86,7 @@ pub const IMPROVEMENTS: &[&str] = &[
      serve pulls, and the leader's heartbeats no longer slow down a versioned bucket; admins create, transfer and delete \
      namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota; retention can count \
      images; clients get their tokens at /v2/token; keyless signers can name their source; the registry and its namespaces \
-     can have a contact",
+     can have a contact; the usage of each day and the last versions of the policy are recorded",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -161,6 +161,12 @@ pub const IMAGE_COUNTS_LEVEL: u32 = 6;
 pub const SIGNER_SOURCE_LEVEL: u32 = 6;
 /// Feature level from which the policy and the document of a namespace can have a contact.
 pub const CONTACT_LEVEL: u32 = 6;
+/// Feature level from which the state has the usage of each day, and the last versions of the policy.
+pub const HISTORY_LEVEL: u32 = 6;
+/// Number of days whose usage is kept.
+pub const USAGE_DAYS: u64 = 90;
+/// Number of versions of the policy that are kept.
+pub const POLICY_VERSIONS: u64 = 20;
 /// Feature level from which challenges name the token service below `/v2/`.
 pub const V2_TOKEN_LEVEL: u32 = 6;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.

@@ -35,6 +35,12 @@ impl View {
         Ok(get(self.tables(), &key(Table::Policy, &[]))?)
     }
 
+    /// One of the last versions of the policy.
+    #[doc(hidden)]
+    pub fn policy_version(&self, version: u64) -> Result<Option<wire::PolicyVersion>, Error> {
+        Ok(get(self.tables(), &key(Table::PolicyVersion, &[&version.to_be_bytes()]))?)
+    }
+
     /// A robot.
     pub fn robot(&self, name: &str) -> Result<Option<wire::Robot>, Error> {
         Ok(get(self.tables(), &key(Table::Robot, &[name.as_bytes()]))?)

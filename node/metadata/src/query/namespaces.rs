@@ -1,7 +1,7 @@
 //! Queries of the documents, the activity and the webhooks of namespaces, and of what people say about a repository.
 
 use super::{Error, RepositoryId, Table, View, decode, get, key, prefix_end, scan};
-use crate::state::{activity, namespaces};
+use crate::state::{activity, namespaces, usage_days};
 use flotilla_proto::wire::metadata as wire;
 
 impl View {
@@ -71,6 +71,12 @@ impl View {
     #[doc(hidden)]
     pub fn description(&self, repository: RepositoryId) -> Result<wire::Description, Error> {
         Ok(get(self.tables(), &key(Table::Description, &[&repository.0]))?.unwrap_or_default())
+    }
+
+    /// The record of a namespace, or of the registry, for a day since 1970.
+    #[doc(hidden)]
+    pub fn usage_day(&self, day: u64, namespace: &str) -> Result<Option<wire::UsageDay>, Error> {
+        Ok(get(self.tables(), &usage_days::day_key(day, namespace))?)
     }
 
     /// Number of the recorded pulls of a repository.

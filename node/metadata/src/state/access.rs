@@ -8,6 +8,7 @@ use super::recovery::change_cluster;
 use super::tables::{TablesError, TablesMut};
 use crate::{Command, Outcome};
 use bytes::Bytes;
+use flotilla_proto::metadata::{HISTORY_LEVEL, POLICY_VERSIONS};
 use flotilla_proto::{
     admin::namespaces::namespace_of,
     metadata::{ACCESS_LEVEL, NAMESPACES_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
@@ -64,8 +65,25 @@ impl Machine<'_> {
         let next = self.access().policy_version + 1;
         let Some(policy) = command.policy.as_ref().filter(|policy| policy.version == next) else { return done(0) };
         self.put(&key(Table::Policy, &[]), policy)?;
+        self.keep_policy_version(policy)?;
         enforce(&mut self.cluster, policy);
         done(1)
+    }
+
+    fn keep_policy_version(&mut self, policy: &wire::Policy) -> Result<(), TablesError> {
+        if self.cluster.feature_level < HISTORY_LEVEL {
+            return Ok(());
+        }
+        let record =
+            wire::PolicyVersion { text: policy.text.clone(), applied_wall: policy.applied_wall, by: self.actor() };
+        self.put(&key(Table::PolicyVersion, &[&policy.version.to_be_bytes()]), &record)?;
+
+        let first_kept =
+            key(Table::PolicyVersion, &[&policy.version.saturating_sub(POLICY_VERSIONS - 1).to_be_bytes()]);
+        for (record, _) in self.tables.scan(&key(Table::PolicyVersion, &[]), &first_kept, usize::MAX)? {
+            self.delete(&record)?;
+        }
+        Ok(())
     }
 
     pub(super) fn set_robot(&mut self, command: &wire::SetRobot) -> Applied {

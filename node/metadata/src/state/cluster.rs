@@ -34,6 +34,7 @@ impl Machine<'_> {
         self.locate_older_records()?;
         self.count_older_links()?;
         self.count_set_aside()?;
+        self.tick_usage_days(PRUNED_PER_TICK)?;
         Ok(Outcome::Done(wire::Done { count: counted }))
     }
 

@@ -88,6 +88,9 @@ impl Machine<'_> {
         if by_cache || who == ActorKind::Adoption || repository.draining {
             return Ok(());
         }
+        if kind == EventKind::PushManifest && !event.tag.is_empty() {
+            self.note_traffic(&repository.name, 1, 0)?;
+        }
         self.note_content(kind, repository, &event)?;
         if !has_events(&self.cluster) {
             return Ok(());

@@ -173,6 +173,10 @@ pub enum Table {
     Webhook = 0xd3,
     /// repository → `Description`
     Description = 0xd4,
+    /// day since 1970, name of a namespace or nothing → `UsageDay`
+    UsageDay = 0xd5,
+    /// version → `PolicyVersion`
+    PolicyVersion = 0xd6,
 }
 
 /// Key with the given fields.

@@ -60,6 +60,8 @@ mod tags;
 mod token_keys;
 mod trash;
 mod usage;
+#[doc(hidden)]
+pub mod usage_days;
 
 #[doc(hidden)]
 pub use access::{keep_closed, replace_robot};

@@ -91,6 +91,7 @@ impl Machine<'_> {
         // The team always ends with the history, so no webhook keeps a cursor into the deleted activity.
         if next.history_epoch > former.history_epoch {
             self.delete_records_of(name, Table::Activity)?;
+            self.forget_usage_days(name)?;
             let keeping = self.cluster.keeping.clone().unwrap_or_default();
             record.first_run = keeping.runs + 1;
             record.first_tag_write = keeping.tag_writes + 1;

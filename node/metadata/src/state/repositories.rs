@@ -90,6 +90,7 @@ impl Machine<'_> {
         for wire::PullCount { repository, count } in counts {
             let Some(mut repository) = self.repository(repository)? else { continue };
             repository.pulls = repository.pulls.saturating_add(*count);
+            self.note_traffic(&repository.name, 0, *count)?;
             self.put_repository(&repository)?;
         }
         Ok(())

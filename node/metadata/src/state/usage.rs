@@ -62,6 +62,7 @@ impl Machine<'_> {
     }
 
     fn add_to_paths(&mut self, name: &str, bytes: i64, loose: i64) -> Result<(), TablesError> {
+        self.note_growth(name, bytes)?;
         paths(name).filter(|_| bytes != 0 || loose != 0).try_for_each(|path| {
             self.change_usage(path, |usage| {
                 usage.bytes = usage.bytes.saturating_add_signed(bytes);

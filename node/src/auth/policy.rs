@@ -164,6 +164,11 @@ impl Policy {
         caller.allowed().iter().any(is_listed) || given.iter().any(|(pattern, _)| covers(pattern, &everything))
     }
 
+    /// The owners of a namespace by this policy and by an admin, without those who own all namespaces unless there are no others.
+    pub(crate) fn main_owners(&self, namespace: &str, assigned: &[String]) -> Vec<String> {
+        self.0.rules.owners(namespace, assigned).main.into_iter().collect()
+    }
+
     /// Every client has full access.
     pub fn open() -> Self {
         Self::all(Who::Anyone)

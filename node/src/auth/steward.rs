@@ -5,6 +5,7 @@
 
 mod accounts;
 mod check;
+mod members;
 mod namespaces;
 mod ownership;
 mod warnings;
@@ -25,8 +26,10 @@ use super::{
 use crate::{clock, keeping};
 
 use flotilla_proto::{
-    admin::access::{self, Mistake, Plan},
-    admin::namespaces::namespace_of,
+    admin::{
+        access::{self, Mistake, Plan},
+        namespaces::namespace_of,
+    },
     browse::Time,
     metadata::{ACCOUNTS_LEVEL, OWNERSHIP_LEVEL},
     wire::metadata as wire,
@@ -101,6 +104,17 @@ impl Steward<'_> {
 
     /// Makes a document the policy, if the version `replaces` is still in force. `removes` confirms the number of tags that go.
     pub async fn apply(&self, text: &str, replaces: u64, removes: Option<u64>) -> Result<Plan, Error> {
+        self.apply_as(None, text, replaces, removes).await
+    }
+
+    /// The same with the author for the history.
+    pub(crate) async fn apply_as(
+        &self,
+        actor: Option<wire::Actor>,
+        text: &str,
+        replaces: u64,
+        removes: Option<u64>,
+    ) -> Result<Plan, Error> {
         let (plan, record) = self.prepare(text).await?;
         let late =
             || Error::Conflict(format!("somebody else has replaced version {replaces} of the policy: plan again"));
@@ -116,7 +130,7 @@ impl Steward<'_> {
         record.suspensions = self.plan_suspensions(record.clone()).await?.suspensions;
         let policy =
             Some(wire::Policy { applied_wall: clock::wall_ms(), ..confirm(record, plan.removals.as_ref(), removes)? });
-        match self.records.change(wire::SetPolicy { policy }).await? {
+        match self.records.change_by(actor, wire::SetPolicy { policy }).await? {
             0 => Err(late()),
             _ => Ok(Plan { version: replaces + 1, ..plan }),
         }

@@ -67,6 +67,10 @@ impl Operators {
         self.steward()?.who(self.name_in_rules(repository)?, audience(desk)).await.map_err(refused)
     }
 
+    pub(super) async fn list_members(&self, desk: &Desk, namespace: &str) -> anyhow::Result<AccessList> {
+        self.steward()?.members(super::namespaces::checked(namespace)?, audience(desk)).await.map_err(refused)
+    }
+
     /// Images of upstreams have several names, and rules see only one.
     fn name_in_rules(&self, repository: &str) -> anyhow::Result<RepositoryName> {
         let name = repository_name(repository)?;

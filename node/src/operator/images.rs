@@ -2,6 +2,7 @@
 
 use super::{Desk, desk::refusal, names};
 use crate::{
+    auth::Scope,
     registry::{
         Registry,
         browse::{Browser, Selection},
@@ -14,6 +15,7 @@ use flotilla_proto::{
         Refused,
         ask::{FindAffected, Inspect, ListImages, ListRepositories, Wanted},
         findings::{Ranking, SearchFindings},
+        overview::Security,
         repositories::Chart,
     },
     browse::{Image, Images, Repositories},
@@ -67,6 +69,10 @@ impl Catalog {
     pub(super) async fn rank(&self, desk: &Desk, request: &SearchFindings) -> Result<Ranking> {
         desk.view().await?;
         self.browser.rank(&desk.listing()?, request).await.map_err(refusal)
+    }
+
+    pub(super) async fn security(&self, scope: Scope) -> Result<Security> {
+        self.browser.security(scope).await.map_err(refusal)
     }
 
     pub(super) async fn inspect(&self, desk: &Desk, Inspect { image, platform }: Inspect) -> Result<Image> {

@@ -14,7 +14,9 @@ mod metrics;
 mod names;
 mod namespaces;
 mod nodes;
+mod overview;
 mod ownership;
+mod policy;
 mod rehearsal;
 mod replication;
 mod repositories;
@@ -27,6 +29,7 @@ pub(crate) mod status;
 mod tests;
 mod trust;
 mod upgrade;
+pub(crate) mod usage;
 mod users;
 
 pub use desk::Desk;
@@ -84,6 +87,7 @@ use flotilla_proto::{
             AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
             PlanNamespace, TestWebhook,
         },
+        overview::{DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity},
         own_access::GetOwnAccess,
         ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
@@ -166,6 +170,7 @@ pub struct Operators {
     places_of_users: Arc<Pool>,
     addresses: OnceLock<Addresses>,
     secondary: OnceLock<Arc<SecondaryStore>>,
+    slow_parts: overview::SlowParts,
 }
 
 impl Operators {
@@ -197,6 +202,7 @@ impl Operators {
             places_of_users: Pool::new(REQUESTS_MAX as u64),
             addresses: OnceLock::new(),
             secondary: OnceLock::new(),
+            slow_parts: Default::default(),
         })
     }
 
@@ -273,6 +279,13 @@ impl Operators {
         match ask {
             Ask::GetCaller(_) => reply::<GetCaller>(desk.who()),
             Ask::GetOwnAccess(_) => reply::<GetOwnAccess>(access::own_access(from)?),
+            Ask::GetOverview(_) => reply::<GetOverview>(self.overview(&desk, images).await?),
+            Ask::DescribeNamespaces(asked) => {
+                reply::<DescribeNamespaces>(self.describe_namespaces(&desk, asked).await?)
+            }
+            Ask::ListMembers(asked) => reply::<ListMembers>(self.list_members(&desk, &asked.namespace).await?),
+            Ask::SearchActivity(asked) => reply::<SearchActivity>(desk.activity(asked).await?),
+            Ask::GetPolicyHistory(asked) => reply::<GetPolicyHistory>(desk.policy_history(asked.text_of).await?),
             Ask::ListNamespaces(_) => reply::<ListNamespaces>(desk.namespaces().await?),
             Ask::GetNamespace(GetNamespace { namespace }) => reply::<GetNamespace>(
                 self.steward()?.namespace(namespaces::checked(&namespace)?).await.map_err(refused)?,
@@ -283,7 +296,9 @@ impl Operators {
             Ask::TransferNamespace(asked) => reply::<TransferNamespace>(self.transfer_namespace(&desk, asked).await?),
             Ask::DeleteNamespace(asked) => reply::<DeleteNamespace>(self.delete_namespace(&desk, asked).await?),
             Ask::SetNamespaceQuota(asked) => reply::<SetNamespaceQuota>(self.set_namespace_quota(&desk, asked).await?),
-            Ask::GetActivity(asked) => reply::<GetActivity>(desk.activity(asked).await?),
+            Ask::GetActivity(GetActivity { namespace, cursor }) => {
+                reply::<GetActivity>(desk.activity(SearchActivity { namespace, cursor, ..Default::default() }).await?)
+            }
             Ask::ListWebhooks(asked) => reply::<ListWebhooks>(desk.webhooks(&asked.namespace).await?),
             Ask::AddWebhook(asked) => self.add_webhook(&desk, asked).await.and_then(reply::<AddWebhook>),
             Ask::DeleteWebhook(asked) => desk.delete_webhook(asked).await.and_then(reply::<DeleteWebhook>),
@@ -293,6 +308,9 @@ impl Operators {
             Ask::GetDescription(asked) => reply::<GetDescription>(desk.description(&asked.repository).await?),
             Ask::SetDescription(asked) => desk.describe(asked).await.and_then(reply::<SetDescription>),
             Ask::GetChart(asked) => reply::<GetChart>(images.chart(&desk, &asked.image).await?),
+            Ask::GetStatus(GetStatus { hash: true }) if matches!(from, Sender::User(_)) => {
+                Err(Refused("the hash reads the whole state, so it needs the socket of a node".to_owned()).into())
+            }
             Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.reporter.status(hash).await?),
             Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
             Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
@@ -372,13 +390,10 @@ impl Operators {
             }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
             Ask::GetPolicy(_) => reply::<GetPolicy>(self.steward()?.policy().await.map_err(refused)?),
-            Ask::PlanPolicy(PlanPolicy { text }) => {
-                let (plan, record) = self.steward()?.plan_with_record(&text).await.map_err(refused)?;
-                reply::<PlanPolicy>(desk.with_trust(plan, None, record).await?)
-            }
-            Ask::ApplyPolicy(ApplyPolicy { text, replaces, removes }) => {
-                reply::<ApplyPolicy>(self.steward()?.apply(&text, replaces, removes).await.map_err(refused)?)
-            }
+            Ask::PlanPolicy(PlanPolicy { text }) => reply::<PlanPolicy>(self.plan_policy(from, &desk, &text).await?),
+            Ask::ApplyPolicy(ApplyPolicy { text, replaces, removes }) => reply::<ApplyPolicy>(
+                self.steward()?.apply_as(desk.actor(), &text, replaces, removes).await.map_err(refused)?,
+            ),
             Ask::TestAccess(asked) => reply::<TestAccess>(self.access.test(asked).await),
             Ask::CheckAccess(asked) => reply::<CheckAccess>(self.check_access(&desk, asked).await?),
             Ask::ListAccess(asked) => reply::<ListAccess>(self.list_access(&desk, &asked.repository).await?),

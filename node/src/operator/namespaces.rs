@@ -7,13 +7,21 @@ use crate::{
     metadata::{View, query::Order},
 };
 use anyhow::{Context as _, Result, bail, ensure};
-use flotilla_proto::admin::namespaces::{
-    Activity, AddWebhook, ApplyNamespace, DeleteWebhook, Delivery, Entry, GetActivity, PlanNamespace, TestWebhook,
-    Webhook, namespace_of,
+use flotilla_proto::{
+    admin::{
+        Refused,
+        access::Plan,
+        namespaces::{
+            Activity, AddWebhook, ApplyNamespace, DeleteWebhook, Delivery, EVENTS, Entry, PlanNamespace, TestWebhook,
+            Webhook, namespace_of,
+        },
+        overview::SearchActivity,
+    },
+    browse::Time,
+    metadata::{ALL_WEBHOOKS_MAX, NAMESPACES_LEVEL, WEBHOOKS_MAX},
+    oci::Tag,
+    wire::metadata as wire,
 };
-use flotilla_proto::admin::{Refused, access::Plan};
-use flotilla_proto::metadata::{ALL_WEBHOOKS_MAX, NAMESPACES_LEVEL, WEBHOOKS_MAX};
-use flotilla_proto::{browse::Time, oci::Tag, wire::metadata as wire};
 use std::collections::BTreeSet;
 
 /// Maximum number of namespaces in an answer.
@@ -84,17 +92,33 @@ impl Desk {
         tokio::task::spawn_blocking(move || namespaces_in(&view, &scope)).await.context("the query failed")?
     }
 
-    pub(super) async fn activity(&self, GetActivity { namespace, cursor }: GetActivity) -> Result<Activity> {
+    pub(super) async fn activity(&self, asked: SearchActivity) -> Result<Activity> {
+        ensure!(
+            asked.event.is_empty() || EVENTS.contains(&asked.event.as_str()),
+            Refused(format!("`event` must be one of {}", EVENTS.join(", ")))
+        );
+        let text = asked.text.trim().to_lowercase();
+        let has_filter = !text.is_empty() || !asked.event.is_empty();
+        // Apply limits the length of an activity, so a filter can read all of it.
+        let limit = if has_filter { usize::MAX } else { PAGE + 1 };
+
         let view = self.view().await?;
-        let events = view.activity(checked(&namespace)?, cursor.unwrap_or(u64::MAX), PAGE + 1)?;
         let mut activity = Activity::default();
-        activity.next = events.get(PAGE).map(|(number, _)| *number);
-        for (_, event) in events.iter().take(PAGE) {
+        for (number, event) in view.activity(checked(&asked.namespace)?, asked.cursor.unwrap_or(u64::MAX), limit)? {
             let mut entry = Entry::default();
             entry.at = Time(event.at_wall);
-            entry.by = webhooks::author(&view, event);
-            webhooks::class(event).clone_into(&mut entry.event);
-            entry.text = webhooks::sentence(event);
+            entry.by = webhooks::author(&view, &event);
+            webhooks::class(&event).clone_into(&mut entry.event);
+            entry.text = webhooks::sentence(&event);
+
+            let has_kind = asked.event.is_empty() || entry.event == asked.event;
+            if !has_kind || !format!("{} {}", entry.by, entry.text).to_lowercase().contains(&text) {
+                continue;
+            }
+            if activity.entries.len() == PAGE {
+                activity.next = Some(number);
+                break;
+            }
             activity.entries.push(entry);
         }
         Ok(activity)

@@ -15,6 +15,7 @@ mod ranking;
 mod raw;
 mod report;
 mod search;
+mod security;
 mod selection;
 mod sorted;
 

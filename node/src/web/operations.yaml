@@ -240,6 +240,44 @@ components:
       - node
       - time
       type: object
+    OpBackups:
+      description: The archive of the metadata and the second store.
+      properties:
+        failure:
+          description: Set if a store has not answered. Then the other fields may be absent for that reason.
+          type:
+          - string
+          - 'null'
+        restorable:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: The last moment that can be restored, if there is one.
+        second_store:
+          anyOf:
+          - $ref: '#/components/schemas/OpSecondStore'
+          - type: 'null'
+          description: The second store, if there is one.
+      type: object
+    OpBlockedImage:
+      description: A blocked image that runs.
+      properties:
+        image:
+          description: As it was reported, like `prod/api:v1`.
+          type: string
+        reason:
+          description: The rule, and its reason.
+          type: string
+        runs:
+          description: The sources that report it.
+          items:
+            type: string
+          type: array
+      required:
+      - image
+      - reason
+      - runs
+      type: object
     OpBlocks:
       description: Images that a new policy would block, and the present one does not.
       properties:
@@ -378,6 +416,63 @@ components:
           - 'null'
       required:
       - is_cut
+      type: object
+    OpCollection:
+      description: The state of garbage collection.
+      properties:
+        breaker:
+          description: True if the breaker paused it.
+          type: boolean
+        day_bytes:
+          description: Bytes that the breaker counted in the last 24 hours.
+          format: uint64
+          minimum: 0
+          type: integer
+        day_bytes_max:
+          description: Limit of the breaker in bytes. Above it, garbage collection pauses.
+          format: uint64
+          minimum: 0
+          type: integer
+        delays:
+          $ref: '#/components/schemas/OpDelays'
+          description: The delays.
+        mode:
+          description: '`on`, `paused` or `verify`.'
+          type: string
+        mono:
+          description: Replicated time in milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+        queues:
+          description: The queues.
+          items:
+            $ref: '#/components/schemas/OpQueue'
+          type: array
+        reason:
+          description: Reason for the pause, given by an operator or the breaker.
+          type: string
+        since_wall:
+          description: Time of the last change of the mode, in Unix milliseconds; 0 if it was never changed.
+          format: uint64
+          minimum: 0
+          type: integer
+        suspects:
+          description: Number of blobs whose objects are missing or damaged.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - mode
+      - reason
+      - breaker
+      - since_wall
+      - mono
+      - day_bytes
+      - day_bytes_max
+      - suspects
+      - delays
+      - queues
       type: object
     OpCondemned:
       description: Objects of a deleted or replaced blob. They will be deleted from the store; a new push of the digest creates new ones.
@@ -572,6 +667,68 @@ components:
       - created
       - expired
       - secret
+      type: object
+    OpDay:
+      description: One day in UTC.
+      properties:
+        bytes:
+          description: 'At its end: the bytes in the store, or those that the images of the caller''s namespaces use.'
+          format: uint64
+          minimum: 0
+          type: integer
+        pulls:
+          description: Number of pulls.
+          format: uint64
+          minimum: 0
+          type: integer
+        pushes:
+          description: Number of pushed tags.
+          format: uint64
+          minimum: 0
+          type: integer
+        start:
+          $ref: '#/components/schemas/OpTime'
+          description: Its start.
+      required:
+      - start
+      - bytes
+      - pushes
+      - pulls
+      type: object
+    OpDelays:
+      description: Delays of garbage collection in milliseconds, as replicated in the cluster.
+      properties:
+        delete_ms:
+          description: '`gc.deletedelay`'
+          format: uint64
+          minimum: 0
+          type: integer
+        grace_ms:
+          description: '`gc.grace`'
+          format: uint64
+          minimum: 0
+          type: integer
+        promise_ms:
+          description: '`gc.promise`'
+          format: uint64
+          minimum: 0
+          type: integer
+        sweep_ms:
+          description: '`gc.sweepdelay`'
+          format: uint64
+          minimum: 0
+          type: integer
+        untagged_ms:
+          description: '`gc.deleteuntagged`; 0 if it is off'
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - grace_ms
+      - promise_ms
+      - delete_ms
+      - sweep_ms
+      - untagged_ms
       type: object
     OpDeleted:
       description: |-
@@ -940,12 +1097,35 @@ components:
           - $ref: '#/components/schemas/OpTime'
           - type: 'null'
         severity:
-          $ref: '#/components/schemas/OpSeverity'
+          $ref: '#/components/schemas/OpSeverity2'
       required:
       - id
       - package
       - installed
       - severity
+      type: object
+    OpFindingGroup:
+      description: A vulnerability or a package, with the images that have it.
+      properties:
+        finding:
+          $ref: '#/components/schemas/OpFinding'
+          description: Its worst matching finding.
+        images:
+          $ref: '#/components/schemas/OpCounts'
+          description: Numbers of its images, by the worst severity that it has in each.
+        name:
+          description: The id or the package.
+          type: string
+        running:
+          description: Number of these that are reported as running.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - finding
+      - images
+      - running
       type: object
     OpFolder:
       properties:
@@ -975,6 +1155,19 @@ components:
       - set
       - exists
       type: object
+    OpFormerImage:
+      properties:
+        state:
+          anyOf:
+          - $ref: '#/components/schemas/OpImageState'
+          - type: 'null'
+        tags:
+          items:
+            type: string
+          type: array
+      required:
+      - tags
+      type: object
     OpGap:
       description: Events that are deleted, because they were too old or needed too much space.
       properties:
@@ -991,6 +1184,35 @@ components:
       required:
       - cursor
       - events
+      type: object
+    OpGrouping:
+      description: The subject of a row.
+      oneOf:
+      - const: image
+        description: One platform of an image in one repository.
+        type: string
+      - const: cve
+        description: The id of a vulnerability.
+        type: string
+      - const: package
+        description: The name of a package.
+        type: string
+    OpHealth:
+      description: The cluster, its backups and its other sites.
+      properties:
+        backups:
+          $ref: '#/components/schemas/OpBackups'
+          description: The copies of its data.
+        replication:
+          $ref: '#/components/schemas/OpReplication'
+          description: As in `flotillactl replication status`.
+        status:
+          $ref: '#/components/schemas/OpStatus'
+          description: As in `flotillactl status`.
+      required:
+      - status
+      - backups
+      - replication
       type: object
     OpHolder:
       description: A repository that contains the digest, or did until recently.
@@ -1036,6 +1258,11 @@ components:
           - type: 'null'
         digest:
           type: string
+        former_images:
+          additionalProperties:
+            $ref: '#/components/schemas/OpFormerImage'
+          default: {}
+          type: object
         history:
           default: []
           items:
@@ -1393,6 +1620,140 @@ components:
       - subject_there
       - referrers
       type: object
+    OpMarks:
+      properties:
+        cached:
+          type: boolean
+        description:
+          type: string
+        kind:
+          type:
+          - string
+          - 'null'
+        newest_tag:
+          type:
+          - string
+          - 'null'
+        public:
+          type: boolean
+        state:
+          anyOf:
+          - $ref: '#/components/schemas/OpImageState'
+          - type: 'null'
+      required:
+      - public
+      - cached
+      - description
+      type: object
+    OpMember:
+      description: A member of the cluster.
+      properties:
+        address:
+          description: Cluster address.
+          type: string
+        certificate_expiry:
+          description: Expiry of its certificate for the cluster port, in Unix seconds.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        clock_ahead_ms:
+          description: Milliseconds by which its clock is ahead of the cluster's time; negative if it is behind.
+          format: int64
+          type:
+          - integer
+          - 'null'
+        disk_free:
+          description: Free bytes of the disk with its data directory.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        disk_id:
+          description: ID of the data directory.
+          type: string
+        disk_size:
+          description: Size of this disk in bytes.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        feature_level:
+          description: Highest feature level that its version supports.
+          format: uint32
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        id:
+          description: Node ID.
+          format: uint64
+          minimum: 0
+          type: integer
+        lag:
+          description: Number of committed log entries that it has not applied yet.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        name:
+          description: Human-readable name.
+          type: string
+        problem:
+          description: Reason why it does not serve clients, or why their pushes are not safe.
+          type:
+          - string
+          - 'null'
+        role:
+          description: '`leader`, `follower`, `learner` or `candidate`. This and the following fields are `None` if they are unknown.'
+          type:
+          - string
+          - 'null'
+        round_trip_ms:
+          description: Time that it takes to answer this node, in milliseconds.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        silent_ms:
+          description: Time since its last answer in milliseconds.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        sync_ms:
+          description: Time that its disk takes for a synced write, in milliseconds.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        version:
+          description: Version of its program.
+          type:
+          - string
+          - 'null'
+        voter:
+          description: True for voters, false for learners.
+          type: boolean
+        zone:
+          description: Its `cluster.zone`.
+          type:
+          - string
+          - 'null'
+      required:
+      - id
+      - name
+      - address
+      - disk_id
+      - voter
+      type: object
     OpMistake:
       description: A mistake in a document.
       properties:
@@ -1409,6 +1770,23 @@ components:
       - place
       - problem
       - fix
+      type: object
+    OpMoment:
+      description: A moment in the history of the cluster.
+      properties:
+        index:
+          description: Index of the last log entry.
+          format: uint64
+          minimum: 0
+          type: integer
+        wall:
+          description: Time of the proposing node in Unix milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - index
+      - wall
       type: object
     OpNamed:
       properties:
@@ -1452,6 +1830,64 @@ components:
       required:
       - changes
       - warnings
+      type: object
+    OpNamespaceRow:
+      description: A namespace with its owners.
+      properties:
+        owners:
+          description: The users and `@groups` whom the policy or an admin has named.
+          items:
+            type: string
+          type: array
+        usage:
+          $ref: '#/components/schemas/OpNamespaceUsage'
+          description: Its name and size.
+      required:
+      - usage
+      - owners
+      type: object
+    OpNamespaceTable:
+      description: One page of namespaces.
+      properties:
+        namespaces:
+          description: Its rows.
+          items:
+            $ref: '#/components/schemas/OpNamespaceRow'
+          type: array
+        next:
+          description: The cursor of the next page, if there is one.
+          type:
+          - string
+          - 'null'
+      required:
+      - namespaces
+      type: object
+    OpNamespaceUsage:
+      description: The size of a namespace.
+      properties:
+        growth:
+          description: Their change in the last seven days.
+          format: int64
+          type: integer
+        name:
+          description: Its name.
+          type: string
+        quota:
+          description: Their limit.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        used:
+          description: Bytes that its images use.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - used
+      - growth
       type: object
     OpObject:
       description: An object of the store.
@@ -1534,6 +1970,106 @@ components:
       - warns
       - blocks
       type: string
+    OpOverview:
+      description: The overview.
+      properties:
+        days:
+          description: The last 90 days as far as they are recorded, oldest first. Empty below feature level 6.
+          items:
+            $ref: '#/components/schemas/OpDay'
+          type: array
+        growing:
+          description: The five that have grown most.
+          items:
+            $ref: '#/components/schemas/OpNamespaceUsage'
+          type: array
+        health:
+          anyOf:
+          - $ref: '#/components/schemas/OpHealth'
+          - type: 'null'
+          description: Only for admins and auditors.
+        largest:
+          description: The five largest namespaces.
+          items:
+            $ref: '#/components/schemas/OpNamespaceUsage'
+          type: array
+        nearly_full:
+          description: Up to five whose quota is at least 90 % full, the fullest first.
+          items:
+            $ref: '#/components/schemas/OpNamespaceUsage'
+          type: array
+        security:
+          $ref: '#/components/schemas/OpSecurity'
+          description: Findings and blocked images.
+      required:
+      - security
+      - days
+      - largest
+      - growing
+      - nearly_full
+      type: object
+    OpOwnAccess:
+      description: The caller, as the rules see it.
+      properties:
+        contact:
+          description: The contact of the registry.
+          type:
+          - string
+          - 'null'
+        groups:
+          description: Its groups, without `@`.
+          items:
+            type: string
+          type: array
+        more:
+          description: Number of further entries.
+          format: uint
+          minimum: 0
+          type: integer
+        name:
+          description: Its name in rules; absent without a login.
+          type:
+          - string
+          - 'null'
+        rights:
+          description: At most 1,000 entries, by pattern.
+          items:
+            $ref: '#/components/schemas/OpOwnRights'
+          type: array
+        role:
+          description: '`admin` or `auditor`, if it has a role.'
+          type:
+          - string
+          - 'null'
+      required:
+      - groups
+      - rights
+      - more
+      type: object
+    OpOwnRights:
+      description: The rights on some repositories, from one source.
+      properties:
+        contact:
+          description: The contact of the namespace.
+          type:
+          - string
+          - 'null'
+        repositories:
+          description: A pattern, like `pay/**`.
+          type: string
+        rights:
+          description: Like `pull` and `push`.
+          items:
+            type: string
+          type: array
+        source:
+          description: The rule, its group and its limit to tags, in words.
+          type: string
+      required:
+      - repositories
+      - rights
+      - source
+      type: object
     OpOwnerLimits:
       description: The key `owners` of the policy.
       properties:
@@ -1633,6 +2169,60 @@ components:
       - version
       - text
       type: object
+    OpPolicyVersion:
+      description: One version of the policy.
+      properties:
+        applied:
+          $ref: '#/components/schemas/OpTime'
+          description: The time at which it was applied.
+        by:
+          description: The account that has applied it, if that is known.
+          type:
+          - string
+          - 'null'
+        text:
+          description: Only for the version `text_of`.
+          type:
+          - string
+          - 'null'
+        version:
+          description: Its number.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - version
+      - applied
+      type: object
+    OpProblem:
+      description: A problem of a node or of its cluster.
+      properties:
+        next_step:
+          description: Command to run, or page of the manual to read.
+          type: string
+        nodes:
+          default: []
+          description: IDs of the nodes that report it about themselves; empty for a problem of the cluster.
+          items:
+            format: uint64
+            minimum: 0
+            type: integer
+          type: array
+        severity:
+          $ref: '#/components/schemas/OpSeverity'
+          description: Its urgency.
+        source:
+          description: Feature that reports it, like `store` or `replication`.
+          type: string
+        text:
+          description: Description.
+          type: string
+      required:
+      - source
+      - severity
+      - text
+      - next_step
+      type: object
     OpPurged:
       description: Response to `PurgeProxy`.
       properties:
@@ -1649,6 +2239,86 @@ components:
       required:
       - repositories
       - bytes
+      type: object
+    OpQueue:
+      description: A queue of garbage collection.
+      properties:
+        due:
+          description: Number of due entries, counted up to the same limit.
+          format: uint64
+          minimum: 0
+          type: integer
+        more:
+          description: True if the limit was reached.
+          type: boolean
+        name:
+          description: Name of the queue.
+          type: string
+        oldest_due_ms:
+          description: Time since the oldest entry became due, in milliseconds; `None` if no entry is due or its time is not recorded.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        waiting:
+          description: Number of entries, counted up to a limit.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - waiting
+      - due
+      - more
+      type: object
+    OpRanking:
+      description: One page of a search. Its totals and its coverage are those of the whole search.
+      properties:
+        coverage:
+          $ref: '#/components/schemas/OpSearchCoverage'
+          description: The images that were searched, and those that could not be.
+        groups:
+          description: The rows of a search by CVE or by package.
+          items:
+            $ref: '#/components/schemas/OpFindingGroup'
+          type: array
+        images:
+          description: The rows of a search by image.
+          items:
+            $ref: '#/components/schemas/OpCase'
+          type: array
+        next:
+          description: The cursor of the next page, if there is one.
+          type:
+          - string
+          - 'null'
+        running:
+          description: Number of the matching images that are reported as running.
+          format: uint64
+          minimum: 0
+          type: integer
+        totals:
+          $ref: '#/components/schemas/OpCounts'
+          description: Numbers of the matching images, by the severity of their worst matching finding.
+        uncertain:
+          description: The same for the sum of `coverage.unreadable` and `coverage.pending`, plus 1 if the search is cut.
+          format: uint64
+          minimum: 0
+          type: integer
+        unscanned:
+          description: 'For clients that add up pages: `coverage.unscanned` on the first page, and 0 on all others.'
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - images
+      - groups
+      - totals
+      - running
+      - coverage
+      - unscanned
+      - uncertain
       type: object
     OpReceivedSecret:
       description: A secret of a robot that a person has received.
@@ -1867,6 +2537,10 @@ components:
       properties:
         created:
           $ref: '#/components/schemas/OpTime'
+        marks:
+          anyOf:
+          - $ref: '#/components/schemas/OpMarks'
+          - type: 'null'
         name:
           type: string
         pulled:
@@ -2175,6 +2849,137 @@ components:
       - missing
       - failed
       type: string
+    OpSearchCoverage:
+      description: The extent of a search. An empty result says nothing about the images that it could not search.
+      properties:
+        end_of_life:
+          description: Scanned images whose system gets no more advisories.
+          format: uint64
+          minimum: 0
+          type: integer
+        is_cut:
+          description: True if the search has reached its limit of manifests or of groups.
+          type: boolean
+        is_limited_by_rights:
+          description: True if the caller may not pull everywhere in the namespace or registry. It does not say that anything is hidden.
+          type: boolean
+        oldest_database:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          description: The time of the oldest database behind these scans. Later advisories can be missing.
+        pending:
+          description: The same because the time was up. The next search at this node continues with their reports.
+          format: uint64
+          minimum: 0
+          type: integer
+        running_absent:
+          description: Images that are reported as running, but that the registry does not hold, like those in the trash.
+          format: uint64
+          minimum: 0
+          type: integer
+        scanned:
+          description: Images with a scan result.
+          format: uint64
+          minimum: 0
+          type: integer
+        uncovered:
+          description: Scanned images whose system or content the scanner does not cover.
+          format: uint64
+          minimum: 0
+          type: integer
+        unreadable:
+          description: Scanned images of which only the 100 worst findings were searched, because their report cannot be read.
+          format: uint64
+          minimum: 0
+          type: integer
+        unscanned:
+          description: Images without one.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - scanned
+      - unscanned
+      - uncovered
+      - end_of_life
+      - unreadable
+      - pending
+      - running_absent
+      - is_limited_by_rights
+      - is_cut
+      type: object
+    OpSecondStore:
+      description: The store that has the copy.
+      properties:
+        all_bytes:
+          description: Size of all blobs in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        copied_bytes:
+          description: Progress of the first copy in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        is_whole:
+          description: False until the first copy is complete.
+          type: boolean
+        lag_ms:
+          description: Age of the oldest change that it lacks, in milliseconds. Absent unless it is whole and can be read.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        last:
+          anyOf:
+          - $ref: '#/components/schemas/OpMoment'
+          - type: 'null'
+          description: The last moment that can be restored from it.
+        location:
+          description: Driver and location.
+          type: string
+        obstacles:
+          description: Reasons why the cluster cannot switch to it now.
+          items:
+            type: string
+          type: array
+      required:
+      - location
+      - is_whole
+      - copied_bytes
+      - all_bytes
+      - obstacles
+      type: object
+    OpSecurity:
+      description: Findings and blocked images. A large registry counts them only every few minutes.
+      properties:
+        blocked_running:
+          description: Up to 20 images that are reported as running, and that a new machine could not pull.
+          items:
+            $ref: '#/components/schemas/OpBlockedImage'
+          type: array
+        counted:
+          $ref: '#/components/schemas/OpTime'
+          description: The time of the count.
+        coverage:
+          anyOf:
+          - $ref: '#/components/schemas/OpSearchCoverage'
+          - type: 'null'
+          description: The images that were scanned, and those that were not. Absent if no scanner has ever run.
+        findings:
+          $ref: '#/components/schemas/OpCounts'
+          description: Numbers of images by their worst finding.
+        may_have_more_blocked:
+          description: True if there are more, or if not all running images could be judged.
+          type: boolean
+      required:
+      - counted
+      - findings
+      - blocked_running
+      - may_have_more_blocked
+      type: object
     OpSettings:
       description: The settings of a namespace.
       properties:
@@ -2237,6 +3042,15 @@ components:
       - used
       type: object
     OpSeverity:
+      description: Urgency of a problem. The most urgent one sorts first.
+      oneOf:
+      - const: critical
+        description: Clients are refused, or data or access is at risk.
+        type: string
+      - const: warning
+        description: Clients are served, but an operator has to act.
+        type: string
+    OpSeverity2:
       enum:
       - unknown
       - low
@@ -2338,6 +3152,158 @@ components:
           - 'null'
       required:
       - at
+      type: object
+    OpStateHash:
+      description: Hash of the state. It is equal on all nodes that have applied the same entry.
+      properties:
+        index:
+          description: Index of the last applied entry.
+          format: uint64
+          minimum: 0
+          type: integer
+        sha256:
+          description: Lower-case hexadecimal.
+          type: string
+      required:
+      - index
+      - sha256
+      type: object
+    OpStatus:
+      description: State of a node and its cluster.
+      properties:
+        applied_index:
+          description: Index of the last applied entry.
+          format: uint64
+          minimum: 0
+          type: integer
+        blob_bytes:
+          description: Total size of the blobs in bytes.
+          format: uint64
+          minimum: 0
+          type: integer
+        blobs:
+          description: Number of blobs.
+          format: uint64
+          minimum: 0
+          type: integer
+        cluster_id:
+          description: ID of the cluster; `None` if the node does not belong to one yet.
+          type:
+          - string
+          - 'null'
+        committed:
+          description: Index of the last entry known to be committed.
+          format: uint64
+          minimum: 0
+          type: integer
+        disk_id:
+          description: ID of the data directory.
+          type: string
+        feature_level:
+          default: 0
+          description: Feature level of the cluster; 0 if it is unknown.
+          format: uint32
+          minimum: 0
+          type: integer
+        last_log:
+          description: Index of the last log entry on this node.
+          format: uint64
+          minimum: 0
+          type: integer
+        leader:
+          description: Node ID of the leader, if this node knows it.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        members:
+          description: The cluster's members.
+          items:
+            $ref: '#/components/schemas/OpMember'
+          type: array
+        name:
+          description: Human-readable name of the node.
+          type: string
+        node_id:
+          description: ID with which the node votes; never reused. `None` if the node has none yet.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        notes:
+          description: The texts of all further problems, then findings that keep no client from being served, like slow disks.
+          items:
+            type: string
+          type: array
+        problem:
+          description: The most important problem of the cluster, and what to do about it.
+          type:
+          - string
+          - 'null'
+        problems:
+          default: []
+          description: All problems of the cluster and its nodes, the most important first. Versions up to 0.2.0 do not send them.
+          items:
+            $ref: '#/components/schemas/OpProblem'
+          type: array
+        purged:
+          description: Index of the last entry that was removed from the log.
+          format: uint64
+          minimum: 0
+          type: integer
+        readiness:
+          description: '`starting`, `ready`, `degraded` or `unready`, with the reason.'
+          type: string
+        repositories:
+          description: Number of repositories.
+          format: uint64
+          minimum: 0
+          type: integer
+        role:
+          description: '`leader`, `follower`, `learner`, `candidate` or `starting`.'
+          type: string
+        sessions:
+          description: Number of open upload sessions.
+          format: uint64
+          minimum: 0
+          type: integer
+        state_hash:
+          anyOf:
+          - $ref: '#/components/schemas/OpStateHash'
+          - type: 'null'
+          description: Hash of the whole state, if it was requested.
+        term:
+          description: Raft term.
+          format: uint64
+          minimum: 0
+          type: integer
+        version:
+          description: Version of the program.
+          type: string
+        voters_wanted:
+          default: 0
+          description: Number of voters that the cluster should have; 0 if it is not set yet.
+          format: uint32
+          minimum: 0
+          type: integer
+      required:
+      - name
+      - disk_id
+      - version
+      - role
+      - term
+      - last_log
+      - committed
+      - applied_index
+      - purged
+      - members
+      - readiness
+      - repositories
+      - blobs
+      - blob_bytes
+      - sessions
       type: object
     OpStep:
       description: One step of a [`Trial`].
@@ -3370,6 +4336,36 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Deletes a webhook.
+  /operations/DescribeNamespaces:
+    post:
+      description: Needs a login, and access to a repository.
+      operationId: opDescribeNamespaces
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                cursor:
+                  default: ''
+                  description: '`next` of the page before; empty for the first.'
+                  type: string
+                text:
+                  default: ''
+                  description: Only names that contain this text.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpNamespaceTable'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for 100 of the namespaces whose settings the caller may see, by name.
   /operations/EndLogins:
     post:
       description: Needs a place in `admins` of the policy.
@@ -3592,6 +4588,27 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the README and the default values of a Helm chart.
+  /operations/GetCollection:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetCollection
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpCollection'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the mode, delays and queues of garbage collection.
   /operations/GetDescription:
     post:
       description: Needs the right `pull` for `repository`.
@@ -3680,6 +4697,48 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the document of a namespace, and for what the policy says about it.
+  /operations/GetOverview:
+    post:
+      description: Needs a login, and access to a repository.
+      operationId: opGetOverview
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpOverview'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: 'Asks for the overview: of the registry for admins and auditors, and for others of the namespaces that they own.'
+  /operations/GetOwnAccess:
+    post:
+      description: Needs a login.
+      operationId: opGetOwnAccess
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpOwnAccess'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the caller's own groups and rights.
   /operations/GetPolicy:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -3701,6 +4760,38 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the policy.
+  /operations/GetPolicyHistory:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetPolicyHistory
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                text_of:
+                  default: null
+                  description: The version whose text is wanted.
+                  format: uint64
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  $ref: '#/components/schemas/OpPolicyVersion'
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the last 20 versions of the policy, newest first. They are recorded from feature level 6 on.
   /operations/GetProxy:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -3764,6 +4855,32 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of retention.
+  /operations/GetStatus:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetStatus
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                hash:
+                  default: false
+                  description: Also hash the node's whole state, which reads all of it.
+                  type: boolean
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpStatus'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the state of a node and its cluster.
   /operations/GetTrash:
     post:
       description: Needs a login, and the right `pull` for `repository`.
@@ -4052,6 +5169,32 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for logins.
+  /operations/ListMembers:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opListMembers
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                namespace:
+                  default: ''
+                  description: Name of the namespace.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpAccessList'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for everybody who has access to a repository of a namespace, each with the rule.
   /operations/ListNamespaces:
     post:
       description: Needs a login, and access to a repository.
@@ -4235,6 +5378,37 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks what a document would change.
+  /operations/PlanTag:
+    post:
+      description: Needs the right `pull` for `from`, and the right `push` for `to`.
+      operationId: opPlanTag
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                from:
+                  description: The image, like `dev/api:v1` or `dev/api@sha256:…`.
+                  type: string
+                to:
+                  description: Repository and tag, like `prod/api:v1`.
+                  type: string
+              required:
+              - from
+              - to
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpImageState'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for the state that an image would have under the trust rules of a repository, before a promotion or a rollback.
   /operations/PlanTakeover:
     post:
       description: Needs a place in `admins` or `auditors` of the policy.
@@ -4420,6 +5594,135 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Gives a robot a new secret.
+  /operations/SearchActivity:
+    post:
+      description: Needs the right `own` for `namespace`.
+      operationId: opSearchActivity
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                cursor:
+                  default: null
+                  description: '`next` of the page before.'
+                  format: uint64
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+                event:
+                  default: ''
+                  description: Only this kind, like `push`; empty for all.
+                  type: string
+                namespace:
+                  default: ''
+                  description: Name of the namespace.
+                  type: string
+                text:
+                  default: ''
+                  description: Only events whose author or text contains this, in any letter case.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpActivity'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Asks for 100 events of a namespace that pass a filter, newest first.
+  /operations/SearchFindings:
+    post:
+      description: Needs access to a repository.
+      operationId: opSearchFindings
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                by:
+                  $ref: '#/components/schemas/OpGrouping'
+                  default: image
+                  description: The subject of a row.
+                cursor:
+                  default: ''
+                  description: '`next` of the page before; empty for the first.'
+                  type: string
+                fixable:
+                  default: false
+                  description: Only findings with a fixed version.
+                  type: boolean
+                limit:
+                  default: null
+                  description: Number of rows, from 1 to 10,000. The default is 100.
+                  format: uint
+                  minimum: 0
+                  type:
+                  - integer
+                  - 'null'
+                namespace:
+                  default: ''
+                  description: Only this repository, and those below it. Empty for all.
+                  type: string
+                severity:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpSeverity2'
+                  - type: 'null'
+                  default: null
+                  description: Only findings of this severity or a worse one.
+                text:
+                  default: ''
+                  description: Part of an id or of a package name, in any letter case. A whole CVE id matches only itself.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpRanking'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Ranks the images, vulnerabilities or packages that have findings. Those that run come first, and then the worst.
+  /operations/SetCollection:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opSetCollection
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                mode:
+                  description: '`on`, `paused` or `verify`.'
+                  type: string
+                reason:
+                  default: ''
+                  description: Reason for the mode, shown with it.
+                  type: string
+              required:
+              - mode
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpCollection'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Pauses or resumes garbage collection.
   /operations/SetDescription:
     post:
       description: Needs the right `push` for `repository`.

@@ -21,6 +21,7 @@ use super::namespaces::{
     PlanNamespace, TestWebhook,
 };
 use super::operations::{Need, Operation, Subject as _};
+use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity};
 use super::own_access::{GetOwnAccess, OwnAccess};
 use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace};
 use super::replication::{
@@ -108,10 +109,10 @@ macro_rules! asks {
 }
 
 asks! {
-    GetStatus => Status, reads, [Cluster];
+    GetStatus => Status, reads, [Audit];
     Collect => Collected, changes, [Cluster];
-    GetCollection => Collection, reads, [Cluster];
-    SetCollection => Collection, changes, [Cluster];
+    GetCollection => Collection, reads, [Audit];
+    SetCollection => Collection, changes, [Admin];
     Explain => Why, reads, [Login, Pull(repository | what)];
     GetTrash => Deleted, reads, [Login, Pull(repository)];
     Undelete => Undeleted, changes, [Delete(repository)];
@@ -204,6 +205,11 @@ asks! {
     SearchFindings => Ranking, reads, [List];
     GetOwnAccess => OwnAccess, reads, [Login];
     PlanTag => ImageState, reads, [Pull(from), Push(to)];
+    GetOverview => overview::Overview, reads, [Login, List];
+    DescribeNamespaces => overview::NamespaceTable, reads, [Login, List];
+    ListMembers => accounts::AccessList, reads, [OwnNamespace(namespace)];
+    SearchActivity => namespaces::Activity, reads, [OwnNamespace(namespace)];
+    GetPolicyHistory => Vec<overview::PolicyVersion>, reads, [Audit];
 }
 
 impl Ask {

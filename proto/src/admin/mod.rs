@@ -17,6 +17,7 @@ pub mod namespaces;
 #[cfg(test)]
 mod openapi;
 pub mod operations;
+pub mod overview;
 pub mod own_access;
 pub mod ownership;
 mod problems;

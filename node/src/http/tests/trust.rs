@@ -6,6 +6,7 @@ mod reports;
 mod scanners;
 mod signatures;
 mod states;
+mod usage_days;
 mod ways;
 
 use super::{

@@ -62,7 +62,9 @@ impl Call<'_> {
     ) -> Result<User, Error> {
         let access = self.front.access();
         // Strangers are refused without a wait. For all others, a right that was just given or taken counts.
-        if *caller != Caller::Anonymous || access.policy().admits(caller) {
+        let is_stranger = *caller == Caller::Anonymous && !access.policy().admits(caller);
+        // The status matters most when there is no leader.
+        if !is_stranger && !matches!(ask, Ask::GetStatus(_)) {
             self.web.browser.confirm().await?;
         }
         Ok(User {

@@ -12,7 +12,7 @@ pub(in crate::registry) use cache::ReportCache;
 
 use super::{Browser, Error, index_of, named};
 use crate::{
-    auth::{Grant, Listing},
+    auth::{Grant, Listing, Scope},
     metadata::View,
     trust::findings::describe,
 };
@@ -49,8 +49,17 @@ impl Browser {
 
     /// Searches the images that `listing` shows.
     pub(crate) async fn rank(&self, listing: &Listing, request: &SearchFindings) -> Result<Ranking, Error> {
-        let deadline = Instant::now() + READING_LIMIT;
-        let mut search = Search::new(self.registry.clone(), listing.scope(), request)?;
+        self.rank_until(Instant::now() + READING_LIMIT, listing.scope(), request).await
+    }
+
+    /// The same, but reads reports from the store only until `deadline`.
+    pub(super) async fn rank_until(
+        &self,
+        deadline: Instant,
+        scope: Scope,
+        request: &SearchFindings,
+    ) -> Result<Ranking, Error> {
+        let mut search = Search::new(self.registry.clone(), scope, request)?;
 
         // Each step gives up its thread, so that other pages need not wait for a long search.
         while !search.is_done() {

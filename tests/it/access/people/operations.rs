@@ -33,7 +33,7 @@ const USERS: [(&str, &str); 9] = [
     ("admin", "admin"),
 ];
 
-const OF_THE_CLUSTER: &str = "GetStatus Collect GetCollection SetCollection Verify GetVerification RemoveNode ReplaceNode PromoteNode \
+const OF_THE_CLUSTER: &str = "Collect Verify GetVerification RemoveNode ReplaceNode PromoteNode \
     TransferLeader SetVoters UpgradeCluster GetBackup TakeStore YieldStore GetAdoption RunAdoption CommitAdoption ReviewAdoption \
     ResolveAdoption AcceptAdoption GetWorkers GetLoad GetAddresses GetStores SwitchStore ReplaceStore RetryCertificate";
 
@@ -88,6 +88,14 @@ AcceptTag: [admin, {image: "pay/api:v1"}]
 SearchFindings: [list | audit, {by: cve}]
 GetOwnAccess: [login | audit, {}]
 PlanTag: [push | audit, {from: "pay/api:v1", to: "pay/api:v1"}]
+GetStatus: [audit, {}]
+GetCollection: [audit, {}]
+SetCollection: [admin, {mode: "on"}]
+GetOverview: [login list | audit, {}]
+DescribeNamespaces: [login list | audit, {}]
+ListMembers: [own | audit, {namespace: pay}]
+SearchActivity: [own | audit, {namespace: pay, event: push}]
+GetPolicyHistory: [audit, {}]
 GetCaller: [login | audit, {}]
 ListNamespaces: [login list | audit, {}]
 GetNamespace: [own | audit, {namespace: pay}]

@@ -1,0 +1,92 @@
+//! The part of the overview about findings, and about blocked images that run.
+
+use super::{Browser, Error, resolve};
+use crate::{
+    auth::{Grant, Scope},
+    clock,
+    metadata::View,
+    registry::Registry,
+};
+use flotilla_proto::{
+    admin::{
+        findings::{Ranking, SearchFindings},
+        overview::{BlockedImage, Security},
+    },
+    browse::Time,
+    oci::{Digest, Reference, RepositoryName},
+    trust::Admission,
+};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::time::{Instant, timeout_at};
+
+/// Number of blocked images that are listed.
+const LISTED_MAX: usize = 20;
+/// Longest time for judging the running images.
+const LIMIT: Duration = Duration::from_secs(3);
+
+/// Images, each with a name under which it was reported.
+type RunningImages = BTreeMap<(RepositoryName, Digest), String>;
+
+impl Browser {
+    /// The caller must be allowed to pull everywhere in `scope`.
+    pub(crate) async fn security(&self, scope: Scope) -> Result<Security, Error> {
+        let mut security = Security { counted: Time(clock::wall_ms()), ..Security::default() };
+        let has_scanner = self.registry.0.metadata.view()?.cluster()?.scanning.is_some();
+        if has_scanner {
+            // The totals need only the worst finding of each image, which the state has. So the time for reading reports
+            // is up at once; the walk over the images does not depend on it.
+            let mut request = SearchFindings::default();
+            request.limit = Some(1);
+            let Ranking { totals, mut coverage, .. } = self.rank_until(Instant::now(), scope.clone(), &request).await?;
+            coverage.pending = 0;
+            coverage.is_limited_by_rights = false;
+            security.findings = totals;
+            security.coverage = Some(coverage);
+        }
+
+        let registry = self.registry.clone();
+        let running = self.read(move |view| running_under_rules(&registry, view, &scope)).await?;
+        let deadline = Instant::now() + LIMIT;
+        for ((repository, digest), image) in running {
+            if Instant::now() >= deadline || security.blocked_running.len() == LISTED_MAX {
+                security.may_have_more_blocked = true;
+                break;
+            }
+            let grant = Grant::of_operator(repository, None);
+            match timeout_at(deadline, self.registry.image_state(&grant, digest, None)).await {
+                Ok(Ok(state)) if state.pull == Admission::Blocked => {
+                    let reason = state.reason.unwrap_or_default();
+                    security.blocked_running.push(BlockedImage { image, reason, runs: state.runs });
+                }
+                Ok(Ok(state)) if state.pull != Admission::Unknown => {}
+                _ => security.may_have_more_blocked = true,
+            }
+        }
+        Ok(security)
+    }
+}
+
+/// The running images in `scope` that a trust rule could block.
+fn running_under_rules(registry: &Registry, view: &View, scope: &Scope) -> Result<RunningImages, Error> {
+    let mut images = RunningImages::new();
+    for (source, _) in view.running_sources()? {
+        for reported in view.reported(&source)? {
+            let name = reported.repository;
+            if !scope.contains(&name) || !registry.trust_rules(view, &name)?.guards(&name) {
+                continue;
+            }
+            let Ok(name) = name.parse::<RepositoryName>() else { continue };
+            let Ok(reference) = reported.reference.parse::<Reference>() else { continue };
+            let Some(repository) = view.repository(&name)? else { continue };
+            let digest = match resolve(view, repository.id, &reference) {
+                Err(Error::ManifestUnknown(_)) => continue,
+                digest => digest?,
+            };
+
+            let separator = if matches!(reference, Reference::Tag(_)) { ':' } else { '@' };
+            let shown = format!("{name}{separator}{reference}");
+            images.insert((name, digest), shown);
+        }
+    }
+    Ok(images)
+}

@@ -1,15 +1,26 @@
 //! The effect of rules on the present content, for the plan of a policy.
 
-use super::reasons::{explain, time_at};
-use super::{Fate, Rules, matches_any, names, takeover};
-use crate::metadata::query::{Order, Repository, RepositoryId};
-use crate::metadata::{ByNamespace, Error, View, state::holds::Hold};
+use super::{
+    Fate, Rules, matches_any, names,
+    overridden::Overridden,
+    reasons::{explain, time_at},
+    takeover,
+};
+use crate::metadata::{
+    ByNamespace, Error, View,
+    query::{Order, Repository, RepositoryId},
+    state::holds::Hold,
+};
 use flotilla_client::words::{count, size};
-use flotilla_proto::admin::keeping::{Removal, Removals};
-use flotilla_proto::admin::namespaces::namespace_of;
-use flotilla_proto::admin::replication::TakeoverPlan;
-use flotilla_proto::metadata::{HOUR_MS, REMOVAL_LEVEL};
-use flotilla_proto::oci::{Digest, content};
+use flotilla_proto::{
+    admin::{
+        keeping::{Removal, Removals},
+        namespaces::namespace_of,
+        replication::TakeoverPlan,
+    },
+    metadata::{HOUR_MS, REMOVAL_LEVEL},
+    oci::{Digest, content},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Number of repositories that are read at a time.
@@ -20,6 +31,9 @@ const LISTED_MAX: usize = 20_000;
 const OTHERS_MAX: usize = 1_000;
 /// A tag with a recorded pull within this time is probably in use. The record may be a day older than the last pull.
 const RECENT_MS: u64 = 48 * HOUR_MS;
+/// A warning about all rules together, which no single change causes.
+pub(crate) const UNTAGGED_STAY: &str =
+    "no rule has `untagged`: the images that moved tags leave will count for the quotas after `undo`";
 
 impl Rules {
     /// The tags that retention removes if it runs now, and warnings. Reads all tags of the repositories that its rules name.
@@ -60,6 +74,7 @@ impl Rules {
             (1..=self.retention.len()).filter(|number| self.retention_origin(*number).namespace == own).collect();
         let mut after = Vec::new();
         let documents = ByNamespace::default();
+        let mut overridden = Overridden::new(self);
         loop {
             let page = view.list_repositories(Order::Name, &folder, &after, PAGE, &|_| true)?;
             let Some(last) = page.last() else { break };
@@ -79,10 +94,14 @@ impl Rules {
                 let rules = merged.as_deref().unwrap_or(self);
                 let fates = rules.all_fates(view, (name.as_str(), &repository))?;
                 warnings.extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX));
+                if let Some(overridden) = &mut overridden {
+                    overridden.add(view, (name.as_str(), &repository), &fates)?;
+                }
                 takeover::add_fates(&mut after_takeover, name.as_str(), &fates, cluster.mono);
                 add(&mut removals, rules, view, (name.as_str(), &repository), fates)?;
             }
         }
+        warnings.extend(overridden.iter().flat_map(Overridden::warnings));
         removals.needs_number = removals.now() * 10 > removals.all_tags;
         // It goes first, because a plan shows only its first warnings.
         if let Some(text) = after_takeover.removals() {
@@ -122,9 +141,7 @@ impl Rules {
                 .then_some("gc.deleteuntagged ignores `pulled` and has no trash until flotillactl cluster upgrade");
         }
         let are_removed = has_delete_untagged || self.retention.iter().any(|rule| rule.untagged_ms > 0);
-        (!are_removed && !self.quotas.is_empty()).then_some(
-            "no rule has `untagged`: the images that moved tags leave will count for the quotas after `undo`",
-        )
+        (!are_removed && !self.quotas.is_empty()).then_some(UNTAGGED_STAY)
     }
 }
 

@@ -2,7 +2,8 @@
 //! turns the rules into the guards of its commands, and `workers::retention` removes what is due.
 
 mod fate;
-mod forecast;
+pub(crate) mod forecast;
+mod overridden;
 mod rank;
 mod reasons;
 mod takeover;

@@ -246,3 +246,20 @@ async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
     assert!(!changes.contains(&0), "the documents had too little effect");
     site.stage.is_consistent();
 }
+
+#[tokio::test]
+async fn a_plan_says_which_rule_of_the_policy_overrides_that_of_an_owner() {
+    let site = Site::new("").await;
+    for number in 0..4 {
+        site.push("prod/a", &format!("pr-{number}")).await;
+    }
+    let rule = |keeps: &str| format!("retention: [{{repositories: 'prod/**', tags: 'pr-*', {keeps}}}]");
+    let steward = site.stage.cluster.access.steward().unwrap();
+    site.apply(&rule("last: 10")).await;
+
+    for (keeps, expected) in [("last: 1", Some("rule 1 of the policy keeps 3 tags")), ("last: 20", None)] {
+        let warnings = steward.plan_namespace("prod", &rule(keeps), Author::Operator).await.unwrap().plan.warnings;
+        assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
+        assert!(expected.is_none_or(|words| warnings[0].contains(words)), "{warnings:?}");
+    }
+}

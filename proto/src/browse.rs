@@ -167,6 +167,19 @@ pub struct Repository {
     pub pulled: Option<Time>,
     #[serde(default)]
     pub pulls: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub marks: Option<Marks>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct Marks {
+    pub public: bool,
+    pub cached: bool,
+    pub description: String,
+    pub newest_tag: Option<String>,
+    pub kind: Option<String>,
+    pub state: Option<ImageState>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

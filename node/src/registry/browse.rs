@@ -10,6 +10,7 @@ mod deletion;
 mod documents;
 mod image;
 mod lists;
+mod marks;
 mod names;
 mod ranking;
 mod raw;

@@ -1,10 +1,13 @@
 //! Pages with lists: repositories, the content of one, and the results of a search for images.
 
-use super::frame::{command, copy_button, label, quota_warning, suffix, tab};
-use super::words::{ago, by, count, number, pull, short, size, until};
-use super::{Frame, findings, trust};
+use super::{
+    Frame, findings,
+    frame::{command, copy_button, label, quota_warning, suffix, tab},
+    trust,
+    words::{ago, by, count, number, pull, short, size, until},
+};
 use crate::registry::browse::Selection;
-use flotilla_proto::browse::{Holders, Images, Order, Place, Repositories, Repository, Summary, Trash};
+use flotilla_proto::browse::{Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
 
 /// Number of platforms that a row names.
@@ -117,7 +120,10 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
                         (pages.column("Last push", Order::Pushed)) th.wide scope="col" { "By" } (pages.column("Last pull", Order::Pulled))
                     } }
                     tbody { @for row in &list.repositories { tr {
-                        td.name { a href=(frame.path(&row.name)) { (name(&row.name, &selection.text)) } }
+                        td.name {
+                            a href=(frame.path(&row.name)) { (name(&row.name, &selection.text)) }
+                            @if let Some(marks) = &row.marks { (nature(frame, marks)) (details(marks)) }
+                        }
                         td.num { (number(row.tags)) } td.num.wide { (size(row.size)) }
                         td { (ago(row.pushed.at)) } td.wide.soft.user { (by(&row.pushed)) } td.wide { (pull(row.pulled)) }
                     } } }
@@ -136,6 +142,24 @@ pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &R
         })) }
     };
     frame.page(title, &content)
+}
+
+/// In a registry without users, all is public, and a mark would say nothing.
+fn nature(frame: &Frame, marks: &Marks) -> Markup {
+    html! {
+        @if frame.has_users { " " @if marks.public { span.tag.open { "public" } } @else { span.tag { "private" } } }
+        @if marks.cached { " " span.tag { "cached" } }
+        @if let Some(kind) = marks.kind.as_ref().filter(|kind| *kind != "image") { " " span.tag { (kind) } }
+    }
+}
+
+/// The warnings about the newest tag, and the description.
+fn details(marks: &Marks) -> Markup {
+    let warnings = marks.state.as_ref().map(trust::warnings).filter(|warnings| !warnings.0.is_empty());
+    html! {
+        @if let Some((tag, warnings)) = marks.newest_tag.as_ref().zip(warnings) { (warnings) " " span.soft { "in " (tag) } }
+        @if !marks.description.is_empty() { small { (flotilla_client::text::visible(&marks.description)) } }
+    }
 }
 
 /// Marks the searched text, or else tones the folder down.
@@ -172,6 +196,7 @@ pub(super) fn repository(
                     @if let Some(used) = repository.used { " · images use " (size(used)) }
                     @if repository.pulls > 0 { " · " (count(repository.pulls, "pull")) }
                     @if let Some(pulled) = repository.pulled { " · pulled " (ago(pulled)) }
+                    @if let Some(marks) = &repository.marks { (nature(frame, marks)) }
                 }
             }
             @if let Some(pull) = pull { (command(&pull)) }

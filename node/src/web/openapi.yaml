@@ -342,12 +342,24 @@ components:
         name: {type: string, description: 'Ends with a slash.'}
         repositories: {type: integer, description: 'Counted up to 99.'}
         more: {type: boolean, description: 'True if it has more.'}
+    Marks:
+      description: The nature of a repository. Lists of repositories and of tags have it.
+      type: object
+      required: [public, cached, description, newest_tag, kind, state]
+      properties:
+        public: {type: boolean, description: 'True if everybody may pull, without a login.'}
+        cached: {type: boolean}
+        description: {type: string, description: 'Its first line of text, with up to 140 characters.'}
+        newest_tag: {type: [string, 'null']}
+        kind: {type: [string, 'null'], description: 'Of the newest tag.'}
+        state: {oneOf: [{$ref: '#/components/schemas/State'}, {type: 'null'}], description: 'Of the newest tag; null if it is not known within a second.'}
     Repository:
       description: A repository.
       type: object
       required: [name, tags, size, used, created, pushed, pulled]
       properties:
         name: {type: string}
+        marks: {$ref: '#/components/schemas/Marks'}
         tags: {type: integer}
         size: {type: integer, description: 'Its blobs and manifests. Other repositories may share blobs.'}
         used: {type: [integer, 'null'], description: 'Blobs that its images reference, as quotas count. Null until they are counted.'}

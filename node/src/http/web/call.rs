@@ -122,7 +122,8 @@ impl<'a> Call<'a> {
                 match found {
                     Found::Names(text) => {
                         selection.text = text;
-                        let list = browser.repositories(&listing, folder.clone(), selection.clone()).await?;
+                        let mut list = browser.repositories(&listing, folder.clone(), selection.clone()).await?;
+                        browser.add_marks(self.front.access().policy(), &mut list.repositories).await?;
                         show(caller, frame, list, move |frame, list| {
                             lists::repositories(frame, &folder, &selection, list)
                         })
@@ -140,7 +141,8 @@ impl<'a> Call<'a> {
             Read::Affected(id) => self.ranking(caller, listing, id, query, &selection, frame).await?,
             Read::Report(name, digest) => self.report(caller, &name, digest, query, frame).await?,
             Read::Tags(name) => {
-                let list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;
+                let mut list = browser.tags(&self.grant(caller, &name)?, selection.clone()).await?;
+                browser.add_marks(self.front.access().policy(), std::slice::from_mut(&mut list.repository)).await?;
                 show(caller, frame, list, move |frame, list| lists::tags(frame, &selection, list))
             }
             Read::Untagged(name) => {

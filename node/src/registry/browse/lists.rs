@@ -1,18 +1,27 @@
 //! Lists of repositories, tags, untagged manifests and deleted items. No result depends on repositories that the caller may not see.
 
-use super::attached::{self, belongs_to_image};
-use super::selection::{Page, Part};
-use super::{Browser, Error, NAMED_MAX, Selection, documents::Manifests, last_pull, names::Names, repository, tags_of};
-use crate::auth::{Grant, Listing, Pull};
-use crate::clock;
-use crate::metadata::{
-    View,
-    query::{Deleted, Listed, Repository, RepositoryId},
+use super::{
+    Browser, Error, NAMED_MAX, Selection,
+    attached::{self, belongs_to_image},
+    documents::Manifests,
+    last_pull,
+    names::Names,
+    repository,
+    selection::{Page, Part},
+    tags_of,
 };
-use flotilla_proto::browse::{
-    self, Images, Namespace, Order, Repositories, Stamp, Summary, Time, Totals, Trash, Trashed,
+use crate::{
+    auth::{Grant, Listing, Pull},
+    clock,
+    metadata::{
+        View,
+        query::{Deleted, Listed, Repository, RepositoryId},
+    },
 };
-use flotilla_proto::oci::{Digest, RepositoryName};
+use flotilla_proto::{
+    browse::{self, Images, Namespace, Order, Repositories, Stamp, Summary, Time, Totals, Trash, Trashed},
+    oci::{Digest, RepositoryName},
+};
 use futures_util::future::try_join_all;
 use std::collections::{BTreeSet, HashMap, hash_map::Entry};
 
@@ -213,6 +222,7 @@ fn describe(view: &View, name: &RepositoryName, found: Repository) -> Result<bro
         pushed,
         pulled,
         pulls: view.pull_count(name.as_str())?,
+        marks: None,
     })
 }
 

@@ -117,6 +117,16 @@ impl Cluster {
         Self { sites, ..self }
     }
 
+    /// The trash keeps its content for the policy's `undo`, if that is longer than the grace period.
+    pub(crate) fn with_trash_period(mut self, ms: u64) -> Self {
+        for queue in &mut self.queues {
+            if ["trash_manifests", "trash_tags", "repositories"].contains(&queue.name.as_str()) {
+                queue.goes = format!("after {}", duration(ms));
+            }
+        }
+        self
+    }
+
     fn summary(&self) -> String {
         let voters = || self.nodes.iter().filter(|node| node.voter);
         let outlook = match voters().filter(|node| !node.silent).count().checked_sub(voters().count() / 2 + 1) {
@@ -171,8 +181,9 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                     (queues(&cluster.queues))
                 }
                 div.stack {
-                    section.card { h2 { "Freed in a day" } p.text {
+                    section.card { h2 { "Removed in a day" } p.text {
                         (size(cluster.freed_in_a_day))
+                        small { "with what is still in the trash" }
                         @if cluster.freed_limit < u64::MAX { small { "pauses itself at " (size(cluster.freed_limit)) } }
                     } }
                     section.card { h2 { "Change it" } div.text {

@@ -169,11 +169,14 @@ impl<'a> Call<'a> {
             Read::Cluster => {
                 let (desk, failed) = (self.web.desk.clone(), |error| registry::Error::Internal(format!("{error:#}")));
                 let collection = browser.in_turn(move || desk.collection()).await?.map_err(failed)?;
+                let keeping = self.front.registry().metadata().view()?.cluster()?.keeping.unwrap_or_default();
+                let trash_period = keeping.undo_ms.max(collection.delays.grace_ms);
                 let state = Cluster::new(
                     (self.web.status)().await.map_err(failed)?,
                     collection,
                     self.web.desk.known_rules().map_err(failed)?,
                 )
+                .with_trash_period(trash_period)
                 .with_sites(self.web.desk.known_sites().map_err(failed)?);
                 show(caller, frame, state, cluster::page)
             }

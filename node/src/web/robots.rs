@@ -12,11 +12,14 @@ use maud::{Markup, html};
 pub const PATH: &str = "-/robots";
 /// Number of managed patterns that the form names.
 const PATTERNS_MAX: usize = 10;
+/// The rights in the form. Only admins are offered more than the first few.
+const RIGHTS: [&str; 5] = ["pull", "push", "delete", "scan", "report"];
+const RIGHTS_OF_TEAMS: usize = 3;
 
 /// The reader's robots, and the form for a new one. `typed` and `failure` are from the last attempt.
 pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobot, failure: Option<&str>) -> Markup {
     let content = html! {
-        div.head { div { h1 { "Robots" } p.facts { "Robot accounts are for CI jobs and other machines. A robot that you create never has more rights than your team." } } }
+        div.head { div { h1 { "Robots" } p.facts { "Robot accounts are for CI jobs and other machines." @if !managed.is_empty() { " A robot that you create never has more rights than your team." } } } }
         @if let Some(failure) = failure { p.note.bad role="alert" { "Nothing was changed: " (failure) "." } }
         div.two {
             ul.card.plain {
@@ -29,23 +32,46 @@ pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobo
     frame.page("Robots", &content)
 }
 
-/// The form for a new robot.
+/// The form for a new robot. `managed` is empty for an admin.
 pub(super) fn creation(frame: &Frame, managed: &[String], typed: &CreateRobot) -> Markup {
-    let example = format!("{}:pull,push", managed.first().map_or("team/**", String::as_str));
+    // The first entry has the ticked rights. Entries with others come from the field for pulls.
+    let entries: Vec<(&str, &str)> = typed.allow.iter().filter_map(|entry| entry.split_once(':')).collect();
+    let ticked = entries.first().map_or("pull", |(_, rights)| rights);
+    let patterns_with = |has_ticked: bool| {
+        let chosen = entries.iter().filter(|(_, rights)| (*rights == ticked) == has_ticked);
+        chosen.map(|(pattern, _)| *pattern).collect::<Vec<_>>().join(" ")
+    };
+    let is_admin = managed.is_empty();
+    let rights = if is_admin { &RIGHTS[..] } else { &RIGHTS[..RIGHTS_OF_TEAMS] };
+
     html! {
         form.card method="post" action=(frame.path(PATH)) {
             h2 { "New robot" }
             div.text {
                 label { "Name" input type="text" name="name" value=(typed.name) placeholder="ci" spellcheck="false" required; }
                 label {
-                    "Rights"
-                    input type="text" name="allow" value=(typed.allow.join(" ")) placeholder=(example) spellcheck="false" required;
+                    "Repositories"
+                    input type="text" name="repositories" value=(patterns_with(true))
+                        placeholder=(managed.first().map_or("team/**", String::as_str)) spellcheck="false" required;
                     small {
-                        "Put a space between several entries. You manage "
-                        (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
-                        @if managed.len() > PATTERNS_MAX { " and more" }
-                        ". It can also pull what your team may pull; if it pushes, it gets what every user may pull."
+                        "Names or patterns, with spaces between them."
+                        @if !is_admin {
+                            " You manage " (managed[..managed.len().min(PATTERNS_MAX)].join(", "))
+                            @if managed.len() > PATTERNS_MAX { " and more" } "."
+                        }
                     }
+                }
+                fieldset.links {
+                    legend { "Rights there" }
+                    @for right in rights { label {
+                        input type="checkbox" name="right" value=(right) checked[ticked.split(',').any(|own| own == *right)];
+                        " " (right)
+                    } }
+                }
+                label {
+                    "Also pull from"
+                    input type="text" name="pulls" value=(patterns_with(false)) spellcheck="false";
+                    small { "Optional. The robot of a team that pushes also gets what every user may pull." }
                 }
                 label {
                     "Secret expires after"
@@ -71,9 +97,9 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
                 @if let Some(end) = robot.former_expires { "; its previous secret works for " (until(end)) }
             }
         }
-        @for (action, text) in [("rotate", "New secret"), ("delete", "Delete")] {
+        @for (action, text) in [("rotate", "New secret"), ("delete", "Delete")].into_iter().filter(|_| frame.manages) {
             form method="post" action=(frame.path(&format!("{PATH}/{action}"))) {
-                button.btn name="name" value=(robot.name) aria-label={ (text) ": " (robot.name) } { (text) }
+                button.btn name="name" value=(robot.full_name()) aria-label={ (text) ": " (robot.name) } { (text) }
             }
         }
     } }

@@ -6,11 +6,14 @@ use crate::{
     http::{body::Body, error::Error, v2::endpoint::PathError},
     web::namespace::{self as pages, Content, Form, Tab},
 };
-use flotilla_proto::admin::access::{ListRobots, Mistake, Password};
-use flotilla_proto::admin::keeping::{GetRetention, ListDeletedRepositories, UndoRun};
-use flotilla_proto::admin::namespaces::{
-    AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks, PlanNamespace,
-    TestWebhook, namespace_of,
+use flotilla_proto::admin::{
+    access::{ListRobots, Password},
+    keeping::{GetRetention, ListDeletedRepositories, UndoRun},
+    namespaces::{
+        AddWebhook, ApplyNamespace, DeleteWebhook, GetNamespace, ListNamespaces, ListWebhooks, PlanNamespace,
+        TestWebhook, namespace_of,
+    },
+    overview::{ListMembers, SearchActivity},
 };
 use http::Response;
 
@@ -22,7 +25,7 @@ impl Page<'_> {
 
     pub(super) async fn namespace(&self, name: &str, tab: &str) -> Result<Response<Body>, Error> {
         let tab = Tab::named(tab).ok_or(PathError::NotFound)?;
-        let form = if self.is_post { Form::read(|field| self.field(field)) } else { Form::default() };
+        let mut form = if self.is_post { Form::read(|field| self.field(field)) } else { Form::default() };
         let mut error = None;
         if self.is_post {
             match self.change(name, tab, &form).await {
@@ -31,6 +34,13 @@ impl Page<'_> {
             }
         }
         let settings = self.ask(GetNamespace { namespace: name.to_owned() }).await?;
+        let is_outdated = self.is_post && self.number("version").ok() != Some(settings.version);
+        if !self.is_post {
+            form = Form::editing(&settings.document, &self.field("edit"), &self.field("at"));
+        } else if is_outdated && !form.get("replace").is_empty() {
+            // Another rule may have that position now.
+            form = Form::default();
+        }
         let content = self.content(name, tab).await?;
         let policy = self.call.front.access().policy();
         let edits = policy.role(self.caller) == Role::Admin || policy.owns(self.caller, name);
@@ -44,7 +54,8 @@ impl Page<'_> {
     async fn content(&self, name: &str, tab: Tab) -> Result<Content, Error> {
         let namespace = name.to_owned();
         Ok(match tab {
-            Tab::Members | Tab::Visibility | Tab::Immutable | Tab::Trust => Content::Nothing,
+            Tab::Members => Content::Members(self.ask(ListMembers { namespace }).await?),
+            Tab::Visibility | Tab::Immutable | Tab::Trust => Content::Nothing,
             Tab::Robots => {
                 let mut robots = self.ask(ListRobots {}).await?.robots;
                 robots.retain(|robot| robot.allow.iter().any(|entry| namespace_of(entry) == Some(name)));
@@ -59,7 +70,9 @@ impl Page<'_> {
             }
             Tab::Webhooks => Content::Webhooks(self.ask(ListWebhooks { namespace }).await?),
             Tab::Activity => {
-                Content::Activity(self.ask(GetActivity { namespace, cursor: self.number("cursor").ok() }).await?)
+                let cursor = self.number("cursor").ok();
+                let filter = SearchActivity { namespace, event: self.field("event"), text: self.field("text"), cursor };
+                Content::Activity(filter.clone(), self.ask(filter).await?)
             }
         })
     }
@@ -108,8 +121,8 @@ impl Page<'_> {
             if plan.version != replaces {
                 return Err(late().into());
             }
-            if let Some(Mistake { problem, fix, .. }) = plan.mistakes.first() {
-                return Err(auth::Error::Invalid(format!("{problem}; {fix}")).into());
+            if let Some(mistake) = plan.mistakes.first() {
+                return Err(auth::Error::Invalid(form.explain(mistake)).into());
             }
             if form.needs_preview(&mut plan) {
                 let form = form.clone();

@@ -5,10 +5,11 @@ use super::{
     call::{Failure, html, json},
     see_other,
     target::RobotAction,
+    ui::AUTH,
 };
 use crate::{
     auth::{
-        Caller, NotVerified,
+        Caller, NotVerified, Role,
         robots::{Manager, Robots},
     },
     http::{
@@ -59,12 +60,20 @@ impl Call<'_> {
         form: Option<Query<'_>>,
         frame: &Frame,
     ) -> Result<Response<Body>, Error> {
-        let (all, manager) = self.manager(caller)?;
+        let access = self.front.access();
+        let is_admin = access.policy().role(caller) == Role::Admin;
+        let (all, manager) = match access.robots() {
+            Some(all) if is_admin => (all, Manager::of_admin(caller.clone())),
+            _ => self.manager(caller)?,
+        };
         let field = |name: &str| Some(form?.get(name)?.trim().to_owned()).filter(|text| !text.is_empty());
         let (name, life) = (field("name").unwrap_or_default(), field("life"));
-        let allow =
-            field("allow").unwrap_or_default().replace(", ", ",").split_whitespace().map(str::to_owned).collect();
+        let allow = form.map(allowed_by_form).unwrap_or_default();
         let typed = CreateRobot { name: name.clone(), allow, life: life.clone() };
+        // A short name could mean the robot of any team, once the operator's robot with that name is gone.
+        if is_admin && form.is_some() && action != RobotAction::All && all.full_name(&manager, &name).await? != name {
+            return Err(Error::Parameter("this robot no longer exists: load the list again"));
+        }
         let change = match action {
             _ if form.is_none() => None,
             RobotAction::All => Some(Ask::CreateRobot(typed.clone())),
@@ -79,7 +88,7 @@ impl Call<'_> {
         };
         let mut failure = None;
         if let Some(change) = change {
-            match self.change_robot(caller, change, Some("page")).await {
+            match self.change_robot(caller, change, AUTH).await {
                 Ok(Some(given)) => return Ok(html(StatusCode::OK, robots::secret(frame, &given))),
                 Ok(None) => return Ok(see_other(&frame.path(robots::PATH))),
                 Err(Error::NotVerified(NotVerified::Ended(reason))) => return Ok(self.sign_in_again(frame, reason)),
@@ -110,7 +119,7 @@ impl Call<'_> {
             Ask::DeleteRobot(asked) => ("delete", &asked.name, &[][..]),
             _ => return Err(Error::NoManager),
         };
-        let result = self.make_change(caller, ask.clone()).await;
+        let result = self.make_change(caller, ask.clone(), auth == AUTH).await;
 
         let name = result.as_ref().map_or(typed_name, |changed| &changed.full_name);
         let status = result.as_ref().map_or_else(|error| error::classify(error).0, |_| StatusCode::OK);
@@ -119,9 +128,27 @@ impl Call<'_> {
         Ok(result?.credentials)
     }
 
-    async fn make_change(&self, caller: &Caller, ask: Ask) -> Result<ChangedRobot, Error> {
+    async fn make_change(&self, caller: &Caller, ask: Ask, is_from_page: bool) -> Result<ChangedRobot, Error> {
         let user = self.sender_of(caller, &ask, None).await?;
-        let authority = RobotAuthority::of(&user.policy, &user.caller, &ask).ok_or(Error::NoManager)?;
+        // As released, `/api/v1/robots` asks only for the right `manage`.
+        let authority = if is_from_page && user.policy.role(&user.caller) == Role::Admin {
+            RobotAuthority::Manager(Manager::of_admin(user.caller))
+        } else {
+            RobotAuthority::of(&user.policy, &user.caller, &ask).ok_or(Error::NoManager)?
+        };
         Ok(authority.change(self.front.access(), ask).await?)
     }
+}
+
+/// The list of a new robot, from the ticked rights. Pages of earlier releases send it as the text `allow`.
+fn allowed_by_form(form: Query<'_>) -> Vec<String> {
+    if let Some(written) = form.get("allow") {
+        return written.replace(", ", ",").split_whitespace().map(str::to_owned).collect();
+    }
+    let entries = |field: &str, rights: &str| -> Vec<String> {
+        let patterns = form.get(field).unwrap_or_default().replace(',', " ");
+        patterns.split_whitespace().map(|pattern| format!("{pattern}:{rights}")).collect()
+    };
+    let ticked = form.all("right").collect::<Vec<_>>().join(",");
+    [entries("repositories", if ticked.is_empty() { "pull" } else { &ticked }), entries("pulls", "pull")].concat()
 }

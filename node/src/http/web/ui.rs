@@ -115,7 +115,7 @@ impl Visit<'_> {
         self.frame.observes = call.observes(&caller);
         let policy = call.front.access().policy();
         let has_role = policy.role(&caller) != Role::User;
-        self.frame.manages = policy.manages(&caller);
+        self.frame.manages = policy.manages(&caller) || policy.role(&caller) == Role::Admin;
         self.frame.has_namespaces = has_role || policy.scope_of(&caller, Right::Own).is_some();
         let target = target?;
         let path = if let Target::Read(Read::Repositories(folder)) = &target {

@@ -4,20 +4,12 @@ use super::{
     Tab,
     sections::{self, Kind, ROLES, Section},
 };
-use crate::web::{
-    Frame,
-    words::{ago, count, short, size, until},
-};
-use flotilla_proto::admin::{
-    access::Plan,
-    keeping::{Removal, Removals},
-};
+use crate::{keeping::forecast::UNTAGGED_STAY, web::Frame};
+use flotilla_proto::admin::access::{Mistake, Plan};
 use maud::{Markup, html};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// Number of items in each list of a preview.
-const SHOWN_MAX: usize = 200;
 const INCOMPLETE: &str = "the form is not complete: load the page again";
 
 /// The fields of a form that are no secrets.
@@ -29,22 +21,57 @@ impl Form {
         let names = sections::ALL.iter().flat_map(|section| section.fields).map(|field| field.name);
         Self(
             names
-                .chain(["action", "version", "remove", "contact"])
+                .chain(["action", "version", "remove", "replace", "contact"])
                 .map(|name| (name, field(name)))
                 .filter(|(_, value)| !value.is_empty())
                 .collect(),
         )
     }
 
+    /// The form that edits the item at a position of a section, with its present values. It is empty if there is no such item.
+    pub(crate) fn editing(document: &Value, section_id: &str, position: &str) -> Self {
+        let Some(section) = sections::ALL.iter().find(|section| section.id == section_id) else {
+            return Self::default();
+        };
+        let Some(item) = position.parse().ok().and_then(|at: usize| document[section.key].get(at)) else {
+            return Self::default();
+        };
+        let values = section.fields.iter().map(|field| (field.name, field.text_in(item)));
+        Self(values.chain([("action", section.id.to_owned()), ("replace", position.to_owned())]).collect())
+    }
+
+    /// A mistake in the words of the form. Advice on how to write YAML is left out.
+    pub(crate) fn explain(&self, Mistake { problem, fix, .. }: &Mistake) -> String {
+        let is_about_yaml = fix.contains('{');
+        self.with_labels(if is_about_yaml { problem.clone() } else { format!("{problem}; {fix}") })
+    }
+
+    fn with_labels(&self, mut text: String) -> String {
+        for field in self.section().into_iter().flat_map(|section| section.fields) {
+            text = text.replace(&format!("`{}`", field.name), &format!("“{}”", field.label));
+            text = text.replace(&format!("`{}: ", field.name), "`");
+        }
+        text
+    }
+
     pub(crate) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
+    }
+
+    /// One name can have commas. But a rule from a file can have several users, which its editor shows in one field.
+    fn users(&self) -> Vec<&str> {
+        if self.is_edit() { self.get("users").split(", ").collect() } else { vec![self.get("users")] }
+    }
+
+    pub(crate) fn is_edit(&self) -> bool {
+        !self.get("replace").is_empty()
     }
 
     fn section(&self) -> Option<&'static Section> {
         sections::ALL.iter().find(|section| section.id == self.get("action"))
     }
 
-    /// The document with one item more or less. Its plan finds the mistakes.
+    /// The document with one item added, changed or removed. Its plan finds the mistakes.
     pub(crate) fn apply(&self, namespace: &str, mut document: Value) -> Result<Value, &'static str> {
         if self.get("action") == "contact" {
             document["contact"] = self.get("contact").into();
@@ -62,12 +89,19 @@ impl Form {
                 }
             }
             (Value::Object(keys), name) => _ = keys.remove(name),
+            (Value::Array(_), "")
+                if section.tab == Tab::Members && self.users().iter().any(|user| user.starts_with('$')) =>
+            {
+                return Err("to open repositories for everybody, use the tab “Public or private”");
+            }
+            (Value::Array(items), "") if self.is_edit() => {
+                let item =
+                    self.get("replace").parse().ok().and_then(|at: usize| items.get_mut(at)).ok_or(INCOMPLETE)?;
+                self.change_item(namespace, section, item);
+            }
             (Value::Array(items), "") => {
                 let item = self.item(namespace, section);
                 if section.tab == Tab::Members {
-                    if self.get("users").starts_with('$') {
-                        return Err("to open repositories for everybody, use the tab “Public or private”");
-                    }
                     withdraw_role(items, &item);
                 }
                 items.retain(|other| *other != item);
@@ -81,6 +115,19 @@ impl Form {
         Ok(document)
     }
 
+    /// Only the fields that the user has changed are replaced. A file can have values and keys that the form cannot express.
+    fn change_item(&self, namespace: &str, section: &Section, item: &mut Value) {
+        let typed = self.item(namespace, section);
+        for field in section.fields {
+            let is_changed = self.get(field.name) != field.text_in(item);
+            let Some(keys) = item.as_object_mut().filter(|_| is_changed) else { continue };
+            match typed.get(field.name) {
+                Some(value) => keys.insert(field.name.to_owned(), value.clone()),
+                None => keys.remove(field.name),
+            };
+        }
+    }
+
     fn item(&self, namespace: &str, section: &Section) -> Value {
         let mut item = Map::new();
         if section.tab == Tab::Visibility {
@@ -92,7 +139,7 @@ impl Form {
             let within = |word: &str| if word.contains('/') { word.to_owned() } else { format!("{namespace}/{word}") };
             let value = match (field.name, field.kind) {
                 ("rights", _) => json!(ROLES.iter().find(|(role, _)| role == text).map(|(_, rights)| rights)),
-                ("users", _) => json!([text]),
+                ("users", _) => json!(self.users()),
                 (_, Kind::Repositories) => words.map(within).collect(),
                 (_, Kind::List) => words.collect(),
                 (_, Kind::Number) => text.parse::<u64>().map_or_else(|_| json!(text), Value::from),
@@ -103,7 +150,7 @@ impl Form {
         item.into()
     }
 
-    /// Reduces a plan to what this form causes. Returns false for a change of the members that has no warning.
+    /// Reduces a plan to what this form causes. Returns false if a member is added or removed without a warning.
     pub(crate) fn needs_preview(&self, plan: &mut Plan) -> bool {
         if self.get("action") == "contact" {
             return false;
@@ -114,10 +161,15 @@ impl Form {
             plan.removals = None;
         }
         if matches!(tab, Some(Tab::Members | Tab::Visibility)) {
-            let about_user = format!("`{}`", self.get("users"));
-            plan.warnings.retain(|warning| warning.starts_with(&about_user) || warning.starts_with("robot:"));
+            let is_about_user =
+                |warning: &str| self.users().iter().any(|user| warning.starts_with(&format!("`{user}`")));
+            plan.warnings.retain(|warning| is_about_user(warning) || warning.starts_with("robot:"));
         }
-        tab != Some(Tab::Members) || !plan.warnings.is_empty()
+        plan.warnings.retain(|warning| warning != UNTAGGED_STAY);
+        for warning in &mut plan.warnings {
+            *warning = self.with_labels(std::mem::take(warning));
+        }
+        tab != Some(Tab::Members) || self.is_edit() || !plan.warnings.is_empty()
     }
 }
 
@@ -135,59 +187,12 @@ fn withdraw_role(rules: &mut Vec<Value>, new: &Value) {
 pub(crate) fn preview(frame: &Frame, page: &str, form: &Form, plan: &Plan) -> Markup {
     let content = html! {
         div.head { div { h1 { "Preview" } p.facts { "Nothing has changed yet." } } }
-        @for warning in &plan.warnings { p.note.warn { (warning) } }
-        @if form.get("users") == "$all" { p.note.warn { "Everybody who reaches the registry will be able to pull these images." } }
+        @if form.users().contains(&"$all") { p.note.warn { "Everybody who reaches the registry will be able to pull these images." } }
         form.stack method="post" action=(frame.path(page)) {
-            section.card { h2 { "Changes" } ul.plain {
-                @for change in &plan.changes { li { code { (change) } } }
-                @if plan.changes.is_empty() { li { "The settings have this already." } }
-            } }
-            @if let Some(removals) = &plan.removals { (removed(removals)) }
-            @if let Some(blocks) = &plan.blocks {
-                section.card {
-                    h2 { "Blocks " @if !blocks.is_complete { "at least " } (count(blocks.count, "further image")) }
-                    @if blocks.count > 0 { ul.plain { @for image in blocks.listed.iter().take(SHOWN_MAX) { li { (image) } } } }
-                }
-            }
+            (crate::web::plan::effects(plan))
             @for (name, value) in &form.0 { input type="hidden" name=(name) value=(value); }
             div.buttons { a.btn href=(frame.path(page)) { "Back" } button.btn.main name="confirmed" { "Apply" } }
         }
     };
     frame.page("Preview", &content)
-}
-
-fn removed(removals: &Removals) -> Markup {
-    let now = format!(
-        "Removes {} of {} and {} now, with {}",
-        removals.tags,
-        count(removals.all_tags, "tag"),
-        count(removals.untagged, "untagged image"),
-        size(removals.bytes)
-    );
-    let later = format!("Removes {} later, unless they are pushed or kept by then", removals.later);
-    html! {
-        @if let Some(number) = removals.number { input type="hidden" name="removes" value=(number); }
-        @if removals.recently_pulled > 0 { p.note.bad { (removals.recently_pulled) " of these were pulled within two days, and may be in use." } }
-        @for name in &removals.emptied { p.note.bad { "This empties " (name) "." } }
-        @for name in &removals.emptied_later { p.note.warn { "Without new pushes, this later empties " (name) "." } }
-        (list(&now, removals.listed.iter().chain(&removals.listed_untagged), removals.now()))
-        (list(&later, removals.listed_later.iter(), removals.later))
-    }
-}
-
-fn list<'a>(title: &str, listed: impl Iterator<Item = &'a Removal>, all: u64) -> Markup {
-    html! {
-        section.card { h2 { (title) } ul.plain {
-            @for removal in listed.take(SHOWN_MAX) { li { div {
-                (removal.repository) @if removal.tag.is_empty() { "@" (short(&removal.digest)) } @else { ":" (removal.tag) }
-                small {
-                    "by rule " (removal.rule) @if removal.namespace.is_none() { " of the policy" }
-                    @if let Some(at) = removal.at { ", in " (until(at)) }
-                    @if let Some(pulled) = removal.pulled { "; last pulled " (ago(pulled)) }
-                }
-            } } }
-            @if all == 0 { li.soft { "Nothing." } }
-            @if all > SHOWN_MAX as u64 { li.soft { "and " (all - SHOWN_MAX as u64) " more" } }
-        } }
-    }
 }

@@ -14,8 +14,10 @@ use super::{
 };
 use flotilla_proto::admin::{
     access::Robot,
+    accounts::AccessList,
     keeping::{DeletedRepository, Retention},
     namespaces::{Activity, Settings, Webhook},
+    overview::SearchActivity,
 };
 use maud::{Markup, html};
 
@@ -62,7 +64,8 @@ pub(crate) enum Content {
     Robots(Vec<Robot>),
     Removed(Retention, Vec<DeletedRepository>),
     Webhooks(Vec<Webhook>),
-    Activity(Activity),
+    Members(AccessList),
+    Activity(SearchActivity, Activity),
 }
 
 /// One tab of a namespace.
@@ -70,7 +73,7 @@ pub(crate) struct Page<'a> {
     pub(crate) frame: &'a Frame,
     pub(crate) settings: &'a Settings,
     pub(crate) tab: Tab,
-    /// The form that could not be applied.
+    /// The form that could not be applied, or that edits an item.
     pub(crate) form: &'a Form,
     /// False for a reader who can change nothing.
     pub(crate) edits: bool,
@@ -115,14 +118,15 @@ impl Page<'_> {
             }
             div.stack {
                 @for section in sections::ALL.iter().filter(|section| section.tab == self.tab) { (self.section(section)) }
-                @if self.tab == Tab::Members && self.edits { (self.contact_form()) }
                 @match content {
                     Content::Nothing => {}
                     Content::Robots(robots) => (self.robots(robots)),
                     Content::Removed(retention, deleted) => (self.removed(retention, deleted)),
                     Content::Webhooks(webhooks) => (self.webhooks(webhooks)),
-                    Content::Activity(activity) => (self.activity(activity)),
+                    Content::Members(members) => (self.members(members)),
+                    Content::Activity(filter, activity) => (self.activity(filter, activity)),
                 }
+                @if self.tab == Tab::Members && self.edits { (self.contact_form()) }
             }
         };
         frame.page(&title, &content)

@@ -1,17 +1,25 @@
-//! The parts of a namespace's pages that are not in its document: robots, removals, webhooks and the activity.
+//! The parts of a namespace's pages that are not in its document: all members, robots, removals, webhooks and the activity.
 
 use super::Page;
 use crate::web::{
-    robots,
-    words::{ago, count, until},
+    robots, sentences,
+    words::{ago, count, sentence, until},
 };
 use flotilla_client::text::visible;
-use flotilla_proto::admin::{
-    access::{CreateRobot, Robot},
-    keeping::{DeletedRepository, Retention},
-    namespaces::{Activity, EVENTS, Webhook},
+use flotilla_proto::{
+    admin::{
+        access::{CreateRobot, Robot},
+        accounts::{AccessEntry, AccessList},
+        keeping::{DeletedRepository, Retention},
+        namespaces::{Activity, EVENTS, Webhook},
+        overview::SearchActivity,
+    },
+    browse::with_display_name,
 };
 use maud::{Markup, html};
+
+/// Number of entries in the list of members.
+const MEMBERS_MAX: usize = 500;
 
 impl Page<'_> {
     pub(super) fn robots(&self, all: &[Robot]) -> Markup {
@@ -112,20 +120,63 @@ impl Page<'_> {
         }
     }
 
-    pub(super) fn activity(&self, activity: &Activity) -> Markup {
+    pub(super) fn members(&self, members: &AccessList) -> Markup {
+        let shown = &members.entries[..members.entries.len().min(MEMBERS_MAX)];
         html! {
-            ul.card.plain {
-                @for entry in &activity.entries { li {
-                    @let mut lines = entry.text.lines().map(visible);
-                    div {
-                        b { (visible(&entry.by)) } " " (lines.next().unwrap_or_default())
-                        @for line in lines { small { code { (line) } } }
-                    }
-                    span.soft { (ago(entry.at)) }
-                } }
-                @if activity.entries.is_empty() { li { "Nothing has happened here yet." } }
-            }
-            @if let Some(next) = activity.next { div.buttons { a.btn rel="next" href={ (self.path()) "?cursor=" (next) } { "Older" } } }
+            section.card { h2 { "Everybody who has access" } ul.plain {
+                @for entry in shown { li { div {
+                    b { (visible(&with_display_name(&entry.who, entry.display_name.as_deref()))) }
+                    @for right in &entry.rights { " " span.tag { (right) } }
+                    small { (origin(entry)) }
+                } } }
+                @if members.count > shown.len() as u64 { li.soft { "and " (members.count - shown.len() as u64) " more" } }
+                @for note in &members.notes { li.soft { span { (sentences::message(&sentence(note))) } } }
+            } }
         }
+    }
+
+    pub(super) fn activity(&self, filter: &SearchActivity, activity: &Activity) -> Markup {
+        html! {
+            div.card {
+                form.bar.filter action=(self.path()) {
+                    input type="text" name="text" value=(filter.text) aria-label="Text" placeholder="User, repository or tag";
+                    select.btn name="event" aria-label="Kind of event" {
+                        option value="" { "all events" }
+                        @for event in EVENTS { option selected[filter.event == event] { (event) } }
+                    }
+                    button.btn { "Filter" }
+                }
+                ul.plain {
+                    @for entry in &activity.entries { li {
+                        @let mut lines = entry.text.lines();
+                        div {
+                            b { (visible(&entry.by)) } " " (visible(lines.next().unwrap_or_default()))
+                            @for line in lines { small { (sentences::rule(line)) } }
+                        }
+                        span.soft { (ago(entry.at)) }
+                    } }
+                    @if activity.entries.is_empty() { li { "There is no such event." } }
+                }
+            }
+            @if let Some(next) = activity.next.map(|next| next.to_string()) {
+                @let query = [("text", filter.text.as_str()), ("event", &filter.event), ("cursor", &next)];
+                div.buttons { a.btn rel="next" href=(self.frame.query(&self.tab.path(&filter.namespace), &query)) { "Older" } }
+            }
+        }
+    }
+}
+
+/// The source of somebody's rights.
+fn origin(entry: &AccessEntry) -> Markup {
+    html! {
+        @match (entry.number, &entry.namespace) {
+            (None, None) => { "By the list of this robot: " (entry.rule) }
+            (None, Some(_)) => "Named as an owner by an admin",
+            (Some(_), namespace) => {
+                @if namespace.is_some() { "By these settings: " } @else { "By the policy: " }
+                (sentences::rule(&format!("rule {}", entry.rule)))
+            }
+        }
+        @if let Some(group) = &entry.group { " (through @" (visible(group)) ")" }
     }
 }

@@ -1,6 +1,7 @@
 //! The lists of a document, each with the form that adds to it. The names of the fields are the keys of the document.
 
 use super::{Page, Tab};
+use crate::web::sentences::{self, words};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -27,7 +28,7 @@ pub(super) struct Section {
 
 pub(super) struct Field {
     pub(super) name: &'static str,
-    label: &'static str,
+    pub(super) label: &'static str,
     pub(super) kind: Kind,
     hint: &'static str,
 }
@@ -63,7 +64,7 @@ pub(super) const ALL: &[Section] = &[
         id: "member",
         key: "rules",
         title: "Members",
-        note: "The policy of the registry can give rights to further users.",
+        note: "The list below also has the rights from the policy of the registry, which a role here cannot take away.",
         form_title: "Add a member, or change a role",
         fields: &[
             field("users", "User or group", Kind::Name, "Like bob, ldap:bob or @ldap:team."),
@@ -184,13 +185,22 @@ pub(super) const ALL: &[Section] = &[
     },
 ];
 
-/// A value, or the items of a list.
-fn words(value: &Value) -> String {
-    match value {
-        Value::Array(items) => items.iter().map(words).collect::<Vec<_>>().join(", "),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
+impl Field {
+    /// Its value in an item of a document, as the form shows it.
+    pub(super) fn text_in(&self, item: &Value) -> String {
+        let text = item.get(self.name).map(words).unwrap_or_default();
+        match self.kind {
+            Kind::Date => text.split('T').next().unwrap_or_default().to_owned(),
+            _ if self.name == "rights" => role_with(&text).map_or(text, str::to_owned),
+            _ => text,
+        }
     }
+}
+
+/// The role that has exactly these rights. Each right includes `pull`.
+fn role_with(rights: &str) -> Option<&'static str> {
+    let further = rights.trim_start_matches("pull, ");
+    ROLES.iter().find(|(_, own)| own.join(", ").trim_start_matches("pull, ") == further).map(|(role, _)| *role)
 }
 
 impl Section {
@@ -220,18 +230,11 @@ impl Section {
             let text = words(value);
             let Some(field) = self.fields.iter().find(|field| field.name == name) else { return (name.as_str(), text) };
             let known = match field.kind {
-                _ if name == "rights" => {
-                    // Each right includes `pull`.
-                    let further = text.trim_start_matches("pull, ");
-                    ROLES
-                        .iter()
-                        .find(|(_, rights)| rights.join(", ").trim_start_matches("pull, ") == further)
-                        .map(|(role, _)| role)
-                }
-                Kind::Choice(choices) => choices.iter().find(|(value, _)| *value == text).map(|(_, label)| label),
+                _ if name == "rights" => role_with(&text),
+                Kind::Choice(choices) => choices.iter().find(|(value, _)| *value == text).map(|(_, label)| *label),
                 _ => None,
             };
-            (field.label, known.map_or(text, |label| (*label).to_owned()))
+            (field.label, known.map_or(text, str::to_owned))
         };
         fields.into_iter().map(fact).collect()
     }
@@ -241,7 +244,9 @@ impl Page<'_> {
     pub(super) fn section(&self, section: &Section) -> Markup {
         let items = section.items(&self.settings.document);
         let version = &self.settings.version.to_string();
-        let of_policy = self.settings.policy.iter().filter_map(|line| line.strip_prefix(section.key));
+        let of_policy = self.settings.policy.iter().filter(|line| line.starts_with(section.key));
+        let edited =
+            Some(self.form.get("replace")).filter(|at| !at.is_empty() && self.form.get("action") == section.id);
         let limits = &self.settings.limits;
         html! {
             div.two[self.edits] {
@@ -250,10 +255,14 @@ impl Page<'_> {
                         @let mut facts = section.facts(item).into_iter();
                         @let title = if section.key == "keys" { position.clone() } else { facts.next().unwrap_or_default().1 };
                         div { b { (title) } @for (label, text) in facts { small { (label) ": " (text) } } }
+                        @if self.edits && section.key != "keys" {
+                            a.btn href={ (self.path()) "?edit=" (section.id) "&at=" (position) "#" (section.id) }
+                                aria-label={ "Edit: " (title) } { "Edit" }
+                        }
                         (self.button("Remove", &title, &[("action", section.id), ("remove", position), ("version", version)]))
                     } }
                     @if items.is_empty() { li { "This namespace has none of its own." } }
-                    @for line in of_policy { li { div { code { (line) } small { "From the policy of the registry" } } } }
+                    @for line in of_policy { li { div { (sentences::rule(line)) small { "From the policy of the registry" } } } }
                     li.soft { span {
                         (section.note)
                         @if section.tab == Tab::Visibility && !limits.public { " The policy does not let owners allow pulls without a login." }
@@ -262,12 +271,14 @@ impl Page<'_> {
                 } }
                 @if self.edits {
                     form.card id=(section.id) method="post" action=(self.path()) {
-                        h2 { (section.form_title) }
+                        h2 { @if edited.is_some() { "Edit" } @else { (section.form_title) } }
                         div.text {
                             input type="hidden" name="action" value=(section.id);
                             input type="hidden" name="version" value=(version);
+                            @if let Some(position) = edited { input type="hidden" name="replace" value=(position); }
                             @for field in section.fields { (self.field(section, field)) }
                             button.btn.main { @if section.tab == Tab::Members { "Save" } @else { "Preview" } }
+                            @if edited.is_some() { a.btn href=(self.path()) { "Cancel" } }
                         }
                     }
                 }
@@ -285,6 +296,9 @@ impl Page<'_> {
                 (label)
                 @match kind {
                     Kind::Choice(choices) => select name=(name) {
+                        @if !value.is_empty() && choices.iter().all(|(choice, _)| *choice != value) {
+                            option value=(value) selected { (value) }
+                        }
                         @for (choice, text) in *choices {
                             @let is_selected = self.form.get("action") == section.id && *choice == value;
                             option value=(choice) selected[is_selected] disabled[*choice == "$all" && !self.settings.limits.public] { (text) }

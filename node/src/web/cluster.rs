@@ -1,13 +1,17 @@
 //! State of the cluster, as one node knows it.
 
-use super::frame::command;
-use super::words::{ago, count, duration, number, size};
-use super::{Answer, Frame};
-use flotilla_proto::admin::{
-    Collection, Delays, Problem, Status,
-    replication::{Rule, Site},
+use super::{
+    Answer, Frame,
+    frame::command,
+    words::{ago, count, duration, number, size},
 };
-use flotilla_proto::browse::Stamp;
+use flotilla_proto::{
+    admin::{
+        Collection, Delays, Member, Problem, Status,
+        replication::{Rule, Site},
+    },
+    browse::Stamp,
+};
 use maud::{Markup, html};
 use serde::Serialize;
 
@@ -69,7 +73,7 @@ impl Cluster {
     /// Combines the answers that operators get.
     pub fn new(status: Status, collection: Collection, replication: Vec<Rule>) -> Self {
         let nodes = status.members.into_iter().map(|member| {
-            let silent = member.silent_ms.is_none_or(|ms| ms > SILENT_MS);
+            let silent = is_silent(&member);
             Node {
                 id: member.id,
                 name: member.name,
@@ -139,6 +143,10 @@ impl Cluster {
     }
 }
 
+pub(super) fn is_silent(member: &Member) -> bool {
+    member.silent_ms.is_none_or(|ms| ms > SILENT_MS)
+}
+
 /// Time at which the content of a queue leaves it. `None` for queues that only engineers need.
 fn goes(queue: &str, delays: &Delays) -> Option<String> {
     let after = |ms| format!("after {}", duration(ms));
@@ -172,7 +180,7 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                 p { b { (number(cluster.uploads)) } "uploads now" }
                 p { b { (number(cluster.damaged_blobs)) } "damaged blobs" }
             }
-            @for rule in &cluster.replication { (replication(rule)) }
+            @for rule in &cluster.replication { (replication(rule, &commands_for(rule))) }
             @for pairing in &cluster.sites { (site(pairing)) }
             div.two {
                 section.card {
@@ -198,7 +206,14 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
     frame.page("Cluster", &content)
 }
 
-fn replication(rule: &Rule) -> Markup {
+fn commands_for(rule: &Rule) -> Markup {
+    html! {
+        (command(&format!("flotillactl replication {} {}", if rule.paused { "resume" } else { "pause" }, rule.name)))
+        @if !rule.paused { (command(&format!("flotillactl replication run {}", rule.name))) }
+    }
+}
+
+pub(super) fn replication(rule: &Rule, controls: &Markup) -> Markup {
     let is_well = rule.problem.is_none() && !rule.paused;
     html! {
         section.card {
@@ -211,14 +226,13 @@ fn replication(rule: &Rule) -> Markup {
                 }
                 @if let Some(problem) = &rule.problem { p.note.warn { (problem) } }
                 @for item in &rule.items { p { code { (item.name) } small { (item.state) ": " (item.reason) } } }
-                (command(&format!("flotillactl replication {} {}", if rule.paused { "resume" } else { "pause" }, rule.name)))
-                @if !rule.paused { (command(&format!("flotillactl replication run {}", rule.name))) }
+                (controls)
             }
         }
     }
 }
 
-fn site(site: &Site) -> Markup {
+pub(super) fn site(site: &Site) -> Markup {
     let is_well = site.problem.is_none();
     html! {
         section.card {

@@ -127,7 +127,7 @@ pub fn failure(frame: &Frame, title: &str, reasons: &[String], back: &str) -> Ma
             h1 { (title) }
             @for reason in reasons { p { (reason) } }
             (super::slots::CONTACT)
-            p { a href=(frame.path(back)) { "Back to " @if back.is_empty() { "the repositories" } @else { (back) } } }
+            p { a href=(frame.path(if back.is_empty() { frame.list_page() } else { back })) { "Back to " @if back.is_empty() { "the repositories" } @else { (back) } } }
         }
     };
     frame.page(title, &content)

@@ -111,23 +111,30 @@ impl Frame {
         let is_findings = self.here.starts_with(super::findings::PATH);
         let is_namespaces = self.here.starts_with(super::namespace::PATH);
         let is_logins = self.here.starts_with(super::logins::PATH);
+        let is_overview = self.here.starts_with(super::overview::PATH);
+        let is_elsewhere = [super::admin::PATH, super::own_access::PATH].iter().any(|path| self.here.starts_with(path));
+        let is_repositories =
+            ![is_cluster, is_robots, is_findings, is_namespaces, is_logins, is_overview, is_elsewhere].contains(&true);
         html! {
             header {
                 a.btn.main.skip href="#content" { "Skip to content" }
+                (slots::PROBLEMS)
                 div {
                     a.brand href=(self.path("")) { svg aria-hidden="true" { use href="#fleet" {} } "Flotilla" }
                     nav.tabs aria-label="Main" {
-                        (tab("Repositories", &self.path(""), !is_cluster && !is_robots && !is_logins && !is_findings && !is_namespaces))
+                        @if self.has_namespaces { (tab("Overview", &self.path(super::overview::PATH), is_overview)) }
+                        (tab("Repositories", &self.path(self.list_page()), is_repositories))
                         @if self.has_namespaces { (tab("Namespaces", &self.path(super::namespace::PATH), is_namespaces)) }
                         (tab("Findings", &self.path(super::findings::PATH), is_findings))
                         @if self.has_logins { (tab("Logins", &self.path(super::logins::PATH), is_logins)) }
                         @if self.manages { (tab("Robots", &self.path(super::robots::PATH), is_robots)) }
                         @if self.observes { (tab("Cluster", &self.path("-/cluster"), is_cluster)) }
+                        (slots::ADMIN_TAB)
                     }
                     form.find role="search" action=(self.path("")) data-results="main" {
                         svg.i aria-hidden="true" { use href="#search" {} }
                         input type="search" name="q" value=(self.search) aria-label="Search repositories"
-                            placeholder="Search for a name, name:tag or digest" aria-keyshortcuts="/" autocomplete="off";
+                            placeholder="Search" title="A name, name:tag or digest" aria-keyshortcuts="/" autocomplete="off";
                     }
                     @if let Some(user) = &self.user {
                         form.me method="post" action=(self.path("-/sign-out")) {
@@ -142,6 +149,11 @@ impl Frame {
         }
     }
 
+    /// The list of all repositories. It is the first page, unless the reader may be an admin, whose first page is the overview.
+    pub(super) fn list_page(&self) -> &'static str {
+        if self.observes && self.has_namespaces { "-/repositories" } else { "" }
+    }
+
     /// Link to the settings of this page's namespace.
     pub(super) fn settings_button(&self) -> Markup {
         html! { @if let Some(name) = &self.settings_of { a.btn href=(self.path(&format!("{}/{name}", super::namespace::PATH))) { "Settings of " (name) } } }
@@ -152,7 +164,7 @@ impl Frame {
         let ends = name.match_indices('/').map(|(at, _)| at + 1).chain(is_below.then_some(name.len()));
         html! {
             nav.crumbs aria-label="Where you are" {
-                a href=(self.path("")) { "Repositories" }
+                a href=(self.path(self.list_page())) { "Repositories" }
                 @for path in ends.map(|end| &name[..end]) {
                     " / " a href=(self.path(path)) { (path.trim_end_matches('/').rsplit('/').next().unwrap_or(path)) }
                 }

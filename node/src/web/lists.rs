@@ -82,7 +82,8 @@ impl Pages<'_> {
 /// Repositories of a folder, or all.
 pub fn repositories(frame: &Frame, folder: &str, selection: &Selection, list: &Repositories) -> Markup {
     let (shown, place, next) = (list.repositories.len(), list.place.as_ref(), list.next.as_deref());
-    let pages = Pages { frame, page: folder, selection, order: list.order, shown, place, next };
+    let page = if folder.is_empty() { frame.list_page() } else { folder };
+    let pages = Pages { frame, page, selection, order: list.order, shown, place, next };
     let title = if folder.is_empty() { "Repositories" } else { folder };
     let content = html! {
         div.head { div {

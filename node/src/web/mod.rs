@@ -3,8 +3,10 @@
 //! Templates escape every text. Each link and form works without the script. This module knows neither HTTP nor the metadata:
 //! `http::web` handles the requests. Read `frame` next.
 
+pub(crate) mod admin;
 mod answer;
 pub mod assets;
+mod charts;
 pub mod cluster;
 pub(crate) mod findings;
 pub mod forms;
@@ -14,6 +16,7 @@ pub mod lists;
 pub mod logins;
 mod markdown;
 pub(crate) mod namespace;
+pub(crate) mod overview;
 pub(crate) mod own_access;
 mod plan;
 pub(crate) mod ranking;

@@ -1,6 +1,7 @@
 //! Requests to the web page (`ui`) and to its API (`api`). Both read and change through [`Call`], so they say the same. They differ
 //! in the format, and in the credentials: only the page reads the cookie, and only the API reads `Authorization`.
 
+mod admin;
 pub(super) mod api;
 mod call;
 mod findings;

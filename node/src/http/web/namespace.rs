@@ -10,19 +10,13 @@ use flotilla_proto::admin::{
     access::{ListRobots, Password},
     keeping::{GetRetention, ListDeletedRepositories, UndoRun},
     namespaces::{
-        AddWebhook, ApplyNamespace, DeleteWebhook, GetNamespace, ListNamespaces, ListWebhooks, PlanNamespace,
-        TestWebhook, namespace_of,
+        AddWebhook, ApplyNamespace, DeleteWebhook, GetNamespace, ListWebhooks, PlanNamespace, TestWebhook, namespace_of,
     },
     overview::{ListMembers, SearchActivity},
 };
 use http::Response;
 
 impl Page<'_> {
-    pub(super) async fn namespaces(&self) -> Result<Response<Body>, Error> {
-        let names = self.ask(ListNamespaces {}).await?;
-        self.show(None, move |frame, _| pages::list(frame, &names)).await
-    }
-
     pub(super) async fn namespace(&self, name: &str, tab: &str) -> Result<Response<Body>, Error> {
         let tab = Tab::named(tab).ok_or(PathError::NotFound)?;
         let mut form = if self.is_post { Form::read(|field| self.field(field)) } else { Form::default() };
@@ -37,7 +31,7 @@ impl Page<'_> {
         let is_outdated = self.is_post && self.number("version").ok() != Some(settings.version);
         if !self.is_post {
             form = Form::editing(&settings.document, &self.field("edit"), &self.field("at"));
-        } else if is_outdated && !form.get("replace").is_empty() {
+        } else if is_outdated && form.is_edit() {
             // Another rule may have that position now.
             form = Form::default();
         }

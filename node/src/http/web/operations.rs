@@ -32,7 +32,7 @@ use serde_json::{Map, Value};
 /// Largest request, and its message. The largest document fits, also with its escapes.
 pub(super) const LIMIT: (usize, &str) = (256 << 10, "the body is larger than 256 KiB");
 /// The same for admins and auditors, who send the policy.
-const ROLE_LIMIT: (usize, &str) = (4 << 20, "the body is larger than 4 MiB");
+pub(super) const ROLE_LIMIT: (usize, &str) = (4 << 20, "the body is larger than 4 MiB");
 
 /// True if the answer is a secret. Then the source of a person is asked again first.
 pub(super) fn gives_secret(operation: Operation) -> bool {

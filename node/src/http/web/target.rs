@@ -1,6 +1,6 @@
 //! Paths of the web page and of its API.
 
-use crate::http::v2::endpoint::PathError;
+use crate::{http::v2::endpoint::PathError, web::admin::Section};
 use flotilla_proto::{
     admin::{ask::Ask, operations::Operation},
     oci::{Digest, DigestPrefix, Reference, ReferenceError, RepositoryName},
@@ -29,6 +29,8 @@ pub(super) enum Target {
 }
 
 pub(super) enum Work {
+    Overview,
+    Admin(Section),
     OwnAccess,
     Namespaces,
     /// With the name of the tab.
@@ -47,6 +49,8 @@ impl Work {
     fn of(path: &str) -> Result<Option<Self>, PathError> {
         let (kind, rest) = path.split_once('/').unwrap_or((path, ""));
         Ok(Some(match kind {
+            "overview" if rest.is_empty() => Self::Overview,
+            "admin" => Self::Admin(Section::named(rest).ok_or(PathError::NotFound)?),
             "me" if rest.is_empty() => Self::OwnAccess,
             "namespaces" if rest.is_empty() => Self::Namespaces,
             "namespaces" => {
@@ -175,7 +179,7 @@ impl Target {
             | Self::Scan(None)
             | Self::Running(_)
             | Self::Operation(_)
-            | Self::Work(Work::OwnAccess | Work::Namespaces | Work::Namespace(..))
+            | Self::Work(Work::Overview | Work::Admin(_) | Work::OwnAccess | Work::Namespaces | Work::Namespace(..))
             | Self::Robots(_)
             | Self::Logins
             | Self::EndLogin => None,

@@ -18,10 +18,10 @@ use crate::{
         v2::endpoint::PathError,
     },
     registry,
-    web::{Frame, Slots, assets, forms, logins, own_access, robots},
+    web::{Frame, Slots, admin::Section, assets, forms, logins, overview, own_access, robots},
 };
 use flotilla_proto::{
-    admin::{namespaces::namespace_of, own_access::GetOwnAccess},
+    admin::{namespaces::namespace_of, overview::GetOverview, own_access::GetOwnAccess},
     oci::RepositoryName,
 };
 use http::{HeaderValue, Method, Response, StatusCode, header};
@@ -44,7 +44,9 @@ pub(in crate::http) async fn answer(call: &Call<'_>, path: &str) -> Result<Respo
     let here = match call.head.uri.query() {
         _ if matches!(target, Ok(Target::Robots(_))) => robots::PATH.to_owned(),
         _ if matches!(target, Ok(Target::Logins | Target::EndLogin)) => logins::PATH.to_owned(),
-        _ if is_post && matches!(target, Ok(Target::Work(Work::Namespace(..)))) => path.to_owned(),
+        _ if is_post && matches!(target, Ok(Target::Work(Work::Namespaces | Work::Namespace(..) | Work::Admin(_)))) => {
+            path.to_owned()
+        }
         _ if is_post => repository.as_ref().map(ToString::to_string).unwrap_or_default(),
         Some(query) => format!("{path}?{query}"),
         None => path.to_owned(),
@@ -88,7 +90,9 @@ impl Visit<'_> {
         let fields = match self.is_post {
             true if call.is_from_our_page() != Some(true) => return Err(Error::ForeignPage),
             true if matches!(target, Ok(Target::Work(_))) => {
-                String::from_utf8_lossy(&call.body_within(operations::LIMIT).await?).replace('+', "%20")
+                let is_policy = matches!(target, Ok(Target::Work(Work::Admin(Section::Policy))));
+                let limit = if is_policy { operations::ROLE_LIMIT } else { operations::LIMIT };
+                String::from_utf8_lossy(&call.body_within(limit).await?).replace('+', "%20")
             }
             true => String::from_utf8_lossy(&call.body().await?).replace('+', "%20"),
             false => call.head.uri.query().unwrap_or_default().replace('+', "%20"),
@@ -117,7 +121,16 @@ impl Visit<'_> {
         let has_role = policy.role(&caller) != Role::User;
         self.frame.manages = policy.manages(&caller) || policy.role(&caller) == Role::Admin;
         self.frame.has_namespaces = has_role || policy.scope_of(&caller, Right::Own).is_some();
-        let target = target?;
+        if has_role && let Some(operators) = call.front.operators() {
+            self.slots.problems = Some(operators.known_problems().await.len());
+        }
+
+        let is_first_page = path.is_empty() && call.head.uri.query().is_none() && policy.role(&caller) == Role::Admin;
+        let target = match if is_first_page { Target::Work(Work::Overview) } else { target? } {
+            // The overview needs a leader. Without one, the page of the cluster says what is wrong.
+            Target::Work(Work::Overview) if has_role && !matches!(fresh, Ok(None)) => Target::Read(Read::Cluster),
+            target => target,
+        };
         let path = if let Target::Read(Read::Repositories(folder)) = &target {
             Some(folder.as_str())
         } else {
@@ -164,6 +177,11 @@ impl Visit<'_> {
     async fn work(&self, caller: &Caller, work: Work, form: Query<'_>) -> Result<Response<Body>, Error> {
         let page = Page { call: self.call, caller, frame: &self.frame, form, is_post: self.is_post };
         match work {
+            Work::Overview => {
+                let found = page.ask(GetOverview {}).await?;
+                page.show(None, move |frame, _| overview::page(frame, &found)).await
+            }
+            Work::Admin(section) => page.admin(section).await,
             Work::OwnAccess => {
                 let access = page.ask(GetOwnAccess::default()).await?;
                 page.show(None, move |frame, _| own_access::page(frame, &access)).await
@@ -183,7 +201,7 @@ impl Visit<'_> {
         let is_page =
             response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"text/html"));
         if is_page && let Body::Full(Some(page)) = response.body_mut() {
-            *page = self.slots.fill(&String::from_utf8_lossy(page)).into();
+            *page = self.slots.fill(&self.frame, &String::from_utf8_lossy(page)).into();
         }
     }
 

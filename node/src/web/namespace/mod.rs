@@ -1,9 +1,10 @@
 //! The pages of a namespace. `sections` describes the forms for the lists of its document, and `form` turns what was typed into
-//! the next document. `records` shows all that is not in the document.
+//! the next document. `records` shows all that is not in the document, and `table` lists the namespaces.
 
 mod form;
 mod records;
 mod sections;
+pub(crate) mod table;
 
 pub(crate) use form::{Form, preview};
 
@@ -22,7 +23,7 @@ use flotilla_proto::admin::{
 use maud::{Markup, html};
 
 /// Path of the list, after `/ui/`.
-pub(super) const PATH: &str = "-/namespaces";
+pub(crate) const PATH: &str = "-/namespaces";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Tab {
@@ -77,18 +78,6 @@ pub(crate) struct Page<'a> {
     pub(crate) form: &'a Form,
     /// False for a reader who can change nothing.
     pub(crate) edits: bool,
-}
-
-/// The namespaces whose settings the reader may see.
-pub(crate) fn list(frame: &Frame, names: &[String]) -> Markup {
-    let content = html! {
-        div.head { div { h1 { "Namespaces" } p.facts { "Members, rules and webhooks of your teams." } } }
-        ul.card.plain {
-            @for name in names { li { a href=(frame.path(&Tab::Members.path(name))) { (name) } } }
-            @if names.is_empty() { li { "You own no namespace that has a repository." } }
-        }
-    };
-    frame.page("Namespaces", &content)
 }
 
 impl Page<'_> {

@@ -24,7 +24,7 @@ const ENUMS: [(&str, &[&str]); 4] = [
 /// credentials, and no right.
 const CHANGE_NOTHING: &str = "Route::Root Route::Probe Route::Token Route::Site Route::Blocks Route::Search Route::Ui Route::Api \
     Route::Endpoint Route::Moved Route::Nothing Endpoint::Base Endpoint::Catalog Endpoint::Discover Endpoint::Tags \
-    Endpoint::Referrers Target::Read Target::Change Target::Stored Target::Robots Target::Operation Target::Work Work::Namespaces \
+    Endpoint::Referrers Target::Read Target::Change Target::Stored Target::Robots Target::Operation Target::Work Work::Overview \
     Work::Chart Work::OwnAccess Kind::GetSurvey Kind::GetInventory Kind::GetScan";
 
 /// The variant, the request, its body, and what a caller needs, with `|` between alternatives. `DIGEST` is in no repository, and
@@ -54,10 +54,20 @@ const ROWS: &str = r#"
 - [Target::Logins, POST /ui/-/logins, "", person]
 - [Target::EndLogin, POST /ui/-/logins/end, id=none, person]
 - [Work::Namespace, POST /ui/-/namespaces/pay/webhooks, action=delete-webhook&name=none, own | admin]
+- [Work::Namespaces, POST /ui/-/namespaces, namespace=pay, admin]
+- [Work::Admin, POST /ui/-/admin/accounts, action=block&account=none, admin]
+- [Work::Admin, POST /ui/-/admin/accounts, action=unblock&account=none, admin]
+- [Work::Admin, POST /ui/-/admin/policy, action=apply&version=99&text=a, admin]
+- [Work::Admin, POST /ui/-/admin/cache, name=none, admin]
+- [Work::Admin, POST /ui/-/admin/replication, action=pause&rule=none, admin]
+- [Work::Admin, POST /ui/-/admin/collection, mode=on, admin]
+- [Work::Admin, POST /ui/-/admin/ownership, action=quota&namespace=pay&quota=none, admin]
+- [Work::Admin, POST /ui/-/admin/ownership, action=transfer&namespace=pay, admin]
+- [Work::Admin, POST /ui/-/admin/ownership, action=delete&namespace=pay, admin]
 - [Work::About, POST /ui/-/about/pay/api, text=a&version=99, push | admin]
 - [Work::DeleteRepository, POST /ui/-/delete-repository/pay/spare, name=pay/spare, delete | admin]
 - [Work::UndeleteRepository, POST /ui/-/undelete-repository/pay/none, "", delete | admin]
-- [Work::Tag, POST /ui/-/tag/pay/api, digest=DIGEST&repository=pay/api&tag=none, push | admin]
+- [Work::Tag, POST /ui/-/tag/pay/api, digest=DIGEST&repository=pay/api&tag=none&confirmed=pay/api%3Anone, push | admin]
 - [Work::Rollback, POST /ui/-/rollback/pay/api, tag=none&from=DIGEST&to=DIGEST, push | admin]
 "#;
 

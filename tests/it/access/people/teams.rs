@@ -100,7 +100,7 @@ async fn a_lead_serves_her_team_on_the_page() {
     browser.fill("[name=user]", "ann").await;
     browser.fill("[name=password]", &format!("{}{ENTER}", password("ann"))).await;
     browser.press("header a", "Namespaces").await;
-    browser.press("li a", "pay").await;
+    browser.press("td > a", "pay").await;
     browser.fill("#member [name=users]", "ldap:bob\u{e004}Dev").await;
     browser.press("#member button", "Save").await;
     browser.see("li", "Role: developer").await;
@@ -134,7 +134,7 @@ async fn a_lead_serves_her_team_on_the_page() {
     company.check_effects().await;
     browser.open(&format!("{base}/-/namespaces/pay/activity")).await;
     for entry in ACTIVITY {
-        browser.see("li", entry).await;
+        browser.see("li", &entry.replace("$all", "Everybody, even without a login")).await;
     }
     assert_eq!(browser.console().await, [""; 0]);
 }
@@ -188,7 +188,9 @@ async fn a_lead_serves_her_team_by_flotillactl() {
     let mut bob = Command::new(operator());
     bob.envs(company.engine.command(&clis()[0].0).get_envs().filter_map(|(name, value)| Some((name, value?))));
     assert!(run(bob.args(["tags", &format!("{host}/pay/api")]), LIMIT).await.unwrap().contains("pr-1"));
-    for (command, reason) in [("status", "socket"), ("policy get", "admins"), ("namespace get web", "`own`")] {
+    for (command, reason) in
+        [("verify", "socket"), ("status", "admins"), ("policy get", "admins"), ("namespace get web", "`own`")]
+    {
         let refusal = shell(&format!("flotillactl {command}")).await.unwrap_err().to_string();
         assert!(refusal.contains(reason), "{refusal}");
     }

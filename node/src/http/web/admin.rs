@@ -1,0 +1,314 @@
+//! Requests for the pages of admins. Each form is one operation, which checks the caller's role and writes the audit log.
+
+use super::operations::Page;
+use crate::{
+    auth::{self, Role},
+    http::{body::Body, error::Error},
+    registry,
+    web::{
+        Markup,
+        admin::{AdminPage, Draft, EventSearch, Section},
+        namespace::table,
+    },
+};
+use flotilla_proto::admin::{
+    Event,
+    access::{ApplyPolicy, GetPolicy, PlanPolicy},
+    accounts::{BlockAccount, ListAccounts, ShowAccount, UnblockAccount},
+    ask::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
+    namespaces::GetNamespace,
+    overview::{DescribeNamespaces, GetPolicyHistory},
+    ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
+    replication::{GetReplication, Order, SteerReplication},
+};
+use http::Response;
+
+const INCOMPLETE: Error = Error::Parameter("the form is not complete: load the page again");
+/// Number of events in a page, and of requests in which it looks for them.
+const EVENTS_MAX: usize = 100;
+const EVENT_REQUESTS_MAX: usize = 20;
+
+type Answer = Result<Response<Body>, Error>;
+
+impl Page<'_> {
+    pub(super) async fn admin(&self, section: Section) -> Answer {
+        match section {
+            Section::Accounts => self.accounts().await,
+            Section::Policy => self.policy().await,
+            Section::Cache => self.cache().await,
+            Section::Replication => self.replication().await,
+            Section::Collection => self.collection().await,
+            Section::Events => self.events().await,
+            Section::Ownership => self.ownership().await,
+        }
+    }
+
+    fn is_admin(&self) -> bool {
+        self.call.front.access().policy().role(self.caller) == Role::Admin
+    }
+
+    fn is_ticked(&self, name: &str) -> bool {
+        !self.field(name).is_empty()
+    }
+
+    fn optional(&self, name: &str) -> Option<String> {
+        Some(self.field(name)).filter(|text| !text.is_empty())
+    }
+
+    fn owners(&self) -> Vec<String> {
+        self.field("owners").lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect()
+    }
+
+    async fn show_section(
+        &self,
+        section: Section,
+        error: Option<Error>,
+        write: impl FnOnce(&AdminPage<'_>) -> Markup + Send + 'static,
+    ) -> Answer {
+        let edits = self.is_admin();
+        self.show(error, move |frame, failure| write(&AdminPage { frame, section, edits, failure })).await
+    }
+
+    /// The table of namespaces. A `POST` creates one.
+    pub(super) async fn namespaces(&self) -> Answer {
+        let creation = CreateNamespace {
+            namespace: self.field("namespace"),
+            owners: self.owners(),
+            quota: self.optional("quota"),
+        };
+        let mut error = None;
+        if self.is_post {
+            match self.ask(creation.clone()).await {
+                Ok(change) => return self.show_changed(creation.namespace, change).await,
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+
+        let text = self.field("text");
+        let found = self.ask(DescribeNamespaces { text: text.clone(), cursor: self.field("cursor") }).await?;
+        let creation = self.is_admin().then_some(creation);
+        self.show(error, move |frame, failure| table::page(frame, &text, &found, creation.as_ref(), failure)).await
+    }
+
+    async fn show_changed(&self, name: String, change: NamespaceChange) -> Answer {
+        self.show_section(Section::Ownership, None, move |page| page.changed_ownership(&name, &change)).await
+    }
+
+    async fn ownership(&self) -> Answer {
+        let name = self.field("namespace");
+        let is_preview = self.field("action") != "quota" && !self.is_ticked("confirmed");
+        let mut error = None;
+        if self.is_post {
+            match self.change_ownership(name.clone(), is_preview).await {
+                Ok(change) if is_preview => {
+                    let fields =
+                        ["action", "namespace", "owners", "keep_team", "force"].map(|field| (field, self.field(field)));
+                    let write = move |page: &AdminPage<'_>| page.confirm_ownership(&name, &fields, &change);
+                    return self.show_section(Section::Ownership, None, write).await;
+                }
+                Ok(change) => return self.show_changed(name, change).await,
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+
+        let settings = self.ask(GetNamespace { namespace: name }).await?;
+        self.show_section(Section::Ownership, error, move |page| page.ownership(&settings)).await
+    }
+
+    async fn change_ownership(&self, namespace: String, dry_run: bool) -> Result<NamespaceChange, Error> {
+        match self.field("action").as_str() {
+            "quota" => self.ask(SetNamespaceQuota { namespace, quota: self.field("quota") }).await,
+            "delete" => self.ask(DeleteNamespace { namespace, force: self.is_ticked("force"), dry_run }).await,
+            "transfer" => {
+                let keep_team = self.is_ticked("keep_team");
+                self.ask(TransferNamespace { namespace, owners: self.owners(), keep_team, dry_run }).await
+            }
+            _ => Err(INCOMPLETE),
+        }
+    }
+
+    async fn accounts(&self) -> Answer {
+        let mut error = None;
+        if self.is_post {
+            let account = self.field("account");
+            match self.change_account(account.clone()).await {
+                Ok(()) => {
+                    return Ok(super::see_other(
+                        &self.frame.query(&Section::Accounts.path(), &[("account", &account)]),
+                    ));
+                }
+                Err(refusal) => error = Some(refusal),
+            }
+        } else if let Some(account) = self.optional("account") {
+            let mut request = ShowAccount::default();
+            request.account = account;
+            let details = self.ask(request).await?;
+            return self.show_section(Section::Accounts, None, move |page| page.account(&details)).await;
+        }
+
+        let mut request = ListAccounts::default();
+        request.text = self.field("text");
+        let list = self.ask(request.clone()).await?;
+        self.show_section(Section::Accounts, error, move |page| page.accounts(&request.text, &list)).await
+    }
+
+    async fn change_account(&self, account: String) -> Result<(), Error> {
+        match self.field("action").as_str() {
+            "block" => {
+                let mut request = BlockAccount::default();
+                request.account = account;
+                request.reason = self.field("reason");
+                request.ends_secrets = self.is_ticked("ends_secrets");
+                self.ask(request).await.map(drop)
+            }
+            "unblock" => {
+                let mut request = UnblockAccount::default();
+                request.account = account;
+                self.ask(request).await.map(drop)
+            }
+            _ => Err(INCOMPLETE),
+        }
+    }
+
+    async fn policy(&self) -> Answer {
+        if self.is_post {
+            return self.change_policy().await;
+        }
+        let present = self.ask(GetPolicy {}).await?;
+        let copy_of = self.number("version").ok().filter(|version| *version != present.version);
+        let history = self.ask(GetPolicyHistory { text_of: copy_of }).await?;
+
+        let mut draft = Draft { text: present.text, replaces: present.version, copy_of, mistakes: Vec::new() };
+        if copy_of.is_some() {
+            let earlier = history.iter().find_map(|version| version.text.as_deref());
+            let earlier = earlier.ok_or(Error::Parameter("the history does not have this version"))?;
+            // A stored text begins with its own version, which a plan would refuse as outdated.
+            draft.text = format!("version: {}\n{}", present.version, earlier.split_once('\n').unwrap_or_default().1);
+        }
+        self.show_section(Section::Policy, None, move |page| page.policy(&draft, &history)).await
+    }
+
+    /// Whatever fails, the answer has the editor with the text that was sent.
+    async fn change_policy(&self) -> Answer {
+        let text = self.form.get("text").unwrap_or_default().replace("\r\n", "\n");
+        let mut draft =
+            Draft { text: text.clone(), replaces: self.number("version")?, copy_of: None, mistakes: Vec::new() };
+        let error = match self.field("action").as_str() {
+            "apply" => match self
+                .ask(ApplyPolicy { text, replaces: draft.replaces, removes: self.number("removes").ok() })
+                .await
+            {
+                Ok(_) => return Ok(self.go_to(&Section::Policy.path())),
+                Err(refusal) => Some(refusal),
+            },
+            "plan" => match self.ask(PlanPolicy { text }).await {
+                Ok(plan) if plan.mistakes.is_empty() => {
+                    return self
+                        .show_section(Section::Policy, None, move |page| page.policy_plan(&draft.text, &plan))
+                        .await;
+                }
+                Ok(plan) => {
+                    draft.mistakes = plan.mistakes;
+                    Some(auth::Error::Invalid("the policy has mistakes".to_owned()).into())
+                }
+                Err(refusal) => Some(refusal),
+            },
+            _ => None,
+        };
+
+        let history = match self.ask(GetPolicyHistory::default()).await {
+            Err(_) if self.is_admin() => Vec::new(),
+            history => history?,
+        };
+        self.show_section(Section::Policy, error, move |page| page.policy(&draft, &history)).await
+    }
+
+    async fn cache(&self) -> Answer {
+        let mut error = None;
+        if self.is_post {
+            // Without a name, this would empty the whole cache.
+            match self.ask(PurgeProxy { name: Some(self.optional("name").ok_or(INCOMPLETE)?) }).await {
+                Ok(_) => return Ok(self.go_to(&Section::Cache.path())),
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+        let status = match self.ask(GetProxy {}).await {
+            Err(Error::Registry(registry::Error::Conflict(no_upstreams))) => Err(no_upstreams),
+            status => Ok(status?),
+        };
+        self.show_section(Section::Cache, error, move |page| page.cache(&status)).await
+    }
+
+    async fn replication(&self) -> Answer {
+        let mut error = None;
+        if self.is_post {
+            let order = match self.field("action").as_str() {
+                "pause" => Order::Pause,
+                "resume" => Order::Resume,
+                "run" => Order::Run { overwrite: false, delete: false },
+                _ => return Err(INCOMPLETE),
+            };
+            match self.ask(SteerReplication { rule: Some(self.field("rule")), order }).await {
+                Ok(_) => return Ok(self.go_to(&Section::Replication.path())),
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+        let replication = self.ask(GetReplication {}).await?;
+        self.show_section(Section::Replication, error, move |page| page.replication(&replication)).await
+    }
+
+    async fn collection(&self) -> Answer {
+        let mut error = None;
+        if self.is_post {
+            match self.ask(SetCollection { mode: self.field("mode"), reason: self.field("reason") }).await {
+                Ok(_) => return Ok(self.go_to(&Section::Collection.path())),
+                Err(refusal) => error = Some(refusal),
+            }
+        }
+        let collection = self.ask(GetCollection {}).await?;
+        self.show_section(Section::Collection, error, move |page| page.collection(&collection)).await
+    }
+
+    async fn events(&self) -> Answer {
+        let mut search = EventSearch {
+            since: self.form.get("since").map_or_else(|| "1h".to_owned(), |since| since.trim().to_owned()),
+            repository: self.field("repository"),
+            text: self.field("text"),
+            ..EventSearch::default()
+        };
+        let error = match self.find_events(&mut search).await {
+            Err(bad_input @ Error::Registry(registry::Error::Conflict(_))) => Some(bad_input),
+            found => found.map(|()| None)?,
+        };
+        self.show_section(Section::Events, error, move |page| page.events(&search)).await
+    }
+
+    async fn find_events(&self, search: &mut EventSearch) -> Result<(), Error> {
+        let text = search.text.to_lowercase();
+        let is_wanted = |event: &Event| {
+            let image = format!("{}:{}", event.repository, event.tag);
+            let fields = [&event.event, &image, &event.digest, &event.by.name, &event.detail];
+            let is_step_of_push = event.object == "blob" && event.event != "delete";
+            !is_step_of_push && fields.iter().any(|field| field.to_lowercase().contains(&text))
+        };
+
+        let mut since =
+            self.optional("cursor").or_else(|| Some(search.since.clone()).filter(|since| !since.is_empty()));
+        for _ in 0..EVENT_REQUESTS_MAX {
+            let page = self.ask(GetEvents { since, repository: self.optional("repository") }).await?;
+            search.dropped += page.gap.map_or(0, |gap| gap.events);
+            search.events.extend(page.events.into_iter().filter(is_wanted));
+            search.next = page.more.then_some(page.cursor);
+            since = Some(page.cursor.to_string());
+            if !page.more || search.events.len() > EVENTS_MAX {
+                break;
+            }
+        }
+
+        if search.events.len() > EVENTS_MAX {
+            search.events.truncate(EVENTS_MAX);
+            search.next = search.events.last().map(|event| event.cursor);
+        }
+        Ok(())
+    }
+}

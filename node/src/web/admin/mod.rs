@@ -1,0 +1,92 @@
+//! The pages from which an admin runs the registry. Auditors see them without their forms.
+
+mod accounts;
+mod ownership;
+mod policy;
+mod services;
+
+pub(crate) use policy::Draft;
+pub(crate) use services::EventSearch;
+
+use super::{
+    Frame,
+    frame::{alert, tab},
+};
+use maud::{Markup, html};
+
+/// Start of their paths after `/ui/`.
+pub(super) const PATH: &str = "-/admin";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Section {
+    Accounts,
+    Policy,
+    Cache,
+    Replication,
+    Collection,
+    Events,
+    /// The owners and the quota of one namespace. The table of namespaces leads there, and no tab.
+    Ownership,
+}
+
+/// Each section with the end of its path, and its title.
+const SECTIONS: [(Section, &str, &str); 7] = [
+    (Section::Accounts, "accounts", "Accounts"),
+    (Section::Policy, "policy", "Policy"),
+    (Section::Cache, "cache", "Cache"),
+    (Section::Replication, "replication", "Replication"),
+    (Section::Collection, "collection", "Garbage collection"),
+    (Section::Events, "events", "Events"),
+    (Section::Ownership, "ownership", "Ownership"),
+];
+
+impl Section {
+    /// An empty name means the first one.
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        SECTIONS.into_iter().find(|(_, path, _)| name.is_empty() || *path == name).map(|(section, ..)| section)
+    }
+
+    pub(crate) fn path(self) -> String {
+        format!("{PATH}/{}", SECTIONS[self as usize].1)
+    }
+}
+
+/// One of these pages.
+pub(crate) struct AdminPage<'a> {
+    pub(crate) frame: &'a Frame,
+    pub(crate) section: Section,
+    /// False for an auditor.
+    pub(crate) edits: bool,
+    /// The reason why the last form had no effect.
+    pub(crate) failure: Option<&'a str>,
+}
+
+impl AdminPage<'_> {
+    fn write(&self, title: &str, about: &str, content: &Markup) -> Markup {
+        let tabs = SECTIONS.into_iter().filter(|(section, ..)| *section != Section::Ownership);
+        let content = html! {
+            div.head { div { h1 { (title) } p.facts { (about) } } }
+            nav.tabs aria-label="Administration" {
+                @for (section, _, text) in tabs { (tab(text, &self.frame.path(&section.path()), section == self.section)) }
+            }
+            (alert(self.failure))
+            div.stack { (content) }
+        };
+        self.frame.page(title, &content)
+    }
+
+    /// The path of this page, with a query.
+    fn link(&self, query: &[(&str, &str)]) -> String {
+        self.frame.query(&self.section.path(), query)
+    }
+
+    /// A form that changes something, with its hidden fields.
+    fn form(&self, class: &str, hidden: &[(&str, &str)], content: &Markup) -> Markup {
+        html! { @if self.edits {
+            form class=(class) method="post" action=(self.link(&[])) {
+                @for (name, value) in hidden { input type="hidden" name=(name) value=(value); }
+                (content)
+            }
+        } }
+    }
+}

@@ -1,0 +1,68 @@
+//! The quota of a namespace, its transfer and its deletion.
+
+use super::AdminPage;
+use crate::web::{
+    namespace::{self, table::owners_field},
+    plan,
+    words::size,
+};
+use flotilla_proto::admin::{namespaces::Settings, ownership::NamespaceChange};
+use maud::{Markup, html};
+
+impl AdminPage<'_> {
+    pub(crate) fn ownership(&self, settings: &Settings) -> Markup {
+        let form = |action: &str, title: &str, fields: Markup| {
+            let hidden = [("action", action), ("namespace", &settings.namespace)];
+            self.form("card", &hidden, &html! { h2 { (title) } div.text { (fields) } })
+        };
+        let quota = html! {
+            label {
+                "New quota"
+                input type="text" name="quota" required;
+                small { "Like 50GiB, or “default” for that of the policy." }
+            }
+            button.btn.main { "Set the quota" }
+        };
+        let transfer = html! {
+            (owners_field(&[]))
+            label { input type="checkbox" name="keep_team"; " Keep its members, robots and webhooks" }
+            button.btn { "Preview the transfer" }
+        };
+        let deletion = html! {
+            p { "Its images go to the trash. Its settings, robots and webhooks end." }
+            label { input type="checkbox" name="force"; " Even if some of its images run" }
+            button.btn { "Preview the deletion" }
+        };
+
+        let content = html! {
+            @if let Some(suspension) = &settings.suspension { p.note.warn { (suspension) } }
+            div.three { (form("quota", "Quota", quota)) (form("transfer", "Transfer", transfer)) (form("delete", "Delete", deletion)) }
+        };
+        let owners = if settings.owners.is_empty() { "none".to_owned() } else { settings.owners.join(", ") };
+        let limit = settings.quota.map(|quota| format!(" of {}", size(quota))).unwrap_or_default();
+        let about = format!("Owners: {owners} · Images use {}{limit}", size(settings.used));
+        self.write(&format!("Manage {}", settings.namespace), &about, &content)
+    }
+
+    /// Shows what a form would do, and sends its `fields` again with the confirmation.
+    pub(crate) fn confirm_ownership(&self, name: &str, fields: &[(&str, String)], change: &NamespaceChange) -> Markup {
+        let hidden: Vec<(&str, &str)> = fields.iter().map(|(field, value)| (*field, value.as_str())).collect();
+        let content = html! {
+            (plan::changes(&change.changes, &change.warnings))
+            div.buttons {
+                a.btn href=(self.link(&[("namespace", name)])) { "Back" }
+                button.btn.danger name="confirmed" value="yes" { "Apply" }
+            }
+        };
+        self.write(&format!("Preview for {name}"), "Nothing has changed yet.", &self.form("stack", &hidden, &content))
+    }
+
+    /// Shows a change that was made, with its warnings.
+    pub(crate) fn changed_ownership(&self, name: &str, change: &NamespaceChange) -> Markup {
+        let content = html! {
+            (plan::changes(&change.changes, &change.warnings))
+            div.buttons { a.btn.main href=(self.frame.path(namespace::PATH)) { "All namespaces" } }
+        };
+        self.write(&format!("Done for {name}"), "These changes are in force.", &content)
+    }
+}

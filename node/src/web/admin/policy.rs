@@ -1,0 +1,64 @@
+//! The policy: its text, the plan of a change, and its earlier versions.
+
+use super::AdminPage;
+use crate::web::{plan, sentences, words::ago};
+use flotilla_client::text::visible;
+use flotilla_proto::admin::{
+    access::{Mistake, Plan},
+    overview::PolicyVersion,
+};
+use maud::{Markup, html};
+
+/// The text in the editor.
+pub(crate) struct Draft {
+    pub(crate) text: String,
+    /// The version that it would replace.
+    pub(crate) replaces: u64,
+    /// Set if the text is that of an earlier version.
+    pub(crate) copy_of: Option<u64>,
+    pub(crate) mistakes: Vec<Mistake>,
+}
+
+impl AdminPage<'_> {
+    pub(crate) fn policy(&self, draft: &Draft, history: &[PolicyVersion]) -> Markup {
+        // Browsers drop the first line break of a text area.
+        let editor = html! {
+            label { span.away { "Policy" } textarea.code name="text" rows="28" spellcheck="false" { "\n" (draft.text) } }
+            div.buttons { button.btn.main name="action" value="plan" { "Show the plan" } }
+        };
+        let content = html! {
+            @for Mistake { place, problem, fix } in &draft.mistakes {
+                p.note.bad role="alert" { (sentences::message(&format!("{place}: {problem}; {fix}"))) }
+            }
+            @if let Some(version) = draft.copy_of { p.note.warn { "This is the text of version " (version) ". It is not in force." } }
+            div.two {
+                (self.form("card text", &[("version", &draft.replaces.to_string())], &editor))
+                @if !self.edits { pre.card { code { (draft.text) } } }
+                section.card { h2 { "History" } ul.plain {
+                    @for PolicyVersion { version, applied, by, .. } in history { li { div {
+                        a href=(self.link(&[("version", &version.to_string())])) { "Version " (version) }
+                        small { (ago(*applied)) @if let Some(by) = by { " by " (visible(by)) } }
+                    } } }
+                    li.soft { "To return to an earlier version, open it and apply its plan." }
+                } }
+            }
+        };
+        self.write(
+            "Policy",
+            "If you keep it in git, change it there: the next apply from a file replaces this text.",
+            &content,
+        )
+    }
+
+    pub(crate) fn policy_plan(&self, text: &str, planned: &Plan) -> Markup {
+        let content = html! {
+            (plan::effects(planned))
+            div.buttons {
+                button.btn name="action" value="edit" { "Back" }
+                button.btn.main name="action" value="apply" { "Apply" }
+            }
+        };
+        let form = self.form("stack", &[("version", &planned.version.to_string()), ("text", text)], &content);
+        self.write("Plan", "Nothing has changed yet.", &form)
+    }
+}

@@ -1,0 +1,108 @@
+//! The table of namespaces, and an admin's form for a new one.
+
+use super::{PATH, Tab};
+use crate::web::{Frame, admin::Section, frame::alert, words::size};
+use flotilla_client::text::visible;
+use flotilla_proto::{
+    admin::{
+        overview::{GROWTH_DAYS, NamespaceRow, NamespaceTable, NamespaceUsage},
+        ownership::CreateNamespace,
+    },
+    metadata::QUOTA_WARNING_PERCENT,
+};
+use maud::{Markup, html};
+
+/// `creation` has the values of the form for a new namespace. It is `None` unless the reader is an admin.
+pub(crate) fn page(
+    frame: &Frame,
+    filter: &str,
+    table: &NamespaceTable,
+    creation: Option<&CreateNamespace>,
+    failure: Option<&str>,
+) -> Markup {
+    let is_admin = creation.is_some();
+    let content = html! {
+        div.head { div { h1 { "Namespaces" } p.facts { "Each has its members, rules, robots and webhooks." } } }
+        (alert(failure))
+        div.two[is_admin] {
+            div.card {
+                form.bar.filter action=(frame.path(PATH)) {
+                    input type="text" name="text" value=(filter) aria-label="Part of a name" placeholder="Part of a name";
+                    button.btn { "Filter" }
+                }
+                @if table.namespaces.is_empty() {
+                    p.text { "There is no such namespace whose settings you may see." }
+                } @else {
+                    table {
+                        thead { tr {
+                            th scope="col" { "Name and owners" }
+                            th.num scope="col" { "Use" }
+                            th.num.wide scope="col" { "In " (GROWTH_DAYS) " days" }
+                            th scope="col" { "Quota" }
+                        } }
+                        tbody { @for namespace in &table.namespaces { (row(frame, namespace, is_admin)) } }
+                    }
+                }
+                @if let Some(next) = &table.next {
+                    p.bar { a.btn rel="next" href=(frame.query(PATH, &[("text", filter), ("cursor", next)])) { "Next" } }
+                }
+            }
+            @if let Some(typed) = creation { (creation_form(frame, typed)) }
+        }
+    };
+    frame.page("Namespaces", &content)
+}
+
+fn row(frame: &Frame, NamespaceRow { usage, owners }: &NamespaceRow, is_admin: bool) -> Markup {
+    let name = usage.name.as_str();
+    html! { tr {
+        td.name {
+            a href=(frame.path(&Tab::Members.path(name))) { (name) }
+            small {
+                @if owners.is_empty() { "no owner" } @else { (visible(&owners.join(", "))) }
+                @if is_admin { " · " a href=(frame.query(&Section::Ownership.path(), &[("namespace", name)])) aria-label={ "Manage " (name) } { "Manage" } }
+            }
+        }
+        td.num { (size(usage.used)) }
+        td.num.wide.soft { (growth(usage)) }
+        td { (quota_bar(usage)) }
+    } }
+}
+
+pub(in crate::web) fn growth(usage: &NamespaceUsage) -> Markup {
+    html! { @if usage.growth < 0 { "−" } @else { "+" } (size(usage.growth.unsigned_abs())) }
+}
+
+pub(in crate::web) fn quota_bar(usage: &NamespaceUsage) -> Markup {
+    let Some((percent, quota)) = usage.percent().zip(usage.quota) else { return html! { span.soft { "none" } } };
+    html! { span.quota {
+        svg.meter.full[percent >= QUOTA_WARNING_PERCENT] aria-hidden="true" { rect width={ (percent.min(100)) "%" } height="6" {} }
+        span { (percent) " % " span.soft { "of " (size(quota)) } }
+    } }
+}
+
+fn creation_form(frame: &Frame, typed: &CreateNamespace) -> Markup {
+    html! {
+        form.card id="create" method="post" action=(frame.path(PATH)) {
+            h2 { "New namespace" }
+            div.text {
+                label { "Name" input type="text" name="namespace" value=(typed.namespace) autocapitalize="none" spellcheck="false" required; }
+                (owners_field(&typed.owners))
+                label {
+                    "Quota"
+                    input type="text" name="quota" value=[&typed.quota];
+                    small { "Like 50GiB. Without one, the default of the policy applies." }
+                }
+                button.btn.main { "Create" }
+            }
+        }
+    }
+}
+
+pub(in crate::web) fn owners_field(owners: &[String]) -> Markup {
+    html! { label {
+        "Owners"
+        textarea name="owners" rows="2" autocapitalize="none" spellcheck="false" { (owners.join("\n")) }
+        small { "One on each line, like bob, ldap:bob or @ldap:team." }
+    } }
+}

@@ -58,7 +58,11 @@ impl Dev {
         let start = Instant::now();
         let mut process = Process::start("flotilla dev", &mut command, &data.with_extension("log"))?;
         let client = Client::new([listen.to_owned()]);
-        while client.get("/v2/").await.is_err() {
+        while !client
+            .send(http::Method::GET, "/v2/")
+            .await
+            .is_ok_and(|answer| [200, 401].contains(&answer.status.as_u16()))
+        {
             if !process.is_running() || start.elapsed() > Duration::from_secs(60) {
                 bail!("flotilla dev does not answer: {}", process.log_tail());
             }

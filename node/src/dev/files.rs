@@ -1,6 +1,6 @@
 //! Data directory of a development cluster: one configuration file per node, which also keeps its ports, and `dev.json`.
 
-use super::{Options, nodes};
+use super::{Options, nodes, settings::Settings};
 use anyhow::{Context as _, bail};
 use flotilla_client::text;
 use rand::Rng as _;
@@ -8,7 +8,9 @@ use serde_json::{Value, json};
 use std::{
     collections::BTreeSet,
     fs::{self, File},
+    io::Write as _,
     net::{SocketAddr, TcpListener},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -51,7 +53,7 @@ pub(super) struct Cluster {
 }
 
 /// Locks the directory, chooses ports or reuses the existing ones, and writes the configurations.
-pub(super) fn prepare(options: &Options, stateless: usize) -> anyhow::Result<Cluster> {
+pub(super) fn prepare(options: &Options, stateless: usize, settings: &Settings) -> anyhow::Result<Cluster> {
     fs::create_dir_all(&options.data)
         .with_context(|| format!("cannot create the directory --data {}", options.data.display()))?;
     let data = options.data.canonicalize()?;
@@ -83,14 +85,14 @@ pub(super) fn prepare(options: &Options, stateless: usize) -> anyhow::Result<Clu
     for node in &nodes {
         let folder = node.config.parent().context("the configuration file has no directory")?;
         fs::create_dir_all(folder)?;
-        write_whole(&node.config, &configuration(node, &nodes, folder, &storage)?)?;
+        write_whole(&node.config, &configuration(node, &nodes, folder, &storage, settings)?)?;
     }
-    nodes.extend(prepare_stateless(&data, stateless, &nodes)?);
+    nodes.extend(prepare_stateless(&data, stateless, &nodes, settings)?);
     Ok(Cluster { nodes, data, _lock: lock })
 }
 
 /// Writes the configurations of stateless nodes. Nothing depends on their ports, so each start chooses new ones.
-fn prepare_stateless(data: &Path, count: usize, members: &[Node]) -> anyhow::Result<Vec<Node>> {
+fn prepare_stateless(data: &Path, count: usize, members: &[Node], settings: &Settings) -> anyhow::Result<Vec<Node>> {
     let addresses = free_addresses(count * 2, members.iter().flat_map(Node::addresses).collect())?;
     let (public, ops) = addresses.split_at(count);
     let member_urls: Vec<String> = members.iter().map(|member| format!("http://{}", member.http)).collect();
@@ -103,12 +105,13 @@ fn prepare_stateless(data: &Path, count: usize, members: &[Node]) -> anyhow::Res
             bail!("{} of {} is already running, pid {pid}; stop it first", node.name(), data.display());
         }
 
-        let file = json!({
+        let mut file = json!({
             "version": 0.1,
             "log": {"level": "info", "formatter": "text"},
             "http": {"addr": http, "debug": {"addr": ops}, "draintimeout": "10s"},
             "stateless": {"members": member_urls, "peers": public, "advertise": http, "directory": folder.join("cache")},
         });
+        settings.apply_to_stateless_node(&mut file);
         fs::create_dir_all(&folder)?;
         let yaml = serde_yaml_ng::to_string(&file).context("cannot write the configuration as YAML")?;
         write_whole(&node.config, &format!("# Written by `flotilla dev` at each start.\n{yaml}"))?;
@@ -140,9 +143,11 @@ impl Cluster {
     }
 }
 
-fn write_whole(path: &Path, text: &str) -> anyhow::Result<()> {
+/// Only its owner can read the file, because settings may be secrets.
+pub(super) fn write_whole(path: &Path, text: &str) -> anyhow::Result<()> {
     let temporary = path.with_extension("tmp");
-    fs::write(&temporary, text)
+    let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary);
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
         .and_then(|()| fs::rename(&temporary, path))
         .with_context(|| format!("cannot write {}", path.display()))
 }
@@ -223,8 +228,14 @@ fn storage(options: &Options, data: &Path) -> anyhow::Result<Value> {
     Ok(json!({driver.0: driver.1, "delete": {"enabled": true}}))
 }
 
-fn configuration(node: &Node, nodes: &[Node], folder: &Path, storage: &Value) -> anyhow::Result<String> {
-    let file = json!({
+fn configuration(
+    node: &Node,
+    nodes: &[Node],
+    folder: &Path,
+    storage: &Value,
+    settings: &Settings,
+) -> anyhow::Result<String> {
+    let mut file = json!({
         "version": 0.1,
         "log": {"level": "info", "formatter": "text"},
         // Scripts need URLs in `Location`. By default, a node sends only a path if the client asked for another port.
@@ -240,6 +251,9 @@ fn configuration(node: &Node, nodes: &[Node], folder: &Path, storage: &Value) ->
             "bootstrapexpect": nodes.len(),
         },
     });
+    settings.apply_to_member(&mut file);
     let yaml = serde_yaml_ng::to_string(&file).context("cannot write the configuration as YAML")?;
-    Ok(format!("# Written by `flotilla dev` at each start; the ports are kept.\n{yaml}"))
+    Ok(format!(
+        "# Written by `flotilla dev` at each start; only the ports are kept. Add settings with --config.\n{yaml}"
+    ))
 }

@@ -3,12 +3,14 @@
 //! addresses.
 //!
 //! `files` writes the configurations and keeps the ports; `nodes` starts, watches and stops the processes; `front` distributes
-//! connections.
+//! connections. `settings` adds to the configurations, and `demo` fills the cluster with samples.
 
+mod demo;
 mod files;
 mod front;
 mod nodes;
 mod probe;
+mod settings;
 #[cfg(test)]
 mod tests;
 
@@ -47,18 +49,35 @@ pub struct Options {
     pub s3_region: Option<String>,
 }
 
+// The arguments that `Options` cannot get, because it is released.
+#[derive(Args, Default)]
+pub(crate) struct Extras {
+    /// Add users with printed logins, teams and sample images
+    #[arg(long)]
+    demo: bool,
+    /// Let the demo listen beyond this machine, although everybody knows its passwords
+    #[arg(long)]
+    expose_demo: bool,
+    /// Further settings for all nodes, written as in a configuration file. REGISTRY_* variables work, too
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// Number of stateless nodes, up to 32; with any, clients reach the members only through them
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=32))]
+    stateless: u8,
+}
+
 /// Runs until Ctrl-C or SIGTERM, then stops every node.
 ///
 /// # Errors
 /// If the data directory is in use, an address is taken, or a node does not become ready (its log's tail is in the text).
 pub async fn run(options: Options) -> anyhow::Result<()> {
-    run_with(options, 0).await
+    run_with(options, Extras::default()).await
 }
 
-/// Like [`run`], with this number of stateless nodes before the members.
-pub(crate) async fn run_with(options: Options, stateless: usize) -> anyhow::Result<()> {
+/// Like [`run`], with all arguments of the command.
+pub(crate) async fn run_with(options: Options, extras: Extras) -> anyhow::Result<()> {
     let program = std::env::current_exe().context("cannot find the path of this program")?;
-    run_program(options, stateless, program, stop_signals()?).await
+    run_program(options, extras, program, stop_signals()?).await
 }
 
 /// Cancelled by signals: `soft` by the first one, `hard` by the second.
@@ -86,18 +105,29 @@ fn stop_signals() -> anyhow::Result<Signals> {
     Ok(Signals { soft, hard, _watcher: watcher })
 }
 
-async fn run_program(options: Options, stateless: usize, program: PathBuf, signals: Signals) -> anyhow::Result<()> {
+async fn run_program(options: Options, extras: Extras, program: PathBuf, signals: Signals) -> anyhow::Result<()> {
     let socket = crate::node::listen::bind(&options.listen).await.context("--listen needs a free address host:port")?;
     let listen = socket.local_addr()?;
-    let cluster = files::prepare(&options, stateless)?;
+
+    let demo = demo::Demo::open(&options.data, &extras, listen)?;
+    let mut settings = settings::Settings::default();
+    if let Some(demo) = &demo {
+        settings.add(&demo.settings());
+    }
+    if let Some(file) = &extras.config {
+        settings.add_file(file)?;
+    }
+
+    let cluster = files::prepare(&options, extras.stateless.into(), &settings)?;
     let mut nodes = nodes::Nodes::start(&program, &cluster)?;
-    let result = serve(&cluster, &mut nodes, socket, listen, &signals).await;
+    let result = serve(&cluster, demo.as_ref(), &mut nodes, socket, listen, &signals).await;
     nodes.stop(&signals.hard).await;
     result
 }
 
 async fn serve(
     cluster: &files::Cluster,
+    demo: Option<&demo::Demo>,
     nodes: &mut nodes::Nodes,
     socket: TcpSocket,
     listen: SocketAddr,
@@ -116,8 +146,21 @@ async fn serve(
     for (node, pid) in cluster.nodes.iter().zip(&nodes.pids) {
         say(&format!("{}  pid {pid}  http://{}", node.name(), node.http));
     }
+
+    let local = SocketAddr::from(([127, 0, 0, 1], listen.port()));
+    let registry = if listen.ip().is_unspecified() { local } else { listen };
+    // Dropping this ends its task.
+    let mut background = tokio::task::JoinSet::new();
+    if let Some(demo) = demo {
+        // The first Ctrl-C waits for this, because half a demo could not be continued.
+        let Some(robots) = signals.hard.run_until_cancelled(demo.fill_once(&cluster.nodes[0])).await else {
+            return Ok(());
+        };
+        background.spawn(robots?.keep_reporting(registry));
+    }
+
     let listener = socket.listen(4096)?;
-    print_hints(listen, cluster.behind_front().len());
+    print_hints(registry, cluster.behind_front().len(), demo.is_some());
     let backends = Arc::new(front::Backends::new(cluster.behind_front()));
     let watch = probe::watch(backends.clone());
     let front = front::serve(listener, backends);
@@ -135,13 +178,14 @@ async fn serve(
     }
 }
 
-fn print_hints(listen: SocketAddr, count: usize) {
-    let local = SocketAddr::from(([127, 0, 0, 1], listen.port()));
-    let registry = if listen.ip().is_unspecified() { local } else { listen };
+fn print_hints(registry: SocketAddr, count: usize, is_demo: bool) {
     say(&format!(
         "ready: {registry} distributes connections over {count} node{}; try",
         if count == 1 { "" } else { "s" }
     ));
+    if is_demo {
+        return say(&demo::tour(registry));
+    }
     say(&format!("  docker pull alpine && docker tag alpine {registry}/alpine"));
     say(&format!("  docker push {registry}/alpine"));
     say(&format!("  docker pull {registry}/alpine"));

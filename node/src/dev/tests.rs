@@ -21,9 +21,15 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
     let mut with_bucket = options(folder.path());
     with_bucket.s3_bucket = Some("b".to_owned());
     with_bucket.s3_endpoint = Some("http://127.0.0.1:1".to_owned());
-    let first = files::prepare(&with_bucket, 0).unwrap();
+    let first = files::prepare(&with_bucket, 0, &Default::default()).unwrap();
     assert_eq!(first.nodes.len(), 3);
-    assert!(files::prepare(&with_bucket, 0).err().unwrap().to_string().contains("another `flotilla dev`"));
+    assert!(
+        files::prepare(&with_bucket, 0, &Default::default())
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("another `flotilla dev`")
+    );
     first.write_report("127.0.0.1:5000".parse().unwrap(), &[1, 2, 3]).unwrap();
     let report: serde_json::Value =
         serde_json::from_slice(&std::fs::read(folder.path().join("dev.json")).unwrap()).unwrap();
@@ -33,7 +39,7 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
     let nodes = first.nodes.clone();
     drop(first);
 
-    let second = files::prepare(&options(folder.path()), 0).unwrap();
+    let second = files::prepare(&options(folder.path()), 0, &Default::default()).unwrap();
     assert_eq!(second.nodes, nodes);
     let loaded = crate::config::load(Some(&nodes[1].config), []).unwrap();
     assert!(loaded.notices.is_empty(), "{:?}", loaded.notices);
@@ -43,7 +49,7 @@ fn ports_files_and_the_bucket_are_kept_and_configurations_load() {
     assert_eq!((cluster.bootstrap_expect, cluster.peers.len()), (3, 3));
     drop(second);
     let more = Options { nodes: Some(5), ..options(folder.path()) };
-    assert!(files::prepare(&more, 0).err().unwrap().to_string().contains("holds 3 nodes"));
+    assert!(files::prepare(&more, 0, &Default::default()).err().unwrap().to_string().contains("holds 3 nodes"));
 }
 
 fn node(http: SocketAddr) -> Node {
@@ -99,7 +105,10 @@ fn signals() -> Signals {
 async fn a_node_that_fails_to_start_shows_its_log_and_nothing_stays() {
     let folder = tempfile::tempdir().unwrap();
     let program = script(folder.path(), "#!/bin/sh\necho it is broken >&2\nexit 3\n");
-    let error = run_program(options(&folder.path().join("data")), 0, program, signals()).await.unwrap_err().to_string();
+    let error = run_program(options(&folder.path().join("data")), Extras::default(), program, signals())
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("it is broken") && error.contains("exit status: 3"), "{error}");
 }
 
@@ -110,7 +119,7 @@ async fn a_signal_stops_every_process() {
     let data = folder.path().join("data");
     let signals = signals();
     let soft = signals.soft.clone();
-    let run = run_program(options(&data), 0, program, signals);
+    let run = run_program(options(&data), Extras::default(), program, signals);
     let stop = async {
         let config = loop {
             if let Ok(config) = data.join("node-3/config.yml").canonicalize()
@@ -126,4 +135,25 @@ async fn a_signal_stops_every_process() {
     let (result, config) = tokio::join!(run, stop);
     result.unwrap();
     assert_eq!(nodes::running(&config), None);
+}
+
+#[test]
+fn a_file_of_settings_reaches_all_nodes_unless_it_sets_their_addresses() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("more.yml");
+    let mut settings = settings::Settings::default();
+    for (text, problem) in
+        [("http: {addr: ':1'}", "sets http.addr"), ("- a", "has no sections"), ("a: 1\na: 2", "more than once")]
+    {
+        std::fs::write(&file, text).unwrap();
+        assert!(settings.add_file(&file).unwrap_err().to_string().contains(problem), "{text}");
+    }
+
+    std::fs::write(&file, "\u{feff}log:\r\n  level: debug\r\nhttp:\r\nstorage: {s3: {bucket: b}}\r\n").unwrap();
+    settings.add_file(&file).unwrap();
+    for node in files::prepare(&options(folder.path()), 1, &settings).unwrap().nodes {
+        let written = std::fs::read_to_string(&node.config).unwrap();
+        assert!(written.contains("level: debug") && written.contains(&node.http.to_string()), "{written}");
+        assert_eq!([written.contains("bucket: b"), written.contains("filesystem")], [node.cluster.is_some(), false]);
+    }
 }

@@ -112,15 +112,15 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Adopt(Adopt),
     /// Run a complete cluster on this machine, for trials and tests
-    #[command(after_help = "flotilla dev\n\
+    #[command(after_help = "flotilla dev --demo\n\
+        flotilla dev --config more.yml\n\
         flotilla dev --nodes 1 --listen 127.0.0.1:5001 --data /tmp/trial\n\
         flotilla dev --stateless 4")]
     Dev {
         #[command(flatten)]
         options: dev::Options,
-        /// Number of stateless nodes, up to 32; with any, clients reach the members only through them
-        #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=32))]
-        stateless: u8,
+        #[command(flatten)]
+        extras: dev::Extras,
     },
     /// Exit with 0 if the node on this machine is ready, and else with 1
     #[command(after_help = "flotilla ready")]

@@ -89,7 +89,7 @@ pub fn main(commit: &str) -> ExitCode {
             Ok(answer) => print(&answer),
             Err(error) => failed(&error),
         },
-        Command::Dev { options, stateless } => match runtime.block_on(dev::run_with(options, stateless.into())) {
+        Command::Dev { options, extras } => match runtime.block_on(dev::run_with(options, extras)) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => failed(&error),
         },

@@ -3,6 +3,7 @@
 mod api;
 mod browser;
 mod daily;
+mod demo;
 mod foreign;
 mod guidance;
 mod hostile;

@@ -123,3 +123,40 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
     results.ratio("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.0);
     results.check();
 }
+
+#[tokio::test]
+async fn the_pages_of_an_admin_beside_a_hundred_thousand_repositories_and_a_thousand_namespaces() {
+    let mut site = Site::prepare(
+        Cluster::builder().nodes(1),
+        "gc: {scrub: 1, recount: off, rehash: off}\nbackup: {enabled: false}\n",
+    )
+    .start()
+    .await;
+    site.cluster.nodes[0].stop().await.unwrap();
+    let mut seed = Command::new(flotilla_tests::programs::built("seed"));
+    seed.args("metadata --live 100000 --per-manifest 1 --repositories 100000 --config".split(' '));
+    run(seed.arg(&site.cluster.nodes[0].config), LIMIT).await.unwrap();
+    site.cluster.restart(0).await.unwrap();
+
+    apply(&site.cluster.nodes[0], "admins: [ann]\nrules: [{repositories: '**', users: $all, rights: push}]").await;
+    let client = site.cluster.client();
+    for number in 0..1_000 {
+        let team = json!({"namespace": format!("t{number}"), "owners": ["bob"], "quota": "1GB"});
+        site.operate("ann", "CreateNamespace", team).await.expect(200).unwrap();
+        client.push_image(&format!("t{number}/app"), "v1", &number.to_string()).await.unwrap();
+    }
+    let ann = site.sign_in("ann").await;
+
+    let mut times = Vec::new();
+    for path in ["-/repositories", "-/overview", "-/namespaces", "-/namespaces/seed", "-/admin", "-/admin/policy"] {
+        times.push(quantile(read_pages(&client, &[(&ann, path.to_owned())], 101).await, 99));
+        println!("p99 of {path}: {:.0} ms", times[times.len() - 1]);
+    }
+    let mut results = Results::default();
+    results.add(
+        "the slowest page, against the list of repositories",
+        times.iter().copied().fold(0.0, f64::max) / times[0],
+        20.0,
+    );
+    results.check();
+}

@@ -107,7 +107,7 @@ async fn an_image_is_found_deleted_and_put_back_in_every_way() {
 }
 
 /// The findings of axe on the open page. With `FLOTILLA_PICTURES`, it also writes pictures of the page to this folder.
-async fn flaws_of(browser: &Browser, name: &str) -> Vec<String> {
+pub(super) async fn flaws_of(browser: &Browser, name: &str) -> Vec<String> {
     let check = "const sideways = document.documentElement.scrollWidth > document.documentElement.clientWidth;
         return axe.run({preload: false, resultTypes: ['violations']}).then(result => result.violations
             .map(rule => `${rule.id}: ${rule.nodes[0].html}`).concat(sideways ? ['scrolls sideways'] : []))";
@@ -189,7 +189,8 @@ async fn the_pages_of_a_team_are_accessible() {
     site.own("ApplyNamespace", json!({"text": document.to_string(), "replaces": 0})).await;
     site.own("AddWebhook", json!({"name": "team-chat", "url": absent, "chat": true})).await;
     site.own("TestWebhook", json!({"name": "team-chat"})).await;
-    let digest = digest_of(b"");
+    let latest = site.api("images/payments/api:latest").await;
+    let digest = latest["digest"].as_str().unwrap();
     let tabs = ["members", "visibility", "robots", "immutable", "trust", "webhooks", "activity", "retention"];
     let pages = [
         ("namespaces", "-/namespaces".to_owned()),

@@ -9,6 +9,7 @@
 //! * [`findings`]: the result of a search for vulnerabilities, in words and as CSV.
 //! * [`text`]: text files, and text for terminals.
 //! * [`words`]: numbers, sizes and times for people.
+//! * `platform`: what differs between operating systems.
 //! * `flags`, `manners`, `progress`: command lines of the programs, the commands that all of them have, and progress bars.
 
 pub mod admin;
@@ -19,6 +20,8 @@ pub mod flags;
 pub mod http;
 #[cfg(feature = "cli")]
 pub mod manners;
+#[doc(hidden)]
+pub mod platform;
 #[cfg(feature = "cli")]
 pub mod progress;
 pub mod registry;

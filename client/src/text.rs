@@ -5,7 +5,7 @@ use std::{
     borrow::Cow,
     fmt::Write as _,
     fs::File,
-    io::{self, Read as _},
+    io::{self, Read},
     path::Path,
 };
 
@@ -27,8 +27,20 @@ pub fn read(path: &Path, limit: u64) -> io::Result<String> {
 /// # Errors
 /// As for [`read`].
 pub fn read_bytes(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    read_limited(File::open(path)?, limit)
+}
+
+/// Like [`read`], for standard input.
+///
+/// # Errors
+/// As for [`read`].
+pub fn read_stdin(limit: u64) -> io::Result<String> {
+    Ok(decode(&read_limited(io::stdin(), limit)?))
+}
+
+fn read_limited(source: impl Read, limit: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
+    source.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
     match bytes.len() as u64 > limit {
         true => Err(io::Error::other(format!("the file is too large: the limit is {} MiB", limit >> 20))),
         false => Ok(bytes),

@@ -1,7 +1,7 @@
 //! Connections: with or without TLS, direct or through a proxy, or to a Unix socket.
 
 use super::{Proxies, Settings, host_of, trust};
-use crate::Error;
+use crate::{Error, platform};
 use ::http::{HeaderValue, Uri};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
@@ -23,7 +23,7 @@ use std::{
     vec,
 };
 use tokio::{
-    net::{TcpStream, UnixStream, lookup_host},
+    net::{TcpStream, lookup_host},
     sync::OnceCell,
     time::timeout,
 };
@@ -92,7 +92,7 @@ impl Connector {
 
     async fn connect(self, target: Uri) -> Result<Stream, BoxError> {
         if let Some(path) = &self.socket {
-            return Ok(Stream::Unix(TokioIo::new(UnixStream::connect(&**path).await?)));
+            return Ok(Stream::Unix(TokioIo::new(platform::connect_socket(path).await?)));
         }
         let Some(proxy) = self.proxies.as_ref().and_then(|proxies| proxies.of(&target)) else {
             // The connection uses the addresses that were checked: a second lookup could give others.
@@ -193,7 +193,7 @@ pub enum Stream {
     /// To a proxy that expects absolute URLs.
     ToProxy(MaybeHttpsStream<TokioIo<TcpStream>>),
     /// To a Unix socket.
-    Unix(TokioIo<UnixStream>),
+    Unix(TokioIo<platform::SocketStream>),
 }
 
 impl Connection for Stream {

@@ -12,7 +12,12 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
     server::ParsedCertificate,
 };
-use std::{env, error::Error as StdError, path::Path, sync::Arc};
+use std::{
+    env,
+    error::Error as StdError,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 /// Folders with the CAs of Debian and Alpine, and of Red Hat.
 const FOLDERS: [&str; 2] = ["/etc/ssl/certs", "/etc/pki/tls/certs"];
@@ -55,9 +60,12 @@ fn of_the_system() -> Vec<CertificateDer<'static>> {
     let Some(file) = env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()) else {
         return rustls_native_certs::load_native_certs().certs;
     };
-    let folders = env::var("SSL_CERT_DIR").unwrap_or_else(|_| FOLDERS.join(":"));
-    let load = |folder: &str| rustls_native_certs::load_certs_from_paths(None, Some(Path::new(folder))).certs;
-    let mut found: Vec<_> = folders.split(':').flat_map(load).collect();
+    let folders = match env::var_os("SSL_CERT_DIR") {
+        Some(list) => env::split_paths(&list).collect(),
+        None => FOLDERS.map(PathBuf::from).to_vec(),
+    };
+    let load = |folder: &PathBuf| rustls_native_certs::load_certs_from_paths(None, Some(folder)).certs;
+    let mut found: Vec<_> = folders.iter().flat_map(load).collect();
     if let Ok(pem) = text::read(Path::new(&file), BUNDLE_MAX) {
         // A damaged certificate does not disable the others.
         found.extend(CertificateDer::pem_slice_iter(&text::pem(pem.as_bytes())).flatten());

@@ -1,4 +1,4 @@
-use crate::Error;
+use crate::{Error, platform};
 use serde::Deserialize;
 use std::{fmt, process::Stdio, time::Duration};
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};
@@ -71,7 +71,7 @@ pub(super) async fn call(command: &str, verb: &str, text: &str) -> Result<Vec<u8
 }
 
 async fn run(command: &str, verb: &str, text: &str) -> Result<Vec<u8>, Box<dyn std::error::Error + Send + Sync>> {
-    let mut process = Command::new(command);
+    let mut process = Command::new(platform::helper_program(command));
     process.arg(verb).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
     let mut process = process.spawn()?;
     if let Some(mut input) = process.stdin.take() {

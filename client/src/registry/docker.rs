@@ -4,26 +4,25 @@ use super::{
     Credentials,
     credentials::{IDENTITY_TOKEN_USER, ask, call},
 };
-use crate::{Error, text};
+use crate::{Error, platform, text};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde_json::{Value, json};
 use std::{
     env, fs,
     io::{self, Write as _},
-    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
 /// The files with logins, in the order in which they count.
 fn files() -> Vec<PathBuf> {
     let variable = |name: &str| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let docker = variable("DOCKER_CONFIG").or_else(|| Some(variable("HOME")?.join(".docker")));
+    let docker = variable("DOCKER_CONFIG").or_else(|| Some(platform::home()?.join(".docker")));
     let podman = variable("XDG_RUNTIME_DIR").map(|folder| folder.join("containers/auth.json")).or_else(|| {
-        let user = fs::metadata("/proc/self").ok()?.uid();
+        let user = platform::process_owner(Path::new("/proc/self"))?;
         // The folder may belong to root alone.
         Some(PathBuf::from(format!("/run/containers/{user}/auth.json"))).filter(|file| file.exists())
     });
-    let config = variable("XDG_CONFIG_HOME").or_else(|| Some(variable("HOME")?.join(".config")));
+    let config = variable("XDG_CONFIG_HOME").or_else(|| Some(platform::home()?.join(".config")));
     [
         variable("REGISTRY_AUTH_FILE"),
         docker.map(|folder| folder.join("config.json")),
@@ -88,7 +87,7 @@ impl Credentials {
     pub async fn store_for(&self, host: &str) -> Result<String, Error> {
         let path = files().into_iter().next().ok_or_else(|| Error::Helper {
             command: "config.json".to_owned(),
-            source: "set HOME or DOCKER_CONFIG".into(),
+            source: format!("set {} or DOCKER_CONFIG", platform::HOME_VARIABLE).into(),
         })?;
         let unusable = |source| Error::Helper { command: path.display().to_string(), source };
         let content = match text::read(&path, text::FILE_BYTES_MAX) {

@@ -1,13 +1,15 @@
 //! The table of contents of a tar file. No entry is ever written to a path of its own.
 
-use crate::words::size;
+use crate::{
+    platform::{FileExt as _, TEMP_VARIABLE},
+    words::size,
+};
 use flate2::read::MultiGzDecoder;
 use std::{
     collections::HashMap,
     fs::File,
     io::{self, BufWriter, Read, Seek as _},
     ops::Range,
-    os::unix::fs::FileExt as _,
     path::Path,
 };
 
@@ -69,9 +71,12 @@ pub(super) fn open(path: &Path, unpacked_max: u64) -> io::Result<(File, Spots)> 
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::other("expected a file or a folder; save the content of a pipe first"));
     }
-    let file = File::open(path)?;
+
+    let mut file = File::open(path)?;
     let mut start = [0; 4];
-    let length = file.read_at(&mut start, 0)?;
+    let length = file.read(&mut start)?;
+    file.rewind()?;
+
     let file = match Compression::of(&start[..length]) {
         Compression::None => file,
         Compression::Gzip => unpack(MultiGzDecoder::new(file), unpacked_max)?,
@@ -88,7 +93,7 @@ pub(super) fn open(path: &Path, unpacked_max: u64) -> io::Result<(File, Spots)> 
 fn unpack(content: impl Read, bytes_max: u64) -> io::Result<File> {
     let no_room = |error| {
         io::Error::other(format!(
-            "cannot unpack it in {}: {error}; set TMPDIR to another folder",
+            "cannot unpack it in {}: {error}; set {TEMP_VARIABLE} to another folder",
             std::env::temp_dir().display()
         ))
     };

@@ -5,6 +5,7 @@ use super::{
     archive::BLOCK,
     layout::{ATTACHMENT_NAME, Content, Entry, INDEX, NAMES, blob_path, blocking},
 };
+use crate::platform::{self, FileExt as _};
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::oci::{Digest, Hasher, ManifestKind, Reference, RepositoryName, cosign};
@@ -13,10 +14,9 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::{
     collections::HashMap,
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io,
     ops::Range,
-    os::unix::fs::{FileExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -40,8 +40,7 @@ pub struct Export {
 /// A new file beside `path`.
 fn temporary(path: &Path) -> io::Result<(File, TempPath)> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let file =
-        tempfile::Builder::new().prefix(".partial-").permissions(Permissions::from_mode(0o666)).tempfile_in(folder)?;
+    let file = platform::temporary_with_mode(0o666).prefix(".partial-").tempfile_in(folder)?;
     Ok(file.into_parts())
 }
 

@@ -4,6 +4,7 @@ use super::{
     Document, Error, Head, Name, Pieces, Source,
     archive::{self, Spots, UNPACKED_BYTES_MAX},
 };
+use crate::platform::FileExt as _;
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_proto::oci::{Digest, MANIFEST_BYTES_MAX, ManifestKind, Reference, RepositoryName};
@@ -15,7 +16,6 @@ use std::{
     fs::File,
     io,
     ops::Range,
-    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     sync::Arc,
 };

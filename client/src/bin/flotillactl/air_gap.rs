@@ -152,11 +152,9 @@ pub(crate) async fn export(node: &Node, command: Export) -> anyhow::Result<ExitC
     let delivered = without.as_deref().map(read_inventory).transpose()?.unwrap_or_default();
     let mut sources = Remotes::default();
     let images = choose(&images, all_tags, &mut sources).await?;
-    let export = if path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
-        transfer::Export::to_folder(&path).await?
-    } else {
-        transfer::Export::to_tar(&path).await?
-    };
+    let is_folder = path.is_dir() || path.to_string_lossy().ends_with(std::path::is_separator);
+    let export =
+        if is_folder { transfer::Export::to_folder(&path).await? } else { transfer::Export::to_tar(&path).await? };
     let export = export.without(delivered);
     let mut job = Job::new(platforms.copier());
     for Chosen { endpoint, from, name } in images {

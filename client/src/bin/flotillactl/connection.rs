@@ -8,6 +8,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use flotilla_client::{
     admin::{self, SOCKET},
+    platform,
     registry::Credentials,
     text,
 };
@@ -15,7 +16,6 @@ use serde::Serialize;
 use std::{
     env, fs,
     io::{self, ErrorKind, IsTerminal as _},
-    os::unix::{fs::MetadataExt as _, net::UnixStream},
     path::{Path, PathBuf},
 };
 
@@ -126,6 +126,10 @@ impl Node {
             _ if self.ca.is_some() || self.cert.is_some() || self.key.is_some() => {
                 bail!(Usage("--ca, --cert and --key need --address HOST:PORT, without --data and --socket".to_owned()))
             }
+            (_, _, None) if !platform::HAS_SOCKETS => bail!(
+                "on Windows, flotillactl cannot use the socket of a node: pass the public port with --registry URL (or \
+                 FLOTILLA_REGISTRY), or the cluster port with --address HOST:PORT --ca FILE --cert FILE --key FILE"
+            ),
             (Some(data), None, None) => socket_in(&data),
             (None, Some(socket), None) => socket,
             (None, None, None) => find()?,
@@ -184,15 +188,15 @@ fn dev_socket(dir: &Path, node: usize) -> PathBuf {
 }
 
 fn running_in_dev(dir: &Path) -> Option<PathBuf> {
-    (1..=DEV_NODES_MAX).map(|node| dev_socket(dir, node)).find(|socket| UnixStream::connect(socket).is_ok())
+    (1..=DEV_NODES_MAX).map(|node| dev_socket(dir, node)).find(|socket| platform::probe_socket(socket).is_ok())
 }
 
 /// Socket of the node on this machine.
 fn find() -> anyhow::Result<PathBuf> {
     let mut tried = Vec::new();
     for socket in DEFAULTS.map(|dir| Path::new(dir).join(SOCKET)) {
-        match UnixStream::connect(&socket) {
-            Ok(_) => return Ok(socket),
+        match platform::probe_socket(&socket) {
+            Ok(()) => return Ok(socket),
             Err(error) => tried.push((socket, error)),
         }
     }
@@ -221,14 +225,13 @@ fn find() -> anyhow::Result<PathBuf> {
     bail!("cannot reach a node: tried {}, and `flotilla dev` does not run; {WHAT_TO_PASS}", tried.join(" and "))
 }
 
-/// Directories of this user's processes of `flotilla dev`.
+/// Directories of this user's processes of `flotilla dev`. Finds none on a system without `/proc`.
 fn devs() -> Vec<PathBuf> {
     let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    let owner = |process: &Path| fs::metadata(process).ok().map(|found| found.uid());
-    let me = owner(Path::new("/proc/self"));
+    let me = platform::process_owner(Path::new("/proc/self"));
     let is_dev = |process: &PathBuf| {
         let has_word = |line: Vec<u8>| line.split(|byte| *byte == 0).nth(1) == Some(b"dev");
-        owner(process) == me && fs::read(process.join("cmdline")).is_ok_and(has_word)
+        platform::process_owner(process) == me && fs::read(process.join("cmdline")).is_ok_and(has_word)
     };
     let open = entries(Path::new("/proc")).filter(is_dev).flat_map(|process| entries(&process.join("fd")));
     // In another container, the file has another path.

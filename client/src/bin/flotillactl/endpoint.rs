@@ -7,6 +7,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_client::{
     Error, Registry,
     http::Settings,
+    platform,
     registry::Credentials,
     text,
     transfer::{Name, Remote},
@@ -15,7 +16,6 @@ use flotilla_proto::oci::RepositoryName;
 use std::{fs, net::IpAddr, path::Path, time::Duration};
 use tokio::time::timeout;
 
-const CERTIFICATES: &str = "/etc/docker/certs.d";
 const HUB: &str = "docker.io";
 /// Longest wait for a registry on this machine to show if it has TLS.
 const PROBE_LIMIT: Duration = Duration::from_secs(10);
@@ -55,7 +55,10 @@ pub(crate) fn registry(text: &str) -> anyhow::Result<Endpoint> {
 
 /// True if the first part of an image's name is a registry, by the rule of docker.
 pub(crate) fn is_host(first_part: &str) -> bool {
-    first_part.contains(['.', ':']) || first_part == "localhost"
+    let is_drive = matches!(first_part.as_bytes(), [letter, b':'] if letter.is_ascii_alphabetic());
+    let is_windows_path = is_drive || first_part.contains('\\');
+
+    !is_windows_path && (first_part.contains(['.', ':']) || first_part == "localhost")
 }
 
 /// Reads the name of an image.
@@ -110,8 +113,9 @@ pub(crate) fn settings(host: &str) -> anyhow::Result<Settings> {
         text::read_bytes(path, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))
     };
     let mut settings = Settings::default();
-    for path in fs::read_dir(Path::new(CERTIFICATES).join(host)).into_iter().flatten().flatten().map(|file| file.path())
-    {
+    let Some(folder) = platform::docker_certificates(host) else { return Ok(settings) };
+
+    for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path()) {
         match path.extension().and_then(|ending| ending.to_str()) {
             Some("crt") => settings.authorities.get_or_insert_default().extend(text::pem(&read(&path)?)),
             Some("cert") => settings.identity = Some((read(&path)?, read(&path.with_extension("key"))?)),
@@ -119,4 +123,17 @@ pub(crate) fn settings(host: &str) -> anyhow::Result<Settings> {
         }
     }
     Ok(settings)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_windows_path_names_no_registry() {
+        for path in [r"C:\images\app.tar", "C:/images/app.tar", r".\app.tar", r"\\files.example\app"] {
+            assert!(split(path).is_err(), "{path}");
+        }
+        assert_eq!(split("c:5000/app").unwrap().0.host, "c:5000");
+    }
 }

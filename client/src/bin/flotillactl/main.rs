@@ -55,7 +55,7 @@ mod workers;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use connection::Node;
-use flotilla_client::{flags, manners};
+use flotilla_client::{flags, manners, platform};
 use std::{env, ffi::OsString, process::ExitCode};
 
 /// Manages Flotilla clusters and their images
@@ -170,8 +170,12 @@ enum Command {
     Proxy(proxy::Proxy),
 }
 
+fn main() -> ExitCode {
+    platform::with_large_stack(run_to_end).unwrap_or_else(|error| output::failed(&error.into(), ExitCode::FAILURE))
+}
+
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
+async fn run_to_end() -> ExitCode {
     run().await.unwrap_or_else(|error| output::failed(&error, ExitCode::FAILURE))
 }
 

@@ -87,8 +87,9 @@ pub(crate) fn conclude(node: &Node, plan: &Plan, file: &Path, applies: bool, fir
 }
 
 pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
-    let path = if file == "-" { Path::new("/dev/stdin") } else { file };
-    text::read(path, POLICY_BYTES_MAX as u64).with_context(|| format!("cannot read {}", file.display()))
+    let limit = POLICY_BYTES_MAX as u64;
+    let content = if file == "-" { text::read_stdin(limit) } else { text::read(file, limit) };
+    content.with_context(|| format!("cannot read {}", file.display()))
 }
 
 fn describe(

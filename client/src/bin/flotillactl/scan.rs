@@ -9,7 +9,7 @@ use crate::{
 };
 use anyhow::bail;
 use clap::Args;
-use flotilla_client::{Error, Registry, registry::Credentials};
+use flotilla_client::{Error, Registry, platform, registry::Credentials};
 use flotilla_proto::{
     browse::Time,
     trust::{
@@ -19,10 +19,7 @@ use flotilla_proto::{
 };
 use serde::{Serialize, de::IgnoredAny};
 use std::{path::PathBuf, process::ExitCode, time::Duration};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 
 /// Time between two questions while nothing is due, and after an error.
 const IDLE: Duration = Duration::from_secs(1);
@@ -99,11 +96,10 @@ pub(crate) async fn run(node: &Node, arguments: Arguments) -> anyhow::Result<Exi
         has_failed: false,
     };
     // So that trivy ends too, and the file with the login is removed.
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let stop = platform::stop_signal()?;
     let is_done = tokio::select! {
         worked = scanner.work() => worked.map(|()| true)?,
-        _ = terminate.recv() => false,
-        _ = interrupt.recv() => false,
+        () = stop => false,
     };
     Ok(if arguments.follow || is_done && !scanner.has_failed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

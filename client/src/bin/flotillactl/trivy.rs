@@ -5,7 +5,7 @@ mod artifact;
 
 use crate::output::Usage;
 use anyhow::{Context as _, anyhow, bail, ensure};
-use flotilla_client::{Registry, text};
+use flotilla_client::{Registry, platform, text};
 use flotilla_proto::{
     browse::Time,
     trust::{
@@ -156,8 +156,7 @@ impl Trivy {
             ));
         }
 
-        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
-        let dir = tempfile::Builder::new().prefix("flotilla-scan-").permissions(private).tempdir();
+        let dir = platform::temporary_with_mode(0o700).prefix("flotilla-scan-").tempdir();
         Ok(Self { program, limit, dir: dir.context("cannot create a temporary folder")? })
     }
 
@@ -225,7 +224,7 @@ impl Trivy {
         command.args(arguments).arg("--quiet").args(is_insecure.then_some("--insecure")).kill_on_drop(true);
         // Trivy unpacks layers there, and cannot clean up if it is killed.
         let unpacked = self.folder()?;
-        command.env("TMPDIR", unpacked.path());
+        command.env(platform::TEMP_VARIABLE, unpacked.path());
         command.env("DOCKER_CONFIG", dir).env("TRIVY_TIMEOUT", format!("{}s", limit.as_secs() + 1));
         command.envs(["TRIVY_DISABLE_TELEMETRY", "TRIVY_SKIP_VERSION_CHECK"].map(|name| (name, "true")));
         command

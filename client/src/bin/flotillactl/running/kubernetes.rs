@@ -4,9 +4,9 @@ use super::workloads::Object;
 use crate::pod;
 use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
-use flotilla_client::text;
+use flotilla_client::{platform, text};
 use serde::Deserialize;
-use std::{collections::BTreeSet, env, path::Path, process::Stdio, time::Duration};
+use std::{collections::BTreeSet, env, process::Stdio, time::Duration};
 use tokio::{process::Command, time::timeout};
 use url::form_urlencoded;
 
@@ -59,7 +59,7 @@ impl Kubernetes {
             return Ok(Self::Kubectl { context });
         }
         let variable = |name| env::var(name).ok().filter(|value| !value.is_empty());
-        let has_default = variable("HOME").is_some_and(|home| Path::new(&home).join(".kube/config").exists());
+        let has_default = platform::home().is_some_and(|home| home.join(".kube/config").exists());
         let has_kubeconfig = has_default || variable("KUBECONFIG").is_some();
         if !has_kubeconfig && let Some(url) = pod::api_url() {
             return Ok(Self::Pod { url });

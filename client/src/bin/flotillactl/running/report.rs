@@ -13,13 +13,10 @@ use crate::{
 };
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use flotilla_client::{Error, registry::Credentials};
+use flotilla_client::{Error, platform, registry::Credentials};
 use flotilla_proto::admin::running::{Accepted, IMAGES_MAX, REPORT_BYTES_MAX, Report, is_source_name};
 use std::{path::PathBuf, time::Duration};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    time::sleep,
-};
+use tokio::time::sleep;
 
 /// Default of `--silent-after` with `--follow`, in intervals.
 const SILENT_INTERVALS: u32 = 10;
@@ -109,12 +106,10 @@ pub(super) async fn run(node: &Node, arguments: &Arguments) -> anyhow::Result<()
         return reporter.print(&reporter.report().await?);
     }
     // The first process of a container ignores the signals that it does not handle.
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
+    let stop = platform::stop_signal()?;
     tokio::select! {
         ended = reporter.follow() => ended,
-        _ = terminate.recv() => Ok(()),
-        _ = interrupt.recv() => Ok(()),
+        () = stop => Ok(()),
     }
 }
 

@@ -67,12 +67,15 @@ async fn flags(bin: &Path, program: &str, lines: &mut Lines) {
         let mut help = Command::new(bin.join(program));
         let help = output(help.args(command.split(' ').skip(1)).arg("-h"), LIMIT).await.unwrap().stdout;
         let help = String::from_utf8(help).unwrap();
-        let part = |title: &'static str| {
-            help.lines().skip_while(move |line| *line != title).skip(1).take_while(|line| !line.is_empty())
+        let part = |title: &str| -> Vec<&str> {
+            help.lines().skip_while(|line| *line != title).skip(1).take_while(|line| !line.is_empty()).collect()
         };
-        let names = part("Commands:").filter_map(|line| line.split_whitespace().next());
+        // There is one list under "Commands:", or there are several, like "Commands for developers:".
+        let is_heading = |line: &&str| line.starts_with("Commands") && line.ends_with(':');
+        let names = help.lines().filter(is_heading).flat_map(part).filter_map(|line| line.split_whitespace().next());
         commands.extend(names.filter(|name| *name != "help").map(|name| format!("{command} {name}")));
-        let words = part("Options:").flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')));
+        let options = part("Options:");
+        let words = options.iter().flat_map(|line| line.split_whitespace().take_while(|word| word.starts_with('-')));
         lines.extend(words.map(|word| format!("flag {command} {}", word.split([',', '[']).next().unwrap())));
     }
 }
@@ -96,7 +99,8 @@ fn documented(source: &Path, lines: &mut Lines) {
 fn functions(dir: &Path, lines: &mut Lines) {
     for path in fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()) {
         match path.file_stem().unwrap().to_str().unwrap() {
-            "bin" | "tests" => {}
+            // `platform` is public only for flotillactl.
+            "bin" | "platform" | "tests" => {}
             _ if path.is_dir() => functions(&path, lines),
             _ => {
                 let text = fs::read_to_string(&path).unwrap();

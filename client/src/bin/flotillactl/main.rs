@@ -17,6 +17,7 @@ mod copy;
 mod endpoint;
 mod events;
 mod gc;
+mod help;
 mod history;
 mod images;
 mod inspect;
@@ -182,7 +183,7 @@ async fn run_to_end() -> ExitCode {
 async fn run() -> anyhow::Result<ExitCode> {
     let version =
         flags::version("", git_version::git_version!(args = ["--always", "--abbrev=7", "--exclude=*"], fallback = ""));
-    let program = Arguments::command().version(version);
+    let program = help::grouped(Arguments::command().version(version));
     let matches = manners::parse(program.clone());
     let Arguments { mut command, mut node } = Arguments::from_arg_matches(&matches)?;
     // A stored login that cannot be read must not prevent a new one.

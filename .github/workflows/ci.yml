@@ -39,3 +39,25 @@ jobs:
           restore-keys: ${{ runner.os }}-
       - name: tests/run.sh all
         run: bash .ci/run
+  flotillactl:
+    strategy:
+      matrix:
+        include:
+          - {runner: macos-15, target: aarch64-apple-darwin}
+          - {runner: macos-15, target: x86_64-apple-darwin}
+          - {runner: windows-2025, target: x86_64-pc-windows-msvc}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    defaults:
+      run: {shell: bash}
+    env:
+      TARGET: ${{ matrix.target }}
+    steps:
+      - uses: actions/checkout@v4
+      - name: the pinned toolchain
+        run: |
+          # The wrapper in .cargo/config.toml is a shell script, which Windows cannot start.
+          rm .cargo/config.toml
+          rustup toolchain install
+          rustup target add "$TARGET"
+      - run: cargo clippy --locked -p flotilla-client --target "$TARGET" -- -D warnings

@@ -20,8 +20,52 @@ jobs:
       - run: FLOTILLA_COMMIT=$(echo "$GITHUB_SHA" | cut -c1-7) bash deploy/package.sh dist
       - uses: actions/upload-artifact@v4
         with: {name: "${{ matrix.runner }}", path: dist}
+  flotillactl:
+    strategy:
+      matrix:
+        include:
+          - {runner: macos-15, target: aarch64-apple-darwin, system: macos-arm64}
+          - {runner: macos-15, target: x86_64-apple-darwin, system: macos-amd64}
+          - {runner: windows-2025, target: x86_64-pc-windows-msvc, system: windows-amd64}
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    defaults:
+      run: {shell: bash}
+    env:
+      TARGET: ${{ matrix.target }}
+      SYSTEM: ${{ matrix.system }}
+      # So that the program needs no Visual C++ runtime.
+      CARGO_TARGET_X86_64_PC_WINDOWS_MSVC_RUSTFLAGS: -C target-feature=+crt-static
+      CARGO_PROFILE_DIST_STRIP: symbols
+    steps:
+      - uses: actions/checkout@v4
+      - name: the pinned toolchain
+        run: |
+          # The wrapper in .cargo/config.toml is a shell script, which Windows cannot start.
+          rm .cargo/config.toml
+          rustup toolchain install
+          rustup target add "$TARGET"
+      - run: FLOTILLA_COMMIT=${GITHUB_SHA:0:7} cargo build --locked --profile dist -p flotilla-client --target "$TARGET"
+      - name: the program starts
+        # The runner has another architecture.
+        if: matrix.system != 'macos-amd64'
+        run: ./target/"$TARGET"/dist/flotillactl --help
+      - name: the archive
+        run: |
+          name=flotillactl-${GITHUB_REF_NAME#v}-$SYSTEM
+          mkdir dist "$name"
+          cp LICENSE "$name"
+          if [ "$RUNNER_OS" = Windows ]; then
+            cp "target/$TARGET/dist/flotillactl.exe" "$name"
+            7z a "dist/$name.zip" "$name"
+          else
+            cp "target/$TARGET/dist/flotillactl" "$name"
+            tar -czf "dist/$name.tar.gz" "$name"
+          fi
+      - uses: actions/upload-artifact@v4
+        with: {name: "${{ matrix.system }}", path: dist}
   publish:
-    needs: package
+    needs: [package, flotillactl]
     runs-on: ubuntu-24.04
     permissions: {contents: write, packages: write}
     env:

@@ -15,7 +15,7 @@ pub const CSV_START: &str = "\u{feff}";
 /// One sentence about the images that were searched. `now` is in Unix milliseconds.
 pub fn extent(coverage: &SearchCoverage, now: u64) -> String {
     let Some(database) = coverage.oldest_database else {
-        return "nothing was searched: there is no scanned image".to_owned();
+        return "nothing was searched: no scanned image is within this search".to_owned();
     };
     format!(
         "searched the ids and package names in the findings of {}; the oldest scan used a database made {}",

@@ -33,6 +33,10 @@ pub fn check(method: &Method, target: &str, status: StatusCode, body: &[u8]) {
         let found = DOCUMENT["paths"].as_object().into_iter().flatten().find(|(pattern, _)| fits(pattern));
         response = &found.expect(target).1[method.as_str().to_lowercase()]["responses"][status.as_str()];
     }
+    let is_documented_csv = target.contains("format=csv") && response["content"]["text/csv"].is_object();
+    if is_documented_csv {
+        return;
+    }
     let body = serde_json::from_slice(body).expect(target);
     if let Err(flaw) = validate(&response["content"]["application/json"]["schema"], &body) {
         panic!("{method} {target}: {flaw} in {body}");

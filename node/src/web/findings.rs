@@ -9,7 +9,7 @@ use flotilla_client::{
     findings::{CSV_START, csv_row},
     text::visible,
 };
-use flotilla_proto::trust::{DetailedFinding, Finding, FindingList, Severity};
+use flotilla_proto::trust::{DetailedFinding, Finding, FindingList, Severity, System};
 use maud::{Markup, html};
 
 pub(super) const PATH: &str = "-/findings";
@@ -139,8 +139,13 @@ pub(crate) fn csv(list: &FindingList) -> String {
         let [fixed, title, link] = [&finding.fixed, title, link].map(|text| text.as_deref().unwrap_or_default());
         add([&finding.package, &finding.installed, &finding.id, finding.severity.as_str(), fixed, title, link]);
     }
-    if list.unlisted > 0 {
-        add(["", "", "", "", "", &not_kept(list.unlisted), ""]);
+    let gaps = [
+        (list.unlisted > 0).then(|| not_kept(list.unlisted)),
+        list.system.as_ref().and_then(System::gap).map(|gap| format!("Findings may be missing: {gap}")),
+        list.failure.as_ref().map(|failure| format!("The last scan has failed: {failure}")),
+    ];
+    for gap in gaps.iter().flatten() {
+        add(["", "", "", "", "", gap, ""]);
     }
     text
 }

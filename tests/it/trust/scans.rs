@@ -179,6 +179,9 @@ async fn trivy_names_systems_that_it_cannot_judge_and_links_its_findings() {
         }
     }
     let client = site.cluster.client();
+    let testing = &read(&client, "/api/v1/images/prod/testing").await["digest"];
+    let csv = client.get(&format!("/api/v1/reports/prod/testing@{}?format=csv", testing.as_str().unwrap())).await;
+    assert!(String::from_utf8_lossy(&csv.unwrap().body).contains("does not cover debian forky/sid"));
     let found = read(&client, "/api/v1/findings/openssl").await;
     let digest = found["images"][0]["image"]["digest"].as_str().unwrap();
     let report = read(&client, &format!("/api/v1/reports/prod/openssl@{digest}")).await;

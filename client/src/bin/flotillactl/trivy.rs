@@ -134,6 +134,8 @@ fn system(os: Option<Os>, targets: &[Target]) -> System {
         (true, true) => Coverage::EndOfLife,
         (true, false) => Coverage::Covered,
     };
+    // Trivy calls a system that it does not know `none`.
+    let family = if family == "none" { "" } else { &family };
     System { name: cut(format!("{family} {name}").trim(), TEXT_BYTES_MAX, false), coverage }
 }
 
@@ -214,6 +216,9 @@ impl Trivy {
         let system = system(metadata.and_then(|metadata| metadata.os), &targets);
         let all = targets.into_iter().flat_map(|target| target.vulnerabilities).flatten();
         let mut findings: Vec<_> = all.map(Vulnerability::describe).collect();
+        // A package can be in an image twice, and the registry counts it once.
+        findings.sort_unstable();
+        findings.dedup_by(|one, other| one.finding == other.finding);
         findings.sort_by_key(|detailed| Reverse((detailed.finding.severity, detailed.finding.fixed.is_some())));
         findings.truncate(REPORTED_MAX);
         Ok((findings, system))

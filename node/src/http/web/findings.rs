@@ -14,7 +14,7 @@ use crate::{
 use flotilla_proto::{
     admin::findings::{Grouping, ROWS_MAX, SearchFindings},
     oci::{Digest, RepositoryName},
-    trust::{Severity, TITLE_BYTES_MAX},
+    trust::Severity,
 };
 use http::{HeaderValue, Response, header};
 
@@ -103,7 +103,7 @@ fn filter(query: Query<'_>) -> Result<Filter, Error> {
     };
     let is_fixable = query.get("fixable").map_or(Ok(false), |value| value.parse());
     Ok(Filter {
-        text: query.get("text").unwrap_or_default().trim().chars().take(TITLE_BYTES_MAX).collect(),
+        text: query.get("text").unwrap_or_default().trim().to_owned(),
         least: query.get("severity").filter(|name| !name.is_empty()).map(severity).transpose()?,
         is_fixable: is_fixable.map_err(|_| Error::Parameter("`fixable` must be `true` or `false`"))?,
     })

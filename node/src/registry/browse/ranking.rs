@@ -7,6 +7,7 @@
 mod cache;
 mod search;
 mod tally;
+mod text;
 
 pub(in crate::registry) use cache::ReportCache;
 

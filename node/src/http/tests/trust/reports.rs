@@ -123,9 +123,15 @@ async fn a_search_covers_whole_reports_with_running_images_first_and_only_visibl
     site.push("prod/z", "unscanned").await;
     let reporter = basic("kube", &site.stage.robot("kube", &["**:report"]).await);
     site.stage.post(&reporter, "running/east", json!({"images": ["prod/z:all"]})).await.expect(200);
-    for path in
-        ["findings", "findings/cve-2099-500", "findings/ZLIB", "findings/zli", "findings/A-7", "findings?fixable=true"]
-    {
+    for path in [
+        "findings",
+        "findings/cve-2099-500",
+        "findings/ZLIB",
+        "findings/zli",
+        "findings/none,%20A%E2%80%917",
+        "findings/A-7",
+        "findings?fixable=true",
+    ] {
         assert_eq!(site.found(path).await, ["prod/z", "prod/a", "prod/a/b", "prod/ab"], "{path}");
     }
     assert_eq!(site.found("findings?namespace=prod/a").await, ["prod/a", "prod/a/b"]);

@@ -3,6 +3,7 @@
 use super::{
     cache::Entry,
     tally::{Image, ImageRow, Tally},
+    text::SearchText,
 };
 use crate::{
     auth::Scope,
@@ -13,10 +14,7 @@ use crate::{
         browse::Filter,
         walk::{Place, Walk},
     },
-    trust::{
-        findings::describe,
-        report::{has_term, term},
-    },
+    trust::findings::describe,
 };
 use flotilla_proto::{
     admin::findings::{Ranking, SearchCoverage, SearchFindings},
@@ -43,10 +41,8 @@ pub(super) struct Search {
     registry: Registry,
     scope: Scope,
     namespace: String,
-    /// Its text is in lower case.
     filter: Filter,
-    /// `CVE-2024-3094` must not find `CVE-2024-30940`.
-    is_for_one_cve: bool,
+    text: SearchText,
     /// The cursor of the walk; `None` after its end.
     position: Option<String>,
     manifests_seen: usize,
@@ -56,13 +52,6 @@ pub(super) struct Search {
     has_running: HashMap<RepositoryId, bool>,
     coverage: SearchCoverage,
     tally: Tally,
-}
-
-/// True for a whole id like `cve-2024-3094`.
-fn is_cve(text: &str) -> bool {
-    let is_number = |part: &str| part.len() >= 4 && part.bytes().all(|byte| byte.is_ascii_digit());
-    let parts = text.strip_prefix("cve-").and_then(|rest| rest.split_once('-'));
-    parts.is_some_and(|(year, number)| is_number(year) && is_number(number))
 }
 
 /// A summary lists its worst findings one by one. Each further entry only counts those of one severity, in `more`.
@@ -87,14 +76,12 @@ impl Search {
         let mut coverage = SearchCoverage::default();
         coverage.is_limited_by_rights = !sees_all;
 
-        let mut filter = Filter::of_search(request);
-        filter.text = filter.text.to_lowercase();
         Ok(Self {
             registry,
             scope,
             namespace,
-            is_for_one_cve: is_cve(&filter.text),
-            filter,
+            text: SearchText::parse(&request.text)?,
+            filter: Filter::of_search(request),
             position: Some(String::new()),
             manifests_seen: 0,
             waiting: HashMap::new(),
@@ -200,9 +187,9 @@ impl Search {
         if let Some(entries) = self.registry.0.report_cache.get(&report) {
             return self.add_matches(view, &entries, images);
         }
-        if self.is_for_one_cve
+        if self.text.has_only_cves()
             && let Some(terms) = view.report_terms(&report.to_bytes())?
-            && !has_term(&terms, term(&self.filter.text))
+            && !self.text.has_cve_among(&terms)
         {
             return Ok(());
         }
@@ -249,18 +236,13 @@ impl Search {
         self.add_matches(view, &entries, images)
     }
 
-    fn matches(&self, entry: &Entry) -> bool {
-        let has_text = || match self.is_for_one_cve {
-            true => entry.finding.id.eq_ignore_ascii_case(&self.filter.text),
-            false => entry.search_text.contains(&self.filter.text),
-        };
-        self.filter.has_class(&entry.finding) && has_text()
-    }
-
     /// All `images` have the findings `entries`.
     fn add_matches(&mut self, view: &View, entries: &[Arc<Entry>], mut images: Vec<Image>) -> Result<(), Error> {
-        let matches: Vec<&Finding> =
-            entries.iter().filter(|entry| self.matches(entry)).map(|entry| &entry.finding).collect();
+        let matches: Vec<&Finding> = entries
+            .iter()
+            .filter(|entry| self.filter.has_class(&entry.finding) && self.text.matches(entry))
+            .map(|entry| &entry.finding)
+            .collect();
         if matches.is_empty() {
             return Ok(());
         }

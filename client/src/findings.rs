@@ -32,6 +32,7 @@ pub fn gaps(coverage: &SearchCoverage) -> Vec<String> {
         (coverage.end_of_life, "without new advisories, because the system has reached its end of life"),
         (coverage.unreadable, "only the 100 worst findings were searched, because the report cannot be read"),
         (coverage.pending, "only the 100 worst findings were searched in time (search again, or in one namespace)"),
+        (coverage.running_absent, "not searched, because running, but deleted or never pushed"),
     ];
     let occurring = counted.into_iter().filter(|(images, _)| *images > 0);
     let mut gaps: Vec<String> = occurring.map(|(images, text)| format!("{text}: {}", count(images, "image"))).collect();

@@ -15,6 +15,7 @@ mod names;
 mod ranking;
 mod raw;
 mod report;
+mod reported;
 mod search;
 mod security;
 mod selection;

@@ -567,7 +567,7 @@ components:
     Searched:
       description: The extent of a search, in numbers of images.
       type: object
-      required: [scanned, unscanned, uncovered, end_of_life, unreadable, pending, oldest_database, is_limited_by_rights, is_cut]
+      required: [scanned, unscanned, uncovered, end_of_life, unreadable, pending, running_absent, oldest_database, is_limited_by_rights, is_cut]
       properties:
         scanned: {type: integer}
         unscanned: {type: integer}
@@ -575,6 +575,7 @@ components:
         end_of_life: {type: integer, description: 'Scanned, but their system gets no more advisories.'}
         unreadable: {type: integer, description: 'Only their 100 worst findings were searched, because the report cannot be read.'}
         pending: {type: integer, description: 'The same because the time was up. The next search at this node continues.'}
+        running_absent: {type: integer, description: 'Reported as running, but deleted or never pushed.'}
         oldest_database: {type: [string, 'null'], format: date-time, description: 'Advisories after this time can be missing.'}
         is_limited_by_rights: {type: boolean, description: 'True if the caller may not pull everywhere in the namespace or registry.'}
         is_cut: {type: boolean, description: 'True if the search has reached its limit of manifests or of groups.'}

@@ -120,6 +120,8 @@ pub struct SearchCoverage {
     pub unreadable: u64,
     /// The same because the time was up. The next search at this node continues with their reports.
     pub pending: u64,
+    /// Images that are reported as running, but that the registry does not hold, like those in the trash.
+    pub running_absent: u64,
     /// The time of the oldest database behind these scans. Later advisories can be missing.
     pub oldest_database: Option<Time>,
     /// True if the caller may not pull everywhere in the namespace or registry. It does not say that anything is hidden.

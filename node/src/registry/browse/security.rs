@@ -1,6 +1,9 @@
 //! The part of the overview about findings, and about blocked images that run.
 
-use super::{Browser, Error, resolve};
+use super::{
+    Browser, Error,
+    reported::{ReportedImage, reported_images},
+};
 use crate::{
     auth::{Grant, Scope},
     clock,
@@ -69,23 +72,12 @@ impl Browser {
 /// The running images in `scope` that a trust rule could block.
 fn running_under_rules(registry: &Registry, view: &View, scope: &Scope) -> Result<RunningImages, Error> {
     let mut images = RunningImages::new();
-    for (source, _) in view.running_sources()? {
-        for reported in view.reported(&source)? {
-            let name = reported.repository;
-            if !scope.contains(&name) || !registry.trust_rules(view, &name)?.guards(&name) {
-                continue;
-            }
-            let Ok(name) = name.parse::<RepositoryName>() else { continue };
-            let Ok(reference) = reported.reference.parse::<Reference>() else { continue };
-            let Some(repository) = view.repository(&name)? else { continue };
-            let digest = match resolve(view, repository.id, &reference) {
-                Err(Error::ManifestUnknown(_)) => continue,
-                digest => digest?,
-            };
-
+    for ReportedImage { repository, reference, digest } in reported_images(view, |name| scope.contains(name))? {
+        let Some(digest) = digest else { continue };
+        if registry.trust_rules(view, repository.as_str())?.guards(repository.as_str()) {
             let separator = if matches!(reference, Reference::Tag(_)) { ':' } else { '@' };
-            let shown = format!("{name}{separator}{reference}");
-            images.insert((name, digest), shown);
+            let shown = format!("{repository}{separator}{reference}");
+            images.insert((repository, digest), shown);
         }
     }
     Ok(images)

@@ -134,7 +134,7 @@ impl Question {
             "rows": if self.by == "image" { self.image_rows(affected) } else { self.group_rows(&affected) },
             "coverage": {
                 "scanned": scanned.len(), "unscanned": unscanned.len(), "uncovered": with_coverage("uncovered"),
-                "end_of_life": with_coverage("endoflife"), "unreadable": 0, "pending": 0,
+                "end_of_life": with_coverage("endoflife"), "unreadable": 0, "pending": 0, "running_absent": 0,
                 "oldest_database": database.map(rfc3339), "is_limited_by_rights": is_limited, "is_cut": false,
             },
         })
@@ -225,4 +225,19 @@ async fn the_texts_of_a_scanner_stay_text_in_each_view_and_export() {
     for query in ["by=team", "namespace=A", "cursor=00"] {
         site.stage.cluster.get(&format!("/api/v1/findings?{query}")).await.expect(400);
     }
+}
+
+#[tokio::test]
+async fn neither_a_wildcard_nor_a_deleted_running_image_gives_an_all_clear() {
+    let site = Site::new("").await;
+    let digest = site.push("prod/a", "v1").await;
+    site.report("prod/a", digest, many()).await;
+    assert_eq!(site.found("findings?text=%22zlib*%22").await, ["prod/a"]);
+
+    site.stage.cluster.send(Method::DELETE, &format!("/v2/prod/a/manifests/{digest}"), &[], "").await.expect(202);
+    let reporter = basic("kube", &site.stage.robot("kube", &["**:report"]).await);
+    site.stage.post(&reporter, "running/east", json!({"images": [format!("prod/a@{digest}")]})).await.expect(200);
+
+    assert!(site.page("-/findings?text=zlib").await.contains("running, but deleted or never pushed: 1 image"));
+    assert_eq!(site.api("findings?namespace=other").await["coverage"]["running_absent"], 0);
 }

@@ -11,7 +11,7 @@ use crate::{
     metadata::{View, query::RepositoryId},
     registry::{
         Error, Registry,
-        browse::Filter,
+        browse::{Filter, reported::reported_images},
         walk::{Place, Walk},
     },
     trust::findings::describe,
@@ -111,6 +111,8 @@ impl Search {
         let is_first_step = self.position.as_deref() == Some("");
         if is_first_step {
             self.registry.0.report_cache.make_room(view)?;
+            let running = reported_images(view, |name| self.is_searched(name))?;
+            self.coverage.running_absent = running.iter().filter(|image| image.digest.is_none()).count() as u64;
         }
         self.has_running.clear();
         let mut by_report: HashMap<Digest, Vec<Image>> = HashMap::new();
@@ -142,25 +144,25 @@ impl Search {
         self.tally.finish(self.coverage)
     }
 
+    fn is_searched(&self, repository: &str) -> bool {
+        let rest = repository.strip_prefix(&self.namespace);
+        let is_inside = rest.is_some_and(|rest| self.namespace.is_empty() || rest.is_empty() || rest.starts_with('/'));
+        is_inside && self.scope.contains(repository)
+    }
+
     fn next_manifests(&mut self, view: &View) -> Result<Vec<Place>, Error> {
         let Some(position) = self.position.take() else { return Ok(Vec::new()) };
-        let is_wanted = |name: &str| {
-            let rest = name.strip_prefix(&self.namespace);
-            let is_inside =
-                rest.is_some_and(|rest| self.namespace.is_empty() || rest.is_empty() || rest.starts_with('/'));
-            is_inside && self.scope.contains(name)
-        };
-
-        let mut walk = Walk::new(&position, is_wanted)?;
+        let mut walk = Walk::new(&position, |name: &str| self.is_searched(name))?;
         let mut manifests = Vec::new();
         while manifests.len() < STEP_MANIFESTS {
             let Some(manifest) = walk.next(view)? else { return Ok(manifests) };
             manifests.push(manifest);
         }
 
+        let cursor = walk.cursor();
         self.manifests_seen += manifests.len();
         if self.manifests_seen < MANIFESTS_MAX {
-            self.position = Some(walk.cursor());
+            self.position = Some(cursor);
         } else {
             self.coverage.is_cut = true;
         }

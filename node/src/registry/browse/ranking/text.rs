@@ -7,6 +7,8 @@ use crate::{
 };
 
 const WORDS_MAX: usize = 20;
+/// Wildcards and quotes are among them: taken literally, they would find nothing.
+const SEPARATORS: &str = ",;*\"'`";
 
 /// Its words in lower case. Without any, it matches everything.
 pub(super) struct SearchText {
@@ -27,8 +29,9 @@ impl SearchText {
     pub(super) fn parse(text: &str) -> Result<Self, Error> {
         // Web pages and word processors have their own hyphens.
         let text = text.to_lowercase().replace(|letter| matches!(letter, '\u{2010}'..='\u{2015}' | '\u{2212}'), "-");
-        let words =
-            text.split(|letter: char| letter.is_whitespace() || ",;".contains(letter)).filter(|word| !word.is_empty());
+        let words = text
+            .split(|letter: char| letter.is_whitespace() || SEPARATORS.contains(letter))
+            .filter(|word| !word.is_empty());
         if words.clone().count() > WORDS_MAX {
             return Err(Error::Invalid("a search can have at most 20 ids or names"));
         }

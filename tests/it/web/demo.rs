@@ -103,6 +103,11 @@ async fn block_the_leaver(browser: &Browser, dev: &Dev) {
     }
 
     browser.press("header a", "Admin").await;
+    browser.fill("input[name=account]", "admin").await;
+    browser.fill("[name=reason]", &format!("a slip{ENTER}")).await;
+    browser.see(".note", "your own account").await;
+    assert_eq!(browser.run("return document.querySelector('[name=reason]').value").await, "a slip");
+
     browser.press("li a", "leaver").await;
     browser.see("li:has(.warn)", "sample-ci").await;
     browser.fill("[name=reason]", "<i>has left").await;

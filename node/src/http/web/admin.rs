@@ -7,14 +7,14 @@ use crate::{
     registry,
     web::{
         Markup,
-        admin::{AdminPage, Draft, EventSearch, Section},
+        admin::{AdminPage, Draft, EventSearch, KEPT_FIELDS, Section},
         namespace::table,
     },
 };
 use flotilla_proto::admin::{
     Event,
     access::{ApplyPolicy, GetPolicy, PlanPolicy},
-    accounts::{BlockAccount, ListAccounts, ShowAccount, UnblockAccount},
+    accounts::{BlockAccount, Details, ListAccounts, ShowAccount, UnblockAccount},
     ask::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
     namespaces::GetNamespace,
     overview::{DescribeNamespaces, GetPolicyHistory},
@@ -66,7 +66,8 @@ impl Page<'_> {
         write: impl FnOnce(&AdminPage<'_>) -> Markup + Send + 'static,
     ) -> Answer {
         let edits = self.is_admin();
-        self.show(error, move |frame, failure| write(&AdminPage { frame, section, edits, failure })).await
+        let sent = KEPT_FIELDS.map(|field| (field, self.field(field))).into();
+        self.show(error, move |frame, failure| write(&AdminPage { frame, section, edits, failure, sent })).await
     }
 
     /// The table of namespaces. A `POST` creates one.
@@ -140,9 +141,7 @@ impl Page<'_> {
                 Err(refusal) => error = Some(refusal),
             }
         } else if let Some(account) = self.optional("account") {
-            let mut request = ShowAccount::default();
-            request.account = account;
-            let details = self.ask(request).await?;
+            let details = self.account_details(&account).await?;
             return self.show_section(Section::Accounts, None, move |page| page.account(&details)).await;
         }
 
@@ -152,13 +151,28 @@ impl Page<'_> {
         self.show_section(Section::Accounts, error, move |page| page.accounts(&request.text, &list)).await
     }
 
+    async fn account_details(&self, name_or_id: &str) -> Result<Details, Error> {
+        let mut request = ShowAccount::default();
+        name_or_id.clone_into(&mut request.account);
+        self.ask(request).await
+    }
+
+    async fn is_own_account(&self, name_or_id: &str) -> bool {
+        let details = self.account_details(name_or_id).await;
+        details.is_ok_and(|details| self.caller.name() == Some(&details.account.name))
+    }
+
     async fn change_account(&self, account: String) -> Result<(), Error> {
         match self.field("action").as_str() {
+            "block" if self.is_own_account(&account).await => {
+                Err(Error::Parameter("this is your own account, and you could not unblock it: ask another admin"))
+            }
             "block" => {
                 let mut request = BlockAccount::default();
                 request.account = account;
                 request.reason = self.field("reason");
                 request.ends_secrets = self.is_ticked("ends_secrets");
+                request.force = self.is_ticked("force");
                 self.ask(request).await.map(drop)
             }
             "unblock" => {

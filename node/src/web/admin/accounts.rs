@@ -3,7 +3,7 @@
 use super::AdminPage;
 use crate::web::{
     sentences,
-    words::{ago, count, sentence, until},
+    words::{ago, count, until},
 };
 use flotilla_client::text::visible;
 use flotilla_proto::{
@@ -89,11 +89,12 @@ impl AdminPage<'_> {
                 @if let Some(account) = account {
                     input type="hidden" name="account" value=(key(account));
                 } @else {
-                    label { "Name" input type="text" name="account" placeholder="ldap:bob" autocapitalize="none" spellcheck="false" required; }
+                    label { "Name" input type="text" name="account" value=(self.typed("account")) placeholder="ldap:bob" autocapitalize="none" spellcheck="false" required; }
+                    label { (self.checkbox("force")) " Even if nobody has this name yet" }
                 }
-                label { "Reason" input type="text" name="reason"; }
+                label { "Reason" input type="text" name="reason" value=(self.typed("reason")); }
                 label {
-                    input type="checkbox" name="ends_secrets"; " Also end the robot secrets that it has received"
+                    (self.checkbox("ends_secrets")) " Also end the robot secrets that it has received"
                     small { "Jobs that use them fail until they get a new secret." }
                 }
                 button.btn.danger { "Block" }
@@ -119,7 +120,7 @@ fn left_behind(details: &Details) -> Markup {
             @if details.secrets.is_empty() { li.soft { "None." } }
         } }
         section.card { h2 { "Left behind when this person leaves" } ul.plain {
-            @for item in &details.left_behind { li { span { (sentences::message(&sentence(item))) } } }
+            @for item in &details.left_behind { li { span { (sentences::message(item)) } } }
             @if details.left_behind.is_empty() { li.soft { "Nothing." } }
         } }
     }

@@ -13,9 +13,14 @@ use super::{
     frame::{alert, tab},
 };
 use maud::{Markup, html};
+use std::collections::HashMap;
 
 /// Start of their paths after `/ui/`.
 pub(super) const PATH: &str = "-/admin";
+
+/// The fields that a form shows again.
+pub(crate) const KEPT_FIELDS: [&str; 8] =
+    ["account", "reason", "ends_secrets", "name", "quota", "owners", "keep_team", "force"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section {
@@ -59,6 +64,8 @@ pub(crate) struct AdminPage<'a> {
     pub(crate) edits: bool,
     /// The reason why the last form had no effect.
     pub(crate) failure: Option<&'a str>,
+    /// The fields of the request, so that a refused form keeps its input.
+    pub(crate) sent: HashMap<&'static str, String>,
 }
 
 impl AdminPage<'_> {
@@ -73,6 +80,14 @@ impl AdminPage<'_> {
             div.stack { (content) }
         };
         self.frame.page(title, &content)
+    }
+
+    fn typed(&self, field: &str) -> &str {
+        self.sent.get(field).map_or("", String::as_str)
+    }
+
+    fn checkbox(&self, field: &str) -> Markup {
+        html! { input type="checkbox" name=(field) checked[!self.typed(field).is_empty()]; }
     }
 
     /// The path of this page, with a query.

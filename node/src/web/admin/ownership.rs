@@ -18,19 +18,19 @@ impl AdminPage<'_> {
         let quota = html! {
             label {
                 "New quota"
-                input type="text" name="quota" required;
+                input type="text" name="quota" value=(self.typed("quota")) required;
                 small { "Like 50GiB, or “default” for that of the policy." }
             }
             button.btn.main { "Set the quota" }
         };
         let transfer = html! {
-            (owners_field(&[]))
-            label { input type="checkbox" name="keep_team"; " Keep its members, robots and webhooks" }
+            (owners_field(self.typed("owners")))
+            label { (self.checkbox("keep_team")) " Keep its members, robots and webhooks" }
             button.btn { "Preview the transfer" }
         };
         let deletion = html! {
             p { "Its images go to the trash. Its settings, robots and webhooks end." }
-            label { input type="checkbox" name="force"; " Even if some of its images run" }
+            label { (self.checkbox("force")) " Even if some of its images run" }
             button.btn { "Preview the deletion" }
         };
 
@@ -50,7 +50,7 @@ impl AdminPage<'_> {
         let content = html! {
             (plan::changes(&change.changes, &change.warnings))
             div.buttons {
-                a.btn href=(self.link(&[("namespace", name)])) { "Back" }
+                a.btn href=(self.link(&hidden)) { "Back" }
                 button.btn.danger name="confirmed" value="yes" { "Apply" }
             }
         };

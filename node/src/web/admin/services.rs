@@ -45,7 +45,7 @@ impl AdminPage<'_> {
             div.text {
                 label {
                     "Upstream or image"
-                    input type="text" name="name" placeholder="docker.io/library/alpine" spellcheck="false" required;
+                    input type="text" name="name" value=(self.typed("name")) placeholder="docker.io/library/alpine" spellcheck="false" required;
                     small { "The next pull fetches it again, and fails if the upstream is down." }
                 }
                 button.btn.danger { "Remove" }
@@ -97,7 +97,7 @@ impl AdminPage<'_> {
         let is_on = collection.mode == "on";
         let change = html! {
             @if is_on {
-                label { "Reason" input type="text" name="reason" required; small { "Retention pauses, too." } }
+                label { "Reason" input type="text" name="reason" value=(self.typed("reason")) required; small { "Retention pauses, too." } }
                 button.btn name="mode" value="paused" { "Pause" }
             } @else {
                 label { input type="checkbox" required; " I have checked the reason. All that is due will be deleted for good." }

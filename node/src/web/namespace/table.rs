@@ -87,7 +87,7 @@ fn creation_form(frame: &Frame, typed: &CreateNamespace) -> Markup {
             h2 { "New namespace" }
             div.text {
                 label { "Name" input type="text" name="namespace" value=(typed.namespace) autocapitalize="none" spellcheck="false" required; }
-                (owners_field(&typed.owners))
+                (owners_field(&typed.owners.join("\n")))
                 label {
                     "Quota"
                     input type="text" name="quota" value=[&typed.quota];
@@ -99,10 +99,10 @@ fn creation_form(frame: &Frame, typed: &CreateNamespace) -> Markup {
     }
 }
 
-pub(in crate::web) fn owners_field(owners: &[String]) -> Markup {
+pub(in crate::web) fn owners_field(owners: &str) -> Markup {
     html! { label {
         "Owners"
-        textarea name="owners" rows="2" autocapitalize="none" spellcheck="false" { (owners.join("\n")) }
+        textarea name="owners" rows="2" autocapitalize="none" spellcheck="false" { (owners) }
         small { "One on each line, like bob, ldap:bob or @ldap:team." }
     } }
 }

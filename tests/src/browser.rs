@@ -60,7 +60,13 @@ impl Browser {
             },
         });
         let logs = json!({"browser": "ALL", "performance": "ALL"});
-        let wanted = json!({"acceptInsecureCerts": true, "goog:chromeOptions": options, "goog:loggingPrefs": logs});
+        let wanted = json!({
+            "acceptInsecureCerts": true,
+            "goog:chromeOptions": options,
+            "goog:loggingPrefs": logs,
+            // On a busy machine, axe needs more than the default of 30 s for a long list. The client has its own limit.
+            "timeouts": {"script": 60_000},
+        });
         let mut browser = Self { habit, client, session: "/session".to_owned(), driver, _dir: dir };
         let session = browser.try_send("", json!({"capabilities": {"alwaysMatch": wanted}})).await?;
         browser.session = format!("/session/{}/", session["sessionId"].as_str().unwrap_or_default());

@@ -134,7 +134,7 @@ async fn enforces_the_policy(site: &Site) {
     assert_refused(clients.copy(UNSIGNED, Some(&clients.puller)).await, "no signature by");
     assert_refused(clients.fetch(UNSIGNED, Some(&clients.puller)).await, "403 Forbidden");
     assert_refused(clients.copy(BY_TAG, None).await, "denied");
-    assert_refused(clients.fetch(BY_TAG, None).await, "access denied");
+    assert_refused(clients.fetch(BY_TAG, None).await, "you are not logged in, and may not pull from prod/app");
 }
 
 #[track_caller]

@@ -65,6 +65,20 @@ const PHRASES: [(&str, &[(&str, &str)]); 7] = [
     ("blocked", &[("digest", "The image {} is blocked"), ("reason", ": {}")]),
 ];
 
+/// Advice that operations give in the words of the command line, each with the words of the forms.
+const FORM_ADVICE: [(&str, &str); 7] = [
+    (": see flotillactl account list", ""),
+    (
+        "`flotillactl access test` shows the name of a user, and --force blocks a name that nobody has yet",
+        "to block it anyway, tick “Even if nobody has this name yet”",
+    ),
+    ("or add --force", "or tick “Even if some of its images run”"),
+    (", with --owner", ", in “Owners”"),
+    ("with `flotillactl namespace transfer`", "under “Manage”"),
+    (": see `flotillactl namespace list` and `namespace create`", ""),
+    (", or run `flotillactl namespace plan` and add its `--remove`", ""),
+];
+
 /// A user of a rule, with the two that stand for many in words.
 fn subject(name: &str) -> &str {
     match name {
@@ -114,6 +128,11 @@ pub(super) fn message(text: &str) -> Markup {
     html! { @for (position, part) in visible(text).split('`').enumerate() {
         @if position % 2 == 1 { code { (part) } } @else { (part) }
     } }
+}
+
+/// The reason why a form was refused.
+pub(super) fn refusal(text: &str) -> Markup {
+    message(&FORM_ADVICE.iter().fold(text.to_owned(), |text, (of_command, of_form)| text.replace(of_command, of_form)))
 }
 
 #[cfg(test)]

@@ -79,6 +79,10 @@ async fn an_admin_runs_the_demo_without_a_terminal_and_without_javascript() {
 
 async fn create_and_delete_a_team(browser: &Browser, dev: &Dev) {
     browser.press("header a", "Namespaces").await;
+    browser.fill("#create [name=namespace]", &format!("pay{ENTER}")).await;
+    browser.see(".note", "give it to its owners under “Manage”").await;
+
+    browser.open(&format!("http://{}/ui/-/namespaces", dev.listen)).await;
     for (field, text) in [("namespace", "games"), ("owners", "developer"), ("quota", "5GB")] {
         browser.fill(&format!("#create [name={field}]"), text).await;
     }
@@ -107,6 +111,9 @@ async fn block_the_leaver(browser: &Browser, dev: &Dev) {
     browser.fill("[name=reason]", &format!("a slip{ENTER}")).await;
     browser.see(".note", "your own account").await;
     assert_eq!(browser.run("return document.querySelector('[name=reason]').value").await, "a slip");
+
+    browser.fill("input[name=account]", &format!("-who{ENTER}")).await;
+    browser.see(".note", "no account has this name; to block it anyway, tick “Even if nobody").await;
 
     browser.press("li a", "leaver").await;
     browser.see("li:has(.warn)", "sample-ci").await;
@@ -137,10 +144,15 @@ async fn change_the_policy_and_take_it_back(browser: &Browser, dev: &Dev) {
 
     browser.press("li a", "Version 1").await;
     browser.see(".note", "It is not in force").await;
+    let policy = ask(dev, "admin", "GetPolicy", json!({})).await;
+    let of_colleague = format!("{}\nauditors: [developer]\n", policy["text"].as_str().unwrap());
+    ask(dev, "admin", "ApplyPolicy", json!({"text": of_colleague, "replaces": 2})).await;
     browser.press("button", "Show the plan").await;
+    browser.see(".note", "Version 3 was applied while you were editing").await;
+    browser.see("li:has(.bad)", "developer").await;
     browser.see("li:has(.bad)", "sandbox has a quota of").await;
     browser.press("button", "Apply").await;
-    browser.see("li a", "Version 3").await;
+    browser.see("li a", "Version 4").await;
     assert!(!has_quota().await);
 }
 

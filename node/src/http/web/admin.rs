@@ -13,11 +13,11 @@ use crate::{
 };
 use flotilla_proto::admin::{
     Event,
-    access::{ApplyPolicy, GetPolicy, PlanPolicy},
+    access::{ApplyPolicy, GetPolicy, Plan, PlanPolicy},
     accounts::{BlockAccount, Details, ListAccounts, ShowAccount, UnblockAccount},
     ask::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
     namespaces::GetNamespace,
-    overview::{DescribeNamespaces, GetPolicyHistory},
+    overview::{DescribeNamespaces, GetPolicyHistory, NamespaceTable},
     ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
     replication::{GetReplication, Order, SteerReplication},
 };
@@ -29,6 +29,12 @@ const EVENTS_MAX: usize = 100;
 const EVENT_REQUESTS_MAX: usize = 20;
 
 type Answer = Result<Response<Body>, Error>;
+
+/// Replaces the line `version` of a policy, because a plan refuses an outdated one.
+fn based_on(text: &str, version: u64) -> String {
+    let other_lines: String = text.split_inclusive('\n').filter(|line| !line.starts_with("version:")).collect();
+    format!("version: {version}\n{other_lines}")
+}
 
 impl Page<'_> {
     pub(super) async fn admin(&self, section: Section) -> Answer {
@@ -86,7 +92,11 @@ impl Page<'_> {
         }
 
         let text = self.field("text");
-        let found = self.ask(DescribeNamespaces { text: text.clone(), cursor: self.field("cursor") }).await?;
+        let found = match self.ask(DescribeNamespaces { text: text.clone(), cursor: self.field("cursor") }).await {
+            // Without a leader both requests fail, and the form must keep its input.
+            Err(_) if error.is_some() && self.is_admin() => NamespaceTable::default(),
+            found => found?,
+        };
         let creation = self.is_admin().then_some(creation);
         self.show(error, move |frame, failure| table::page(frame, &text, &found, creation.as_ref(), failure)).await
     }
@@ -196,8 +206,7 @@ impl Page<'_> {
         if copy_of.is_some() {
             let earlier = history.iter().find_map(|version| version.text.as_deref());
             let earlier = earlier.ok_or(Error::Parameter("the history does not have this version"))?;
-            // A stored text begins with its own version, which a plan would refuse as outdated.
-            draft.text = format!("version: {}\n{}", present.version, earlier.split_once('\n').unwrap_or_default().1);
+            draft.text = based_on(earlier, present.version);
         }
         self.show_section(Section::Policy, None, move |page| page.policy(&draft, &history)).await
     }
@@ -215,7 +224,7 @@ impl Page<'_> {
                 Ok(_) => return Ok(self.go_to(&Section::Policy.path())),
                 Err(refusal) => Some(refusal),
             },
-            "plan" => match self.ask(PlanPolicy { text }).await {
+            "plan" => match self.plan_policy(&mut draft).await {
                 Ok(plan) if plan.mistakes.is_empty() => {
                     return self
                         .show_section(Section::Policy, None, move |page| page.policy_plan(&draft.text, &plan))
@@ -235,6 +244,23 @@ impl Page<'_> {
             history => history?,
         };
         self.show_section(Section::Policy, error, move |page| page.policy(&draft, &history)).await
+    }
+
+    /// If somebody else has changed the policy meanwhile, the plan shows what the draft would take back.
+    async fn plan_policy(&self, draft: &mut Draft) -> Result<Plan, Error> {
+        let plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
+        if plan.version == draft.replaces {
+            return Ok(plan);
+        }
+
+        draft.text = based_on(&draft.text, plan.version);
+        let mut plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
+        let warning = format!(
+            "Version {} was applied while you were editing. Check that these changes do not undo it.",
+            plan.version
+        );
+        plan.warnings.insert(0, warning);
+        Ok(plan)
     }
 
     async fn cache(&self) -> Answer {

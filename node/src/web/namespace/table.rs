@@ -30,7 +30,7 @@ pub(crate) fn page(
                     input type="text" name="text" value=(filter) aria-label="Part of a name" placeholder="Part of a name";
                     button.btn { "Filter" }
                 }
-                @if table.namespaces.is_empty() {
+                @if table.namespaces.is_empty() && failure.is_none() {
                     p.text { "There is no such namespace whose settings you may see." }
                 } @else {
                     table {

@@ -181,7 +181,16 @@ async fn edit_a_rule_and_create_a_robot(browser: &Browser, dev: &Dev) {
 #[ignore = "needs axe-core, chromium"]
 async fn the_pages_of_an_admin_are_accessible() {
     let folder = tempfile::tempdir().unwrap();
-    let dev = Dev::start(&folder.path().join("data"), &["--demo"]).await.unwrap();
+    let other = Dev::start(&folder.path().join("other"), &["--nodes", "1"]).await.unwrap();
+    let url = format!("http://{}", other.listen);
+    let settings = json!({
+        "proxy": {"upstreams": [{"name": "vendor.example", "remoteurl": url}]},
+        "replication": {"rules": [{"name": "west", "to": url, "repositories": ["prod/**"]}]},
+    });
+    let config = folder.path().join("settings.yml");
+    std::fs::write(&config, settings.to_string()).unwrap();
+    let flags = ["--demo", "--nodes", "1", "--config", config.to_str().unwrap()];
+    let dev = Dev::start(&folder.path().join("data"), &flags).await.unwrap();
     let browser = Browser::start(Habit::Mouse).await.unwrap();
     sign_in(&browser, &dev, "admin").await;
 
@@ -194,6 +203,8 @@ async fn the_pages_of_an_admin_are_accessible() {
         ("accounts", "admin"),
         ("account", "admin?account=leaver"),
         ("policy", "admin/policy"),
+        ("cache", "admin/cache"),
+        ("replication", "admin/replication"),
         ("collection", "admin/collection"),
         ("events", "admin/events?repository=pay/api"),
         ("cves", "findings?by=cve"),
@@ -205,6 +216,7 @@ async fn the_pages_of_an_admin_are_accessible() {
     }
     assert!(flaws.is_empty(), "{flaws:#?}");
     dev.stop().await.unwrap();
+    other.stop().await.unwrap();
 }
 
 #[tokio::test]

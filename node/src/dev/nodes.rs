@@ -25,6 +25,8 @@ const OWN: [&str; 6] = [
     "REGISTRY_CLUSTER_ADVERTISE",
     "REGISTRY_CLUSTER_DATADIR",
 ];
+/// Beginnings of the variables with which a stateless node refuses to start.
+const ONLY_FOR_MEMBERS: [&str; 3] = ["REGISTRY_AUTH", "REGISTRY_ACCESS", "REGISTRY_CLUSTER"];
 /// Longest wait for the nodes to stop: 10 s to drain (see their configuration), and some time to shut down.
 const STOP_MAX: Duration = Duration::from_secs(15);
 const TAIL_BYTES: usize = 3000;
@@ -103,6 +105,12 @@ fn spawn(program: &Path, node: &Node) -> anyhow::Result<Child> {
     command.arg("serve").arg(&node.config).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     for name in OWN {
         command.env_remove(name);
+    }
+    let is_stateless = node.cluster.is_none();
+    for (name, _) in std::env::vars_os().filter(|_| is_stateless) {
+        if ONLY_FOR_MEMBERS.iter().any(|start| name.to_string_lossy().starts_with(start)) {
+            command.env_remove(name);
+        }
     }
     // The node gets its own process group: Ctrl-C reaches only this process, which then stops the nodes in order. The node is
     // killed if `child` is dropped, as when a later node fails to start.

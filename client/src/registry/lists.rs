@@ -1,6 +1,6 @@
 //! Lists: tags, repositories and referrers.
 
-use super::{ANSWER_BYTES_MAX, Registry, pull::ACCEPT};
+use super::{ANSWER_BYTES_MAX, Registry, challenge::Challenge, pull::ACCEPT};
 use crate::{
     Error,
     http::{Body, resolve},
@@ -189,7 +189,12 @@ fn next(headers: &HeaderMap, path: &str) -> Result<Option<String>, Error> {
 
 /// True for the responses of registries without the referrers API. Some send a web page.
 fn is_unsupported(error: &Error) -> bool {
-    matches!(error, Error::Json { .. })
+    // Harbor up to 2.7 answers like this for every route that it does not know. A real refusal has a challenge.
+    let is_unknown_route = error
+        .refusal()
+        .is_some_and(|refusal| refusal.status == StatusCode::UNAUTHORIZED && Challenge::of(&refusal.headers).is_none());
+    is_unknown_route
+        || matches!(error, Error::Json { .. })
         || matches!(error.status().map(u16::from), Some(400 | 404 | 405 | 406 | 500 | 501))
 }
 

@@ -1722,7 +1722,7 @@ pub struct RetentionRule {
     #[prost(message, optional, tag = "6")]
     pub counts: ::core::option::Option<KeptCounts>,
 }
-/// The keys `last`, `lastimages` and `lastpulled`.
+/// The keys `last`, `lastimages`, `lastpulled` and `wholeimages`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeptCounts {
     #[prost(uint64, tag = "1")]
@@ -1731,6 +1731,8 @@ pub struct KeptCounts {
     pub images: u64,
     #[prost(uint64, tag = "3")]
     pub pulled_images: u64,
+    #[prost(bool, tag = "4")]
+    pub whole_images: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Quota {

@@ -221,7 +221,11 @@ impl Document {
     /// The same for feature level 6.
     pub(super) fn needs_level_6(&self) -> Option<Mistake> {
         if self.keep.retention.iter().any(|rule| rule.counts.is_some()) {
-            return Some(too_new("retention", "each of `lastimages` and `lastpulled`", IMAGE_COUNTS_LEVEL));
+            return Some(too_new(
+                "retention",
+                "each of `lastimages`, `lastpulled` and `wholeimages`",
+                IMAGE_COUNTS_LEVEL,
+            ));
         }
         if crate::trust::names_a_source(&self.trust) {
             return Some(too_new("keys", "each of `repository` and `ref`", SIGNER_SOURCE_LEVEL));

@@ -3,11 +3,16 @@
 use super::{
     Rules, counts, names,
     rank::{self, LastPull, Named, Rank},
+    selection::Selection,
 };
 use crate::metadata::query::{Order, Repository, RepositoryId};
 use crate::metadata::state::holds::{Hold, Holds, is_by_adoption};
 use crate::metadata::{Error, View};
-use flotilla_proto::{metadata::REMOVAL_LEVEL, oci::Digest, wire::metadata as wire};
+use flotilla_proto::{
+    metadata::REMOVAL_LEVEL,
+    oci::{Digest, content::subject},
+    wire::metadata as wire,
+};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BinaryHeap},
@@ -82,16 +87,19 @@ impl Rules {
         Holds::new(view.tables(), cluster, repository.id.as_bytes(), name).under(&self.retention, self.applied_mono)
     }
 
-    /// The tags of a repository that rules name.
+    /// The tags of a repository that rules name. A rule with `wholeimages` needs the others, too.
     fn named(&self, view: &View, repository: &str, id: RepositoryId) -> Result<Vec<Named>, Error> {
         let rules = self.retention_of(repository);
+        let is_needed = |tag: &str| {
+            rules.iter().any(|(_, rule, set)| names(set, tag) || counts(rule).whole_images && subject(tag).is_none())
+        };
         let mut named = Vec::new();
         let mut after = String::new();
         loop {
             let page = view.tag_records(id, &after, PAGE)?;
             let Some((last, _)) = page.last() else { break };
             after = last.clone();
-            for (name, record) in page.into_iter().filter(|(tag, _)| rules.iter().any(|(.., set)| names(set, tag))) {
+            for (name, record) in page.into_iter().filter(|(tag, _)| is_needed(tag)) {
                 named.push(Named { pushed: push_time(view, id, &record)?, name, record, among_last: None });
             }
         }
@@ -144,15 +152,20 @@ impl Rules {
     }
 
     /// Sorts tags, the newest first, and marks those that rules keep as one of the last.
-    fn ranked(&self, repository: &str, mut named: Vec<Named>, last_pull: &LastPull<'_>) -> Result<Vec<Named>, Error> {
+    fn ranked(
+        selections: &[Selection<'_>],
+        mut named: Vec<Named>,
+        last_pull: &LastPull<'_>,
+    ) -> Result<Vec<Named>, Error> {
         // Only the tags from before the upgrade have no `order`. Those from another registry arrive in any order.
         let has_copies = named.iter().any(|tag| tag.record.copied);
         named.sort_by_key(|Named { record, .. }| {
             Reverse((has_copies.then_some(record.at_wall), record.order, record.at_wall))
         });
-        for (number, rule, set) in self.retention_of(repository) {
-            let mut own: Vec<&mut Named> = named.iter_mut().filter(|tag| names(set, &tag.name)).collect();
-            rank::mark_kept(&mut own, number, counts(rule), last_pull)?;
+        for selection in selections {
+            let mut own: Vec<&mut Named> =
+                named.iter_mut().filter(|tag| selection.pushed_mono(&tag.name, &tag.record).is_some()).collect();
+            rank::mark_kept(&mut own, selection.number, counts(selection.rule), last_pull)?;
         }
         Ok(named)
     }
@@ -199,22 +212,28 @@ impl Rules {
             let recorded = holds.last_pull(&view.manifest(repository.id, &digest)?.unwrap_or_default())?;
             Ok(recorded.map(|recorded| recorded..=holds.pulled_at_most(recorded)))
         };
-        for Named { name: tag, record, among_last, .. } in self.ranked(name, named, &last_pull)? {
-            let is_wanted = wanted(&tag) && self.immutable(name, &tag).is_none() && !self.is_excepted(name, &tag);
+        let selections: Vec<Selection<'_>> =
+            rules.iter().map(|(number, rule, set)| Selection::new(*number, rule, set, &named)).collect();
+        for Named { name: tag, record, among_last, .. } in Self::ranked(&selections, named, &last_pull)? {
+            let is_named = rules.iter().any(|(.., set)| names(set, &tag));
+            let is_wanted =
+                is_named && wanted(&tag) && self.immutable(name, &tag).is_none() && !self.is_excepted(name, &tag);
             let Some(digest) = Digest::from_bytes(&record.digest).filter(|_| is_wanted) else { continue };
             let is_pushed = |manifest: &wire::Manifest| !matches!(manifest.waits, Some(Waits::UsedMono(_)));
             let Some(manifest) = view.manifest(repository.id, &digest)?.filter(is_pushed) else { continue };
-            let pushed = record.at_mono.max(keeping.since_mono).max(holds.committed(record.by.as_ref()).unwrap_or(0));
+            let earliest = keeping.since_mono.max(holds.committed(record.by.as_ref()).unwrap_or(0));
             let pulled = holds.last_pull(&manifest)?;
-            let used = pulled.map_or(0, |recorded| holds.pulled_at_most(recorded)).max(pushed);
-            let ends = rules.iter().filter(|(.., set)| names(set, &tag)).flat_map(|(number, rule, _)| {
+            let used = pulled.map_or(0, |recorded| holds.pulled_at_most(recorded));
+            let ends = selections.iter().filter_map(|selection| {
+                let Selection { number, rule, .. } = selection;
+                let pushed = selection.pushed_mono(&tag, &record)?.max(earliest);
                 let end = |since: u64, ms: u64| if ms > 0 { since.saturating_add(ms) } else { 0 };
-                [
+                Some([
                     (end(pushed, rule.pushed_ms), Reverse(*number), false),
-                    (end(used, rule.pulled_ms), Reverse(*number), true),
-                ]
+                    (end(used.max(pushed), rule.pulled_ms), Reverse(*number), true),
+                ])
             });
-            let Some((until_mono, Reverse(rule), by_pull)) = ends.max() else { continue };
+            let Some((until_mono, Reverse(rule), by_pull)) = ends.flatten().max() else { continue };
             let hold = holds.of(&record.digest, &manifest, Some(&tag))?.filter(|hold| hold.until() > until_mono);
             let until_mono = hold.as_ref().filter(|hold| hold.ends()).map_or(until_mono, Hold::until);
             let has_home = holds.home(&manifest, Some(&tag))?.is_some();

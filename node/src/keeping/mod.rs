@@ -6,6 +6,7 @@ pub(crate) mod forecast;
 mod overridden;
 mod rank;
 mod reasons;
+mod selection;
 mod takeover;
 
 pub use fate::Fate;

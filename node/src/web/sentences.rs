@@ -33,6 +33,7 @@ const PHRASES: [(&str, &[(&str, &str)]); 7] = [
             ("lastpulled", "; keep those of the last {} pulled images"),
             ("pushed", "; keep those pushed within {}"),
             ("pulled", "; keep those pulled within {}"),
+            ("wholeimages", "; an image that stays keeps all its tags"),
             ("untagged", "; remove untagged images after {}"),
         ],
     ),

@@ -358,7 +358,8 @@ fn records_of_namespaces_keep_their_bytes() {
     check_record("usage_day", wire::UsageDay { pushes: 1, pulls: 2, growth: -3, stored_bytes: 4 });
     let by = Some(wire::Actor { kind: wire::ActorKind::User.into(), name: "ann".to_owned() });
     check_record("policy_version", wire::PolicyVersion { text: "a".to_owned(), applied_wall: 1, by });
-    let counts = Some(wire::KeptCounts { tags: 1, images: 2, pulled_images: 3 });
+    let counts = Some(wire::KeptCounts { tags: 1, images: 2, pulled_images: 3, whole_images: false });
+    check_record("whole_images", wire::KeptCounts { whole_images: true, ..Default::default() });
     check_record("rule_for_images", wire::RetentionRule { last: u64::MAX, counts, ..Default::default() });
     let owners = vec!["ldap:ann".to_owned()];
     let suspension = wire::Suspension { namespace: "pay".to_owned(), epoch: 1, former_owners: owners.clone() };

@@ -18,7 +18,7 @@ pub fn team_document() -> Value {
     json!({
         "rules": [{"repositories": [OWN], "users": [MEMBER], "rights": ["pull"]}],
         "immutable": [{"repositories": [OWN], "tags": ["stable"]}],
-        "retention": [{"repositories": [APP], "tags": ["*"], "pushed": "1s"}, {"repositories": [OWN], "tags": ["*"], "lastimages": 50, "lastpulled": 1}],
+        "retention": [{"repositories": [APP], "tags": ["*"], "pushed": "1s"}, {"repositories": [OWN], "tags": ["*"], "lastimages": 50, "lastpulled": 1, "wholeimages": true}],
         "quotas": [{"namespace": SMALL, "bytes": "1GiB"}],
     })
 }

@@ -55,7 +55,8 @@ fn sections(keep: &wire::KeepRules) -> [(&'static str, Vec<String>); 4] {
             (key, count) if COUNT_KEYS.contains(&key) => format!("{text}, {key}: {count}"),
             (key, ms) => format!("{text}, {key}: {}", span(ms)),
         };
-        format!("{{{}}}", values.fold(rule.set.as_ref().map(set).unwrap_or_default(), add))
+        let whole_images = if counts.whole_images { ", wholeimages: true" } else { "" };
+        format!("{{{}{whole_images}}}", values.fold(rule.set.as_ref().map(set).unwrap_or_default(), add))
     };
     let quota = |quota: &wire::Quota| {
         let units = [
@@ -98,7 +99,7 @@ pub(super) fn facts(keep: &wire::KeepRules) -> impl Iterator<Item = String> {
 impl Reader {
     pub(super) fn keep(&mut self, document: &Value) -> wire::KeepRules {
         let immutable = self.items(document, ("immutable", "immutable rule"), &SET_KEYS, IMMUTABLE, Self::tag_set);
-        let keys = [&SET_KEYS[..], &COUNT_KEYS, &["pushed", "pulled", "untagged"]].concat();
+        let keys = [&SET_KEYS[..], &COUNT_KEYS, &["pushed", "pulled", "untagged", "wholeimages"]].concat();
         let retention = self.items(document, ("retention", "retention rule"), &keys, RETENTION, Self::retention);
         let quotas = self.items(document, ("quotas", "quota"), &["namespace", "bytes"], QUOTA, Self::quota);
         let mut seen = BTreeSet::new();
@@ -219,7 +220,13 @@ impl Reader {
         let [pushed_ms, pulled_ms, untagged_ms] =
             ["pushed", "pulled", "untagged"].map(|key| self.span(place, rule, key).unwrap_or(0));
 
-        let counts = (images > 0 || pulled_images > 0).then_some(wire::KeptCounts { tags, images, pulled_images });
+        let whole_images = self.choice(place, rule, "wholeimages", &["false", "true"]) == Some(1);
+        if whole_images && tags > 0 {
+            self.note(place, "`last` counts single tags, so it cannot go with `wholeimages`", "use `lastimages`");
+        }
+
+        let is_about_images = images > 0 || pulled_images > 0 || whole_images;
+        let counts = is_about_images.then_some(wire::KeptCounts { tags, images, pulled_images, whole_images });
         // An older standby reads only `last`, and must keep everything.
         let last = if counts.is_some() { u64::MAX } else { tags };
         wire::RetentionRule { set, last, pushed_ms, pulled_ms, untagged_ms, counts }

@@ -118,6 +118,12 @@ pub(super) const ALL: &[Section] = &[
             field("lastpulled", "Keep the last pulled images", Kind::Number, "A number."),
             field("pushed", "Keep if pushed within", Kind::Text, "Like 14d or 12h."),
             field("pulled", "Keep if pulled within", Kind::Text, ""),
+            field(
+                "wholeimages",
+                "Also keep other tags of these images",
+                Kind::Choice(&[("", "No"), ("true", "Yes")]),
+                "",
+            ),
             field("untagged", "Remove untagged images after", Kind::Text, ""),
         ],
     },

@@ -21,6 +21,7 @@ pub mod faulty_s3;
 pub mod garage;
 pub mod gcs;
 pub mod haproxy;
+pub mod harbor;
 pub mod history;
 pub mod http;
 pub mod identity;

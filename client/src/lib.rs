@@ -9,6 +9,7 @@
 //! * [`findings`]: the result of a search for vulnerabilities, in words and as CSV.
 //! * [`text`]: text files, and text for terminals.
 //! * [`words`]: numbers, sizes and times for people.
+//! * `harbor`: Harbor's API, and the translation of its settings.
 //! * `platform`: what differs between operating systems.
 //! * `flags`, `manners`, `progress`: command lines of the programs, the commands that all of them have, and progress bars.
 
@@ -17,6 +18,8 @@ pub mod error;
 pub mod findings;
 #[cfg(feature = "cli")]
 pub mod flags;
+#[doc(hidden)]
+pub mod harbor;
 pub mod http;
 #[cfg(feature = "cli")]
 pub mod manners;

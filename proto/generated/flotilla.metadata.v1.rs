@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -222,6 +222,8 @@ pub mod command {
         SteerStores(super::SteerStores),
         #[prost(message, tag = "124")]
         MergeBlob(super::MergeBlob),
+        #[prost(message, tag = "125")]
+        RecordPastPulls(super::RecordPastPulls),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -1070,6 +1072,21 @@ pub struct UseManifests {
     pub manifests: ::prost::alloc::vec::Vec<LinkId>,
     #[prost(message, repeated, tag = "2")]
     pub pulls: ::prost::alloc::vec::Vec<PullCount>,
+}
+/// Records pulls that another registry has served (max. 1,000), unless a later one is known. `Done` contains their number.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecordPastPulls {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub repository_id: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub pulls: ::prost::alloc::vec::Vec<PastPull>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PastPull {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub at_wall: u64,
 }
 /// Removes cached manifests that were last pulled at `until_mono` or before, the longest unused first, up to `limit` (max. 1,000).
 /// Also removes their tags, and the blobs that no other manifest of the repository references. Has no effect unless garbage
@@ -2369,6 +2386,9 @@ pub struct Tag {
     /// see `ReleaseCopies`
     #[prost(string, repeated, tag = "10")]
     pub released_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// from feature level 6 on: its source told no push time, so `at_wall` is that of the copy
+    #[prost(bool, tag = "11")]
+    pub time_unknown: bool,
 }
 /// Earlier targets of a tag, newest first, key (repository, tag). It exists while the tag does, also in the trash.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2582,6 +2602,9 @@ pub struct Task {
     /// time for a tag whose source tells none; needs feature level 5
     #[prost(uint64, optional, tag = "7")]
     pub pushed_wall: ::core::option::Option<u64>,
+    /// last pull at the source before the copy; needs feature level 6
+    #[prost(uint64, optional, tag = "8")]
+    pub pulled_wall: ::core::option::Option<u64>,
 }
 /// Last known line of an audit log, key (ID of the log). See `MarkAudit`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -177,6 +177,18 @@ impl Registry {
         self.0.is_site.load(Ordering::Relaxed)
     }
 
+    /// The name of the service in the challenge for an anonymous client, if the registry uses tokens.
+    pub(crate) async fn token_service(&self) -> Result<Option<String>, Error> {
+        let answer = self.send(&Method::GET, "/v2/", &[], None, Body::empty()).await?.read(ANSWER_BYTES_MAX).await?;
+        if answer.status.is_server_error() || answer.status == StatusCode::TOO_MANY_REQUESTS {
+            return Err(refused(Method::GET, "/v2/", &answer));
+        }
+        Ok(match challenge::Challenge::of(&answer.headers) {
+            Some((challenge::Challenge::Bearer(bearer), _)) => Some(bearer.service),
+            Some((challenge::Challenge::Basic, _)) | None => None,
+        })
+    }
+
     pub(crate) fn is_unreachable_redirect(&self, error: &Error) -> bool {
         matches!(error, Error::Connect { address, .. } if self.0.bases.iter().all(|(_, own)| own.as_str() != address))
     }

@@ -22,7 +22,7 @@ pub use export::Export;
 pub use feed::{Feed, Meter, Totals};
 pub use layout::Layout;
 pub use name::Name;
-pub use remote::{AUTOMATIC, PUSHED, Remote};
+pub use remote::{AUTOMATIC, PULLED, PUSHED, Remote};
 
 use crate::retry::is_transient;
 use async_trait::async_trait;

@@ -2,7 +2,7 @@
 
 use super::{Document, Error, Feed, Head, Pieces, Source, Tagging, Target, host::Host, upload::Uploads};
 use crate::{
-    Registry,
+    Registry, harbor,
     http::Answer,
     registry::{ACCEPT, Upload, digest_of, fallback_tag, refused},
     retry::{Policy, is_transient},
@@ -17,13 +17,18 @@ use futures_util::{StreamExt as _, stream};
 use http::{HeaderName, Method, StatusCode, header};
 use serde_json::{Value, json};
 use std::{io, ops::Range, sync::Arc, time::Duration};
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::{
+    sync::{OnceCell, Semaphore},
+    time::timeout,
+};
 
 /// Header of a delete that no person has asked this registry for. Flotilla refuses it while the image runs.
 pub const AUTOMATIC: HeaderName = HeaderName::from_static("flotilla-automatic");
 
 /// Header with the time at which a tag was set at its home site. Flotilla answers with it if a read has it with any value.
 pub const PUSHED: HeaderName = HeaderName::from_static("flotilla-pushed");
+/// Header of a push with the time at which the source has last served the manifest.
+pub const PULLED: HeaderName = HeaderName::from_static("flotilla-pulled");
 /// Longest wait for an answer, or for the next bytes of an upload to leave.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 
@@ -36,6 +41,7 @@ pub struct Remote {
     pub(super) host: Arc<Host>,
     /// The index under a fallback tag is read and then written, so two changes at once would lose one.
     fallback_turn: Semaphore,
+    token_service: OnceCell<Option<String>>,
 }
 
 fn is_absent(error: &crate::Error) -> bool {
@@ -51,6 +57,7 @@ impl Remote {
             uploads: Uploads::default(),
             host: Host::at(address),
             fallback_turn: Semaphore::new(1),
+            token_service: OnceCell::new(),
         }
     }
 
@@ -59,6 +66,21 @@ impl Remote {
     pub fn for_pushes(self) -> Self {
         self.registry.expect_pushes();
         self
+    }
+
+    /// Makes the manifests that it gets count as pulled at this time, in Unix milliseconds. Only Flotilla stores that.
+    pub fn with_last_pull(self, at: u64) -> Result<Self, Error> {
+        Ok(Self { registry: self.registry.with_header(PULLED, &time::rfc3339(at))?, ..self })
+    }
+
+    /// Harbor's own API, if the registry is one.
+    #[doc(hidden)]
+    pub async fn harbor(&self) -> Result<Option<harbor::Api>, crate::Error> {
+        let service = self.token_service.get_or_try_init(|| self.ask(|| self.registry.token_service())).await?;
+        if service.as_deref() != Some(harbor::TOKEN_SERVICE) {
+            return Ok(None);
+        }
+        Ok(Some(harbor::Api::new(self.registry.with_password().await?, &self.address)))
     }
 
     /// Ends the pause that the host has asked for with status 429.
@@ -92,7 +114,7 @@ impl Remote {
     }
 
     /// Makes a request without a body or with a small one. The answer has one of the `expected` statuses.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         method: Method,
         path: &str,

@@ -5,9 +5,11 @@ use super::{
     rank::{self, LastPull, Named, Rank},
     selection::Selection,
 };
-use crate::metadata::query::{Order, Repository, RepositoryId};
-use crate::metadata::state::holds::{Hold, Holds, is_by_adoption};
-use crate::metadata::{Error, View};
+use crate::metadata::{
+    Error, View,
+    query::{Order, Repository, RepositoryId},
+    state::holds::{Hold, Holds, is_by_adoption},
+};
 use flotilla_proto::{
     metadata::REMOVAL_LEVEL,
     oci::{Digest, content::subject},
@@ -22,6 +24,9 @@ use wire::manifest::Waits;
 
 /// Number of tags or manifests that are read at a time.
 const PAGE: usize = 1_000;
+/// Copies without a push time that arrive within this time may be in any order. Beyond it, the later one counts as newer:
+/// otherwise `last` would never remove anything from a mirror.
+const UNORDERED_MS: u64 = 24 * 3_600_000;
 
 /// A tag that retention rules name and that is not immutable, or an untagged image that they name.
 #[derive(Clone, Debug)]
@@ -39,6 +44,8 @@ pub struct Fate {
     /// Replicated time of the last recorded pull.
     pub(super) pulled: Option<u64>,
     pub(super) among_last: Option<Rank>,
+    /// True if it was copied without its push time, and a rule ranks it by that time.
+    pub(super) is_rank_guessed: bool,
     /// True if it was restored under these rules.
     pub(super) is_spared: bool,
     /// The reason why it stays, whatever the rules say.
@@ -71,6 +78,10 @@ impl Fate {
 /// registry:2 writes the links of a manifest and of its tag together. If their times are apart, the tree was probably copied, and
 /// neither says more than the other.
 fn push_time(view: &View, id: RepositoryId, tag: &wire::Tag) -> Result<RangeInclusive<u64>, Error> {
+    if tag.time_unknown {
+        return Ok(tag.at_wall.saturating_sub(UNORDERED_MS)..=tag.at_wall);
+    }
+
     let adopted = Digest::from_bytes(&tag.digest).filter(|_| is_by_adoption(tag.by.as_ref()));
     let manifest = adopted.map(|digest| view.manifest(id, &digest)).transpose()?.flatten();
     let linked = manifest.filter(|it| is_by_adoption(it.by.as_ref())).map_or(tag.at_wall, |it| it.created_wall);
@@ -239,7 +250,24 @@ impl Rules {
             let has_home = holds.home(&manifest, Some(&tag))?.is_some();
             let tag = wire::DueTag { name: tag, order: record.order, pulled_mono: pulled.unwrap_or(0) };
             let is_spared = self.spares(&record, rule);
-            fates.push(Fate { tag, digest, rule, until_mono, by_pull, pulled, among_last, is_spared, hold, has_home });
+            let is_rank_guessed = record.time_unknown
+                && rules.iter().any(|(_, rule, set)| {
+                    let has_count = counts(rule).tags > 0 || counts(rule).images > 0;
+                    has_count && names(set, &tag.name)
+                });
+            fates.push(Fate {
+                tag,
+                digest,
+                rule,
+                until_mono,
+                by_pull,
+                pulled,
+                among_last,
+                is_rank_guessed,
+                is_spared,
+                hold,
+                has_home,
+            });
         }
         Ok(fates)
     }
@@ -268,6 +296,7 @@ impl Rules {
                     by_pull: true,
                     pulled: holds.last_pull(&manifest)?,
                     among_last: None,
+                    is_rank_guessed: false,
                     is_spared: false,
                     hold: hold.filter(|hold| !hold.ends()),
                     has_home: holds.home(&manifest, None)?.is_some(),

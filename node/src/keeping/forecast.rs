@@ -152,6 +152,14 @@ fn full_at_once(namespace: &str, used: u64) -> String {
 /// The warning if `last` keeps further tags of a repository, because their order is not known.
 fn doubt(name: &str, fates: &[Fate]) -> Option<String> {
     let doubtful = fates.iter().filter(|fate| fate.among_last.is_some_and(|rank| rank.is_doubtful)).count() as u64;
+    let outranked = fates.iter().filter(|fate| fate.is_rank_guessed && fate.expires()).count() as u64;
+    if fates.iter().any(|fate| fate.is_rank_guessed) && doubtful + outranked > 0 {
+        return Some(format!(
+            "tags of {name} were copied without their push times, so their order is unknown: retention keeps {} that may be among the newest, and takes {outranked} for older because newer ones arrived later",
+            count(doubtful, "more tag")
+        ));
+    }
+
     (doubtful > 0).then(|| format!(
         "the push times from registry:2 do not show the order of the tags in {name}, as after a copy of its files: `last` keeps {} until enough newer ones are pushed",
         count(doubtful, "more tag")

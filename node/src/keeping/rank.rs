@@ -96,9 +96,13 @@ fn mark_last_pushed(tags: &mut [&mut Named], groups: &[Group], rule: usize, last
     let pushed_not_before = |group: &Group| group.iter().map(|position| *tags[*position].pushed.start()).max();
     let cutoff = nth_latest(groups.iter().filter_map(pushed_not_before), last.number());
 
+    // A copy without a push time may have taken the place of any tag below it.
+    let mut is_place_guessed = false;
     for (place, group) in groups.iter().enumerate() {
+        is_place_guessed |= tags[group[0]].record.time_unknown;
         let is_among_last = place < last.number();
-        let may_be_newer = |tag: &Named| is_by_adoption(tag.record.by.as_ref()) && *tag.pushed.end() >= cutoff;
+        let may_be_newer =
+            |tag: &Named| (is_place_guessed || is_by_adoption(tag.record.by.as_ref())) && *tag.pushed.end() >= cutoff;
         if is_among_last || group.iter().any(|position| may_be_newer(tags[*position])) {
             mark(tags, group, Rank { rule, last, is_doubtful: !is_among_last });
         }

@@ -20,6 +20,7 @@ mod image_state;
 mod manifests;
 mod merge;
 mod missed;
+pub(crate) mod past_pulls;
 mod pulls;
 mod quotas;
 mod read;

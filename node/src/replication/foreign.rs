@@ -7,7 +7,6 @@ use super::{
     local::{self, failed},
     sync::{Pair, digest_of},
 };
-use crate::clock;
 use flotilla_client::transfer::{Error, Source as _};
 use flotilla_proto::{
     oci::{
@@ -90,8 +89,7 @@ impl Pair<'_> {
         let attached = source.iter().filter(|tag| subject(tag.as_str()).is_some());
         let tags: Vec<Tag> = rule.choose(&source).into_iter().chain(attached).cloned().collect();
         let confirmed = task.confirmed && !self.course.is_push;
-        let keeps_order = !self.course.is_push && !self.course.pairings.own.id.is_empty();
-        let now = clock::wall_ms();
+        let times = &self.read_source_times().await?;
         let compared = stream::iter((0..).zip(tags)).map(move |(rank, tag): (u64, Tag)| async move {
             let mut found = Differences::new();
             let differs = match self.differs(&tag, target.contains(&tag), confirmed).await {
@@ -100,12 +98,8 @@ impl Pair<'_> {
             };
             // The job for this tag reports a lasting error, and the other tags go on.
             if differs.or_else(|error| if error.is_transient() { Err(error) } else { Ok(true) })? {
-                // The source tells no times, and `last` of retention must keep the highest versions.
-                let pushed_wall = keeps_order.then_some(now - rank);
-                found.push((
-                    Reference::Tag(tag),
-                    wire::Task { bulk: true, confirmed, pushed_wall, ..Default::default() },
-                ));
+                let task = wire::Task { confirmed, ..times.task_for(&tag, rank) };
+                found.push((Reference::Tag(tag), task));
             }
             Ok::<_, Error>(found)
         });
@@ -159,7 +153,13 @@ impl Pair<'_> {
                     task_for(Action::Report(SURPLUS_SIGNATURE), None).map(|task| (Reference::Digest(*surplus), task)),
                 );
             }
-            return Ok(theirs.iter().any(|referrer| !ours.contains(referrer)));
+            // Harbor also lists the manifests under cosign's tags, which have no subject, and so are no referrers here.
+            for unlisted in theirs.iter().filter(|referrer| !ours.contains(referrer)) {
+                if !self.target.has(*unlisted).await? {
+                    return Ok(true);
+                }
+            }
+            return Ok(false);
         }
         let mut open = vec![digest];
         let mut seen = HashSet::from([digest]);

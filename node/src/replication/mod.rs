@@ -26,6 +26,7 @@ mod site;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod times;
 
 pub(crate) use cache::CacheUse;
 pub(crate) use promotion::Promotion;

@@ -246,10 +246,13 @@ impl Pair<'_> {
                 if_absent: !self.course.terms.overwrite
                     && subject(tag.as_str()).is_none()
                     && facts.target.content.is_none(),
-                pushed: facts.source.content.as_ref().and_then(|content| content.set_wall).or(task.pushed_wall),
+                pushed: match facts.source.content.as_ref().and_then(|content| content.set_wall) {
+                    Some(told) => Some(told),
+                    None => self.push_time(tag, task).await?,
+                },
             }),
         };
-        match self.copy_and_tag(facts, tagging).await {
+        match self.copy_and_tag(facts, tagging, task.pulled_wall).await {
             Ok(None) => Ok(Outcome::Reported(NO_PLATFORM)),
             Err(Error::Taken) if self.course.is_foreign() => Ok(Outcome::Reported(KEPT)),
             Err(Error::Registry(error))
@@ -266,11 +269,26 @@ impl Pair<'_> {
     }
 
     /// At a Flotilla, the tag is only set if it is still as in `facts`. `None` for an image without any of the rule's platforms.
-    async fn copy_and_tag(&self, facts: &Facts, tagging: Option<Tagging<'_>>) -> Result<Option<Document>, Error> {
+    async fn copy_and_tag(
+        &self,
+        facts: &Facts,
+        tagging: Option<Tagging<'_>>,
+        pulled_wall: Option<u64>,
+    ) -> Result<Option<Document>, Error> {
         let route = self.source.route_to(&self.target);
         let digest = digest_of(&facts.source)?;
         let Some(guarded) = tagging.filter(|_| !self.course.is_foreign()) else {
-            return self.course.copier.copy_if_selected(route, digest, tagging, Some(self)).await;
+            let Some(document) = self.course.copier.copy_if_selected(route, digest, None, Some(self)).await? else {
+                return Ok(None);
+            };
+            // The pull comes before the tag, which retention could otherwise remove at once.
+            if let Some(at_wall) = pulled_wall {
+                self.record_pull_before_copy(digest, at_wall).await?;
+            }
+            if tagging.is_some() {
+                route.target.put_manifest(route.to, &document, tagging).await?;
+            }
+            return Ok(Some(document));
         };
 
         let document = self.course.copier.copy_with(route, digest, None, Some(self)).await?;

@@ -1,9 +1,9 @@
 //! Commands of the log, one row each. The compiler reports a command without a row, and an outcome that a caller does not handle.
 
 use super::{
-    ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, CRC_LEVEL, EVENTS_LEVEL, KEEPING_LEVEL,
-    LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL, STORES_LEVEL,
-    TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, COPIED_TIMES_LEVEL, CRC_LEVEL, EVENTS_LEVEL,
+    KEEPING_LEVEL, LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL,
+    STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -189,6 +189,7 @@ changes! {
     ForgetLogins(ACCOUNTS_LEVEL, Later, AnyNode) => Done;
     CacheManifest(CACHE_LEVEL, Later, AnyNode) => CacheManifestOutcome { ManifestPut, Unsupported };
     UseManifests(CACHE_LEVEL, Later, AnyNode) => Done;
+    RecordPastPulls(COPIED_TIMES_LEVEL, Later, AnyNode) => Done;
     EvictManifests(CACHE_LEVEL, Later, AnyNode) => Done;
     PauseUpstream(CACHE_LEVEL, Later, AnyNode) => Done;
     ConfigureEvents(EVENTS_LEVEL, Later, AnyNode) => Done;

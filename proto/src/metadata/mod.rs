@@ -163,6 +163,11 @@ pub const SIGNER_SOURCE_LEVEL: u32 = 6;
 pub const CONTACT_LEVEL: u32 = 6;
 /// Feature level from which the state has the usage of each day, and the last versions of the policy.
 pub const HISTORY_LEVEL: u32 = 6;
+/// Feature level from which a copy keeps its last pull, and a tag records that its push time is unknown.
+pub const COPIED_TIMES_LEVEL: u32 = 6;
+/// The push time of a copy whose source tells none: the first day of the year 9999. Below [`COPIED_TIMES_LEVEL`] it means "now",
+/// like every time in the future.
+pub const UNKNOWN_PUSH_TIME: u64 = 253_370_764_800_000;
 /// Number of days whose usage is kept.
 pub const USAGE_DAYS: u64 = 90;
 /// Number of versions of the policy that are kept.

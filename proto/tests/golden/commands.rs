@@ -136,6 +136,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         Command::SetAcme(wire::SetAcme { version: 2, acme: acme() }),
         Command::SetPolicy(wire::SetPolicy { policy: Some(policy()) }),
         Command::SetRobot(wire::SetRobot { name: "ci".to_owned(), expected: bytes(1, 32), robot: Some(robot()) }),
+        Command::RecordPastPulls(wire::RecordPastPulls {
+            repository_id: bytes(1, 16),
+            pulls: vec![wire::PastPull { digest: bytes(2, 33), at_wall: 3 }],
+        }),
         Command::UseRobots(wire::UseRobots { names: vec!["ci".to_owned()], day: 20_000 }),
         Command::BeginLogin(wire::BeginLogin { id: Some(login_id()), login: Some(login()), ..Default::default() }),
         Command::RevokeLogins(wire::RevokeLogins { ids: vec![login_id()] }),
@@ -350,6 +354,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::MarkAudit(_) => "mark_audit",
             Command::SetPolicy(_) => "set_policy",
             Command::SetRobot(_) => "set_robot",
+            Command::RecordPastPulls(_) => "record_past_pulls",
             Command::UseRobots(_) => "use_robots",
             Command::BeginLogin(_) => "begin_login",
             Command::RevokeLogins(_) => "revoke_logins",

@@ -12,6 +12,7 @@ use flotilla_client::{
     text,
     transfer::{self, Copier, Error, Layout, Name, Remote, Source as _, UNPACKED_BYTES_MAX},
 };
+use flotilla_proto::metadata::UNKNOWN_PUSH_TIME;
 use flotilla_proto::oci::{Digest, Reference, RepositoryName, content, cosign};
 use std::{
     collections::{BTreeSet, HashMap, HashSet, hash_map::Entry},
@@ -217,6 +218,8 @@ pub(crate) async fn import(node: &Node, command: Import) -> anyhow::Result<ExitC
     }
     let mut targets = Remotes { for_pushes: true, ..Remotes::default() };
     let mut job = Job::new(Copier::new(None).allowing_gaps());
+    // A file has no push times. A tag that the command names is a new one.
+    job.pushed = whole_name.is_none().then_some(UNKNOWN_PUSH_TIME);
     for (name, digest) in images {
         let own = if Layout::is_named(&name.repository) { name.repository.as_str() } else { "" };
         let repository = format!("{prefix}/{own}").trim_matches('/').parse().ok();

@@ -7,10 +7,14 @@ use crate::{
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use flotilla_client::{
+    harbor::TagTimes,
     progress::{Done, Progress},
-    transfer::{self, Copier, Error, Name, Route, Source, Tagging, Target, Totals},
+    transfer::{self, Copier, Error, Head, Name, Remote, Route, Source, Tagging, Target, Totals},
 };
-use flotilla_proto::oci::{Digest, Reference, RepositoryName, platform};
+use flotilla_proto::{
+    metadata::UNKNOWN_PUSH_TIME,
+    oci::{Digest, Reference, RepositoryName, Tag, platform},
+};
 use serde::Serialize;
 use std::{collections::BTreeSet, pin::pin, process::ExitCode, time::Duration};
 
@@ -59,6 +63,8 @@ pub(crate) struct Job {
     /// Sets a tag again that has the image already, so that a promotion counts for retention. An import must not: it would
     /// put all tags into the order of its file.
     renews_tags: bool,
+    /// The push time that the tags get; `None` for now.
+    pub(crate) pushed: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -97,13 +103,24 @@ pub(crate) fn label(written: &str) -> anyhow::Result<Name> {
 }
 
 pub(crate) async fn resolve(source: &dyn Source, name: &Name) -> anyhow::Result<Digest> {
+    Ok(head_of(source, name).await?.digest)
+}
+
+async fn head_of(source: &dyn Source, name: &Name) -> anyhow::Result<Head> {
     let head = source.resolve(&name.repository, name.reference.as_ref().context("no tag")?).await?;
-    Ok(head.with_context(|| format!("{name} does not exist"))?.digest)
+    head.with_context(|| format!("{name} does not exist"))
+}
+
+/// The times of a tag at a registry that is no Flotilla.
+async fn times_at(source: &Remote, repository: &RepositoryName, tag: &Tag) -> anyhow::Result<TagTimes> {
+    let unknown = TagTimes { pushed: UNKNOWN_PUSH_TIME, pulled: None };
+    let Some(harbor) = source.harbor().await? else { return Ok(unknown) };
+    Ok(harbor.times(repository, tag).await?.unwrap_or(unknown))
 }
 
 impl Job {
     pub(crate) fn new(copier: Copier) -> Self {
-        Self { copier, progress: Progress::shown(), images: Vec::new(), renews_tags: false }
+        Self { copier, progress: Progress::shown(), images: Vec::new(), renews_tags: false, pushed: None }
     }
 
     /// Copies an image to the reference of `name`, while it shows the progress.
@@ -123,7 +140,7 @@ impl Job {
                     let is_renewed = self.renews_tags && present.pushed.is_some();
                     present.digest == digest && !is_renewed
                 });
-                (!is_done).then_some(Tagging { tag, if_absent, pushed: None })
+                (!is_done).then_some(Tagging { tag, if_absent, pushed: self.pushed })
             }
             Some(Reference::Digest(wanted)) if *wanted != digest => {
                 return Err(anyhow!("the image has the digest {digest}"));
@@ -212,12 +229,27 @@ pub(crate) async fn copy(node: &Node, Copy { from, to, if_absent, platforms }: C
     let ((there, from), own, (here, to)) = (endpoint::image(&from)?, label(&from)?, endpoint::image(&to)?);
     let (from, to) = (with_default(from), Name { reference: to.reference.or(own.reference), ..to });
     let source = there.open(&from.repository).await?;
-    let target = here.open(&to.repository).await?.for_pushes();
+    let mut target = here.open(&to.repository).await?.for_pushes();
+    let is_within = there.host == here.host;
     let mut job = Job::new(platforms.copier());
-    let route =
-        Route { is_within: there.host == here.host, ..route(&source, &from.repository, &target, &to.repository) };
     job.renews_tags = true;
-    let result = async { Ok(job.copy(route, resolve(&source, &from).await?, &to, if_absent).await?.digest) }.await;
+    let result = async {
+        let head = head_of(&source, &from).await?;
+
+        // A new tag, or one from a Flotilla, is a promotion, which counts as a push.
+        let is_promotion = is_within || head.pushed.is_some() || from.reference != to.reference;
+        if let Some(Reference::Tag(tag)) = from.reference.as_ref().filter(|_| !is_promotion) {
+            let times = times_at(&source, &from.repository, tag).await?;
+            job.pushed = Some(times.pushed);
+            if let Some(pulled) = times.pulled {
+                target = target.with_last_pull(pulled)?;
+            }
+        }
+
+        let route = Route { is_within, ..route(&source, &from.repository, &target, &to.repository) };
+        Ok(job.copy(route, head.digest, &to, if_absent).await?.digest)
+    }
+    .await;
     job.note(&to, result);
     job.finish(node)
 }

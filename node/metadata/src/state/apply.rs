@@ -181,6 +181,7 @@ impl Machine<'_> {
             Command::SetRefreshToken(command) => self.set_refresh_token(command),
             Command::ForgetLogins(command) => self.forget_logins(command),
             Command::CacheManifest(command) => self.cache_manifest(command),
+            Command::RecordPastPulls(command) => self.record_past_pulls(command),
             Command::UseManifests(command) => self.use_manifests(command),
             Command::EvictManifests(command) => self.evict_manifests(command),
             Command::PauseUpstream(command) => self.pause_upstream(command),

@@ -54,6 +54,28 @@ impl Machine<'_> {
         self.record_pulls(&command.manifests, false)
     }
 
+    pub(super) fn record_past_pulls(&mut self, command: &wire::RecordPastPulls) -> Applied {
+        if command.pulls.len() > WORK_MAX || self.cluster.keeping.is_none() {
+            return Ok(UNSUPPORTED);
+        }
+
+        let id = &command.repository_id;
+        let mut count = 0;
+        for wire::PastPull { digest, at_wall } in &command.pulls {
+            let wall = self.cluster.wall.min(*at_wall);
+            let manifest = self.manifest(id, digest)?;
+            let Some(mut manifest) = manifest.filter(|manifest| manifest.pulled_wall < wall) else { continue };
+
+            let age = self.cluster.wall - wall;
+            manifest.pulled_wall = wall;
+            manifest.pulled_mono = manifest.pulled_mono.max(self.cluster.mono.saturating_sub(age));
+            self.put(&key(Table::Manifest, &[id, digest]), &manifest)?;
+            self.note_past_pull(id, wall)?;
+            count += 1;
+        }
+        Ok(Outcome::Done(wire::Done { count }))
+    }
+
     pub(super) fn record_pulls(&mut self, manifests: &[wire::LinkId], is_elsewhere: bool) -> Applied {
         let mut count = 0;
         for wire::LinkId { repository_id, digest } in manifests {

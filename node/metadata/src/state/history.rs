@@ -5,7 +5,10 @@ use super::apply::Machine;
 use super::keys::{Table, key};
 use super::tables::TablesError;
 use bytes::Bytes;
-use flotilla_proto::{metadata::HISTORY_MAX, wire::metadata as wire};
+use flotilla_proto::{
+    metadata::{COPIED_TIMES_LEVEL, HISTORY_MAX, UNKNOWN_PUSH_TIME},
+    wire::metadata as wire,
+};
 
 impl Machine<'_> {
     /// The record of a tag that is set now. The caller writes it and the repository.
@@ -52,6 +55,7 @@ impl Machine<'_> {
             at_wall: before.at_wall - age,
             at_mono: before.at_mono.saturating_sub(age),
             copied: true,
+            time_unknown: pushed_wall == UNKNOWN_PUSH_TIME && self.cluster.feature_level >= COPIED_TIMES_LEVEL,
             ..before.clone()
         };
         self.put_tag(repository, name.as_bytes(), Some(&before), &tag)

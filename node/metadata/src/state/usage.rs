@@ -124,6 +124,12 @@ impl Machine<'_> {
         self.change_usage(&name, |usage| usage.pulled_wall = wall)
     }
 
+    /// The same for an earlier pull, unless a later one is known.
+    pub(super) fn note_past_pull(&mut self, id: &[u8], wall: u64) -> Result<(), TablesError> {
+        let Some(name) = self.name_of(id)? else { return Ok(()) };
+        self.change_usage(&name, |usage| usage.pulled_wall = usage.pulled_wall.max(wall))
+    }
+
     /// Removes the counters of a repository. Call it while it still has its name.
     pub(super) fn drop_usage(&mut self, repository: &wire::Repository) -> Result<(), TablesError> {
         if self.cluster.keeping.is_none() {

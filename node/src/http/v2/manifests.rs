@@ -1,18 +1,27 @@
-use super::endpoint::PathError;
-use super::{Context, deleted, empty, mark_degraded, mark_stale};
-use crate::auth::{Grant, Pull};
-use crate::events::Pulled;
-use crate::http::body::{Body, CollectError};
-use crate::http::{conditions, error::Error, headers, query::Query};
-use crate::keeping;
-use crate::proxy::{Image, Kind, Proxy};
-use crate::registry::{self, Condition, Deleted, Manifest, NewManifest, Served};
-use bytes::Bytes;
-use flotilla_client::transfer::{AUTOMATIC, PUSHED};
-use flotilla_proto::oci::{
-    Digest, ErrorCode, MANIFEST_BYTES_MAX, ManifestError, Reference, ReferenceError, RepositoryName, Tag,
+use super::{Context, deleted, empty, endpoint::PathError, mark_degraded, mark_stale};
+use crate::{
+    auth::{Grant, Pull},
+    events::Pulled,
+    http::{
+        body::{Body, CollectError},
+        conditions,
+        error::Error,
+        headers,
+        query::Query,
+    },
+    keeping,
+    proxy::{Image, Kind, Proxy},
+    registry::{
+        self, Condition, Deleted, Manifest, NewManifest, Served,
+        past_pulls::{Asked, PastPull},
+    },
 };
-use flotilla_proto::time;
+use bytes::Bytes;
+use flotilla_client::transfer::{AUTOMATIC, PULLED, PUSHED};
+use flotilla_proto::{
+    oci::{Digest, ErrorCode, MANIFEST_BYTES_MAX, ManifestError, Reference, ReferenceError, RepositoryName, Tag},
+    time,
+};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use tracing::warn;
 
@@ -202,11 +211,18 @@ pub async fn put(request: &Context<'_>, name: &RepositoryName, reference: &Refer
     })?;
     let holds = |current: Option<&Digest>| conditions::permit_write(fields, current);
     let condition: Option<Condition<'_>> = if conditions::has_any(fields) { Some(&holds) } else { None };
-    let pushed = fields
-        .get(PUSHED)
-        .map(|value| value.to_str().ok().and_then(time::parse).ok_or(Error::Header("Flotilla-Pushed")));
-    let new = NewManifest { reference, tags: tags.clone(), content_type, body, condition, pushed: pushed.transpose()? };
+    let time_in = |field: header::HeaderName, title: &'static str| {
+        fields.get(field).map(|value| value.to_str().ok().and_then(time::parse).ok_or(Error::Header(title))).transpose()
+    };
+    let pushed = time_in(PUSHED, "Flotilla-Pushed")?;
+    let new = NewManifest { reference, tags: tags.clone(), content_type, body, condition, pushed };
+    let pulled = time_in(PULLED, "Flotilla-Pulled")?;
     let put = request.front.registry().put_manifest(&grant, new).await?;
+    if let Some(at_wall) = pulled {
+        let pull = PastPull { digest: put.digest, at_wall };
+        let recorded = request.front.registry().record_past_pulls(grant.repository(), &[pull], Asked::BeforeCopy).await;
+        recorded.map_err(registry::Error::from)?;
+    }
 
     let location = request.origin.location(&format!("/v2/{name}/manifests/{}", put.digest));
     let mut response = empty(StatusCode::CREATED);

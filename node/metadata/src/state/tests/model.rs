@@ -345,6 +345,7 @@ impl Model {
             }
             Command::CacheManifest(_)
             | Command::UseManifests(_)
+            | Command::RecordPastPulls(_)
             | Command::EvictManifests(_)
             | Command::PauseUpstream(_)
             | Command::SetAcme(_)

@@ -1818,7 +1818,7 @@ pub struct Team {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RobotSecret {
-    /// SHA-256
+    /// SHA-256, unless there is a salt
     #[prost(bytes = "bytes", tag = "1")]
     pub hash: ::prost::bytes::Bytes,
     #[prost(uint64, optional, tag = "2")]
@@ -1826,6 +1826,9 @@ pub struct RobotSecret {
     /// from feature level 5 on
     #[prost(message, optional, tag = "3")]
     pub receiver: ::core::option::Option<Receiver>,
+    /// from feature level 6 on: the secret is from Harbor, and `hash` is its PBKDF2
+    #[prost(string, tag = "4")]
+    pub salt: ::prost::alloc::string::String,
 }
 /// The person who has seen a secret, or an earlier one with which the robot has got it. The texts are empty for an operator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -375,7 +375,8 @@ impl Access {
         self.verify_password(&user, &password, client, freshness).await.map_err(explain)
     }
 
-    /// The form of the password decides whose it is, so a robot and a user may have the same name.
+    /// The form of the password decides whose it is, so a robot and a user may have the same name. Only a secret from Harbor has
+    /// no form of its own.
     async fn verify_password(
         &self,
         user: &str,
@@ -391,6 +392,11 @@ impl Access {
         }
         if let Some(verified) = self.workloads.verify(password).await {
             return Ok(Caller::Workload(Arc::new(verified?)));
+        }
+        if let Some(robots) = self.robots()
+            && let Some(verified) = robots.verify_imported(user, password, client).await
+        {
+            return verified;
         }
         if let Some(person) = self.person(user, password, client, freshness).await {
             return person.map(Caller::Person);
@@ -460,6 +466,9 @@ impl Access {
         let (user, password) = basic(authorization)?;
         if let Some(replicated) = self.replicated.as_ref().filter(|_| robots::is_secret(password.trim())) {
             return replicated.robots.known_name(&user, password.trim());
+        }
+        if let Some(name) = self.robots().and_then(|robots| robots.imported_name(&user)) {
+            return Some(name);
         }
         self.known_user(user).await
     }

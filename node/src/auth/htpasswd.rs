@@ -1,35 +1,17 @@
 //! Users and passwords from a file in the format of `htpasswd -B` (only bcrypt). The file is read again when it changes.
 //!
-//! Verified passwords are remembered as keyed hashes, because a pull would otherwise run bcrypt about twenty times. Bcrypt runs
-//! outside the async threads, with limited parallelism. An unknown user takes the same time as a wrong password. Failed attempts
-//! of a user delay the next ones.
+//! An unknown user takes the same time as a wrong password.
 
-use super::{NotVerified, Users, delay::Delays, records::fingerprint};
+use super::{NotVerified, Users, password_checks::PasswordChecks};
 use crate::files::{OnDemand, Refusal, Watched};
 use anyhow::Context;
 use async_trait::async_trait;
 use base64::Engine;
 use futures_util::future::BoxFuture;
-use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
-use std::{collections::HashMap, net::IpAddr, path::Path, sync::Arc, time::Duration};
-use tokio::{
-    sync::{OnceCell, Semaphore},
-    task::spawn_blocking,
-    time::Instant,
-};
+use std::{collections::HashMap, net::IpAddr, path::Path};
 use tracing::{info, warn};
 
-/// Time without use after which a remembered password must be verified again. Remembered passwords need no place in the queue, so
-/// that an attacker who fills it with guesses does not lock out active users. A change of the user's hash has effect at once.
-const REMEMBERED: Duration = Duration::from_secs(12 * 3600);
-/// Maximum number of remembered passwords.
-const REMEMBERED_MAX: usize = 10_000;
-/// Maximum number of attempts that wait for bcrypt. This includes attempts whose clients have disconnected.
-const WAITING_MAX: usize = 64;
-/// Maximum number of requests that wait for these attempts. It is lower than the default of `limits.requests`, so that other
-/// requests are still answered.
-const ASKING_MAX: usize = 1_024;
 /// Cost of the hash that is verified for unknown users, if the file has no hashes.
 const COST: u32 = 10;
 /// Largest file in bytes: about 900,000 users.
@@ -40,13 +22,7 @@ const IGNORED_NAMED: usize = 10;
 /// The users of one file.
 pub struct Htpasswd {
     users: OnDemand<Hashes>,
-    /// Secret key of the hashes in memory: they are useless outside this process.
-    key: [u8; 32],
-    verified: Mutex<HashMap<[u8; 32], Verified>>,
-    verifying: Arc<Semaphore>,
-    asking: Semaphore,
-    waiting: Semaphore,
-    delays: Delays,
+    checks: PasswordChecks,
 }
 
 struct Hashes {
@@ -54,13 +30,6 @@ struct Hashes {
     hashes: HashMap<String, String>,
     /// Hash that is verified for unknown users.
     stand_in: String,
-}
-
-#[derive(Clone)]
-struct Verified {
-    at: Instant,
-    /// Result of the first attempt. Other requests with the same password wait for it.
-    matches: Arc<OnceCell<bool>>,
 }
 
 #[async_trait]
@@ -71,35 +40,8 @@ impl Users for Htpasswd {
             Some(hash) => (hash, true),
             None => (&users.stand_in, false),
         };
-        // With the hash, so that a change of the file makes the node forget the password.
-        let key = fingerprint(&self.key, &[user, password, hash]);
-        let matches = self.remembered(key);
-        if let Some(matches) = matches.get() {
-            return matches.then_some(()).ok_or(NotVerified::Wrong);
-        }
-        let _asks = self.asking.try_acquire().map_err(|_| NotVerified::Busy)?;
-        // Concurrent requests with the same password, such as the many requests of one pull, share one attempt and its place.
-        let attempt = || async {
-            self.delays.wait(user, client).await?;
-            let _place = self.waiting.try_acquire().map_err(|_| NotVerified::Busy)?;
-            let turn = self.verifying.clone().acquire_owned().await.expect("the semaphore is never closed");
-            let (password, hash) = (password.to_owned(), hash.clone());
-            let verified = spawn_blocking(move || {
-                let _until_done = turn; // the request may be cancelled before bcrypt ends
-                bcrypt::verify(password, &hash).unwrap_or(false)
-            });
-            let matches = verified.await.unwrap_or(false) && known;
-            match matches {
-                true => self.delays.succeeded(user),
-                false => self.delays.failed(user, client),
-            }
-            Ok(matches)
-        };
-        let matches = *matches.get_or_try_init(attempt).await?;
-        if !matches {
-            self.verified.lock().remove(&key);
-        }
-        matches.then_some(()).ok_or(NotVerified::Wrong)
+        let matches = move |password: &str, hash: &str| bcrypt::verify(password, hash).unwrap_or(false) && known;
+        self.checks.verify(user, password, client, hash, matches).await
     }
 
     async fn knows(&self, user: &str) -> bool {
@@ -123,15 +65,7 @@ impl Htpasswd {
         let users = Watched::open(vec![path.to_owned()], FILE_BYTES_MAX, move |files| {
             files.parse_text(&own, |text| Ok(Hashes::parse(text))).context("cannot read the password file")
         })?;
-        Ok(Self {
-            users: OnDemand::new(users),
-            key: rand::random(),
-            verified: Mutex::default(),
-            verifying: Arc::new(Semaphore::new(parallel)),
-            asking: Semaphore::new(ASKING_MAX),
-            waiting: Semaphore::new(WAITING_MAX),
-            delays: Delays::default(),
-        })
+        Ok(Self { users: OnDemand::new(users), checks: PasswordChecks::new(parallel) })
     }
 
     /// See `OnDemand::watch`.
@@ -142,27 +76,6 @@ impl Htpasswd {
     /// True if the file had this user when it was last read.
     pub fn had(&self, user: &str) -> bool {
         self.users.last().0.hashes.contains_key(user)
-    }
-
-    fn remembered(&self, key: [u8; 32]) -> Arc<OnceCell<bool>> {
-        let mut verified = self.verified.lock();
-        let now = Instant::now();
-        if let Some(entry) = verified.get_mut(&key).filter(|entry| now - entry.at < REMEMBERED) {
-            if entry.matches.get() == Some(&true) {
-                entry.at = now;
-            }
-            return entry.matches.clone();
-        }
-        if verified.len() >= REMEMBERED_MAX {
-            // Remove the entries of abandoned attempts first: guesses must not push out verified passwords.
-            verified.retain(|_, entry| now - entry.at < REMEMBERED && entry.matches.get() == Some(&true));
-        }
-        if verified.len() >= REMEMBERED_MAX {
-            verified.clear();
-        }
-        let entry = Verified { at: now, matches: Arc::default() };
-        verified.insert(key, entry.clone());
-        entry.matches
     }
 }
 
@@ -218,9 +131,13 @@ fn bcrypt_cost(hash: &str) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files::INTERVAL;
+    use crate::{
+        auth::password_checks::{ASKING_MAX, REMEMBERED, REMEMBERED_MAX, WAITING_MAX},
+        files::INTERVAL,
+    };
     use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
-    use std::io::Write;
+    use std::{io::Write, time::Duration};
+    use tokio::time::Instant;
 
     const LATER: Duration = Duration::from_secs(10);
 
@@ -255,7 +172,7 @@ mod tests {
                 assert_eq!(users.verify(user, password, None).await.is_ok(), expected, "{user} {password}");
             }
         }
-        assert_eq!(users.verified.lock().len(), 2, "only what is right is remembered");
+        assert_eq!(users.checks.verified.lock().len(), 2, "only what is right is remembered");
         assert!(Htpasswd::open(Path::new("/nowhere/htpasswd"), 2).is_err());
     }
 
@@ -291,7 +208,7 @@ mod tests {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
         users.verify("ann", "one", None).await.unwrap();
-        let _places = users.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
+        let _places = users.checks.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
         for _ in 0..3 {
             tokio::time::advance(REMEMBERED * 2 / 3).await;
             assert_eq!(users.verify("ann", "one", None).await, Ok(()));
@@ -313,7 +230,7 @@ mod tests {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
         users.verify("ann", "one", None).await.unwrap();
-        let _places = users.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
+        let _places = users.checks.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
         for guess in 0..=REMEMBERED_MAX {
             assert_eq!(users.verify("ann", &guess.to_string(), None).await, Err(NotVerified::Busy));
         }
@@ -324,7 +241,7 @@ mod tests {
     async fn one_password_sent_many_times_at_once_is_one_attempt() {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
-        let turn = users.verifying.acquire().await.unwrap();
+        let turn = users.checks.verifying.acquire().await.unwrap();
         let right = (0..2 * WAITING_MAX).map(|_| users.verify("ann", "one", None));
         let wrong = (0..2 * WAITING_MAX).map(|_| users.verify("ann", "two", None));
         let free = async { drop(turn) };
@@ -332,7 +249,7 @@ mod tests {
             tokio::join!(futures_util::future::join_all(right), futures_util::future::join_all(wrong), free);
         assert!(right.iter().all(|result| *result == Ok(())), "{right:?}");
         assert!(wrong.iter().all(|result| *result == Err(NotVerified::Wrong)), "{wrong:?}");
-        assert_eq!(users.delays.of("ann", None), Duration::ZERO, "one failure, not {}", wrong.len());
+        assert_eq!(users.checks.delays.of("ann", None), Duration::ZERO, "one failure, not {}", wrong.len());
     }
 
     #[tokio::test(start_paused = true)]
@@ -340,8 +257,8 @@ mod tests {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
         let here = Some([192, 0, 2, 1].into());
-        (0..10).for_each(|_| users.delays.failed("ann", None));
-        (0..10).for_each(|_| users.delays.failed("bob", None));
+        (0..10).for_each(|_| users.checks.delays.failed("ann", None));
+        (0..10).for_each(|_| users.checks.delays.failed("bob", None));
         let guesses: Vec<_> = (0..WAITING_MAX).map(|n| n.to_string()).collect();
         let guesses = guesses.iter().map(|guess| users.verify("ann", guess, here));
         let (guesses, bob) = tokio::join!(futures_util::future::join_all(guesses), users.verify("bob", "x", here));
@@ -354,7 +271,7 @@ mod tests {
     async fn who_guesses_from_unknown_addresses_does_not_shut_out_the_right_password() {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 2).unwrap();
-        (0..10).for_each(|_| users.delays.failed("ann", None));
+        (0..10).for_each(|_| users.checks.delays.failed("ann", None));
         let guess = |number: usize| {
             let users = &users;
             async move {
@@ -379,10 +296,10 @@ mod tests {
     async fn attempts_that_wait_are_bounded() {
         let file = file(&line("ann", "one"));
         let users = Htpasswd::open(file.path(), 1).unwrap();
-        let places = users.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
+        let places = users.checks.waiting.acquire_many(WAITING_MAX as u32).await.unwrap();
         assert_eq!(users.verify("ann", "one", None).await, Err(NotVerified::Busy));
         drop(places);
-        let _turn = users.verifying.acquire().await.unwrap();
+        let _turn = users.checks.verifying.acquire().await.unwrap();
         let more = 9;
         let mut asked: FuturesUnordered<_> = (0..ASKING_MAX + more).map(|_| users.verify("ann", "two", None)).collect();
         for _ in 0..more {

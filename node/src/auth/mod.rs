@@ -18,6 +18,7 @@ mod left_behind;
 mod login;
 mod lookup;
 mod own_access;
+mod password_checks;
 mod pattern;
 pub mod people;
 mod policy;

@@ -1,9 +1,10 @@
 //! Robots: accounts for machines, each with its own list of rights. The state has only the hashes of their secrets.
 //!
 //! This file verifies them. `manager` decides which robots a user may have, `changes` creates them, `problems` watches their
-//! secrets, and `revived` ends those of leavers after a restore.
+//! secrets, `revived` ends those of leavers after a restore, and `imported` has those from Harbor.
 
 mod changes;
+mod imported;
 mod manager;
 mod problems;
 mod revived;
@@ -15,6 +16,7 @@ pub(crate) use revived::{Ended, WorkingSecrets};
 
 use super::{
     Caller, NotVerified, Right,
+    password_checks::PasswordChecks,
     pattern::is_pattern,
     records::{Error, Records, hash},
 };
@@ -22,7 +24,9 @@ use crate::{
     clock,
     metadata::{self, View},
 };
-use flotilla_proto::{browse::Time, metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire};
+use flotilla_proto::{
+    admin::access::ImportRobot, browse::Time, metadata::WORK_MAX, oci::RepositoryName, wire::metadata as wire,
+};
 use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -70,6 +74,7 @@ pub struct Robots {
     used: Mutex<BTreeSet<String>>,
     /// The last use on this node of each former secret that ends soon, by the name of its robot.
     former_uses: Mutex<BTreeMap<String, Instant>>,
+    imported_checks: PasswordChecks,
 }
 
 /// True if a password has the form of a robot's secret.
@@ -128,6 +133,13 @@ impl Allowed {
         Ok(Self { pattern: pattern.to_owned(), rights: rights.into_iter().collect() })
     }
 
+    fn parse_list(allow: &[String]) -> Result<Vec<Self>, Error> {
+        if !(1..=ALLOWED_MAX).contains(&allow.len()) {
+            return Err(Error::Invalid(format!("a robot needs 1 to {ALLOWED_MAX} entries like pay/**:pull,push")));
+        }
+        allow.iter().map(|text| Self::parse(text)).collect()
+    }
+
     /// The list of a record. What this version cannot read permits nothing.
     pub(super) fn of(record: &wire::Robot) -> Vec<Self> {
         record.allow.iter().filter_map(|text| Self::parse(text).ok()).collect()
@@ -168,7 +180,7 @@ impl Robot {
 
 impl Robots {
     pub(super) fn new(records: Arc<Records>) -> Self {
-        Self { records, used: Mutex::default(), former_uses: Mutex::default() }
+        Self { records, used: Mutex::default(), former_uses: Mutex::default(), imported_checks: PasswordChecks::new(1) }
     }
 
     /// The robot with this name and secret.
@@ -234,9 +246,14 @@ pub fn is_name(name: &str) -> bool {
 }
 
 /// The same for a name that may have a namespace.
-pub(crate) fn is_full_name(name: &str) -> bool {
+fn is_full_name(name: &str) -> bool {
     is_name(short_name(name))
         && name.rsplit_once('/').is_none_or(|(namespace, _)| namespace.parse::<RepositoryName>().is_ok())
+}
+
+/// The same, or the name of an imported robot.
+pub(crate) fn is_any_name(name: &str) -> bool {
+    is_full_name(name) || ImportRobot::is_foreign_name(name)
 }
 
 /// The valid entries of a robot's list, for the audit log.
@@ -246,7 +263,7 @@ pub fn valid(allow: &[String]) -> Vec<String> {
 
 /// Anything but a name may be a secret, and is not repeated.
 pub(super) fn unknown(name: &str) -> Error {
-    Error::Unknown(if is_full_name(name) {
+    Error::Unknown(if is_any_name(name) {
         format!("there is no robot named {name}")
     } else {
         "this is not a valid robot name".to_owned()

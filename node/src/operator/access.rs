@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use flotilla_proto::{
     admin::{
         Refused,
-        access::{CheckAccess, Credentials, Verdict},
+        access::{CheckAccess, Credentials, ImportRobot, Verdict},
         accounts::AccessList,
         ask::Ask,
         own_access::OwnAccess,
@@ -94,6 +94,15 @@ impl Operators {
             None => RobotAuthority::Manager(manager(from, desk)?),
         };
         Ok(authority.change(&self.access, ask).await.map_err(refused)?.credentials)
+    }
+
+    pub(super) async fn import_robot(&self, manager: &Manager, asked: ImportRobot) -> anyhow::Result<bool> {
+        self.ensure_rules_are_chosen().await?;
+        // Its secret looks like any password, so the name alone decides whose it is.
+        if self.access.is_in_file(&asked.name).await {
+            return Err(Refused(format!("the password file has a user {}: remove it first", asked.name)).into());
+        }
+        self.robots()?.import(manager, asked).await.map_err(refused)
     }
 
     /// The first robot of an open registry would close it for all other clients, so the operator has to choose rules first.

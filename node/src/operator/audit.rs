@@ -4,7 +4,7 @@ use super::{Asker, Sender};
 use crate::{audit::cut, auth::robots, clock};
 use flotilla_proto::{
     admin::{
-        access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, RotateRobot},
+        access::{ApplyPolicy, CreateRobot, DeleteRobot, EndLogins, ImportRobot, RotateRobot},
         adoption::Side,
         ask::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode,
@@ -258,7 +258,7 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::UndoRun(UndoRun { run }) => {
             ("undo", Change { object: Some("retention"), run: Some(*run), ..Change::default() })
         }
-        Ask::CreateRobot(CreateRobot { name, allow, .. }) => {
+        Ask::CreateRobot(CreateRobot { name, allow, .. }) | Ask::ImportRobot(ImportRobot { name, allow, .. }) => {
             ("create", Change { allow: robots::valid(allow), ..of_robot(name) })
         }
         Ask::RotateRobot(RotateRobot { name, .. }) => ("rotate", of_robot(name)),
@@ -394,7 +394,7 @@ fn of_account(name: &str) -> Change {
 }
 
 fn of_robot(name: &str) -> Change {
-    Change { object: Some("robot"), robot: robots::is_full_name(name).then(|| name.to_owned()), ..Change::default() }
+    Change { object: Some("robot"), robot: robots::is_any_name(name).then(|| name.to_owned()), ..Change::default() }
 }
 
 fn of_node(node: Option<&str>, by: Option<&str>) -> Change {

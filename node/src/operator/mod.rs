@@ -65,8 +65,8 @@ use flotilla_proto::{
     admin::{
         Collect, Decided, Verify,
         access::{
-            ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ListLogins,
-            ListRobots, PlanPolicy, TestAccess,
+            ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ImportRobot,
+            ListLogins, ListRobots, PlanPolicy, TestAccess,
         },
         accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
@@ -416,6 +416,7 @@ impl Operators {
                     None => reply::<DeleteRobot>(()),
                 }
             }
+            Ask::ImportRobot(asked) => reply::<ImportRobot>(self.import_robot(&manager()?, asked).await?),
             Ask::ListRobots(_) => reply::<ListRobots>(self.robots()?.list(&manager()?).await.map_err(refused)?),
             Ask::ListLogins(ListLogins { text }) => {
                 reply::<ListLogins>(self.logins()?.list(&text).await.map_err(refused)?)

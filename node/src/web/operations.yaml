@@ -4934,6 +4934,54 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the usage of a namespace and of its parts.
+  /operations/ImportRobot:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opImportRobot
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                allow:
+                  description: Its rights, like `pay/**:pull,push`.
+                  items:
+                    type: string
+                  type: array
+                expires:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpTime'
+                  - type: 'null'
+                  description: End of its secret; `None` if that has no end. `robots.maxlife` of the policy shortens it.
+                hash:
+                  $ref: '#/components/schemas/OpPassword'
+                  description: The column `secret` of Harbor's table `robot`.
+                name:
+                  description: The name with which it logs in, like `robot$pay+ci`.
+                  type: string
+                salt:
+                  $ref: '#/components/schemas/OpPassword'
+                  description: The column `salt`.
+              required:
+              - name
+              - allow
+              - hash
+              - salt
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                type: boolean
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: |-
+        Creates or updates a robot with the name and the secret that it has at Harbor. The answer is false, and nothing changes, if a
+        robot of this name has got its secret here.
   /operations/Inspect:
     post:
       description: Needs the right `pull` for `image`.

@@ -145,6 +145,32 @@ pub struct CreateRobot {
     pub life: Option<String>,
 }
 
+/// Creates or updates a robot with the name and the secret that it has at Harbor. The answer is false, and nothing changes, if a
+/// robot of this name has got its secret here.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+pub struct ImportRobot {
+    /// The name with which it logs in, like `robot$pay+ci`.
+    pub name: String,
+    /// Its rights, like `pay/**:pull,push`.
+    pub allow: Vec<String>,
+    /// End of its secret; `None` if that has no end. `robots.maxlife` of the policy shortens it.
+    pub expires: Option<Time>,
+    /// The column `secret` of Harbor's table `robot`.
+    pub hash: Password,
+    /// The column `salt`.
+    pub salt: Password,
+}
+
+impl ImportRobot {
+    /// True for a name that only an imported robot can have.
+    pub fn is_foreign_name(name: &str) -> bool {
+        let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "$+@#._-".contains(letter);
+        name.len() <= 255 && name.contains(['$', '+', '@', '#']) && name.chars().all(is_allowed)
+    }
+}
+
 /// Gives a robot a new secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

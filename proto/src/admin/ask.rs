@@ -2,8 +2,8 @@
 //! port accept all of them. The public port has them as operations of `/api/v1`, for callers with the rights in their rows.
 
 use super::access::{
-    self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ListLogins, ListRobots,
-    PlanPolicy, RotateRobot, TestAccess,
+    self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ImportRobot, ListLogins,
+    ListRobots, PlanPolicy, RotateRobot, TestAccess,
 };
 use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount};
 use super::addresses::{Addresses, GetAddresses};
@@ -210,6 +210,7 @@ asks! {
     ListMembers => accounts::AccessList, reads, [OwnNamespace(namespace)];
     SearchActivity => namespaces::Activity, reads, [OwnNamespace(namespace)];
     GetPolicyHistory => Vec<overview::PolicyVersion>, reads, [Audit];
+    ImportRobot => bool, changes, [Admin];
 }
 
 impl Ask {

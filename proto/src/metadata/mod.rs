@@ -168,6 +168,8 @@ pub const COPIED_TIMES_LEVEL: u32 = 6;
 /// The push time of a copy whose source tells none: the first day of the year 9999. Below [`COPIED_TIMES_LEVEL`] it means "now",
 /// like every time in the future.
 pub const UNKNOWN_PUSH_TIME: u64 = 253_370_764_800_000;
+/// Feature level from which a robot can have the salted hash of its secret at Harbor.
+pub const IMPORTED_ROBOTS_LEVEL: u32 = 6;
 /// Number of days whose usage is kept.
 pub const USAGE_DAYS: u64 = 90;
 /// Number of versions of the policy that are kept.

@@ -361,6 +361,7 @@ fn records_of_namespaces_keep_their_bytes() {
     let counts = Some(wire::KeptCounts { tags: 1, images: 2, pulled_images: 3, whole_images: false });
     check_record("tag_of_unknown_time", wire::Tag { time_unknown: true, ..Default::default() });
     check_record("task_with_pull", wire::Task { pulled_wall: Some(1), ..Default::default() });
+    check_record("imported_secret", wire::RobotSecret { salt: "a".to_owned(), ..Default::default() });
     check_record("whole_images", wire::KeptCounts { whole_images: true, ..Default::default() });
     check_record("rule_for_images", wire::RetentionRule { last: u64::MAX, counts, ..Default::default() });
     let owners = vec!["ldap:ann".to_owned()];

@@ -139,8 +139,8 @@ pub fn adoption_report() -> wire::AdoptionReport {
 pub fn robot() -> wire::Robot {
     wire::Robot {
         allow: vec!["pay/**:pull".to_owned()],
-        secret: Some(wire::RobotSecret { hash: bytes(2, 32), until_mono: None, receiver: None }),
-        former: Some(wire::RobotSecret { hash: bytes(1, 32), until_mono: Some(300), receiver: None }),
+        secret: Some(wire::RobotSecret { hash: bytes(2, 32), until_mono: None, ..Default::default() }),
+        former: Some(wire::RobotSecret { hash: bytes(1, 32), until_mono: Some(300), ..Default::default() }),
         life_ms: 4,
         created_wall: 5,
         created_by: "ann".to_owned(),

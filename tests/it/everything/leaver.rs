@@ -1,6 +1,8 @@
 //! The promise that a blocked person stays out, while the robot of their team works on within its rights.
 
-use super::{Story, content::Piece, guards::UNSIGNED, policy::APP, registry::LEAVER, site::PASSWORD};
+use super::{
+    Story, content::Piece, guards::UNSIGNED, owner::IMPORTED_ROBOT, policy::APP, registry::LEAVER, site::PASSWORD,
+};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use http::Method;
 use serde_json::{Value, json};
@@ -41,6 +43,8 @@ impl Story {
         for (credentials, path, status) in [
             (format!("{LEAVER}:{PASSWORD}"), &tags, 401),
             (self.team_robot.clone(), &tags, 200),
+            (IMPORTED_ROBOT.to_owned(), &tags, 200),
+            (IMPORTED_ROBOT.to_owned(), &format!("/v2/{APP}/tags/list"), 401),
             (self.team_robot.clone(), &format!("/v2/{APP}/tags/list"), 401),
             // The trust rule exempts `robot:ci`, which is another robot.
             (self.team_robot.clone(), &format!("/v2/{UNSIGNED}/manifests/v1"), 403),

@@ -105,6 +105,7 @@ impl Story {
         };
         story.apply_first_policy().await;
         story.apply_documents().await;
+        story.import_robot().await;
         story.create_reporter().await;
         story.fill_cache().await;
         story.push_guarded_image().await;

@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 
 /// A repository about which only the document has rules.
 pub const OWN: &str = "team/own";
+/// Credentials of a robot from Harbor.
+pub const IMPORTED_ROBOT: &str = "robot$prod+deploy:content";
 
 pub fn team_document() -> Value {
     json!({
@@ -39,6 +41,15 @@ impl Story {
         }
         self.site.operate("namespace transfer taken --yes").await.unwrap();
         self.site.operate("namespace delete ended --yes").await.unwrap();
+    }
+
+    /// The hash is that of the secret in [`IMPORTED_ROBOT`].
+    pub async fn import_robot(&self) {
+        let hash = "83d3d6f3e7cacb040423adf7ced63d21";
+        let robot = json!({"name": "robot$prod+deploy", "allow": ["prod/**:pull"], "hash": hash, "salt": "salt"});
+        let admin = format!("{ADMIN}:{PASSWORD}");
+        let path = "/api/v1/operations/ImportRobot";
+        self.site.send(&admin, Method::POST, path, "application/json", &robot.to_string()).await.expect(200).unwrap();
     }
 
     async fn operate_as_owner(&self, operation: &str, request: &Value) -> Value {

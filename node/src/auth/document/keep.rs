@@ -2,8 +2,13 @@
 
 use super::{Reader, Template, is_pattern, list};
 use crate::{config, keeping};
-use flotilla_proto::oci::{RepositoryName, Tag};
-use flotilla_proto::{admin::namespaces::EACH_NAMESPACE, metadata::UNDO_MS, time, wire::metadata as wire};
+use flotilla_proto::{
+    admin::namespaces::EACH_NAMESPACE,
+    metadata::UNDO_MS,
+    oci::{RepositoryName, Tag},
+    time,
+    wire::metadata as wire,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -117,7 +122,9 @@ impl Reader {
     /// A list of users, groups and robots.
     pub(super) fn callers(&mut self, place: &str, value: &Value) -> Vec<String> {
         let names = self.texts(place, value);
-        for name in names.iter().filter(|name| name.contains(['*', '$']) || Template::parse(name).is_none()) {
+        for name in
+            names.iter().filter(|name| name.contains('*') || name.starts_with('$') || Template::parse(name).is_none())
+        {
             self.note(place, format!("`{name}` is not a valid name"), "write a user, `@group` or `robot:NAME`");
         }
         names

@@ -1,8 +1,8 @@
 //! Lists, creates, rotates and deletes robots.
 
 use super::{
-    ALLOWED_MAX, Allowed, DAY_MS, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots, SECRET_PREFIX, end_of,
-    has_ended, is_full_name, is_of_operator, problems::leaver, short_name, stamp, unknown,
+    Allowed, DAY_MS, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots, SECRET_PREFIX, end_of, has_ended,
+    is_full_name, is_of_operator, problems::leaver, short_name, stamp, unknown,
 };
 use crate::{
     auth::{
@@ -105,10 +105,7 @@ impl Robots {
             let form = "lower-case letters and digits, with `-`, `_` or `.` between them";
             return Err(Error::Invalid(format!("the name of a robot has up to {NAME_BYTES_MAX} {form}, like ci-pay")));
         }
-        if !(1..=ALLOWED_MAX).contains(&allow.len()) {
-            return Err(Error::Invalid(format!("a robot needs 1 to {ALLOWED_MAX} entries like pay/**:pull,push")));
-        }
-        let allowed = allow.iter().map(|text| Allowed::parse(text)).collect::<Result<Vec<_>, _>>()?;
+        let allowed = Allowed::parse_list(&allow)?;
 
         let view = self.view_for_change(manager).await?;
         let (full_name, team) = place(&view, manager, &name, &allowed)?;
@@ -182,7 +179,7 @@ impl Robots {
     }
 
     /// A view with all earlier changes, if the manager may change robots at this site.
-    async fn view_for_change(&self, manager: &Manager) -> Result<View, Error> {
+    pub(super) async fn view_for_change(&self, manager: &Manager) -> Result<View, Error> {
         let view = self.records.view().await?;
         if manager.user.is_some() {
             self.records.ensure_users_may_change_access()?;
@@ -191,7 +188,7 @@ impl Robots {
     }
 
     /// The longest life that the policy allows for a new secret.
-    fn life_limit_ms(&self) -> Option<u64> {
+    pub(super) fn life_limit_ms(&self) -> Option<u64> {
         let Stored::Policy(policy) = self.records.stored() else { return None };
         policy.rules().secret_life_ms
     }
@@ -240,6 +237,7 @@ impl Robots {
             hash: Bytes::copy_from_slice(&hash(&secret)),
             until_mono,
             receiver,
+            salt: String::new(),
         });
         self.set(name, before, Some(record.clone()), &by).await?;
         Ok(Credentials { robot: describe(name, shows_namespace, record, mono), secret })
@@ -297,7 +295,7 @@ fn namespace(name: &str) -> Option<&str> {
     name.rsplit_once('/').map(|(namespace, _)| namespace)
 }
 
-fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
+pub(super) fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
     if view.cluster()?.access.is_some_and(|access| access.robots >= ROBOTS_MAX) {
         return Err(Error::Conflict(format!("there are {ROBOTS_MAX} robots already: delete some")));
     }
@@ -310,7 +308,7 @@ fn ensure_room(view: &View, name: &str) -> Result<(), Error> {
 }
 
 /// 0 for `never`.
-fn life_ms(text: &str) -> Result<u64, Error> {
+pub(super) fn life_ms(text: &str) -> Result<u64, Error> {
     let life = time::span(text).filter(|ms| (1..=LIFE_MS_MAX).contains(ms)).or((text == "never").then_some(0));
     life.ok_or_else(|| Error::Invalid("the life must be a time like 12h or 90d, at most 3650d, or `never`".to_owned()))
 }

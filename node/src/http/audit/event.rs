@@ -101,7 +101,7 @@ pub(in crate::http) fn robot_line(
     allow: &[String],
 ) -> Option<Vec<u8>> {
     let line = describe(act.event, act.status, head, who, id);
-    let (robot, allow) = (robots::is_full_name(name).then(|| name.to_owned()), robots::valid(allow));
+    let (robot, allow) = (robots::is_any_name(name).then(|| name.to_owned()), robots::valid(allow));
     let object = Object { object: Some("robot"), robot, allow, ..Object::default() };
     write(&Line { object, auth: act.auth.unwrap_or(line.auth), ..line })
 }

@@ -114,6 +114,7 @@ ListBrokenImages: [audit, {}]
 CreateNamespace: [admin, {namespace: pay}]
 TransferNamespace: [admin, {namespace: pay, dry_run: true}]
 DeleteNamespace: [admin, {namespace: pay, dry_run: true}]
+ImportRobot: [admin, {name: "", allow: [], hash: "", salt: ""}]
 SetNamespaceQuota: [admin, {namespace: pay, quota: none}]
 "#;
 

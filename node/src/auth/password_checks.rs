@@ -1,0 +1,119 @@
+//! The verification of passwords against hashes that are slow on purpose.
+//!
+//! Verified passwords are remembered as keyed hashes, because a pull would otherwise compute the slow one about twenty times. It
+//! runs outside the async threads, with limited parallelism. Failed attempts of a user delay the next ones.
+
+use super::{NotVerified, delay::Delays, records::fingerprint};
+use parking_lot::Mutex;
+use std::{collections::HashMap, net::IpAddr, sync::Arc, time::Duration};
+use tokio::{
+    sync::{OnceCell, Semaphore},
+    task::spawn_blocking,
+    time::Instant,
+};
+
+/// Time without use after which a remembered password must be verified again. Remembered passwords need no place in the queue, so
+/// that an attacker who fills it with guesses does not lock out active users. A change of the user's hash has effect at once.
+pub(super) const REMEMBERED: Duration = Duration::from_secs(12 * 3600);
+/// Maximum number of remembered passwords.
+pub(super) const REMEMBERED_MAX: usize = 10_000;
+/// Maximum number of attempts that wait for their turn. This includes attempts whose clients have disconnected.
+pub(super) const WAITING_MAX: usize = 64;
+/// Maximum number of requests that wait for these attempts. It is lower than the default of `limits.requests`, so that other
+/// requests are still answered.
+pub(super) const ASKING_MAX: usize = 1_024;
+
+pub(super) struct PasswordChecks {
+    /// Secret key of the hashes in memory: they are useless outside this process.
+    key: [u8; 32],
+    pub(super) verified: Mutex<HashMap<[u8; 32], Verified>>,
+    pub(super) verifying: Arc<Semaphore>,
+    asking: Semaphore,
+    pub(super) waiting: Semaphore,
+    pub(super) delays: Delays,
+}
+
+#[derive(Clone)]
+pub(super) struct Verified {
+    at: Instant,
+    /// Result of the first attempt. Other requests with the same password wait for it.
+    matches: Arc<OnceCell<bool>>,
+}
+
+impl PasswordChecks {
+    /// At most `parallel` passwords are verified at once.
+    pub(super) fn new(parallel: usize) -> Self {
+        Self {
+            key: rand::random(),
+            verified: Mutex::default(),
+            verifying: Arc::new(Semaphore::new(parallel)),
+            asking: Semaphore::new(ASKING_MAX),
+            waiting: Semaphore::new(WAITING_MAX),
+            delays: Delays::default(),
+        }
+    }
+
+    /// `is_right` gets the password and the hash, and does the slow work.
+    pub(super) async fn verify(
+        &self,
+        user: &str,
+        password: &str,
+        client: Option<IpAddr>,
+        hash: &str,
+        is_right: impl FnOnce(&str, &str) -> bool + Send + 'static,
+    ) -> Result<(), NotVerified> {
+        // With the hash, so that a new one makes the node forget the password.
+        let key = fingerprint(&self.key, &[user, password, hash]);
+        let matches = self.remembered(key);
+        if let Some(matches) = matches.get() {
+            return matches.then_some(()).ok_or(NotVerified::Wrong);
+        }
+
+        let _asks = self.asking.try_acquire().map_err(|_| NotVerified::Busy)?;
+        // Concurrent requests with the same password, such as the many requests of one pull, share one attempt and its place.
+        let attempt = || async {
+            self.delays.wait(user, client).await?;
+            let _place = self.waiting.try_acquire().map_err(|_| NotVerified::Busy)?;
+            let turn = self.verifying.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let password = password.to_owned();
+            let hash = hash.to_owned();
+            let verified = spawn_blocking(move || {
+                let _until_done = turn; // the request may be cancelled meanwhile
+                is_right(&password, &hash)
+            });
+            let matches = verified.await.unwrap_or(false);
+            match matches {
+                true => self.delays.succeeded(user),
+                false => self.delays.failed(user, client),
+            }
+            Ok(matches)
+        };
+
+        let matches = *matches.get_or_try_init(attempt).await?;
+        if !matches {
+            self.verified.lock().remove(&key);
+        }
+        matches.then_some(()).ok_or(NotVerified::Wrong)
+    }
+
+    fn remembered(&self, key: [u8; 32]) -> Arc<OnceCell<bool>> {
+        let mut verified = self.verified.lock();
+        let now = Instant::now();
+        if let Some(entry) = verified.get_mut(&key).filter(|entry| now - entry.at < REMEMBERED) {
+            if entry.matches.get() == Some(&true) {
+                entry.at = now;
+            }
+            return entry.matches.clone();
+        }
+        if verified.len() >= REMEMBERED_MAX {
+            // Remove the entries of abandoned attempts first: guesses must not push out verified passwords.
+            verified.retain(|_, entry| now - entry.at < REMEMBERED && entry.matches.get() == Some(&true));
+        }
+        if verified.len() >= REMEMBERED_MAX {
+            verified.clear();
+        }
+        let entry = Verified { at: now, matches: Arc::default() };
+        verified.insert(key, entry.clone());
+        entry.matches
+    }
+}

@@ -1,0 +1,108 @@
+//! Robots that keep the name and the secret that they had at Harbor. They are operators' robots in every other way, and a
+//! rotation gives them an ordinary secret.
+
+use super::{
+    Allowed, Manager, PREFIX, Robots,
+    changes::{ensure_room, life_ms},
+    is_name,
+};
+use crate::{
+    auth::{Caller, NotVerified, records::Error},
+    clock,
+};
+use flotilla_proto::{
+    admin::access::{ImportRobot, LIFE},
+    metadata::IMPORTED_ROBOTS_LEVEL,
+    wire::metadata as wire,
+};
+use ring::pbkdf2::{self, PBKDF2_HMAC_SHA256};
+use std::{net::IpAddr, num::NonZeroU32};
+
+/// Harbor's parameters of PBKDF2. It takes the text of the salt as it is.
+const ITERATIONS: NonZeroU32 = NonZeroU32::new(4_096).expect("it is not zero");
+const HASH_BYTES: usize = 16;
+const SALT_BYTES_MAX: usize = 64;
+
+fn is_imported(secret: &wire::RobotSecret) -> bool {
+    !secret.salt.is_empty()
+}
+
+impl Robots {
+    /// Returns false if a robot of this name has got its secret here: an import must not undo a rotation.
+    pub(crate) async fn import(&self, manager: &Manager, asked: ImportRobot) -> Result<bool, Error> {
+        let ImportRobot { name, allow, expires, hash, salt } = asked;
+        if !is_name(&name) && !ImportRobot::is_foreign_name(&name) {
+            return Err(Error::Invalid("expected the name of a robot of Harbor, like robot$pay+ci".to_owned()));
+        }
+        let allowed = Allowed::parse_list(&allow)?;
+        let has_salt = (1..=SALT_BYTES_MAX).contains(&salt.0.len());
+        let Some(hash) = hex::decode(&hash.0).ok().filter(|hash| hash.len() == HASH_BYTES && has_salt) else {
+            return Err(Error::Invalid("expected a hash of 32 hexadecimal digits, and its salt".to_owned()));
+        };
+
+        let view = self.view_for_change(manager).await?;
+        self.records.ensure_level(IMPORTED_ROBOTS_LEVEL)?;
+        if let Some(other) = view.robot_with_secret(&hash)?.filter(|other| *other != name) {
+            return Err(Error::Conflict(format!("the robot {other} has the same hash: delete it first")));
+        }
+        let present = view.robot(&name)?;
+        match &present {
+            None => ensure_room(&view, &name)?,
+            Some(robot) if robot.secret.as_ref().is_some_and(is_imported) => {}
+            Some(_) => return Ok(false),
+        }
+        let mono = view.mono()?;
+        drop(view);
+
+        let now = clock::wall_ms();
+        let left_at_harbor = expires.map(|end| end.0.saturating_sub(now));
+        let left = left_at_harbor.into_iter().chain(self.life_limit_ms()).min();
+        let secret = wire::RobotSecret {
+            hash: hash.into(),
+            salt: salt.0,
+            until_mono: left.map(|left| mono.saturating_add(left)),
+            // Nobody has seen the secret here, so it does not end with the admin who has imported it.
+            receiver: Some(wire::Receiver::default()),
+        };
+        let record = wire::Robot {
+            allow: allowed.iter().map(ToString::to_string).collect(),
+            secret: Some(secret),
+            life_ms: life_ms(LIFE)?,
+            created_wall: present.as_ref().map_or(now, |robot| robot.created_wall),
+            ..wire::Robot::default()
+        };
+        self.set(&name, present.and_then(|robot| robot.secret), Some(record), &manager.receiver().name).await?;
+        Ok(true)
+    }
+
+    /// `None` if no robot of this name has a secret from Harbor, so that the password may be a user's.
+    pub(in crate::auth) async fn verify_imported(
+        &self,
+        name: &str,
+        password: &str,
+        client: Option<IpAddr>,
+    ) -> Option<Result<Caller, NotVerified>> {
+        let secret = self.imported_secret(name)?;
+        let hash = secret.hash.clone();
+
+        // People can choose such a secret, so guesses get the same delays as those at a user's password.
+        let is_right = move |password: &str, _: &str| {
+            pbkdf2::verify(PBKDF2_HMAC_SHA256, ITERATIONS, secret.salt.as_bytes(), password.as_bytes(), &secret.hash)
+                .is_ok()
+        };
+        if let Err(refusal) = self.imported_checks.verify(name, password, client, &hex::encode(&hash), is_right).await {
+            return Some(Err(refusal));
+        }
+        Some(self.find(|_| Ok(name.to_owned()), |stored| stored == hash).await)
+    }
+
+    /// The name of the robot as a caller, if it has a secret from Harbor.
+    pub(in crate::auth) fn imported_name(&self, name: &str) -> Option<String> {
+        self.imported_secret(name).map(|_| format!("{PREFIX}{name}"))
+    }
+
+    fn imported_secret(&self, name: &str) -> Option<wire::RobotSecret> {
+        let record = self.records.metadata.view().ok()?.robot(name).ok()??;
+        record.secret.into_iter().chain(record.former).find(is_imported)
+    }
+}

@@ -1,7 +1,11 @@
 //! Harbor's own API, which has what the distribution specification lacks: times, members, robots and rules.
+//!
+//! `settings` reads the configuration of a Harbor, and `translate` turns it into that of this registry.
 
 mod api;
 mod artifacts;
+pub mod settings;
+pub mod translate;
 
 pub use api::{Api, unless_refused};
 pub use artifacts::{Artifact, TagTimes};

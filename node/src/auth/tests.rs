@@ -1,5 +1,7 @@
 //! Tests of the policy as a document, and of its way into force.
 
+mod harbor;
+
 use super::{document::Document, robots::Manager, *};
 use crate::{
     config::from_yaml,

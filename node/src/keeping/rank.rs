@@ -13,7 +13,7 @@ use std::{
     ops::RangeInclusive,
 };
 
-/// A tag that a rule names.
+/// A tag that a rule names, or may keep with `wholeimages`.
 pub(super) struct Named {
     pub(super) name: String,
     pub(super) record: wire::Tag,
@@ -96,7 +96,7 @@ fn mark_last_pushed(tags: &mut [&mut Named], groups: &[Group], rule: usize, last
     let pushed_not_before = |group: &Group| group.iter().map(|position| *tags[*position].pushed.start()).max();
     let cutoff = nth_latest(groups.iter().filter_map(pushed_not_before), last.number());
 
-    // A copy without a push time may have taken the place of any tag below it.
+    // A copy without a push time may be older than the tags below it, so from there on no place is certain.
     let mut is_place_guessed = false;
     for (place, group) in groups.iter().enumerate() {
         is_place_guessed |= tags[group[0]].record.time_unknown;

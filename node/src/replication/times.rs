@@ -9,7 +9,7 @@ use crate::{
 };
 use flotilla_client::{harbor, transfer::Error};
 use flotilla_proto::{
-    metadata::{COPIED_TIMES_LEVEL, UNKNOWN_PUSH_TIME},
+    metadata::{COPIED_TIMES_LEVEL, SITES_LEVEL, UNKNOWN_PUSH_TIME},
     oci::{Digest, Tag},
     wire::metadata as wire,
 };
@@ -18,25 +18,32 @@ use std::collections::HashMap;
 /// Length of the shortest usual abbreviation of a commit hash.
 const HASH_CHARS: usize = 7;
 
-/// The knowledge of one comparison of a repository.
-#[derive(Default)]
-pub(super) struct SourceTimes {
-    /// `None` if the copies count as pushed at their arrival.
-    now: Option<u64>,
-    can_mark_unknown: bool,
-    /// The last pull of each tag's image. It must be read before any copy, because Harbor counts that as a pull.
-    pulls: HashMap<String, u64>,
+/// As the time of a pull: Harbor has listed the image, and has never served it.
+const NEVER_PULLED: u64 = 0;
+
+/// The times for the copies that one comparison of a repository asks for.
+pub(super) enum SourceTimes {
+    /// The target gives each tag the time of its arrival.
+    OfArrival,
+    /// Below feature level 6, all tags are ordered like versions.
+    ByNumbers { now: u64 },
+    /// `pulls` has the last pull of each tag's image, if the source is a Harbor. They must be read before any copy, because Harbor
+    /// counts that as a pull.
+    AsFarAsKnown { now: u64, pulls: HashMap<String, u64> },
 }
 
 impl SourceTimes {
     /// `rank` is the place of the tag among the versions, the highest first.
     pub(super) fn task_for(&self, tag: &Tag, rank: u64) -> wire::Task {
-        let is_unknown = self.can_mark_unknown && !is_version(tag.as_str());
-        wire::Task {
-            bulk: true,
-            pushed_wall: self.now.map(|now| if is_unknown { UNKNOWN_PUSH_TIME } else { now - rank }),
-            pulled_wall: self.pulls.get(tag.as_str()).copied(),
-            ..Default::default()
+        let task = wire::Task { bulk: true, ..Default::default() };
+        match self {
+            Self::OfArrival => task,
+            Self::ByNumbers { now } => wire::Task { pushed_wall: Some(now - rank), ..task },
+            Self::AsFarAsKnown { now, pulls } => wire::Task {
+                pushed_wall: Some(if is_version(tag.as_str()) { now - rank } else { UNKNOWN_PUSH_TIME }),
+                pulled_wall: pulls.get(tag.as_str()).copied(),
+                ..task
+            },
         }
     }
 }
@@ -49,45 +56,51 @@ fn is_version(tag: &str) -> bool {
 }
 
 impl Pair<'_> {
-    fn stores_copied_times(&self) -> Result<bool, Error> {
-        let view = self.course.link.registry.metadata().view().map_err(failed)?;
-        Ok(view.cluster().map_err(failed)?.feature_level >= COPIED_TIMES_LEVEL)
+    pub(super) async fn read_source_times(&self) -> Result<SourceTimes, Error> {
+        let level =
+            self.course.link.registry.metadata().view().and_then(|view| view.cluster()).map_err(failed)?.feature_level;
+        let now = clock::wall_ms();
+        Ok(match level {
+            _ if self.course.is_push => SourceTimes::OfArrival,
+            ..SITES_LEVEL => SourceTimes::OfArrival,
+            SITES_LEVEL..COPIED_TIMES_LEVEL => SourceTimes::ByNumbers { now },
+            COPIED_TIMES_LEVEL.. => SourceTimes::AsFarAsKnown { now, pulls: self.follow_pulls().await? },
+        })
     }
 
-    /// `None` also while the cluster cannot store past pulls: with only its old push time, an image would look unused.
     async fn harbor(&self) -> Result<Option<harbor::Api>, Error> {
         match &self.source.end.metadata {
-            Metadata::Foreign(remote) if self.stores_copied_times()? => Ok(remote.harbor().await?),
-            Metadata::Foreign(_) | Metadata::Site(_) => Ok(None),
+            Metadata::Foreign(remote) => Ok(remote.harbor().await?),
+            Metadata::Site(_) => Ok(None),
         }
     }
 
-    /// Also records the pulls that Harbor has served since the images were copied.
-    pub(super) async fn read_source_times(&self) -> Result<SourceTimes, Error> {
-        if self.course.is_push || self.course.pairings.own.id.is_empty() {
-            return Ok(SourceTimes::default());
-        }
-        let mut times = SourceTimes {
-            now: Some(clock::wall_ms()),
-            can_mark_unknown: self.stores_copied_times()?,
-            pulls: HashMap::new(),
-        };
-        let Some(harbor) = self.harbor().await? else { return Ok(times) };
+    /// Records the pulls that Harbor has served since the images were copied. Returns the last pull for each tag.
+    async fn follow_pulls(&self) -> Result<HashMap<String, u64>, Error> {
+        let mut by_tag = HashMap::new();
+        let Some(harbor) = self.harbor().await? else { return Ok(by_tag) };
 
         let mut pulls = Vec::new();
         for artifact in harbor::unless_refused(harbor.artifacts(&self.source.name).await)?.unwrap_or_default() {
-            let Some(at_wall) = artifact.pulled() else { continue };
+            let at_wall = artifact.pulled().unwrap_or(NEVER_PULLED);
             pulls.extend(artifact.digest.parse().ok().map(|digest| PastPull { digest, at_wall }));
-            times.pulls.extend(artifact.tags.into_iter().map(|tag| (tag.name, at_wall)));
+            by_tag.extend(artifact.tags.into_iter().map(|tag| (tag.name, at_wall)));
         }
         self.record_pulls(&pulls, Asked::AfterCopy).await?;
-        Ok(times)
+        Ok(by_tag)
     }
 
     /// Harbor is asked only now, because the tag may have moved since the comparison.
     pub(super) async fn push_time(&self, tag: &Tag, task: &wire::Task) -> Result<Option<u64>, Error> {
-        let Some(harbor) = self.harbor().await? else { return Ok(task.pushed_wall) };
-        Ok(harbor.times(&self.source.name, tag).await?.map(|times| times.pushed).or(task.pushed_wall))
+        // With its old push time, but without its pulls, an image would look unused.
+        let are_pulls_known = task.pulled_wall.is_some();
+        if are_pulls_known
+            && let Some(harbor) = self.harbor().await?
+            && let Some(times) = harbor.times(&self.source.name, tag).await?
+        {
+            return Ok(Some(times.pushed));
+        }
+        Ok(task.pushed_wall)
     }
 
     pub(super) async fn record_pull_before_copy(&self, digest: Digest, at_wall: u64) -> Result<(), Error> {

@@ -178,6 +178,7 @@ pub fn task_change() -> wire::TaskChange {
         confirmed: true,
         reason,
         pushed_wall: None,
+        pulled_wall: None,
     };
     wire::TaskChange { repository: name(), item: "v1".to_owned(), task: Some(task) }
 }

@@ -8,6 +8,8 @@ use super::{
     registry::{ADMIN, MEMBER},
     site::PASSWORD,
 };
+use flotilla_client::admin;
+use flotilla_proto::admin::access::ImportRobot;
 use http::Method;
 use serde_json::{Value, json};
 
@@ -47,9 +49,8 @@ impl Story {
     pub async fn import_robot(&self) {
         let hash = "83d3d6f3e7cacb040423adf7ced63d21";
         let robot = json!({"name": "robot$prod+deploy", "allow": ["prod/**:pull"], "hash": hash, "salt": "salt"});
-        let admin = format!("{ADMIN}:{PASSWORD}");
-        let path = "/api/v1/operations/ImportRobot";
-        self.site.send(&admin, Method::POST, path, "application/json", &robot.to_string()).await.expect(200).unwrap();
+        let node = admin::Node::Socket(self.site.current_node().await.data.join(admin::SOCKET));
+        assert!(node.ask(serde_json::from_value::<ImportRobot>(robot).unwrap()).await.unwrap());
     }
 
     async fn operate_as_owner(&self, operation: &str, request: &Value) -> Value {

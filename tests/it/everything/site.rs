@@ -106,7 +106,7 @@ impl Site {
     }
 
     /// A node that has a leader and all earlier changes. `retention status` passes a read barrier, which `gc status` does not.
-    async fn current_node(&self) -> &Node {
+    pub async fn current_node(&self) -> &Node {
         wait_for("a node with a leader", PATIENCE, || async {
             let node = self.next_node();
             node.operate(&["retention", "status"], PATIENCE).await.ok()?.status.success().then_some(node)

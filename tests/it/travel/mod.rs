@@ -4,6 +4,7 @@ mod archives;
 mod failover;
 mod files;
 mod gate;
+mod harbor;
 mod healing;
 mod homes;
 mod hosts;

@@ -26,6 +26,7 @@ mod lists;
 mod login;
 #[cfg(test)]
 mod manual;
+mod migrate;
 mod named_host;
 mod namespace;
 mod node;
@@ -163,6 +164,9 @@ enum Command {
     /// Finish the migration from registry:2
     #[command(subcommand)]
     Adopt(adopt::Adopt),
+    /// Move the projects, robots and rules of a Harbor here
+    #[command(subcommand)]
+    Migrate(migrate::Migrate),
     /// Verify the files of the audit log
     #[command(subcommand)]
     Audit(audit::Audit),
@@ -248,6 +252,7 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Backup(command) => backup::run(node, command).await?,
         Command::Store(command) => store::run(node, command).await?,
         Command::Adopt(command) => adopt::run(node, command).await?,
+        Command::Migrate(command) => return migrate::run(node, command).await,
         Command::Audit(command) => return Ok(audit::run(node, command).await),
         Command::Proxy(command) => proxy::run(node, command).await?,
     }

@@ -69,6 +69,16 @@ pub(crate) fn conclude(node: &Node, plan: &Plan, file: &Path, applies: bool, fir
     if plan.mistakes.is_empty() {
         return Ok(ExitCode::SUCCESS);
     }
+    print_mistakes(plan);
+    output::complain(&format!(
+        "{} in {}; nothing was changed",
+        count(plan.mistakes.len() as u64, "mistake"),
+        file.display()
+    ));
+    Ok(ExitCode::FAILURE)
+}
+
+pub(crate) fn print_mistakes(plan: &Plan) {
     for Mistake { place, problem, fix } in &plan.mistakes {
         let _ = writeln!(
             io::stderr(),
@@ -78,12 +88,6 @@ pub(crate) fn conclude(node: &Node, plan: &Plan, file: &Path, applies: bool, fir
             text::visible(fix)
         );
     }
-    output::complain(&format!(
-        "{} in {}; nothing was changed",
-        count(plan.mistakes.len() as u64, "mistake"),
-        file.display()
-    ));
-    Ok(ExitCode::FAILURE)
 }
 
 pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
@@ -92,7 +96,7 @@ pub(crate) fn read(file: &Path) -> anyhow::Result<String> {
     content.with_context(|| format!("cannot read {}", file.display()))
 }
 
-fn describe(
+pub(crate) fn describe(
     Plan { version, is_new, changes, warnings, mistakes, removals, blocks }: &Plan,
     applies: bool,
     first: &str,

@@ -1,5 +1,7 @@
 //! The policy, the worker and collection together, on one state in memory whose time the tests set.
 
+mod copies;
+mod harbor;
 mod histories;
 mod random;
 mod removals;

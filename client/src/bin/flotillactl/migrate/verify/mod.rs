@@ -1,0 +1,76 @@
+//! Compares a Harbor with this registry. It reads only metadata, so it counts as a pull at neither.
+
+mod images;
+mod rights;
+
+use super::{Harbor, with_progress};
+use crate::{
+    Node,
+    output::{self, count},
+};
+use flotilla_client::harbor::translate::{Naming, People};
+use serde::Serialize;
+use std::{collections::BTreeSet, process::ExitCode};
+
+#[derive(Default, Serialize)]
+struct Findings {
+    /// Numbers of comparisons.
+    tags: u64,
+    rights: u64,
+    differences: BTreeSet<String>,
+    /// Facts that do not fail the comparison.
+    warnings: BTreeSet<String>,
+    /// The untagged images that only Harbor has, like `pay/api@sha256:…`.
+    untagged: Vec<String>,
+}
+
+impl Findings {
+    fn add(&mut self, other: Self) {
+        self.tags += other.tags;
+        self.rights += other.rights;
+        self.differences.extend(other.differences);
+        self.warnings.extend(other.warnings);
+        self.untagged.extend(other.untagged);
+    }
+
+    fn print(&self) -> anyhow::Result<()> {
+        self.warnings.iter().try_for_each(|warning| output::line(&format!("warning: {warning}")))?;
+        if !self.untagged.is_empty() {
+            output::line(&format!(
+                "warning: only Harbor has {}; --json lists them",
+                count(self.untagged.len() as u64, "untagged image")
+            ))?;
+        }
+        self.differences.iter().try_for_each(|difference| output::line(difference))?;
+        output::line(&format!(
+            "compared {} and {}: {}",
+            count(self.tags, "tag"),
+            count(self.rights, "right"),
+            count(self.differences.len() as u64, "difference")
+        ))
+    }
+}
+
+pub(super) async fn run(node: &Node, harbor: &Harbor, naming: &Naming) -> anyhow::Result<ExitCode> {
+    let registry = &node.open()?;
+    let projects = &harbor.settings.projects;
+    let people = &People { harbor: &harbor.settings, naming };
+    let mut findings = Findings::default();
+
+    let accounts = &rights::Accounts::read(registry, people, &mut findings).await?;
+    let jobs = projects.iter().map(|project| accounts.compare(registry, project));
+    for found in with_progress("comparing rights", "project", jobs.collect()).await? {
+        findings.add(found);
+    }
+
+    findings.add(images::compare_upstreams(registry, projects).await?);
+    let repositories =
+        projects.iter().filter(|project| !project.is_proxy()).flat_map(|project| &project.details.repositories);
+    let jobs = repositories.map(|repository| images::compare(&harbor.api, registry, &repository.name));
+    for found in with_progress("comparing images", "repository", jobs.collect()).await? {
+        findings.add(found);
+    }
+
+    node.show(&findings, Findings::print)?;
+    Ok(if findings.differences.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}

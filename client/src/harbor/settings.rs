@@ -1,0 +1,258 @@
+//! The projects, accounts and rules of a Harbor. Fields have Harbor's names. It omits those that are false, zero or empty.
+
+use super::{Api, unless_refused};
+use crate::Error;
+use serde::Deserialize;
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// `db_auth`, `ldap_auth`, `oidc_auth`, `http_auth` or `uaa_auth`.
+    pub auth_mode: String,
+    /// `None` if the login may not read it, as no robot may.
+    pub configuration: Option<Value>,
+    pub users: Vec<User>,
+    pub groups: Vec<Group>,
+    pub system_robots: Vec<Robot>,
+    pub allowlist: Allowlist,
+    pub quotas: Vec<Value>,
+    pub registries: Vec<Upstream>,
+    pub projects: Vec<Project>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Project {
+    pub project_id: u64,
+    pub name: String,
+    /// The upstream of a proxy project; otherwise 0.
+    pub registry_id: u64,
+    pub metadata: BTreeMap<String, String>,
+    pub cve_allowlist: Allowlist,
+    /// Empty until [`Api::details`] has read it.
+    pub details: Details,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Details {
+    pub members: Vec<Member>,
+    pub robots: Vec<Robot>,
+    pub retention: Retention,
+    pub immutable: Vec<Rule>,
+    pub webhooks: Vec<Webhook>,
+    pub repositories: Vec<Repository>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct User {
+    pub user_id: u64,
+    pub username: String,
+    pub email: String,
+    pub sysadmin_flag: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Group {
+    pub id: u64,
+    pub ldap_group_dn: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    pub entity_id: u64,
+    pub entity_name: String,
+    /// `u` for a user, `g` for a group.
+    pub entity_type: String,
+    pub role_id: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Robot {
+    pub id: u64,
+    /// With Harbor's prefix, as it logs in.
+    pub name: String,
+    pub description: String,
+    /// `system` or `project`.
+    pub level: String,
+    pub disable: bool,
+    /// Unix seconds; -1 for never.
+    pub expires_at: i64,
+    pub permissions: Vec<Permission>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Permission {
+    pub kind: String,
+    /// A project, or `*` for all.
+    pub namespace: String,
+    pub access: Vec<Access>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Access {
+    pub resource: String,
+    pub action: String,
+    pub effect: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Allowlist {
+    /// Unix seconds.
+    pub expires_at: Option<i64>,
+    pub items: Vec<Value>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Upstream {
+    pub id: u64,
+    pub url: String,
+    pub insecure: bool,
+    pub credential: Value,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Retention {
+    pub algorithm: String,
+    pub trigger: Value,
+    pub rules: Vec<Rule>,
+}
+
+/// A rule for retention or for immutable tags.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Rule {
+    pub disabled: bool,
+    pub template: String,
+    pub params: Value,
+    pub tag_selectors: Vec<Selector>,
+    pub scope_selectors: ScopeSelectors,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct ScopeSelectors {
+    pub repository: Vec<Selector>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Selector {
+    pub kind: String,
+    pub decoration: String,
+    pub pattern: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Webhook {
+    pub id: u64,
+    pub name: String,
+    pub enabled: bool,
+    pub event_types: Vec<String>,
+    pub targets: Vec<WebhookTarget>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct WebhookTarget {
+    #[serde(rename = "type")]
+    pub kind: String,
+    pub address: String,
+    pub auth_header: String,
+    pub skip_cert_verify: bool,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Repository {
+    /// With its project.
+    pub name: String,
+    pub description: String,
+}
+
+impl Settings {
+    pub fn robots(&self) -> impl Iterator<Item = &Robot> {
+        self.system_robots.iter().chain(self.projects.iter().flat_map(|project| &project.details.robots))
+    }
+}
+
+impl Project {
+    /// A switch of its metadata; `None` if it was never set.
+    pub fn switch(&self, key: &str) -> Option<bool> {
+        self.metadata.get(key).map(|value| value == "1" || value.eq_ignore_ascii_case("true"))
+    }
+
+    pub fn is_public(&self) -> bool {
+        self.switch("public") == Some(true)
+    }
+
+    pub fn is_proxy(&self) -> bool {
+        self.registry_id > 0
+    }
+
+    /// The pattern for all its repositories.
+    pub fn everything(&self) -> String {
+        format!("{}/**", self.name)
+    }
+}
+
+impl Api {
+    /// The list of projects never fails: with a wrong password or too few permissions, it is just shorter.
+    pub async fn sees_all_projects(&self) -> Result<bool, Error> {
+        let own: Option<Vec<Access>> = self.get("/users/current/permissions?scope=%2Fsystem&relative=true").await?;
+        Ok(own.iter().flatten().any(|access| access.resource == "project" && access.action == "list"))
+    }
+
+    /// Reads all but the details of the projects.
+    pub async fn settings(&self) -> Result<Settings, Error> {
+        let system: Value = self.get("/systeminfo").await?;
+        let auth_mode = system["auth_mode"].as_str().unwrap_or_default().to_owned();
+        // Only the groups of a directory have more than the names that the members show.
+        let groups = if auth_mode == "ldap_auth" { self.list("/usergroups").await? } else { Vec::new() };
+
+        Ok(Settings {
+            auth_mode,
+            groups,
+            configuration: unless_refused(self.get("/configurations").await)?,
+            users: self.list("/users?sort=user_id").await?,
+            system_robots: self.list("/robots?sort=id").await?,
+            allowlist: self.get("/system/CVEAllowlist").await?,
+            quotas: self.list("/quotas?reference=project").await?,
+            registries: self.list("/registries?sort=id").await?,
+            projects: self.list("/projects?sort=project_id").await?,
+        })
+    }
+
+    pub async fn details(&self, project: &Project) -> Result<Details, Error> {
+        let Project { project_id: id, name, .. } = project;
+        let retention = match project.metadata.get("retention_id").and_then(|id| id.parse::<u64>().ok()) {
+            None | Some(0) => Retention::default(),
+            Some(retention_id) => match self.get(&format!("/retentions/{retention_id}")).await {
+                // The id can outlast a deleted policy.
+                Err(error) if matches!(error.status().map(u16::from), Some(400 | 404)) => Retention::default(),
+                retention => retention?,
+            },
+        };
+
+        Ok(Details {
+            retention,
+            members: self.list(&format!("/projects/{id}/members")).await?,
+            robots: self.list(&format!("/robots?q=Level%3Dproject%2CProjectID%3D{id}&sort=id")).await?,
+            immutable: self.list(&format!("/projects/{id}/immutabletagrules?sort=id")).await?,
+            webhooks: self.list(&format!("/projects/{id}/webhook/policies?sort=id")).await?,
+            repositories: self.list(&format!("/projects/{name}/repositories?sort=repository_id")).await?,
+        })
+    }
+}

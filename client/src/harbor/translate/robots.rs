@@ -1,0 +1,80 @@
+//! The rights of robots. Only the permissions on the resource `repository` count for docker.
+
+use super::Report;
+use crate::harbor::settings::{Access, Robot, Settings};
+use std::collections::BTreeSet;
+
+const ACTIONS: [&str; 3] = ["pull", "push", "delete"];
+const ALL_PROJECTS: &str = "*";
+/// The limit for the list of a robot here.
+const ENTRIES_MAX: usize = 100;
+
+/// In Unix milliseconds; `None` for never.
+pub fn robot_expiry(robot: &Robot) -> Option<u64> {
+    (robot.expires_at != -1).then(|| u64::try_from(robot.expires_at).unwrap_or(0).saturating_mul(1_000))
+}
+
+pub fn robot_is_active(robot: &Robot, now: u64) -> bool {
+    !robot.disable && robot_expiry(robot).is_none_or(|end| end > now)
+}
+
+fn is_denial(access: &Access) -> bool {
+    !matches!(access.effect.as_str(), "" | "allow")
+}
+
+fn covers(access: &Access, action: &str) -> bool {
+    ["repository", "*"].contains(&access.resource.as_str()) && [action, "*"].contains(&access.action.as_str())
+}
+
+/// The actions that Harbor allows a robot in a project, whether or not that is public.
+pub fn robot_rights(robot: &Robot, project: &str) -> Vec<&'static str> {
+    let entries: Vec<&Access> = robot
+        .permissions
+        .iter()
+        .filter(|permission| {
+            permission.kind == "project" && [project, ALL_PROJECTS].contains(&permission.namespace.as_str())
+        })
+        .flat_map(|permission| &permission.access)
+        .collect();
+    let is_given = |action: &str| entries.iter().any(|access| covers(access, action) && !is_denial(access));
+    let is_denied = |action: &str| entries.iter().any(|access| covers(access, action) && is_denial(access));
+
+    // Harbor adds `pull` to `push` only for the robots of projects.
+    let is_implied = |action: &str| action == "pull" && robot.level == "project" && is_given("push");
+    ACTIONS.into_iter().filter(|action| (is_given(action) || is_implied(action)) && !is_denied(action)).collect()
+}
+
+/// Entries like `pay/**:pull,push`.
+pub fn robot_allow_list(harbor: &Settings, robot: &Robot, report: &mut Report) -> Vec<String> {
+    let all_access = || robot.permissions.iter().flat_map(|permission| &permission.access);
+    if all_access().any(|access| !ACTIONS.iter().any(|action| covers(access, action))) {
+        report.note(&robot.name, "Permissions for Harbor's own API, such as deleting artifacts, are left out");
+    }
+
+    let mut projects: BTreeSet<&str> =
+        robot.permissions.iter().map(|permission| permission.namespace.as_str()).collect();
+    // No entry here can take a right away, so "all but some" becomes a list.
+    if all_access().any(is_denial) && projects.remove(ALL_PROJECTS) {
+        projects.extend(harbor.projects.iter().map(|project| project.name.as_str()));
+        report.note(&robot.name, "Robots for all projects with exceptions reach only the present projects");
+    }
+
+    let mut list = Vec::new();
+    for project in projects {
+        let rights = robot_rights(robot, project);
+        if rights.contains(&"pull") {
+            list.push(format!("{project}/**:{}", rights.join(",")));
+        } else if !rights.is_empty() {
+            report.note(&robot.name, "Pushes and deletes without `pull` are left out, because here they include it");
+        }
+    }
+
+    if list.iter().any(|entry| entry.starts_with(ALL_PROJECTS)) {
+        report.note(&robot.name, "Robots for all projects reach every namespace, also those that are not from Harbor");
+    }
+    if list.len() > ENTRIES_MAX {
+        list.truncate(ENTRIES_MAX);
+        report.note(&robot.name, format!("A robot keeps only its first {ENTRIES_MAX} projects"));
+    }
+    list
+}

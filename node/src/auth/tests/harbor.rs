@@ -1,0 +1,170 @@
+//! Members and robots from Harbor.
+
+use super::*;
+use crate::clock;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use flotilla_client::harbor::{
+    settings::Settings,
+    translate::{self, Naming, People, Report},
+};
+use flotilla_proto::{
+    admin::access::{ImportRobot, Password, RotateRobot},
+    browse::Time,
+};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use serde_json::{Value, json};
+
+const ROBOT: &str = "robot$pay+ci";
+/// Harbor's own example of its hash is for this password, with the salt `salt`.
+const SECRET: &str = "content";
+const HASH: &str = "83d3d6f3e7cacb040423adf7ced63d21";
+const PROJECTS: [&str; 2] = ["pay", "pay-x"];
+
+async fn import(access: &Access, allow: Vec<String>, expires: Option<Time>) -> Result<bool, Error> {
+    let robot = ImportRobot {
+        name: ROBOT.to_owned(),
+        allow,
+        expires,
+        hash: Password(HASH.to_owned()),
+        salt: Password("salt".to_owned()),
+    };
+    access.robots().unwrap().import(&Manager::of_operator(), robot).await
+}
+
+async fn log_in(access: &Access, secret: &str) -> Result<Caller, NotVerified> {
+    access.caller(Some(&format!("Basic {}", STANDARD.encode(format!("{ROBOT}:{secret}")))), None).await
+}
+
+#[tokio::test]
+async fn an_imported_secret_works_until_it_expires_or_is_rotated() {
+    let allow = || vec!["pay/**:pull".to_owned()];
+    assert!(import(&open_registry(5), allow(), None).await.unwrap_err().to_string().contains("cluster upgrade"));
+
+    let access = &open_registry(FEATURE_LEVEL);
+    import(access, allow(), None).await.unwrap();
+    assert_eq!(log_in(access, SECRET).await.unwrap().name(), Some("robot:robot$pay+ci"));
+    assert!(matches!(log_in(access, HASH).await, Err(NotVerified::Wrong)));
+
+    import(access, allow(), Some(Time(clock::wall_ms() - 1))).await.unwrap();
+    assert!(matches!(log_in(access, SECRET).await, Err(NotVerified::Ended(_))));
+
+    import(access, allow(), None).await.unwrap();
+    for (overlap, old_works) in [("1h", true), ("0", false)] {
+        let rotation = RotateRobot { name: ROBOT.to_owned(), overlap: Some(overlap.to_owned()), life: None };
+        let rotated = access.robots().unwrap().rotate(&Manager::of_operator(), rotation).await.unwrap();
+        assert!(!import(access, allow(), None).await.unwrap());
+        log_in(access, &rotated.secret).await.unwrap();
+        assert_eq!(log_in(access, SECRET).await.is_ok(), old_works);
+    }
+}
+
+fn random_harbor(rng: &mut StdRng) -> Settings {
+    let mut pick = |choices: &[&'static str]| *choices.choose(rng).unwrap();
+    let mut permission = |_| {
+        let access = json!({
+            "resource": pick(&["repository", "repository", "artifact", "*"]),
+            "action": pick(&["pull", "pull", "push", "delete", "list", "*"]),
+            "effect": pick(&["", "", "allow", "deny"]),
+        });
+        json!({"kind": pick(&["project", "project", "system"]), "namespace": pick(&["pay", "pay-x", "*"]), "access": [access]})
+    };
+    let permissions = Vec::from_iter((0..6).map(&mut permission));
+    let robot = json!({"name": ROBOT, "level": pick(&["system", "project"]), "permissions": permissions});
+
+    let projects = PROJECTS.map(|name| {
+        let mut member = |_| {
+            let name = ["ann", "bob", "$all", "$authenticated", "{any}", "*", "@ann", " ann", "ldap:ann"].choose(rng);
+            json!({"entity_name": name, "entity_type": (["u", "u", "g"].choose(rng)), "role_id": rng.random_range(1..7)})
+        };
+        let members = Vec::from_iter((0..6).map(&mut member));
+        json!({"name": name, "metadata": {"public": rng.random_bool(0.2).to_string()}, "details": {"members": members}})
+    });
+    serde_json::from_value(json!({"auth_mode": "db_auth", "system_robots": [robot], "projects": projects})).unwrap()
+}
+
+/// Harbor's decision.
+fn harbor_permits(harbor: &Settings, who: &str, project: usize, action: &str) -> bool {
+    let project = &harbor.projects[project];
+    let roles: &[u64] = match action {
+        "pull" if project.is_public() => return true,
+        "pull" => &[1, 2, 3, 4, 5],
+        "push" => &[1, 2, 4],
+        "delete" => &[1, 4],
+        "manage" | "own" => &[1],
+        _ => &[],
+    };
+    if who != ROBOT {
+        let is_of_database = !who.contains(':');
+        return project.details.members.iter().any(|member| {
+            is_of_database && member.entity_type == "u" && member.entity_name == who && roles.contains(&member.role_id)
+        });
+    }
+
+    let robot = &harbor.system_robots[0];
+    let mut is_allowed = false;
+    for permission in &robot.permissions {
+        let access = &permission.access[0];
+        let is_about_project =
+            permission.kind == "project" && ["*", &project.name].contains(&permission.namespace.as_str());
+        if !is_about_project || access.resource == "artifact" || !roles.contains(&4) {
+            continue;
+        }
+        let is_named = access.action == action || access.action == "*";
+        if is_named && access.effect == "deny" {
+            return false;
+        }
+        is_allowed |= is_named || robot.level == "project" && access.action == "push" && action == "pull";
+    }
+    is_allowed
+}
+
+/// Returns the callers that exist.
+async fn apply_translation(access: &Access, harbor: &Settings) -> Vec<&'static str> {
+    let people = People { harbor, naming: &Naming::default() };
+    let mut rules: Vec<Value> = Vec::new();
+    for project in &harbor.projects {
+        let namespace = translate::project(harbor, project, &people, 0, &mut Report::default());
+        rules.extend(json!(namespace.document)["rules"].as_array().unwrap().clone());
+        rules.extend(
+            namespace
+                .extras
+                .owners
+                .iter()
+                .map(|owner| json!({"repositories": project.everything(), "users": owner, "rights": "own"})),
+        );
+    }
+    access.steward().unwrap().apply(&json!({"rules": rules}).to_string(), 0, None).await.unwrap();
+
+    let mut callers = vec!["ann", "bob", "eve", "ldap:ann", "$anonymous"];
+    let allow = translate::robot_allow_list(harbor, &harbor.system_robots[0], &mut Report::default());
+    if !allow.is_empty() {
+        import(access, allow, None).await.unwrap();
+        callers.push(ROBOT);
+    }
+    callers
+}
+
+#[tokio::test]
+async fn a_translation_gives_no_right_that_harbor_did_not() {
+    let mut rights_of_robots = 0;
+    for seed in 0..300 {
+        let harbor = random_harbor(&mut StdRng::seed_from_u64(seed));
+        let access = open_registry(FEATURE_LEVEL);
+        for who in apply_translation(&access, &harbor).await {
+            for (number, project) in PROJECTS.into_iter().enumerate() {
+                for action in ["pull", "push", "delete", "manage", "own", "scan", "report"] {
+                    let question =
+                        CheckAccess { user: who.to_owned(), action: action.to_owned(), ..Default::default() };
+                    let repository = format!("{project}/a/b").parse().unwrap();
+                    let here = access.steward().unwrap().check(question, &repository).await.unwrap().allowed;
+                    let there = harbor_permits(&harbor, who, number, action);
+
+                    // Only a robot that may not pull loses rights.
+                    assert!(here == there || who == ROBOT && !here, "seed {seed}: {who} {action} {project}");
+                    rights_of_robots += u32::from(here && who == ROBOT);
+                }
+            }
+        }
+    }
+    assert!(rights_of_robots > 300, "{rights_of_robots}");
+}

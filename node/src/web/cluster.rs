@@ -7,7 +7,7 @@ use super::{
 };
 use flotilla_proto::{
     admin::{
-        Collection, Delays, Member, Problem, Status,
+        Collection, Delays, Member, Problem, Severity, Status,
         replication::{Rule, Site},
     },
     browse::Stamp,
@@ -170,7 +170,8 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
             @if let Some(id) = cluster.seen_by { p.soft { "as node " (id) " sees it" } }
         }
         @for problem in &cluster.problems {
-            p.note.warn { b { (problem.severity.as_str()) ": " } (problem.text) br; "Next: " (problem.next_step) }
+            @let is_critical = problem.severity == Severity::Critical;
+            p.note.bad[is_critical].warn[!is_critical] { b { (problem.severity.as_str()) ": " } (problem.text) br; "Next: " (problem.next_step) }
         }
         div.stack {
             div.three { @for member in &cluster.nodes { (node(member)) } }

@@ -93,7 +93,10 @@ fn copies(backups: &Backups) -> Markup {
             None => { b { (absent) } "second store" }
             Some(second) => @match second.last.as_ref().filter(|_| second.is_whole) {
                 Some(moment) => { b { (ago(Time(moment.wall))) } "last whole copy in the second store" }
-                None => { b { (size(second.copied_bytes)) } "of " (size(second.all_bytes)) " are in the second store" }
+                None => {
+                    b { "not confirmed" } "whole copy in the second store"
+                    small { (size(second.copied_bytes)) " of " (size(second.all_bytes)) " were copied" }
+                }
             },
         } }
     }

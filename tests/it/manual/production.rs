@@ -42,19 +42,36 @@ fn edit_policy(place: &Place, old: &str, new: &str) {
 
 /// Steps 1 to 3.
 async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
-    place.sh(&book.block("pki").replace("$node.example", "127.0.0.1")).await.unwrap();
     place.sh(book.block("users")).await.unwrap();
-    place.sh("htpasswd -iB /etc/flotilla/htpasswd eve < password").await.unwrap();
+    place.sh("htpasswd -iB htpasswd eve < password").await.unwrap();
+    fs::write(place.path("environment"), book.block("environment")).unwrap();
+
+    let prepare = book.block("prepare").replace("node-", "127.0.0.").replace(".example", "");
+    let prepare = format!("{prepare} --endpoint http://{}", minio.address());
+    place.sh(&prepare.replace("127.0.0.3", "host:5100")).await.expect_err("a host has no port");
+    place.sh(&prepare).await.unwrap();
+    place.sh(&prepare).await.expect_err("it must not replace the CA");
+    assert_eq!(
+        place.sh("cd cluster/127.0.0.2; echo $(stat -c %a node.key environment)").await.unwrap().trim(),
+        "600 600"
+    );
+    place.sh("cp cluster/127.0.0.1/htpasswd /etc/flotilla/").await.unwrap();
+
     let variables = book.block("environment").lines().map(|line| line.strip_suffix("=…").unwrap());
     let variables = variables.map(|name| (name, if name.contains("SECRET") { "testsecret123" } else { "testkey" }));
     let variables: Vec<_> = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     variables.iter().for_each(|(name, value)| place.set(name, value));
 
     let mut nodes = Vec::from_iter((1..=3).map(|number| Node::new(place.dir.path(), number)));
+    for (number, node) in (1..).zip(&mut nodes) {
+        node.cluster = node.cluster.replace("127.0.0.1", &format!("127.0.0.{number}"));
+    }
     let peers = Vec::from_iter(nodes.iter().map(|node| node.cluster.clone()));
     for (number, node) in (1..).zip(&mut nodes) {
-        let text = book.block("config").replace("/etc/flotilla/node.", &place.path(&format!("pki/node-{number}.")));
-        let text = place.put_right(&text.replace("/etc/flotilla/ca.pem", &place.path("pki/ca.pem")));
+        let folder = place.path(&format!("cluster/127.0.0.{number}"));
+        let text = fs::read_to_string(format!("{folder}/config.yml")).unwrap();
+        let text = text.replace("/etc/flotilla/htpasswd", &place.path("etc/htpasswd"));
+        let text = text.replace("/etc/flotilla", &folder).replace("/var/log/flotilla", &folder);
         let mut config: serde_json::Value = serde_yaml_ng::from_str(&text).unwrap();
         for (pointer, value) in [
             ("/http/addr", json!(node.http)),
@@ -62,16 +79,14 @@ async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
             ("/http/trustedproxies", json!(["127.0.0.1"])),
             ("/cluster/addr", json!(node.cluster)),
             ("/cluster/advertise", json!(node.cluster)),
-            ("/cluster/zone", json!(format!("zone-{number}"))),
             ("/cluster/peers", json!(peers)),
         ] {
             *config.pointer_mut(pointer).expect(pointer) = value;
         }
         config["cluster"]["datadir"] = json!(node.data);
         for pointer in ["/storage/s3", "/backup/store/s3"] {
-            let bucket = config.pointer_mut(pointer).unwrap();
+            let bucket = config.pointer(pointer).unwrap();
             minio.create_bucket(bucket["bucket"].as_str().unwrap()).unwrap();
-            bucket["regionendpoint"] = json!(format!("http://{}", minio.address()));
         }
         fs::write(&node.config, config.to_string()).unwrap();
         place.sh(&format!("flotilla config check {}", node.config.display())).await.unwrap();
@@ -106,6 +121,10 @@ async fn the_way_to_production_works() {
     place.set("DOCKER_HOST", engine.host());
     place.sh("head -c 3600000 /dev/urandom >data; tar -c data | docker import - alpine").await.unwrap();
     place.sh(book.block("push")).await.unwrap();
+    wait_for("the push in the audit log", LIMIT, || async {
+        place.sh("grep robot:ci-pay cluster/*/audit.log | grep pay/api").await.ok()
+    })
+    .await;
     let anonymous = format!("curl -sS -o /dev/null -w '%{{http_code}}' https://{REGISTRY}/v2/pay/api/tags/list");
     assert_eq!(place.sh(&anonymous).await.unwrap(), "401");
 

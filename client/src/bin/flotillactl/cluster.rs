@@ -1,6 +1,6 @@
 //! The command `cluster`, which changes settings of the whole cluster.
 
-use crate::{Node, output};
+use crate::{Node, output, prepare};
 use clap::Subcommand;
 use flotilla_proto::admin::{
     Seats, Upgrade,
@@ -9,6 +9,7 @@ use flotilla_proto::admin::{
 
 #[derive(Subcommand)]
 pub(crate) enum Cluster {
+    Prepare(Box<prepare::Arguments>),
     /// Set the number of voters that the cluster should have
     #[command(after_help = "flotillactl cluster voters 5")]
     Voters {
@@ -26,6 +27,7 @@ pub(crate) enum Cluster {
 
 pub(crate) async fn run(at: &Node, command: Cluster) -> anyhow::Result<()> {
     match command {
+        Cluster::Prepare(arguments) => prepare::run(&arguments),
         Cluster::Voters { count } => at.show(&at.open()?.ask(SetVoters { count }).await?, voters),
         Cluster::Upgrade { dry_run } => at.show(&at.open()?.ask(UpgradeCluster { dry_run }).await?, upgrade),
     }

@@ -35,6 +35,7 @@ mod ownership;
 mod pki;
 mod pod;
 mod policy;
+mod prepare;
 mod proxy;
 mod replication;
 mod repository;
@@ -146,7 +147,7 @@ enum Command {
     /// Show and change the members of the cluster
     #[command(subcommand, alias = "nodes")]
     Node(node::Members),
-    /// Change settings of the cluster
+    /// Prepare a new cluster, and change the settings of a running one
     #[command(subcommand)]
     Cluster(cluster::Cluster),
     /// Create and renew the certificates of the cluster port

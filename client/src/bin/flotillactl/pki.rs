@@ -92,13 +92,18 @@ pub(crate) async fn run(command: Pki) -> anyhow::Result<()> {
     }
 }
 
-fn init(dir: &Path) -> anyhow::Result<()> {
+/// Writes ca.key and ca.pem.
+pub(crate) fn create_authority(dir: &Path) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let (key_file, ca_file) = (dir.join("ca.key"), dir.join("ca.pem"));
     ensure!(!ca_file.exists(), "{} exists already: to replace the CA, add --renew", ca_file.display());
     let key = KeyPair::generate()?;
     create(&key_file, &key.serialize_pem())?;
-    replace(&ca_file, &authority(&key).self_signed(&key)?.pem())?;
+    replace(&ca_file, &authority(&key).self_signed(&key)?.pem())
+}
+
+fn init(dir: &Path) -> anyhow::Result<()> {
+    create_authority(dir)?;
     let dir = dir.display();
     output::page(&format!(
         "created {dir}/ca.key and {dir}/ca.pem, valid for {CA_DAYS} days\n\
@@ -140,7 +145,8 @@ fn retire(dir: &Path) -> anyhow::Result<()> {
     output::page(&format!("{file} has only the newest CA now\nnext: copy {file} to all nodes and operators"))
 }
 
-fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
+/// Writes NAME.pem, and NAME.key unless it exists.
+pub(crate) fn create_certificate(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
     check_name(name)?;
     check_hosts(&hosts)?;
     let own = |extension: &str| dir.join(format!("{name}.{extension}"));
@@ -154,9 +160,17 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
         create(&key_file, &key.serialize_pem())?;
         key
     };
+    replace(&file, &sign(issuer, &key, name, hosts, DAYS)?.pem())
+}
+
+fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
     let is_operator = hosts.is_empty();
-    replace(&file, &sign(issuer, &key, name, hosts, DAYS)?.pem())?;
-    let (file, key_file, ca_file) = (file.display(), key_file.display(), ca_file.display());
+    create_certificate(dir, name, hosts)?;
+
+    let path = |file: &str| dir.join(file).display().to_string();
+    let file = path(&format!("{name}.pem"));
+    let key_file = path(&format!("{name}.key"));
+    let ca_file = path("ca.pem");
     let use_it = match is_operator {
         true => {
             format!("use it with: flotillactl status --address HOST:PORT --ca {ca_file} --cert {file} --key {key_file}")

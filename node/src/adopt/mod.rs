@@ -1,8 +1,21 @@
 //! Takes over the data of registry:2 where it lies, in passes over its tree that change nothing there.
 //!
-//! `layout` says what a path means, `examine` reads a link and its manifest, and `pass` goes through all links. It hands them to a
-//! target: the cluster (`intake`), or a tally (`rehearsal`). So a rehearsal finds what a pass would find.
-//! Its `findings` are the list that a commit needs (`proof`), and `choice` resolves its conflicts.
+//! `layout` says what a path means, `examine` reads a link and its manifest, and `pass` goes through all links. It
+//! hands them to a target: the cluster (`intake`), or a tally (`rehearsal`). So a rehearsal finds what a pass would
+//! find. Its `findings` are the list that a commit needs (`proof`), and `choice` resolves its conflicts.
+//!
+//! The leader walks the links in byte order, and proposes them in batches. The state remembers the digest of each
+//! adopted link until the commit. So a pass needs no cursor, and can tell a change in the old tree from one in this
+//! registry (`metadata::state::adoption`).
+//!
+//! Each link that is not served with the same digest is a finding. The report stores the first findings and a hash of
+//! all. A commit needs a pass without changes or conflicts, and the operator must accept a hash that covers the
+//! findings and the lost blobs.
+//!
+//! In a directory, a blob gets a hard link under the key of an upload session, and is then an object like any other. In
+//! a bucket, the state records its old key. Until the commit, collection only forgets such an object, and does not
+//! condemn it. After the commit, no old key is recorded again, and `workers::gc::old_tree` deletes those that the state
+//! lacks.
 
 mod choice;
 mod examine;

@@ -1,5 +1,8 @@
-//! Logins of the web page for users of the password file. A login is a token of the cluster for a service of its own, so every node can check it, and the
-//! registry's API refuses it.
+//! Logins of the web page for users of the password file. A login is a token of the cluster for a service of its own,
+//! so every node can check it, and the registry's API refuses it.
+//!
+//! The browser keeps the token in a cookie. It contains a hash of the user's line in the password file, so a new
+//! password ends the login. Only signing out writes to the log.
 
 use super::{
     NotVerified, Resource, Users,

@@ -1,8 +1,16 @@
-//! Authentication and authorization: credentials identify a [`Caller`], and the [`Policy`] gives it a [`Grant`], which the
-//! registry's operations require. This module does not depend on HTTP. Read `policy`, then `grant`.
+//! Authentication and authorization: credentials identify a [`Caller`], and the [`Policy`] gives it a [`Grant`], which
+//! the registry's operations require. This module does not depend on HTTP. Read `policy`, then `grant`.
 //!
-//! Callers come from `htpasswd`, `people`, `robots`, `workloads`, `stored_logins` and `token`; `access` chooses among them. `records` reads what the cluster's
-//! state says about access, and `steward` changes its policy.
+//! Callers come from `htpasswd`, `people`, `robots`, `workloads`, `stored_logins` and `token`; `access` chooses among
+//! them. `records` reads what the cluster's state says about access, and `steward` changes its policy.
+//!
+//! Every way to log in ends in a `Caller`: a name and its groups. The form of a password decides who verifies it:
+//! robots, stored logins, the sources of workloads, the password file, or else the directory. A token of the cluster
+//! names the secret or the login that it was issued for (`token::Proof`), and each request looks that up again. So no
+//! token has to be revoked.
+//!
+//! The proposer checks a policy, and writes its rules into the log beside its text. So no node parses YAML to decide a
+//! request, and apply only compares versions (`metadata::state::access`).
 
 mod access;
 mod block_tickets;

@@ -1,4 +1,11 @@
 //! The records about access in the cluster's state, as this node reads and changes them.
+//!
+//! Access is decided from the local state, before the barrier of a request. A node reads the version of the policy
+//! again after 50 ms. A request first waits for a barrier in two cases:
+//!
+//! - The node's last barrier is older than 900 ms, so the node may have been frozen and have old rules. This wait
+//!   happens once in each outage.
+//! - The local state lacks the credentials. Another node may just have issued them.
 
 use super::{NotVerified, Person, Policy};
 use crate::metadata::{

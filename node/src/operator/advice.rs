@@ -1,4 +1,8 @@
 //! The problems of the cluster, each in one sentence, with the next step for the operator.
+//!
+//! Every node keeps the answers from its comparisons with the others (`raft::replica::compare`). So
+//! `flotillactl status` shows all members on any node, also without a leader. It lists the problems that each node
+//! reports in its answer (`problems`), and those that this module finds by comparing the answers.
 
 use crate::{
     clock,

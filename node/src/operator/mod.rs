@@ -1,6 +1,11 @@
-//! Requests of operators (`flotilla_proto::admin::ask`). They arrive at the socket in the data directory (`socket`) or, with
-//! mutual TLS, at the cluster port (`raft::port::operators`). [`Operators::answer`] handles both. `users` admits the same
-//! requests at the public port, for callers with the rights that they need.
+//! Requests of operators (`flotilla_proto::admin::ask`). They arrive at the socket in the data directory (`socket`) or,
+//! with mutual TLS, at the cluster port (`raft::port::operators`). [`Operators::answer`] handles both. `users` admits
+//! the same requests at the public port, for callers with the rights that they need.
+//!
+//! Each request is one row in `proto/src/admin/ask.rs`: its response, whether it changes something, and what its caller
+//! needs. The socket, the cluster port, `/api/v1/operations`, its part of the OpenAPI document and
+//! `flotilla_client::admin` all follow from that table. The forms on the pages of owners and admins call the same
+//! operations.
 
 mod access;
 mod adoption;

@@ -1,8 +1,14 @@
 //! The pull-through cache: images of other registries.
 //!
-//! `names` finds out whose image a name means. `manifests` and `blobs` serve content from the registry, or fetch it. All nodes have
-//! the same order for each digest (`nodes`): the first live one asks the upstream (`upstream`), the others read from it. Fetched
-//! content is stored by the usual operations of the registry, and stays as long as it is used (`uses`, `eviction`).
+//! `names` finds out whose image a name means. `manifests` and `blobs` serve content from the registry, or fetch it.
+//! All nodes have the same order for each digest (`nodes`): the first live one asks the upstream (`upstream`), the
+//! others read from it. Fetched content is stored by the usual operations of the registry, and stays as long as it is
+//! used (`uses`, `eviction`).
+//!
+//! A node asks the upstream where a tag points at most once in each `proxy.recheck`. Nodes read from each other over
+//! the cluster port, on connections and a runtime that Raft does not use. All clients get the bytes while they arrive,
+//! and the node that asked the upstream stores them. A repository may lack blobs of a cached manifest
+//! (`metadata::state::cached`).
 
 mod blobs;
 mod conflicts;

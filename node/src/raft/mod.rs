@@ -1,7 +1,22 @@
 //! Replicates the metadata with Raft: openraft, its stores and its transport, behind `metadata::MetadataStore`.
 //!
-//! The rest of the node uses [`RaftStore`]. Only this module uses openraft. Each part imports only those that are declared before
-//! it here; `imports.rs` checks that. Read `replica` next: writes go through `propose`, reads through `barrier`.
+//! The rest of the node uses [`RaftStore`]. Only this module uses openraft. Each part imports only those that are
+//! declared before it here; `imports.rs` checks that. Read `replica` next: writes go through `propose`, reads through
+//! `barrier`.
+//!
+//! # How nodes find damage
+//!
+//! - Checksums cover each record of the log, each value of the state, `identity.json`, and each MiB of an object
+//!   (`registry::blocks`). A node cuts only an incomplete end from its log (`storage::log::tail`).
+//! - Running nodes compare hashes of their histories (`storage::history`, `replica::compare`).
+//! - A starting node compares its disk with the other nodes and the archive (`start::admission`).
+//! - Nodes reject entries that their version could not apply (`replica::validate`).
+//!
+//! A damaged node moves its data aside only once the others have named a leader for longer than they remember a lost
+//! one (`start::bootstrap`). Without a quorum it could not join, and a repair would need that data.
+//!
+//! A node with an empty data directory gets a new disk id and a new node id. It joins as a learner, catches up, and
+//! replaces the voter that had its address.
 
 mod error;
 mod handlers;

@@ -1,7 +1,11 @@
 //! Content of the web page and its API: lists, searches and descriptions of images.
 //!
-//! All reads use the local state, so call [`Browser::refresh`] first. They run on a few threads that may block. Each text of an
-//! image is cut, and each list has a limit. The results are those of `flotilla_proto::browse`.
+//! All reads use the local state, so call [`Browser::refresh`] first. They run on a few threads that may block. Each
+//! text of an image is cut, and each list has a limit. The results are those of `flotilla_proto::browse`.
+//!
+//! Reads and the rendering of HTML share two threads with a low priority (`registry::threads`). Lists by time use two
+//! indexes of the state (`metadata::state::pushes`). A search in a long list uses a copy of its names in memory
+//! (`raft::storage::name_cache`).
 
 mod attached;
 mod chart;

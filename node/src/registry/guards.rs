@@ -1,5 +1,9 @@
-//! The rules of the policy that forbid a write: immutable tags, quotas, and rights for some tags only. The proposer looks them up,
-//! and apply decides (`metadata::state::guards`).
+//! The rules of the policy that forbid a write: immutable tags, quotas, and rights for some tags only. The proposer
+//! looks them up, and apply decides (`metadata::state::guards`).
+//!
+//! For a push or a delete, the proposer writes a guard into the command: the version of the policy, the tags that may
+//! change, and the quotas. If the policy has another version by then, apply refuses the command, and the proposer makes
+//! a new guard. Usage is a counter for each path, so a quota costs one read (`metadata::state::usage`).
 
 use super::{Error, Registry, quotas::is_copy_from_home};
 use crate::{

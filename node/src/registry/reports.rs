@@ -1,4 +1,15 @@
 //! Stores the results of scans, and reads their reports.
+//!
+//! A scan is two records beside its manifest, so that an unchanged result rewrites only the small one. The proposer
+//! merges the times of the findings (`trust::findings`), and apply compares a version.
+//!
+//! The whole report is a blob that the state holds without a repository, so collection, checks and backups treat it
+//! like any other (`trust::report`). Equal results share the report, its summary of the worst 100 findings, and its
+//! index of hashed ids and packages. A pull reads only the summary. A search walks the small records of the visible
+//! images, and keeps the reports that it reads in memory (`browse::ranking`).
+//!
+//! A result also counts for other copies of the digest within the scope of its scanner. The proposer writes it to the
+//! existing copies, and apply gives it to each new one (`metadata::state::scans`).
 
 use super::{
     Blob, Error, Registry,

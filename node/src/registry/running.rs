@@ -1,4 +1,5 @@
-//! Reports of the images that run. Only the difference from the last report is written.
+//! Reports of the images that run. A report is stored by the names of its images, and only its difference from the last
+//! one is written.
 
 use super::{Error, Registry, missed::image_name};
 use crate::{

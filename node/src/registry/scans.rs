@@ -1,5 +1,7 @@
-//! Work for scanners. No work is reserved: an image is due until it has a result, so a scanner that dies loses
-//! nothing. Each gets a random one of the due images, so several seldom scan the same.
+//! Work for scanners. No work is reserved: an image is due until it has a result, so a scanner that dies loses nothing.
+//! Each gets a random one of the due images, so several seldom scan the same.
+//!
+//! Scanners get new manifests from a list of the last ten minutes, and walk all others with a cursor of their own.
 
 use super::{
     Error, Registry,

@@ -1,5 +1,10 @@
-//! The verdicts of the trust rules about one manifest. The gate and all views use [`Registry::rulings`]. It reads the local state,
-//! which the caller has refreshed by its read of the manifest.
+//! The verdicts of the trust rules about one manifest. The gate and all views use [`Registry::rulings`]. It reads the
+//! local state, which the caller has refreshed by its read of the manifest.
+//!
+//! Every request that gets the body of a manifest passes the gate, `http::trust`. The verdict is computed each time, so
+//! none has to be revoked. A node remembers only two things about a manifest: whether the signatures in it are valid
+//! (`signers`), and whether an engine could run it (`runnable`, `oci::content::Runnability`). Views combine the
+//! verdicts of all platforms (`image_state`); plans and events compute them for all images (`survey`).
 
 use super::{
     Error, Registry,

@@ -1,5 +1,8 @@
-//! The copy of the policy, the documents, the robots and the blocks to a standby. It replaces all of them, so it waits for an
-//! operator if that could let somebody back in. New blocks and bound names never wait.
+//! The copy of the policy, the documents, the robots and the blocks to a standby. It replaces all of them, so it waits
+//! for an operator if that could let somebody back in. New blocks and bound names never wait.
+//!
+//! The rule's pairing stores a hash of what the last copy left at the standby. If the standby now has another hash, it
+//! has changes of its own, and the next copy waits. A standby that was only restored to an older state is an exception.
 
 use super::{link::Course, local::failed};
 use crate::registry::sites::{access_hash, drop_level_6_fields};

@@ -1,10 +1,17 @@
 //! Replication: rules that copy tags to other registries, or from them (section `replication`).
 //!
-//! The leader turns events, checks and comparisons into jobs (`runner`, `job`), which the state keeps (`queue`). So neither a change
-//! of leader nor a long outage loses one. `check` and `compare` find the differences from another Flotilla, and `foreign` those from
-//! any other registry. `decision` says what to do about one, and `sync` does it; `access` copies the policy.
-//! `link` has the two ends, which `local` and `site` reach. `report` and `homes` have what operators see, and
-//! `review` watches the accounts of other sites' rules. Read `decision` next.
+//! The leader turns events, checks and comparisons into jobs (`runner`, `job`), which the state keeps (`queue`). So
+//! neither a change of leader nor a long outage loses one. `check` and `compare` find the differences from another
+//! Flotilla, and `foreign` those from any other registry. `decision` says what to do about one, and `sync` does it;
+//! `access` copies the policy. `link` has the two ends, which `local` and `site` reach. `report` and `homes` have what
+//! operators see, and `review` watches the accounts of other sites' rules. Read `decision` next.
+//!
+//! Images are copied by `flotilla_client::transfer`, as in `flotillactl copy`. At this registry's end, the copy calls
+//! the same operations as clients do. The header `Flotilla-Pushed` carries the time of a tag. A rule does not replace a
+//! tag that has a later time, which prevents both loops and rollbacks.
+//! Only an operator can overrule that.
+//!
+//! Between two Flotilla clusters, the site with the rule does all the work, in either direction (`registry::sites`).
 
 mod access;
 mod cache;

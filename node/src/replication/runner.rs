@@ -1,5 +1,9 @@
-//! The leader's loop for one rule: it starts and ends jobs, and stores its progress. `intake` turns events and orders into jobs,
-//! and `checks` runs the regular check.
+//! The leader's loop for one rule: it starts and ends jobs, and stores its progress. `intake` turns events and orders
+//! into jobs, and `checks` runs the regular check.
+//!
+//! The leader reads the events after the rule's cursor, and stores a job for each changed tag together with the new
+//! cursor. A job reads both sides again when it runs. Comparisons are jobs that create other jobs. Each save names the
+//! version of the rule's record, so a former leader cannot overwrite it.
 
 mod checks;
 mod intake;

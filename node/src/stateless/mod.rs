@@ -1,8 +1,14 @@
-//! A stateless node: it has no metadata and no secret, passes each request on to a member, and sends the bytes of blobs itself.
+//! A stateless node: it has no metadata and no secret, passes each request on to a member, and sends the bytes of blobs
+//! itself.
 //!
-//! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request, and `relay`
-//! passes a response on. `blob` reads through the cache of `registry::hot`, for which `fetch` gets the missing blocks: from one of
-//! the `peers`, from the bucket, or from a member. `server` is one member or peer, and `pool` has all that a setting names.
+//! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request,
+//! and `relay` passes a response on. `blob` reads through the cache of `registry::hot`, for which `fetch` gets the
+//! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
+//! `pool` has all that a setting names.
+//!
+//! `node::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
+//! `http::stateless`. A member answers the `GET` of a blob with a layout: the checksums of its blocks, and a ticket.
+//! Peers and members have the same route for blocks; a peer asks a member to verify the ticket.
 
 mod blob;
 mod fetch;

@@ -1,5 +1,6 @@
-//! Passes a request on to a member, and its response back. If the member fails in the middle of a manifest or a blob, another one
-//! sends the rest.
+//! Passes a request on to a member, and its response back. If the member fails in the middle of a manifest or a blob,
+//! another one sends the rest. The same happens if the cache cannot supply a block. In both cases, the client's request
+//! is repeated for the missing bytes, and the answer must have the same `ETag`.
 
 use super::{
     Error, RemoteBlob, StatelessNode,

@@ -1,7 +1,12 @@
 //! Removes the tags and untagged images that no retention rule keeps.
 //!
-//! It reads the tags of a repository after a push to it, and when the next of them expires. After reading N records, it leaves
-//! them alone for N milliseconds. So it does nothing while nothing changes, and otherwise little, however many tags there are.
+//! It reads the tags of a repository after a push to it, and when the next of them expires. After reading N records, it
+//! leaves them alone for N milliseconds. So it does nothing while nothing changes, and otherwise little, however many
+//! tags there are.
+//!
+//! The leader selects the tags with the same code as `policy plan` (`keeping`). It judges them as of some seconds ago,
+//! so that all nodes have recorded their pulls up to that time (`registry::pulls`). Apply skips a tag that was set or
+//! pulled since.
 
 #[cfg(test)]
 mod tests;

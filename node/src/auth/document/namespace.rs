@@ -1,4 +1,13 @@
 //! The document of a namespace: some keys of the policy, with patterns that stay within the namespace.
+//!
+//! Each document has a record of its own, which a request finds by the first part of the repository's name. So a
+//! document has no effect elsewhere, and the cost of a request does not grow with the number of documents. `auth`,
+//! `keeping` and `trust` each combine it with the policy, and cache the result under the versions of both. Guards and
+//! removals carry both versions, too.
+//!
+//! The owners and the quota that an admin sets are in the same record, outside its text (`auth::steward::ownership`).
+//! The record of the policy lists the suspended namespaces (`auth::suspension`). So a standby gets all of these with
+//! its usual copy.
 
 use super::{ANYONE, Document, FILE, Reader, Right, gives, keep, policy_keys, trust};
 use flotilla_proto::{admin::namespaces::DOCUMENT_BYTES_MAX, pattern::matches};

@@ -1,8 +1,13 @@
-//! The answers of the directory and the provider, as the cluster stores them, and the decision whether a person still gets in.
+//! The answers of the directory and the provider, as the cluster stores them, and the decision whether a person still
+//! gets in.
 //!
-//! A node may hold an answer outside of the state: a remembered password, or a token. Of that answer and the account's record,
-//! the newer one counts. So an outage undoes nothing that the cluster has learnt, and a node without a leader can still ask the
-//! directory. Blocks and bound names always count.
+//! A node may hold an answer outside of the state: a remembered password, or a token. Of that answer and the account's
+//! record, the newer one counts. So an outage undoes nothing that the cluster has learnt, and a node without a leader
+//! can still ask the directory. Blocks and bound names always count.
+//!
+//! Each answer carries the revision that the accounts had before the source was asked. Apply skips the answer if the
+//! account has changed since. A request with a password writes to the log only if the directory's answer differs from
+//! the record, and goes on if that write fails.
 
 use super::{Person, TOO_MANY_GROUPS};
 use crate::{

@@ -1,9 +1,15 @@
-//! People who log in with their company account: users of a directory (`auth.ldap`) or of an OpenID provider (`auth.oidc`).
+//! People who log in with their company account: users of a directory (`auth.ldap`) or of an OpenID provider
+//! (`auth.oidc`).
 //!
-//! `accounts` stores what the sources say, and decides with it who still gets in. `review` asks the sources again and again.
+//! `accounts` stores what the sources say, and decides with it who still gets in. `review` asks the sources again and
+//! again.
 //!
-//! `ldap` speaks to one server, `directory` to all of them, and `passwords` verifies what users type. `provider` has the code flow,
-//! and `refresh` the refresh tokens. `trial` tries all sources for an operator.
+//! `ldap` speaks to one server, `directory` to all of them, and `passwords` verifies what users type. `provider` has
+//! the code flow, and `refresh` the refresh tokens. `trial` tries all sources for an operator.
+//!
+//! A login is a record with the hash of its secret. Everything else is in the record of the account, which each request
+//! reads. So a request with a login never waits for a source: the leader asks the sources, and stores their answers. An
+//! account is keyed by the id that its source gives it, and an index binds names to it (`metadata::state::accounts`).
 
 pub(super) mod accounts;
 mod directory;

@@ -1,5 +1,7 @@
-//! Sign-ins and refresh tokens in the cluster's state. The registry keeps the token of an account's last sign-in, and uses it to ask
-//! the provider whether the account still exists, and which groups it has.
+//! Sign-ins and refresh tokens in the cluster's state. The registry keeps the token of an account's last sign-in, and
+//! uses it to ask the provider whether the account still exists, and which groups it has.
+//!
+//! Providers revoke a refresh token that is used twice. So a node leases the token through the log before it uses it.
 
 use super::{
     Callback, Person, Provider, SignInError,

@@ -1,7 +1,8 @@
 //! The robots that a user may have, and their teams.
 //!
-//! The team of a robot consists of the groups and names through which its creator had the rights in its list. So the robot stays
-//! when its creator leaves, and loses what the policy takes from the team.
+//! The team of a robot consists of the groups and names through which its creator had the rights in its list. So the
+//! robot stays when its creator leaves, and loses what the policy takes from the team. Each request must be allowed
+//! both by the robot's list and by a rule for its team.
 
 use super::{Allowed, PREFIX};
 use crate::{

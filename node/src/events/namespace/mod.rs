@@ -1,6 +1,7 @@
 //! The webhooks of namespaces. They get the events of their namespace's activity (`metadata::state::activity`).
 //!
-//! `words` describes an event, `request` checks a receiver and sends to it, and `worker` sends all events from the leader.
+//! `words` describes an event, `request` checks a receiver and sends to it, and `worker` sends all events from the
+//! leader. Each webhook is a cursor in the activity, and has a task of its own.
 
 mod request;
 mod words;

@@ -1,5 +1,11 @@
-//! Requests to the web page (`ui`) and to its API (`api`). Both read and change through [`Call`], so they say the same. They differ
-//! in the format, and in the credentials: only the page reads the cookie, and only the API reads `Authorization`.
+//! Requests to the web page (`ui`) and to its API (`api`). Both read and change through [`Call`], so they say the same.
+//! They differ in the format, and in the credentials: only the page reads the cookie, and only the API reads
+//! `Authorization`.
+//!
+//! A request passes a barrier, has its login checked, and gets one answer from `registry::browse`. The API sends that
+//! value as JSON, and `web` shows it as HTML. Operators get the same answers (`operator::images`). The pages of owners
+//! and admins only call operations. The charts of the overview come from `metadata::state::usage_days`, which apply
+//! writes with pushes and with the counts of pulls.
 
 mod admin;
 pub(super) mod api;

@@ -1,8 +1,15 @@
-//! Changes the cluster's membership. One task per node makes all changes, and only while the node is the leader. In openraft,
-//! concurrent changes could interleave and leave a joint membership behind.
+//! Changes the cluster's membership. One task per node makes all changes, and only while the node is the leader. In
+//! openraft, concurrent changes could interleave and leave a joint membership behind.
 //!
-//! A new disk joins as a learner with a new node id. `seats` has the rules by which learners become voters. Operators can request
-//! changes from any node, which forwards them to the leader.
+//! A new disk joins as a learner with a new node id. `seats` has the rules by which learners become voters. Operators
+//! can request changes from any node, which forwards them to the leader.
+//!
+//! A failure is only noticed after 1.5 s, so the leader asks the future voters once more right before a change. A voter
+//! that shuts down gracefully gives its seat to a learner and becomes a learner itself, so it returns without a
+//! command. Nodes tell each other their zones in their answers.
+//!
+//! A member is removed if it is silent and a new disk has its address, or if it is a learner that has been silent for
+//! `cluster.forgetafter`. Only operators remove other members (`operator::nodes`).
 
 mod seats;
 

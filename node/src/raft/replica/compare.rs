@@ -1,10 +1,15 @@
-//! Compares running nodes with each other: the hashes of their histories, and their last committed entries. `admission` does the
-//! same for a starting node.
+//! Compares running nodes with each other: the hashes of their histories, and their last committed entries. `admission`
+//! does the same for a starting node.
 //!
-//! The majority is right: a node with a different history stops and joins as a new node. Nodes that differ accept no calls from each
-//! other, and serve nothing until a majority has decided. Without a recent agreement, no objects are deleted from the store.
+//! The majority is right: a node with a different history stops and joins as a new node. Nodes that differ accept no
+//! calls from each other, and serve nothing until a majority has decided. Without a recent agreement, no objects are
+//! deleted from the store.
 //!
-//! The answers also show if nodes can reach each other: a leader's heartbeats may arrive although its own port does not respond.
+//! The answers also show if nodes can reach each other: a leader's heartbeats may arrive although its own port does not
+//! respond.
+//!
+//! Nodes compare twice a second, and an agreement counts for four ticks. `raft/tests/divergence.rs` checks these rules
+//! for every order of steps.
 
 mod agreement;
 pub(crate) mod committed;

@@ -1,11 +1,18 @@
 //! Checks of a starting node before it votes. openraft trusts the local disk, but that can be an old copy.
 //!
-//! The node asks all others. It adopts the highest vote that any of them knows, because it may have given that vote before. It also
-//! remembers the last entry that any of them knows to be committed. It does not campaign while it lacks this entry, and gives no
-//! vote to a candidate that lacks it. So entries that an old disk had acknowledged are not lost as long as one node has them.
+//! The node asks all others. It adopts the highest vote that any of them knows, because it may have given that vote
+//! before. It also remembers the last entry that any of them knows to be committed. It does not campaign while it lacks
+//! this entry, and gives no vote to a candidate that lacks it. So entries that an old disk had acknowledged are not
+//! lost as long as one node has them.
 //!
-//! If the cluster has no leader, all disks may be old. The node then also asks the archive (`witness`). If no node has the last
-//! archived entry, one of them completes its log from the archive, and passes the entries on as the leader.
+//! If the cluster has no leader, all disks may be old. The node then also asks the archive (`witness`). If no node has
+//! the last archived entry, one of them completes its log from the archive, and passes the entries on as the leader.
+//! The waiting node with the best log does this before openraft starts, and creates new secrets. A node whose committed
+//! entries differ from the archive waits for an operator.
+//!
+//! A node waits 2 s for silent nodes, or 10 s before it completes its log from the archive. `raft/tests/old_disks.rs`
+//! checks the rules for votes in every order of steps, and `stores/ownership/model.rs` those for the archive and the
+//! store.
 
 use super::discovery;
 use crate::raft::{

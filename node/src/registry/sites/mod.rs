@@ -1,5 +1,18 @@
-//! The requests of `site.proto`. A replication rule sends them to both of its ends, so the same code answers for this site and for
-//! the other one.
+//! The requests of `site.proto`. A replication rule sends them to both of its ends, so the same code answers for this
+//! site and for the other one.
+//!
+//! The state of each site has three things (`metadata::state::sites`):
+//!
+//! - A **pairing** has the site's role and an epoch. Apply refuses the pushes of clients at a standby, and the changes
+//!   of a rule with another epoch. So a planned move can wait for the last push (`pairing`).
+//! - A replica **holds** everything that a pairing names, until a comparison releases what the home lacks. So nothing
+//!   is removed while the home is silent.
+//! - A **tombstone** has the time of a removal at the site that decided it, and stays if the content returns. A site
+//!   that has both the content and the tombstone has undone the removal; one that has only the content has missed it.
+//!
+//! `admission` alone decides who may pair a site or report its use, and the leader ends the pairings of accounts that
+//! no longer may (`replication::review`). If a change of a pairing would end a replica's hold and let retention remove
+//! something, collection is paused first (`takeover`). Only `replication forget` needs no pause.
 
 mod access;
 pub(crate) mod admission;

@@ -1,7 +1,12 @@
-//! Archive of the metadata in the blob store, so that the store alone is enough to restore the registry (`docs/backup.md`).
+//! Archive of the metadata in the blob store, so that the store alone is enough to restore the registry
+//! (`docs/backup.md`).
 //!
-//! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. The `archiver` keeps the archive of a
-//! store up to date. `restore` has the steps of a restore, and `lineage` links the archives of a registry. Read `format` next.
+//! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. The `archiver` keeps
+//! the archive of a store up to date. `restore` has the steps of a restore, and `lineage` links the archives of a
+//! registry. Read `format` next.
+//!
+//! The archive has committed log entries and snapshots of the state, without secrets. In the secondary store, an entry
+//! is archived only after its objects were copied (`secondary::copier`). So every archived moment has its blobs.
 
 mod archiver;
 pub(crate) mod drill;

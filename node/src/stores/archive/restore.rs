@@ -1,12 +1,19 @@
 //! Restores the metadata of a cluster from its archive, in these steps:
 //!
-//! 1. [`Source::load`] reads the newest snapshot before the moment, and the log after it. Damage is found here, before anything
-//!    changes.
-//! 2. [`Successor::announce`] makes a new cluster the owner of the blob store. The old cluster notices this within seconds, and then
-//!    refuses all changes (`ownership`).
+//! 1. [`Source::load`] reads the newest snapshot before the moment, and the log after it. Damage is found here, before
+//!    anything changes.
+//! 2. [`Successor::announce`] makes a new cluster the owner of the blob store. The old cluster notices this within
+//!    seconds, and then refuses all changes (`ownership`).
 //! 3. [`Source::advance`] reads what the old cluster has archived since.
-//! 4. [`Successor::take`] hands the state to the new cluster, and begins its archive. After an interruption before the end of this
-//!    step, the next restore finds the old archive through `lineage`.
+//! 4. [`Successor::take`] hands the state to the new cluster, and begins its archive. After an interruption before the
+//!    end of this step, the next restore finds the old archive through `lineage`.
+//!
+//! The leader reads the marker after each write to the archive. So if clients wait for the archive (`backup.sync`), the
+//! old cluster confirms no change after step 2 that step 3 could miss. `metadata::state::recovery` changes the state in
+//! step 4.
+//!
+//! `flotilla restore` runs these steps. So does a node with an empty data directory that would otherwise form a new
+//! cluster, if it may take the store (`ownership::origin`).
 
 use super::{
     format::Place,

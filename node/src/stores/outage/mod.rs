@@ -1,8 +1,14 @@
 //! Keeps pulls going without a leader, and keeps clients away from a node that lacks the cluster's blob store
 //! (`docs/outages.md`).
 //!
-//! `rules` decides if a node without a leader serves. Its `evidence` comes from a `search` for the leader's `heartbeat` and for the
-//! `newest` state, in both stores. `sharing` compares the primary stores of the nodes. Requests see the results through a `gate`.
+//! `rules` decides if a node without a leader serves. Its `evidence` comes from a `search` for the leader's `heartbeat`
+//! and for the `newest` state, in both stores. `sharing` compares the primary stores of the nodes. Requests see the
+//! results through a `gate`.
+//!
+//! The node decides four times a second, also before Raft has started. Before it serves, it applies the newer committed
+//! entries to an overlay in memory, which the gate gives to requests. A decision to serve ends after 2 s, or as soon as
+//! Raft applies an entry. The gate also holds back changes of the content until the node has proven that it shares the
+//! store of the cluster.
 
 mod evidence;
 mod gate;

@@ -1,8 +1,13 @@
 //! Keeps a copy of everything in the secondary store, and makes it the primary on request (`docs/second-store.md`).
 //!
-//! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and an archiver
-//! follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` works in the other direction. `commands` has the
-//! requests of operators, and `status` what they see. Read `session` next.
+//! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and
+//! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` works in the other
+//! direction. `commands` has the requests of operators, and `status` what they see. Read `session` next.
+//!
+//! A switch is one write of a marker (`roles::rules`). The new generation then goes through the log, which makes all
+//! nodes read the markers. Uploads that began earlier may still write to the old store. Pulls find such objects there,
+//! and the copier brings them to the new one. A new primary is marked as unchecked until the leader has looked for all
+//! objects. After a loss, no manifest is accepted until the leader knows which blobs are in neither store.
 
 mod claim;
 mod commands;

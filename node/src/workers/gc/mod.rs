@@ -1,8 +1,15 @@
-//! Garbage collection: deletes what nothing references. `docs/ARCHITECTURE.md`, "A collection", describes the steps.
+//! Garbage collection: deletes what nothing references. `docs/gc-design.md` has the rules, the workers and the proofs.
 //!
-//! Each worker reads a queue of the state, selects items in a pure function, and proposes one bounded change or sends one bounded
-//! request to the store. Apply checks every item again, and all effects are safe to repeat: a worker may stop at any point, and
-//! two may run at once. What a worker remembers between passes only saves work.
+//! 1. `Collect` removes links that have no references and whose leases have ended. A blob without links is removed, and
+//!    its objects are condemned.
+//! 2. `SweepManifests` reviews manifests that lost an index or their subject, and removes those that nothing holds. The
+//!    tags of cosign go with their image (`metadata::state::signatures`).
+//! 3. `StartDelete` moves condemned objects to `Deleting` after a delay, and the nodes delete them from the store.
+//! 4. Objects that were never recorded are found by a sweep of the hour in which their upload began.
+//!
+//! Each worker reads a queue of the state, selects items in a pure function, and proposes one bounded change or sends
+//! one bounded request to the store. Apply checks every item again, and all effects are safe to repeat: a worker may
+//! stop at any point, and two may run at once. What a worker remembers between passes only saves work.
 
 mod delete;
 mod heal;

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Measures what grows with a registry, for docs/scaling.md.
+# Measures what grows with a registry, for docs/benchmarks.md.
 #
 #   benches/scale.sh tags [COUNT...]  memory, disk, start, restore and join with this many tags (100000 and 1000000)
 #   benches/scale.sh blob [SIZE]      peak memory during the push and the pull of one blob (20GiB), on MinIO (FLOTILLA_MINIO)

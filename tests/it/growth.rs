@@ -1,4 +1,4 @@
-//! A registry that grows and shrinks. `costs` has the measurements of `docs/scaling.md`.
+//! A registry that grows and shrinks. `costs` has the measurements of `docs/benchmarks.md`.
 
 use crate::access::apply;
 use flotilla_tests::{

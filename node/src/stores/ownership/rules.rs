@@ -1,4 +1,4 @@
-//! Rules for using and taking a blob store, as pure functions. `docs/backup.md` has these rules as a table, and `model` checks them.
+//! Rules for using and taking a blob store, as pure functions. `docs/store-ownership.md` has these rules as a table, and `model` checks them.
 //!
 //! Silence proves nothing: an owner that does not answer may only have lost its way to the store.
 

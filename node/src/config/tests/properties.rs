@@ -115,17 +115,14 @@ fn accepted() -> impl Strategy<Value = Value> {
         true => serde_json::json!({"storage": {"s3": {"bucket": "b", "region": "r"}}}),
         false => serde_json::json!({"storage": {"filesystem": null}}),
     };
-    let mut pairs = Vec::new();
-    for key in key::all().filter(|key| !key.path.contains('*')) {
-        for value in values {
-            let (value, mut root) = (value::parse(value).unwrap(), base(key.path));
-            file(key.path, &value, &mut root);
-            if from_yaml(&root.to_string(), []).is_ok() {
-                pairs.push((key.path, value));
-            }
-        }
-    }
-    vec(select(pairs), 1..6).prop_map(move |pairs| {
+    let paths = Vec::from_iter(key::all().map(|key| key.path).filter(|path| !path.contains('*')));
+    let values = values.map(|text| value::parse(text).unwrap()).to_vec();
+    let pair = (select(paths), select(values)).prop_filter("it loads on its own", move |(path, value)| {
+        let mut root = base(path);
+        file(path, value, &mut root);
+        from_yaml(&root.to_string(), []).is_ok()
+    });
+    vec(pair, 1..6).prop_map(move |pairs| {
         let s3 = pairs.iter().map(|(path, _)| *path).find(|path| path.starts_with("storage.s3."));
         let mut root = base(s3.unwrap_or_default());
         pairs.iter().for_each(|(path, value)| file(path, value, &mut root));

@@ -203,7 +203,9 @@ async fn differences_are_found_and_followed(source: &Source, place: &Place, book
 
     let repeated = place.sh(&format!("{}; {} --yes", book.block("translate"), book.block("apply"))).await.unwrap();
     assert_has(&repeated, &["harbor-migration.1", &format!("- {ROBOT}"), "- robot$team-02+ci"]);
-    assert!(!repeated.contains("+ admins") && !repeated.contains("== namespace team-30"), "{repeated}");
+    let policy = fs::read_to_string(place.path("harbor-migration/policy.yml")).unwrap();
+    assert_eq!(policy.matches("@harbor-admins").count(), 2, "once as an admin, and in one rule: {policy}");
+    assert!(!repeated.contains("== namespace team-30"), "{repeated}");
     let found = refusal(place, book.block("verify")).await;
     assert!(of_rights.iter().all(|line| !found.contains(line)), "{found}");
 }

@@ -32,7 +32,7 @@ impl Proxies {
     /// list of hosts, domains and networks to contact directly. Hosts and domains may have a port, and `*` stands for all.
     pub fn new(http: &str, https: &str, except: &str) -> Self {
         let exceptions = except.split(',').filter_map(Exception::parse).collect();
-        Self(Arc::new((Matcher::builder().http(escaped(http)).https(escaped(https)).build(), exceptions)))
+        Self(Arc::new((Matcher::builder().http(escaped(http)).https(escaped(https)).build_lossy(), exceptions)))
     }
 
     /// Reads the variables `http_proxy`, `https_proxy`, `all_proxy` and `no_proxy`, in lower or upper case.

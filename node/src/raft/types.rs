@@ -135,6 +135,9 @@ pub fn membership_to_wire(membership: &Membership) -> wire::Membership {
 pub fn membership_from_wire(membership: &wire::Membership) -> Result<Membership, Malformed> {
     let configs = membership.configs.iter().map(|config| config.ids.iter().copied().collect()).collect();
     let nodes = membership.nodes.iter().map(node_info_from_wire).collect::<Result<BTreeMap<_, _>, _>>()?;
+    if membership.configs.iter().any(|config| config.ids.is_empty()) {
+        return Err(Malformed("membership"));
+    }
     Membership::new(configs, nodes).map_err(|_| Malformed("membership"))
 }
 

@@ -444,6 +444,10 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
     if let Some((&id, old)) = known {
         tracing::info!(raft.node = id, "node {id} has moved from {} to {}", old.address, caller.address);
         replica.peers.place(id, &caller.address);
+        // The leader now reaches the caller, which it may need to settle.
+        if !is_settled(&metrics) {
+            return Ok(None);
+        }
         // A member that is listed at the new address has moved, too. It must not look as if a new disk had replaced it, so it
         // gets the old address until it announces its own.
         let others = members.nodes().filter(|(other, info)| **other != id && info.address == caller.address);
@@ -468,6 +472,9 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
 }
 
 /// True if this node leads, the last membership is committed, and the state contains all that earlier leaders have committed.
+///
+/// openraft adds or removes a single voter without a joint membership. That is only safe if every leader, also one of an older
+/// release, waits for this before it changes the voters.
 fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.state == ServerState::Leader
         && metrics.committed_membership_config.log_id() == metrics.membership_config.log_id()

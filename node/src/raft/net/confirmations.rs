@@ -1,8 +1,7 @@
 //! Proof for a read that this node still leads: a majority has answered appends or heartbeats that were sent after the read began.
 //!
-//! openraft 0.10.0-alpha.37 checks this too, but matches answers to requests by their log ids. An old answer then also counts for a
-//! later request without entries. So a leader that was paused and replaced can take the answers that waited in its sockets for
-//! new ones. Here, `network` matches them by their order in the stream.
+//! openraft checks this too, but `network::late` gives it late answers to earlier heartbeats, which it takes for new ones. Here,
+//! each answer counts only for its own request.
 
 use crate::raft::{quorum, types::Membership};
 use std::{

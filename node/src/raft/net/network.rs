@@ -34,8 +34,8 @@ use openraft::{
         RaftNetworkFactory,
     },
     raft::{
-        AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderError,
-        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError, TransferLeaderRequest,
+        TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
@@ -170,7 +170,7 @@ impl NetStreamAppend<TypeConfig> for Client {
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -217,7 +217,7 @@ impl NetStreamAppend<TypeConfig> for Client {
                         Err(status) => Err(this.error(ACTION, limit, &status)),
                     };
                     let stamp = open().pop_front();
-                    if let (Some((term, round)), Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) = (stamp, &answer) {
+                    if let (Some((term, round)), Ok(Ok(_) | Err(AppendError::Conflict { .. }))) = (stamp, &answer) {
                         this.confirmations.note(this.target, term, round);
                     }
                     // The stream ends after the first error or refusal.
@@ -239,7 +239,7 @@ impl NetVote<TypeConfig> for Client {
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteResult {
         let mut client = self.raft(Lane::Control)?;
         let call = client.pre_vote(vote_request_to_wire(&rpc));
-        vote_answer(&self.call(RPCTypes::Vote, option.soft_ttl(), call).await?)
+        vote_answer(&self.call(RPCTypes::PreVote, option.soft_ttl(), call).await?)
     }
 }
 
@@ -307,13 +307,13 @@ fn append_to_wire(request: &AppendEntriesRequest<TypeConfig>, standing: &Standin
     }
 }
 
-fn append_answer(answer: &wire::AppendResponse) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+fn append_answer(answer: &wire::AppendResponse) -> Result<AppendResult<TypeConfig>, RpcError> {
     use wire::append_response::Result as Answer;
     Ok(match answer.result.as_ref().ok_or(Malformed("answer to an append"))? {
         Answer::Matching(id) => Ok(Some(log_id_from_wire(id))),
         Answer::MatchingNothing(_) => Ok(None),
-        Answer::Conflict(id) => Err(StreamAppendError::Conflict(log_id_from_wire(id))),
-        Answer::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote_from_wire(Some(vote))?)),
+        Answer::Conflict(id) => Err(AppendError::Conflict { log_id: log_id_from_wire(id), hint: None }),
+        Answer::HigherVote(vote) => Err(AppendError::HigherVote(vote_from_wire(Some(vote))?)),
     })
 }
 
@@ -321,7 +321,7 @@ fn vote_request_to_wire(request: &VoteRequest<TypeConfig>) -> wire::VoteRequest 
     wire::VoteRequest {
         vote: Some(vote_to_wire(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_wire),
-        leader_transfer: request.leadership_transfer,
+        leader_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 

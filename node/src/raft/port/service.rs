@@ -32,9 +32,7 @@ use futures_util::{
 use openraft::{
     EntryPayload,
     async_runtime::watch::WatchReceiver as _,
-    raft::{
-        AppendEntriesRequest, StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse,
-    },
+    raft::{AppendEntriesRequest, AppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest, VoteResponse},
 };
 use std::{
     convert::Infallible,
@@ -158,7 +156,12 @@ impl Peer {
         let request = request.into_inner();
         let last_log_id = request.last_log_id.as_ref().map(log_id_from_wire);
         let mut candidate = VoteRequest::<TypeConfig>::new(vote_from_wire(request.vote.as_ref())?, last_log_id);
-        candidate.leadership_transfer = request.leader_transfer;
+        if request.leader_transfer {
+            // The message does not name the leader that hands over. Its term is the one before the candidate's.
+            let ours = replica.raft.metrics().borrow_watched().vote;
+            let is_next = ours.leader_id.term.checked_add(1) == Some(candidate.vote.leader_id.term);
+            candidate.leadership_transfer_from = is_next.then_some(ours);
+        }
         let answer: VoteResponse<TypeConfig> = if !replica.agreement.committed().admits(last_log_id) {
             // The candidate lacks entries known to be committed. With intact disks, it would not win the election anyway.
             let vote = replica.raft.metrics().borrow_watched().vote;
@@ -205,7 +208,7 @@ impl Raft for Peer {
         let answers = replica.raft.stream_append(requests).map(move |answer| {
             let answer = answer.map_err(unavailable)?;
             // A sender that gets a higher vote in the answer is not the leader.
-            if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+            if !matches!(answer, Err(AppendError::HigherVote(_))) {
                 replica.hear();
             }
             Ok(append_response(answer))
@@ -400,13 +403,13 @@ fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> 
     Ok(request)
 }
 
-fn append_response(answer: Result<Option<LogId>, StreamAppendError<TypeConfig>>) -> wire::AppendResponse {
+fn append_response(answer: Result<Option<LogId>, AppendError<TypeConfig>>) -> wire::AppendResponse {
     use wire::append_response::Result as Answer;
     let result = match answer {
         Ok(Some(id)) => Answer::Matching(log_id_to_wire(&id)),
         Ok(None) => Answer::MatchingNothing(true),
-        Err(StreamAppendError::Conflict(id)) => Answer::Conflict(log_id_to_wire(&id)),
-        Err(StreamAppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
+        Err(AppendError::Conflict { log_id: id, .. }) => Answer::Conflict(log_id_to_wire(&id)),
+        Err(AppendError::HigherVote(vote)) => Answer::HigherVote(vote_to_wire(&vote)),
     };
     wire::AppendResponse { result: Some(result) }
 }

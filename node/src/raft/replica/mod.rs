@@ -38,7 +38,11 @@ use crate::{clock, telemetry::Throttle};
 use archive::Archived;
 use compare::{Agreement, LATELY};
 use opened::Opened;
-use openraft::{Instant as _, ServerState, async_runtime::watch::WatchReceiver as _, errors::Fatal};
+use openraft::{
+    Instant as _, ServerState,
+    async_runtime::watch::WatchReceiver as _,
+    errors::{Fatal, RaftError},
+};
 use propose::LargeTurn;
 use std::{
     sync::{
@@ -124,7 +128,7 @@ impl Replica {
         };
         let raft = Raft::new(me.node_id, Arc::new(config), network, log.clone(), machine).await;
         let raft = raft.map_err(|error| match error {
-            Fatal::StorageError(error) => Error::damaged("log and state", error),
+            RaftError::Fatal(Fatal::StorageError(error)) => Error::damaged("log and state", error),
             error => Error::Raft(error.to_string()),
         })?;
         let (started, heard_ms) = (Instant::now(), AtomicU64::new(0));

@@ -49,17 +49,17 @@ impl StateFile {
 }
 
 impl redb::StorageBackend for StateFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.file.metadata()?.len().min(self.length.load(Ordering::Relaxed)))
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(out, offset)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
     }
 
     /// Truncating the file also releases the space reserved beyond its end, which a full disk may not give back. There the file
     /// keeps its length. At the next start, redb accepts this, as after a crash before the truncation.
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), redb::BackendError> {
         self.length.store(length, Ordering::Relaxed);
         if length <= self.file.metadata()?.len() && self.free().is_ok_and(|free| free < self.free_min) {
             return Ok(());
@@ -71,12 +71,12 @@ impl redb::StorageBackend for StateFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.file.sync_data()
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
+        Ok(self.file.sync_data()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.file.write_all_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
+        Ok(self.file.write_all_at(data, offset)?)
     }
 }
 

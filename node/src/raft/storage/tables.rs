@@ -274,8 +274,8 @@ impl ReadTables {
     }
 
     /// All pairs in ascending order, as stored: the values still have their checksums.
-    pub(crate) fn iter(&self) -> io::Result<redb::Range<'static, &'static [u8], &'static [u8]>> {
-        self.table.range::<&[u8]>(..).map_err(io_error)
+    pub(crate) fn iter(&self) -> io::Result<redb::OwnedRange<&'static [u8], &'static [u8]>> {
+        self.table.range_owned(..).map_err(io_error)
     }
 }
 
@@ -290,9 +290,7 @@ impl Tables for ReadTables {
 
     fn keys(&self, start: &[u8], end: &[u8], visit: &mut dyn FnMut(&[u8]) -> bool) -> Result<(), TablesError> {
         let began = Instant::now();
-        for (number, pair) in
-            self.note(self.table.range::<&[u8]>(start.min(end)..end).map_err(tables_error))?.enumerate()
-        {
+        for (number, pair) in self.note(self.table.range(start.min(end)..end).map_err(tables_error))?.enumerate() {
             if (number + 1) % KEYS_PER_TURN == 0 && began.elapsed() < YIELDING_MAX {
                 std::thread::yield_now();
             }
@@ -411,7 +409,7 @@ fn scan(
     if start >= end {
         return Ok(pairs);
     }
-    for pair in table.range::<&[u8]>(start..end).map_err(tables_error)?.take(limit) {
+    for pair in table.range(start..end).map_err(tables_error)?.take(limit) {
         let (key, value) = pair.map_err(tables_error)?;
         let value = unseal(key.value(), value.value()).map_err(tables_error)?;
         pairs.push((key.value().to_vec(), value.to_vec()));

@@ -10,7 +10,6 @@ use crate::{
 };
 use flotilla_proto::wire::cluster::{self as wire, read_index_response::Result as Answer};
 use futures_util::poll;
-use openraft::ReadPolicy;
 use std::{collections::BTreeSet, io, pin::pin, sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _},
@@ -131,10 +130,9 @@ async fn answers_from_before_a_read_do_not_confirm_it() {
     }
     requests.send_replace(addresses.clone().into());
     let raft = &store.host.parts().unwrap().replica.raft;
-    let (mut barrier, mut by_openraft) =
-        (pin!(store.barrier(soon())), pin!(raft.get_read_linearizer(ReadPolicy::ReadIndex)));
+    let mut barrier = pin!(store.barrier(soon()));
     // By then, the barrier relies on heartbeats.
-    assert!(tokio::time::timeout(HELD, &mut barrier).await.is_err() && poll!(&mut by_openraft).is_pending());
+    assert!(tokio::time::timeout(HELD, &mut barrier).await.is_err());
     raft.with_raft_state(|_| ()).await.unwrap();
 
     // The first answer commits the change. The leader tells this to the second follower, in a request without entries.
@@ -142,9 +140,6 @@ async fn answers_from_before_a_read_do_not_confirm_it() {
     change.await.unwrap();
     assert!(holds(store, 1));
     answers.send_replace(BTreeSet::new());
-    let _ = by_openraft
-        .await
-        .expect("openraft takes the second answer for a new one; if it no longer does, remove `confirmations`");
     let early = tokio::time::timeout(HELD, &mut barrier).await;
     assert!(early.is_err(), "the read has passed with old answers: {early:?}");
     requests.send_replace(BTreeSet::new());

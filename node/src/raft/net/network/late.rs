@@ -8,7 +8,7 @@ use crate::raft::{
 use futures_util::{FutureExt as _, future::BoxFuture, stream};
 use openraft::{
     network::RPCTypes,
-    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult, VoteRequest},
+    raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest},
 };
 use parking_lot::Mutex;
 use std::time::Duration;
@@ -20,13 +20,10 @@ const HEARTBEAT_MAX: Duration = Duration::from_secs(4);
 
 /// Late answer to a heartbeat, with the vote of the leader that sent it.
 #[derive(Default)]
-pub(super) struct Answer(Mutex<Option<(Vote, StreamAppendResult<TypeConfig>)>>);
+pub(super) struct Answer(Mutex<Option<(Vote, AppendResult<TypeConfig>)>>);
 
 impl Answer {
-    fn replace(
-        &self,
-        new: Option<(Vote, StreamAppendResult<TypeConfig>)>,
-    ) -> Option<(Vote, StreamAppendResult<TypeConfig>)> {
+    fn replace(&self, new: Option<(Vote, AppendResult<TypeConfig>)>) -> Option<(Vote, AppendResult<TypeConfig>)> {
         std::mem::replace(&mut self.0.lock(), new)
     }
 }
@@ -38,7 +35,7 @@ impl Client {
         &self,
         request: &AppendEntriesRequest<TypeConfig>,
         limit: Duration,
-    ) -> Result<StreamAppendResult<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         const ACTION: RPCTypes = RPCTypes::AppendEntries;
         let (mut client, vote) = (self.raft(Lane::Control)?, request.vote);
         let request = append_to_wire(request, &self.standing);
@@ -47,7 +44,7 @@ impl Client {
             let mut answers = client.append(stream::iter([request])).await?.into_inner();
             let answer = answers.message().await?.ok_or_else(|| Status::unavailable("it has refused the heartbeat"))?;
             let answer = append_answer(&answer);
-            if matches!(answer, Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) {
+            if matches!(answer, Ok(Ok(_) | Err(AppendError::Conflict { .. }))) {
                 confirmations.note(target, vote.leader_id.term, round);
             }
             // A stream that is dropped before its end is reset.
@@ -63,7 +60,7 @@ impl Client {
         let late = self.late.clone();
         linger(call, HEARTBEAT_MAX, move |answer| {
             // A conflict is about the log at the time of its request. The next append finds it again.
-            if let Ok(Ok(answer @ (Ok(_) | Err(StreamAppendError::HigherVote(_))))) = answer {
+            if let Ok(Ok(answer @ (Ok(_) | Err(AppendError::HigherVote(_))))) = answer {
                 late.replace(Some((vote, answer)));
             }
         });

@@ -20,7 +20,7 @@ use flotilla_proto::wire::{
 };
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message as _;
-use redb::ReadableDatabase as _;
+use redb::{ReadableDatabase as _, ReadableTable as _};
 use std::{fs::File, io, os::unix::fs::FileExt as _, path::Path};
 
 /// An open state file; by default, the state before the first entry.
@@ -76,7 +76,7 @@ impl State {
         let old = old.begin_read().map_err(io_error)?.open_table(METADATA).map_err(io_error)?;
         let txn = new.begin_write(false)?;
         let mut tables = WriteTables::new(&txn)?;
-        for pair in old.range::<&[u8]>(..).map_err(io_error)? {
+        for pair in old.range(..).map_err(io_error)? {
             let (key, value) = pair.map_err(io_error)?;
             tables.put(key.value(), value.value()).map_err(io::Error::other)?;
         }
@@ -108,11 +108,11 @@ impl Untouched {
 }
 
 impl redb::StorageBackend for Untouched {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(self.changes().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let end = offset + out.len() as u64;
         let stored = self.file.metadata()?.len().clamp(offset, end) - offset;
         let (within, beyond) = out.split_at_mut(stored as usize);
@@ -128,16 +128,16 @@ impl redb::StorageBackend for Untouched {
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), redb::BackendError> {
         self.changes().length = length;
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         self.changes().writes.push((offset, data.to_vec()));
         Ok(())
     }

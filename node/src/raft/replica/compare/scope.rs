@@ -38,7 +38,7 @@ impl Scope {
         membership: &StoredMembership,
         last_round: &BTreeMap<u64, Heard>,
     ) -> BTreeSet<u64> {
-        let learners = || membership.membership().learner_ids();
+        let learners = || membership.membership().non_write_voter_ids();
         let is_learner = learners().any(|id| id == me);
         let a_voter_serves = membership.voter_ids().filter_map(|id| last_round.get(&id)).any(|it| it.answer.serves);
         let is_in_demand = self.last_demand.lock().is_some_and(|at| at.elapsed() < DEMAND_LIFE);

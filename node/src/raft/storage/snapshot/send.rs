@@ -79,7 +79,7 @@ impl SnapshotView {
 /// Messages of one transfer. Ends after the footer or the first error.
 pub struct Chunks {
     header: Option<SnapshotHeader>,
-    pairs: redb::Range<'static, &'static [u8], &'static [u8]>,
+    pairs: redb::OwnedRange<&'static [u8], &'static [u8]>,
     /// Pair that did not fit into the previous frame.
     left_over: Vec<u8>,
     /// `None` once the footer has been returned.

@@ -12,7 +12,7 @@ use openraft::{
     OptionalSend, RaftNetworkFactory, SnapshotPolicy,
     errors::{RPCError, ReplicationClosed, StreamingError, Unreachable},
     network::{RPCOption, RaftNetworkV2},
-    raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse},
+    raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse},
     storage::RaftLogStorage as _,
     type_config::alias::SnapshotOf,
 };
@@ -41,7 +41,7 @@ impl RaftNetworkV2<TypeConfig> for Nobody {
         &mut self,
         _rpc: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         Err(nobody().into())
     }
 

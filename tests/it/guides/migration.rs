@@ -48,7 +48,8 @@ async fn a_node_alone_becomes_a_cluster_of_three() {
         (said.matches("becomes a voter").count() == 2).then_some(())
     })
     .await;
-    nodes.remove(0).stopped().await;
+    // Its folder has the store of all three, so it must not be dropped.
+    let _first = nodes.remove(0).stopped().await;
     wait_for("a push without the first node", LIMIT, || async {
         nodes[0].client().push_image("team/app", "v2", "cluster").await.ok()
     })

@@ -116,6 +116,18 @@ impl Shared {
         (!lost.exists()).then(|| Error::unavailable(context()))
     }
 
+    /// Creates a folder for objects, unless the store was unmounted or moved away. Objects that were written in its place would be
+    /// gone when it comes back. A store that has lost only its marker still takes them.
+    fn create_folder(&self, folder: &Path) -> io::Result<()> {
+        let has_lost_marker = self.marked.load(Ordering::Relaxed) && !self.root.join(MARKER).exists();
+        let mut below_root = folder.ancestors().take_while(|ancestor| *ancestor != self.root);
+        if has_lost_marker && !below_root.any(Path::exists) {
+            return Err(io::Error::other(format!("{MARKER} is missing: check that the directory is mounted")));
+        }
+
+        self.folders.create(folder)
+    }
+
     fn read_marker(&self) -> Result<Option<Bytes>, Error> {
         let path = self.root.join(MARKER);
         match self.afresh(&path, Path::metadata) {

@@ -103,7 +103,7 @@ impl Shared {
             let (from, to) = (self.path(from), self.path(to));
             let folder = to.parent().unwrap_or(&self.root).to_owned();
             if !folders.contains(&folder) {
-                self.folders.create(&folder).map_err(|error| failed(&folder, error))?;
+                self.create_folder(&folder).map_err(|error| failed(&folder, error))?;
             }
             // A hard link to a symbolic link would be one itself.
             let file = if from.is_symlink() { from.canonicalize() } else { Ok(from.clone()) };

@@ -107,6 +107,35 @@ async fn a_directory_that_went_away_loses_no_objects() {
 }
 
 #[tokio::test]
+async fn nothing_is_written_in_place_of_a_directory_that_went_away() {
+    let root = tempfile::tempdir().unwrap();
+    let store = store(root.path()).await;
+    store.write_marker(Bytes::from_static(b"{}")).await.unwrap();
+    let write_in_hour = async |hour| {
+        let mut writer = store.writer(Key::new("c", "i", hour, "session", "boot", 0).unwrap()).await?;
+        writer.write(Bytes::from_static(b"bytes")).await?;
+        writer.finish().await
+    };
+    write_in_hour(1).await.unwrap();
+
+    let place = root.path().join("store");
+    let away = root.path().join("away");
+    fs::rename(&place, &away).unwrap();
+    assert!(matches!(write_in_hour(2).await, Err(Error::Unavailable { .. })));
+    assert!(!place.exists());
+
+    // An empty mount point.
+    fs::create_dir(&place).unwrap();
+    assert!(matches!(write_in_hour(3).await, Err(Error::Unavailable { .. })));
+    assert_eq!(fs::read_dir(&place).unwrap().count(), 0);
+
+    fs::rename(&away, &place).unwrap();
+    write_in_hour(4).await.unwrap();
+    fs::remove_file(place.join(MARKER)).unwrap();
+    write_in_hour(5).await.expect("only the marker is missing");
+}
+
+#[tokio::test]
 async fn registry_2_layout_is_recognized() {
     let root = tempfile::tempdir().unwrap();
     let store = store(root.path()).await;

@@ -302,7 +302,7 @@ impl Target {
         let mut created = create(&self.temporary);
         for _ in 0..3 {
             if created.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
-                self.shared.folders.create(self.path.parent().expect("a key has folders"))?;
+                self.shared.create_folder(self.path.parent().expect("a key has folders"))?;
                 created = create(&self.temporary);
             }
         }

@@ -131,9 +131,15 @@ impl Drop for Dockerd {
         self.process.signal(rustix::process::Signal::TERM);
         for _ in 0..200 {
             if !self.process.is_running() {
-                return;
+                break;
             }
             std::thread::sleep(Duration::from_millis(50));
+        }
+
+        // After a container on the host's network, the engine leaves this mounted, and so its folder could not be removed.
+        let host_network = self.dir.path().join("exec/netns/default");
+        if host_network.exists() {
+            _ = Command::new("umount").arg(host_network).output();
         }
     }
 }

@@ -90,10 +90,12 @@ fn keys(config: &config::S3, transport: Transport, region: Region) -> Keys {
 /// Converts `regionendpoint` to a URL. If it has no scheme, `secure` selects `https` or `http`.
 fn endpoint(text: &str, secure: bool) -> String {
     let text = text.trim_end_matches('/');
-    match text.contains("://") {
-        true => text.to_owned(),
-        false => format!("{}://{text}", if secure { "https" } else { "http" }),
-    }
+    let default_scheme = if secure { "https" } else { "http" };
+    let (scheme, rest) = text.split_once("://").unwrap_or((default_scheme, text));
+
+    // The SDK appends the bucket's name to a path without a separator.
+    let end = if rest.contains('/') { "/" } else { "" };
+    format!("{scheme}://{rest}{end}")
 }
 
 #[cfg(test)]
@@ -105,5 +107,30 @@ mod tests {
         assert_eq!(endpoint("http://a:1/", true), "http://a:1");
         assert_eq!(endpoint("a:1", true), "https://a:1");
         assert_eq!(endpoint("a:1", false), "http://a:1");
+    }
+
+    #[tokio::test]
+    async fn the_path_of_an_endpoint_stays_apart_from_bucket_and_key() {
+        use aws_sdk_s3::presigning::PresigningConfig;
+
+        for (given, is_path_style, expected) in [
+            ("store.test", true, "https://store.test/images/key?"),
+            ("store.test/s3", true, "https://store.test/s3/images/key?"),
+            ("https://store.test/v1/s3/", true, "https://store.test/v1/s3/images/key?"),
+            ("store.test/s3", false, "https://images.store.test/s3/key?"),
+        ] {
+            let config = Config::builder()
+                .behavior_version(BehaviorVersion::latest())
+                .http_client(transport().unwrap())
+                .credentials_provider(Credentials::new("id", "secret", None, None, "test"))
+                .region(Region::new("us-east-1"))
+                .force_path_style(is_path_style)
+                .endpoint_url(endpoint(given, true));
+            let request = Client::from_conf(config.build()).get_object().bucket("images").key("key");
+
+            let life = PresigningConfig::expires_in(ATTEMPT).unwrap();
+            let signed = request.presigned(life).await.unwrap();
+            assert!(signed.uri().starts_with(expected), "{}", signed.uri());
+        }
     }
 }

@@ -4,9 +4,9 @@
 //! those about the pulls of its own clients, from a queue on its disk (`pulls`). `endpoint` sends a single event until
 //! it is accepted. Read `envelope` next. The webhooks that owners add are in `namespace`.
 //!
-//! Apply stores an event with each change of the content if `events.enabled` is set or there is an endpoint. The leader
-//! writes its event settings into the state, so all nodes store the same events. Any node answers readers of the feed,
-//! after a barrier (`operator::events`).
+//! Apply stores an event with each change of the content if `events.enabled` is set, or an endpoint or a replication rule
+//! with `to` needs it. The leader writes its event settings into the state, so all nodes store the same events. Any node
+//! answers readers of the feed, after a barrier (`operator::events`).
 //!
 //! An event describes the request that caused it. That description travels from the `Grant` through
 //! `MetadataStore::propose_for` into the log entry. Manifests, tags and the trash also record who changed them.

@@ -360,7 +360,7 @@ impl Check<'_> {
 pub fn diverged(index: u64) -> String {
     format!(
         "the disks and the archive have different histories, from entry {index} or earlier. Both are kept: to continue with the \
-         archive, run `flotillactl store yield` on every node; to continue with the disks, see docs/backup.md"
+         archive, run `flotillactl store yield` on every node; to continue with the disks, see docs/store-ownership.md"
     )
 }
 
@@ -371,7 +371,7 @@ fn obstacle(failure: Failure) -> Result<Wait, Error> {
         Failure::Archive(Unread::Away(reason)) => Ok(store_is_away(reason)),
         Failure::Archive(Unread::Lacks { reason, .. }) => Ok(Wait::because(format!(
             "the disks are older than the archive, and cannot be completed from it ({reason}): run `flotillactl store yield` on \
-             every node to restore the archive; see docs/backup.md"
+             every node to restore the archive; see docs/store-ownership.md"
         ))),
     }
 }

@@ -178,7 +178,7 @@ impl Ownership {
         let refused = |cause: String| {
             Refused(format!(
                 "the archive cannot be restored to its end ({cause}), so nothing was changed. To continue with the disks, stop all \
-                 nodes and run `flotilla recover --accept-loss --ignore-archive CONFIG` on one; see docs/backup.md"
+                 nodes and run `flotilla recover --accept-loss --ignore-archive CONFIG` on one; see docs/store-ownership.md"
             ))
         };
         let snapshot = archive

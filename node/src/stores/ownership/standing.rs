@@ -141,7 +141,7 @@ pub(super) fn displaced(other: &str) -> String {
     format!(
         "the blob store now belongs to cluster {other}. To take it back, stop that cluster and run `flotillactl store take`. If \
          that is this registry after a recovery or a restore, run `flotillactl store yield` on this node. Otherwise check that \
-         storage names the right bucket or directory; see docs/backup.md"
+         storage names the right bucket or directory; see docs/store-ownership.md"
     )
 }
 
@@ -149,7 +149,7 @@ pub(super) fn displaced(other: &str) -> String {
 pub(super) fn wrong_owner(place: &str, found: &Marker, ours: &Marker) -> String {
     format!(
         "{place} belongs to cluster {} (incarnation {}), the metadata to cluster {} (incarnation {}): check that storage names \
-         the right bucket or directory. If it does, and this data directory is outdated, see docs/backup.md",
+         the right bucket or directory. If it does, and this data directory is outdated, see docs/store-ownership.md",
         found.cluster_id, found.incarnation, ours.cluster_id, ours.incarnation
     )
 }

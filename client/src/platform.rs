@@ -1,4 +1,4 @@
-//! What differs between Linux, macOS and Windows. It is public only for `flotillactl`, and is no part of the stable API.
+//! The differences between Linux, macOS and Windows. This is public only for `flotillactl`, and is no part of the stable API.
 
 use std::{env, path::PathBuf};
 
@@ -60,6 +60,11 @@ mod unix {
         let mut options = OpenOptions::new();
         options.mode(0o600);
         options
+    }
+
+    /// Gives a file exactly this mode.
+    pub fn set_mode(path: &Path, mode: u32) -> io::Result<()> {
+        fs::set_permissions(path, Permissions::from_mode(mode))
     }
 
     /// A builder of temporary files and folders with this mode, less the umask.
@@ -167,6 +172,11 @@ mod windows {
     /// There are no modes: a new file is only as private as its folder.
     pub fn private_file() -> OpenOptions {
         OpenOptions::new()
+    }
+
+    /// Does nothing.
+    pub fn set_mode(_: &Path, _: u32) -> io::Result<()> {
+        Ok(())
     }
 
     /// Ignores the mode. By default, each user has a private folder for temporary files.

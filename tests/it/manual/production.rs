@@ -48,13 +48,13 @@ async fn start_nodes(book: &Book, place: &Place, minio: &Minio) -> Vec<Node> {
 
     let prepare = book.block("prepare").replace("node-", "127.0.0.").replace(".example", "");
     let prepare = format!("{prepare} --endpoint http://{}", minio.address());
-    place.sh(&prepare.replace("127.0.0.3", "host:5100")).await.expect_err("a host has no port");
-    place.sh(&prepare).await.unwrap();
+    let from_pipe = prepare.replace("--users htpasswd", "--users /dev/stdin");
+    place.sh(&format!("umask 077; cat htpasswd | {from_pipe}")).await.unwrap();
     place.sh(&prepare).await.expect_err("it must not replace the CA");
-    assert_eq!(
-        place.sh("cd cluster/127.0.0.2; echo $(stat -c %a node.key environment)").await.unwrap().trim(),
-        "600 600"
-    );
+
+    place.sh("cmp htpasswd cluster/127.0.0.3/htpasswd").await.unwrap();
+    let modes = "cd cluster/127.0.0.2; echo $(stat -c %a node.key environment config.yml htpasswd *.pem)";
+    assert_eq!(place.sh(modes).await.unwrap().trim(), "600 600 644 644 644 644");
     place.sh("cp cluster/127.0.0.1/htpasswd /etc/flotilla/").await.unwrap();
 
     let variables = book.block("environment").lines().map(|line| line.strip_suffix("=…").unwrap());

@@ -219,16 +219,16 @@ fn sign(issuer: KeyPair, key: &KeyPair, name: &str, hosts: Vec<String>, days: u3
     Ok(parameters.signed_by(key, &Issuer::new(authority(&issuer), issuer))?)
 }
 
-fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {
+pub(crate) fn check_hosts(hosts: &[String]) -> anyhow::Result<()> {
     for host in hosts {
         let is_valid = ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_ok();
-        ensure!(is_valid, "{host:?} is not a host name or IP address: write it without a port");
+        ensure!(is_valid, "{host:?} is not a host name or IP address: write it without a port, scheme or brackets");
     }
     Ok(())
 }
 
 /// Fails if the files of the CA, or files in another folder, could have this name.
-fn check_name(name: &str) -> anyhow::Result<()> {
+pub(crate) fn check_name(name: &str) -> anyhow::Result<()> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let is_taken = name == "ca" || name.starts_with("ca-");
     let is_valid = !name.is_empty() && !name.starts_with('.') && name.chars().all(is_plain);
@@ -276,7 +276,7 @@ fn certificate_of<'a>(key: &KeyPair, trusted: &'a str, ca_file: &Path) -> anyhow
     })
 }
 
-fn read(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
     text::read(path, text::FILE_BYTES_MAX).with_context(|| format!("cannot read {}", path.display()))
 }
 

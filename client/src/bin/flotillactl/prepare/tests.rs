@@ -1,0 +1,82 @@
+//! Modes, pipes and a running cluster are tested with the steps of `docs/production.md`.
+
+use super::*;
+use clap::{Command, FromArgMatches as _};
+use tempfile::TempDir;
+
+fn folder_with_inputs() -> TempDir {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("users"), "ann:$2y$04$hash\n").unwrap();
+    fs::write(folder.path().join("keys"), "\u{feff}export ID=a\r\nSECRET=export b").unwrap();
+    folder
+}
+
+/// The `words` are separated by commas, and `@` stands for the folder.
+fn prepare(folder: &TempDir, words: &str) -> anyhow::Result<()> {
+    let all = format!("prepare,@/out,--bucket=images,--region=north,--users=@/users,{words}");
+    let all = all.split(',').map(|word| word.replace("@/", &format!("{}/", folder.path().display())));
+    let command = Arguments::augment_args(Command::new("prepare")).args_override_self(true);
+    run(&Arguments::from_arg_matches(&command.try_get_matches_from(all)?)?)
+}
+
+fn written(folder: &TempDir, file: &str) -> String {
+    fs::read_to_string(folder.path().join("out").join(file)).expect(file)
+}
+
+#[test]
+fn bad_input_is_refused_and_leaves_nothing() {
+    let folder = folder_with_inputs();
+    for (words, reason) in [
+        ("a,b", "1, 3, 5 or 7"),
+        ("a,b,A.", "named twice"),
+        ("::1,b,0::1", "named twice"),
+        ("../a", "not a host name"),
+        ("a:5100", "not a host name"),
+        ("*.example", "one machine"),
+        ("0.0.0.0", "one machine"),
+        ("pki", "folder of the CA"),
+        ("a=zone a", "one word"),
+        ("a,--bucket=arn:aws:s3:::images", "not the name of a bucket"),
+        ("a,--second-bucket=images", "of its own"),
+        ("a,--region=", "not a region"),
+        ("a,--endpoint=minio:9000", "like https://"),
+        ("a,--endpoint=http://id:secret@minio", "--environment"),
+        ("a,--balancer=proxy.example", "IP address or a network"),
+        ("a,--users=@/keys", "no user who could log in"),
+    ] {
+        let error = prepare(&folder, words).expect_err(words).to_string();
+        assert!(error.contains(reason), "{words}: {error}");
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2, "{words}");
+    }
+}
+
+#[test]
+fn keys_are_named_after_their_hosts() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "node-2.example,node-1.example.,10.0.0.1,fd00::1,reg.a.example,reg.b.example,ca-1").unwrap();
+
+    for (host, name) in [
+        ("node-2.example", "node-2"),
+        ("node-1.example", "node-1"),
+        ("10.0.0.1", "10.0.0.1"),
+        ("fd00__1", "fd00__1"),
+        ("reg.b.example", "node-reg.b.example"),
+        ("ca-1", "node-ca-1"),
+    ] {
+        assert_eq!(written(&folder, &format!("{host}/node.key")), written(&folder, &format!("pki/{name}.key")));
+    }
+}
+
+#[test]
+fn variables_for_a_shell_are_written_for_systemd() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "a,--environment=@/keys").unwrap();
+    assert_eq!(written(&folder, "a/environment"), "ID=a\nSECRET=export b\n");
+}
+
+#[test]
+fn a_missing_balancer_does_not_declare_that_there_is_none() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "a").unwrap();
+    assert!(!written(&folder, "a/config.yml").contains("trustedproxies"));
+}

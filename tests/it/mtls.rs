@@ -228,6 +228,8 @@ async fn all_certificates_and_then_the_ca_are_replaced_under_load() {
         for name in ["operator.pem", "operator.key"] {
             fs::copy(file(name), old.path().join(name)).unwrap();
         }
+        // The runbook's test renews a CA that still has its key.
+        fs::remove_file(file("ca.key")).unwrap();
         pki(&["init", dir, "--renew"]).await;
         reloaded(&cluster, 2).await;
         issue().await;

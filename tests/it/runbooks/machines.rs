@@ -78,8 +78,6 @@ impl Machines {
                 (Some(number), None) if step.command.starts_with("install ") => {
                     self.cluster.nodes[number].program.clone_from(&self.next);
                 }
-                // The nodes run as the user of the test.
-                _ if ["useradd ", "chown flotilla "].iter().any(|start| step.command.starts_with(start)) => {}
                 _ => self.run(&step, number).await,
             }
         }

@@ -114,7 +114,9 @@ fn init(dir: &Path) -> anyhow::Result<()> {
 
 fn renew(dir: &Path) -> anyhow::Result<()> {
     let (key_file, ca_file, next_file) = (dir.join("ca.key"), dir.join("ca.pem"), dir.join("ca-next.key"));
-    let (old, trusted) = (read_key(&key_file)?, read(&ca_file)?);
+    let trusted = read(&ca_file)?;
+    // The previous key signs nothing here, so this also works after its loss.
+    let old = key_file.exists().then(|| read_key(&key_file)).transpose()?;
     ensure!(
         trusted.matches(END).count() < 2,
         "{} has more than one CA: complete the last renewal with --retire",
@@ -123,17 +125,22 @@ fn renew(dir: &Path) -> anyhow::Result<()> {
     let key = KeyPair::generate()?;
     create(&next_file, &key.serialize_pem())?;
     replace(&ca_file, &format!("{}{trusted}", authority(&key).self_signed(&key)?.pem()))?;
-    let kept = dir.join(format!("ca-{}.key", id(&old)));
-    rename(&key_file, &kept)?;
+    let about_old = match old {
+        Some(old) => {
+            let kept = dir.join(format!("ca-{}.key", id(&old)));
+            rename(&key_file, &kept)?;
+            format!("the previous key is now {}", kept.display())
+        }
+        None => "the previous key is not needed".to_owned(),
+    };
     rename(&next_file, &key_file)?;
     let dir = dir.display();
     output::page(&format!(
-        "created the next CA; {dir}/ca.pem has both, and the previous key is now {}\n\
+        "created the next CA; {dir}/ca.pem has both, and {about_old}\n\
          1. copy {dir}/ca.pem to all nodes and operators\n\
          2. renew all their certificates with flotillactl pki issue, and copy them\n\
          3. run flotillactl pki init {dir} --retire, and copy {dir}/ca.pem again\n\
-         nodes read changed files within seconds, without a restart",
-        kept.display()
+         nodes read changed files within seconds, but with keys.conf a new key needs a restart"
     ))
 }
 
@@ -176,7 +183,7 @@ fn issue(dir: &Path, name: &str, hosts: Vec<String>) -> anyhow::Result<()> {
             format!("use it with: flotillactl status --address HOST:PORT --ca {ca_file} --cert {file} --key {key_file}")
         }
         false => format!(
-            "copy {file}, {key_file} and {ca_file} to these paths on the node, readable only by its user:\n\
+            "copy {file}, {key_file} and {ca_file} to these paths on the node, and keep the key secret:\n\
              cluster:\n  tls:\n    certificate: /etc/flotilla/node.pem\n    key: /etc/flotilla/node.key\n    \
              ca: /etc/flotilla/ca.pem"
         ),

@@ -46,7 +46,10 @@ fn check_machines(machines: &[Machine<'_>]) -> anyhow::Result<()> {
 }
 
 fn check_stores(arguments: &Arguments) -> anyhow::Result<()> {
-    ensure!(arguments.second_bucket.as_ref() != Some(&arguments.bucket), "the second store needs a bucket of its own");
+    let is_same_service = arguments.second_endpoint.is_none() || arguments.second_endpoint == arguments.endpoint;
+    let is_same_bucket = is_same_service && arguments.second_bucket.as_ref() == Some(&arguments.bucket);
+    ensure!(!is_same_bucket, "the second store needs a bucket of its own");
+
     for bucket in arguments.second_bucket.iter().chain([&arguments.bucket]) {
         let is_name = is_one_word(bucket) && !bucket.contains('/') && !bucket.starts_with("arn:");
         ensure!(is_name, "{bucket:?} is not the name of a bucket: write it without s3://, arn: or a path");
@@ -55,9 +58,9 @@ fn check_stores(arguments: &Arguments) -> anyhow::Result<()> {
         ensure!(is_one_word(region), "{region:?} is not a region: if your service has none, write us-east-1");
     }
 
-    if let Some(endpoint) = &arguments.endpoint {
+    for endpoint in arguments.endpoint.iter().chain(&arguments.second_endpoint) {
         let has_keys = !endpoint.username().is_empty() || endpoint.password().is_some();
-        ensure!(!has_keys, "all users of a node can read --endpoint: put the keys into the file of --environment");
+        ensure!(!has_keys, "all users of a node can read an endpoint: put the keys into the file of --environment");
     }
     Ok(())
 }

@@ -41,7 +41,7 @@ pub(crate) struct Arguments {
     /// Its region
     #[arg(long, value_name = "NAME")]
     region: String,
-    /// Address of the S3 service of both buckets, if that is not Amazon's
+    /// Address of the S3 service of the buckets, if that is not Amazon's
     #[arg(long, value_name = "URL", value_parser = input::parse_endpoint)]
     endpoint: Option<url::Url>,
     /// A bucket for the second store
@@ -50,6 +50,9 @@ pub(crate) struct Arguments {
     /// Its region, if that is another one
     #[arg(long, value_name = "NAME", requires = "second_bucket")]
     second_region: Option<String>,
+    /// Address of its S3 service, if that is another one
+    #[arg(long, value_name = "URL", requires = "second_bucket", value_parser = input::parse_endpoint)]
+    second_endpoint: Option<url::Url>,
     /// A password file of `htpasswd -B`
     #[arg(long, value_name = "FILE")]
     users: PathBuf,
@@ -187,11 +190,8 @@ fn print_next_steps(dir: &Path, machines: &[Machine<'_>]) -> anyhow::Result<()> 
 
 /// The values from the arguments are quoted as JSON, so that YAML takes none for a number or a comment.
 fn configuration(arguments: &Arguments, machines: &[Machine<'_>], own: &Machine<'_>) -> String {
-    let s3 = |bucket: &str, region: &str| {
-        let endpoint = arguments
-            .endpoint
-            .as_ref()
-            .map(|url| format!(", regionendpoint: {}", json!(url.as_str().trim_end_matches('/'))));
+    let s3 = |bucket: &str, region: &str, endpoint: Option<&url::Url>| {
+        let endpoint = endpoint.map(|url| format!(", regionendpoint: {}", json!(url.as_str().trim_end_matches('/'))));
         format!("s3: {{bucket: {}, region: {}{}}}", json!(bucket), json!(region), endpoint.unwrap_or_default())
     };
     // An empty list would mean that there is no balancer. Behind one, all clients would then share one limit on logins.
@@ -221,7 +221,7 @@ cluster:
   bootstrapexpect: {count}
   tls: {{certificate: /etc/flotilla/node.pem, key: /etc/flotilla/node.key, ca: /etc/flotilla/ca.pem}}
 "#,
-        store = s3(&arguments.bucket, &arguments.region),
+        store = s3(&arguments.bucket, &arguments.region, arguments.endpoint.as_ref()),
         any_address = if own.is_ipv6() { "[::]" } else { "0.0.0.0" },
         advertise = json!(own.address()),
         peers = json!(Vec::from_iter(machines.iter().map(Machine::address))),
@@ -230,7 +230,8 @@ cluster:
 
     if let Some(bucket) = &arguments.second_bucket {
         let region = arguments.second_region.as_ref().unwrap_or(&arguments.region);
-        text += &format!("backup:\n  store:\n    {}\n", s3(bucket, region));
+        let endpoint = arguments.second_endpoint.as_ref().or(arguments.endpoint.as_ref());
+        text += &format!("backup:\n  store:\n    {}\n", s3(bucket, region, endpoint));
     }
     text
 }

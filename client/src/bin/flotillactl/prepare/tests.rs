@@ -80,3 +80,14 @@ fn a_missing_balancer_does_not_declare_that_there_is_none() {
     prepare(&folder, "a").unwrap();
     assert!(!written(&folder, "a/config.yml").contains("trustedproxies"));
 }
+
+#[test]
+fn the_second_store_can_be_at_another_service() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "a,--second-bucket=images,--second-endpoint=https://far.example/").unwrap();
+
+    let config = written(&folder, "a/config.yml");
+    let (first, second) = config.split_once("backup:").unwrap();
+    assert!(!first.contains("regionendpoint"), "{first}");
+    assert!(second.contains(r#"regionendpoint: "https://far.example""#), "{second}");
+}

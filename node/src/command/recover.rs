@@ -30,7 +30,8 @@ pub(super) const SETTLE: Duration = Duration::from_secs(2);
 const SETTLE_MAX: Duration = Duration::from_secs(60);
 
 const NO_STORE: &str = "cannot use the blob store, which the recovery needs to stop the old cluster. The metadata was not \
-                        changed: run this again when the store is available";
+                        changed: run this again when the store is available. This command also needs the node's \
+                        variables; with systemd, run `set -a; . /etc/flotilla/environment` first";
 
 /// Decisions of the operator who recovers a cluster.
 #[derive(Clone, Debug, Default)]

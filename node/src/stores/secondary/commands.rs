@@ -96,8 +96,8 @@ impl SecondaryStore {
             return "The configuration of this node has them in this order.".to_owned();
         }
         format!(
-            "At your leisure, swap the drivers of `storage` and `backup.store` on each node, or leave out the old store. Keep the \
-             data directory: on this node, cluster.datadir must be {}.",
+            "At your leisure, swap the drivers of `storage` and `backup.store` on each node, with their keys, or leave out the \
+             old store. Keep the data directory: on this node, cluster.datadir must be {}.",
             self.data_dir.display()
         )
     }

@@ -1,6 +1,7 @@
 //! Upgrades from the releases themselves. `tests/run.sh releases` builds them from the history, and runs these tests. With
 //! `FLOTILLA_GOLDEN=write`, they add the files that `tests/golden` lacks.
 
+mod mixed;
 mod retention;
 
 use super::*;

@@ -4,6 +4,15 @@ use super::*;
 use flotilla_tests::{haproxy::Haproxy, in_time};
 use std::time::Instant;
 
+async fn until_both_rules_are_idle(node: &Node) {
+    wait_for("two idle rules", LIMIT, || async {
+        let output = node.operate(&["replication", "status"], LIMIT).await.ok()?;
+        let status = String::from_utf8_lossy(&output.stdout);
+        (status.lines().filter(|line| line.ends_with("up to date")).count() == 2).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 #[ignore = "needs cosign, docker-registry, haproxy"]
 async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed_leaders() {
@@ -76,19 +85,14 @@ async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed
     arrives(&[format!("prod/api@{digest}")]).await;
     assert_eq!(tags(&targets[0].0, "staging/api").await, Some(BTreeMap::new()));
 
-    let is_idle = || async {
-        (node
-            .operate(&["replication", "status"], LIMIT)
-            .await
-            .ok()?
-            .stdout
-            .split(|byte| *byte == b'\n')
-            .filter(|line| line.ends_with(b"up to date"))
-            .count()
-            == 2)
-            .then_some(())
-    };
-    wait_for("two idle rules", LIMIT, is_idle).await;
+    // If an event expires during an election, the new leader cannot know what it was about, and compares everything.
+    for number in 0..east.nodes.len() {
+        east.nodes[number].kill();
+        east.nodes[number].environment.push(("REGISTRY_EVENTS_KEEP".to_owned(), "1h".to_owned()));
+        east.restart(number).await.unwrap();
+    }
+    until_both_rules_are_idle(&east.nodes[0]).await;
+
     // A Flotilla is checked every few seconds, but registry:2 is left alone.
     let before = lines[1].bytes();
     source.push_image("staging/api", "v1", "not for the rule either").await.unwrap();
@@ -97,7 +101,7 @@ async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed
     east.restart(leader).await.unwrap();
     // A new leader has read the event, and has sent nothing either.
     source.push_image("staging/api", "v2", "nor this one").await.unwrap();
-    until_idle(&east.nodes[leader]).await;
+    until_both_rules_are_idle(&east.nodes[leader]).await;
     assert_eq!(lines[1].bytes(), before);
 
     source.push_image("prod/api", "fresh", "small").await.unwrap();

@@ -15,7 +15,6 @@ async fn change_voters(cluster: &Cluster, count: usize) {
         (members.iter().filter(|member| member["voter"] == true).count() == count).then_some(())
     })
     .await;
-    cluster.wait_equal_hash().await;
 }
 
 #[tokio::test]
@@ -40,7 +39,10 @@ async fn leaders_of_both_versions_change_the_voters_and_the_release_opens_a_new_
             change_voters(&cluster, 3).await;
             change_voters(&cluster, 5).await;
         }
+
+        // Under load, five nodes are hardly ever at the same index.
         assert!(load.end().await > 0);
+        cluster.wait_equal_hash().await;
 
         // This version has created the files of this node, and leaves them without a clean stop.
         cluster.nodes[NEW_NODE].kill();

@@ -6,6 +6,7 @@
 
 mod bucket;
 mod budget;
+pub(crate) mod buffers;
 mod cloud;
 #[cfg(test)]
 pub mod contract;

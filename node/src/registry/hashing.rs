@@ -5,8 +5,10 @@
 //! more bytes follow after all, the first ones are read back from the store.
 
 use super::{Error, Registry, session::Session};
-use crate::blobstore::ResumableHasher;
-use bytes::Bytes;
+use crate::blobstore::{
+    ResumableHasher,
+    buffers::{Buffer, Pool, Seat},
+};
 use flotilla_proto::{
     metadata::LARGE_BLOBS_LEVEL,
     oci::{Algorithm, Digest, Hasher},
@@ -15,20 +17,14 @@ use futures_util::{
     FutureExt as _, TryStreamExt as _,
     future::{BoxFuture, ready},
 };
-use std::sync::Arc;
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    task::spawn_blocking,
-};
+use tokio::task::spawn_blocking;
 
 /// First byte of a stored state that is only a digest. The states of [`ResumableHasher`] begin with 1.
 const DIGEST_ONLY: u8 = 2;
 /// Number of uploads that hash on another thread at once. Each holds two batches.
-pub(super) const OVERLAPPING_MAX: usize = 8;
+const OVERLAPPING_MAX: usize = 8;
 /// A batch is worth a change of threads with this many bytes.
 const BATCH_BYTES: usize = 512 << 10;
-/// Largest number of pieces in a batch, for a client that sends tiny ones.
-const BATCH_PIECES_MAX: usize = 64;
 
 /// The hash over all bytes of an upload so far.
 pub(super) enum UploadHasher {
@@ -127,69 +123,87 @@ impl Registry {
     }
 }
 
+/// The buffers for the batches of all uploads of a node.
+pub(super) fn buffer_pool() -> Pool {
+    Pool::new(OVERLAPPING_MAX, BATCH_BYTES)
+}
+
 /// Hashes one batch of a body on another thread while the next one is received and written. With many uploads at once the cores
 /// are busy anyway, and the further ones hash in their own tasks.
+///
+/// A batch is a copy. The pieces of a body are slices of the connection's read buffer: while we held one, the connection would
+/// have to allocate a new buffer for each read.
 pub(super) struct HashPipeline {
     /// Yields the hasher when it has taken the earlier batches.
     earlier: BoxFuture<'static, Box<UploadHasher>>,
-    batch: Vec<Bytes>,
-    permits: Arc<Semaphore>,
-    /// Held from the first piece that gets one until the next flush.
-    permit: Option<OwnedSemaphorePermit>,
+    /// Held from the first piece that gets a seat until the next flush.
+    batch: Option<Batch>,
+    pool: Pool,
     /// True if the hasher needs no bytes.
     is_verified: bool,
 }
 
+/// Bytes that wait for the hasher.
+struct Batch {
+    buffer: Buffer,
+    seat: Seat,
+}
+
 impl HashPipeline {
-    /// `permits` has one for each upload that may overlap.
-    pub(super) fn new(hasher: UploadHasher, permits: &Arc<Semaphore>) -> Self {
+    /// `pool` has a seat for each upload that may overlap.
+    pub(super) fn new(hasher: UploadHasher, pool: &Pool) -> Self {
         let is_verified = matches!(hasher, UploadHasher::Verified(_));
-        Self {
-            earlier: ready(Box::new(hasher)).boxed(),
-            batch: Vec::new(),
-            permits: permits.clone(),
-            permit: None,
-            is_verified,
-        }
+        Self { earlier: ready(Box::new(hasher)).boxed(), batch: None, pool: pool.clone(), is_verified }
     }
 
-    pub(super) async fn update(&mut self, piece: &Bytes) {
+    pub(super) async fn update(&mut self, mut piece: &[u8]) {
         if self.is_verified {
             return;
         }
 
-        self.batch.push(piece.clone());
-        self.permit = self.permit.take().or_else(|| self.permits.clone().try_acquire_owned().ok());
-        if self.permit.is_none() {
-            return self.flush().await;
+        if self.batch.is_none() {
+            self.batch = self.pool.seat().map(|seat| Batch { buffer: seat.buffer(), seat });
         }
+        let Some(batch) = &mut self.batch else { return self.hash_in_this_task(piece).await };
 
-        let batch_bytes: usize = self.batch.iter().map(Bytes::len).sum();
-        if batch_bytes >= BATCH_BYTES || self.batch.len() >= BATCH_PIECES_MAX {
-            let hasher = self.earlier.as_mut().await;
-            let batch = std::mem::take(&mut self.batch);
-            let task = spawn_blocking(move || hash_batch(hasher, &batch));
-            self.earlier = task.map(|done| done.expect("hashing cannot fail, and is never aborted")).boxed();
+        while !piece.is_empty() {
+            let copied = batch.buffer.fill(piece);
+            piece = &piece[copied..];
+
+            if batch.buffer.is_full() {
+                let hasher = self.earlier.as_mut().await;
+                let full = std::mem::replace(&mut batch.buffer, batch.seat.buffer());
+                self.earlier = hash_on_another_thread(hasher, full);
+            }
         }
     }
 
-    /// Hashes the waiting pieces in this task, and leaves the permit to another upload.
+    /// Hashes the waiting bytes, and leaves the seat to another upload.
     pub(super) async fn flush(&mut self) {
-        let hasher = hash_batch(self.earlier.as_mut().await, &self.batch);
-        self.earlier = ready(hasher).boxed();
-        self.batch.clear();
-        self.permit = None;
+        if let Some(batch) = self.batch.take() {
+            self.hash_in_this_task(batch.buffer.filled()).await;
+        }
     }
 
     /// The hasher, after it has taken all pieces.
-    pub(super) async fn finish(self) -> UploadHasher {
-        *hash_batch(self.earlier.await, &self.batch)
+    pub(super) async fn finish(mut self) -> UploadHasher {
+        self.flush().await;
+        *self.earlier.await
+    }
+
+    async fn hash_in_this_task(&mut self, bytes: &[u8]) {
+        let mut hasher = self.earlier.as_mut().await;
+        hasher.update(bytes);
+        self.earlier = ready(hasher).boxed();
     }
 }
 
-fn hash_batch(mut hasher: Box<UploadHasher>, batch: &[Bytes]) -> Box<UploadHasher> {
-    batch.iter().for_each(|piece| hasher.update(piece));
-    hasher
+fn hash_on_another_thread(mut hasher: Box<UploadHasher>, batch: Buffer) -> BoxFuture<'static, Box<UploadHasher>> {
+    let task = spawn_blocking(move || {
+        hasher.update(batch.filled());
+        hasher
+    });
+    task.map(|done| done.expect("hashing cannot fail, and is never aborted")).boxed()
 }
 
 #[cfg(test)]
@@ -199,23 +213,40 @@ mod tests {
 
     #[tokio::test]
     async fn both_hashers_give_the_right_digest_on_either_thread() {
-        let content: Bytes = (0..3 * BATCH_BYTES + 7).map(|offset| (offset % 251) as u8).collect();
+        let content: Vec<u8> = (0..3 * BATCH_BYTES + 7).map(|offset| (offset % 251) as u8).collect();
         let expected = [
             (Algorithm::Sha256, sha2::Sha256::digest(&content).to_vec()),
             (Algorithm::Sha512, sha2::Sha512::digest(&content).to_vec()),
         ];
 
         for (algorithm, digest) in expected {
-            for (permits, piece_bytes) in [(0, 100_000), (1, 100_000), (1, 999)] {
+            for (seats, piece_bytes) in [(0, 100_000), (1, 100_000), (1, 999), (1, 2 * BATCH_BYTES + 1)] {
                 for hasher in [UploadHasher::fast(algorithm), UploadHasher::Resumable(ResumableHasher::new(algorithm))]
                 {
-                    let mut pipeline = HashPipeline::new(hasher, &Arc::new(Semaphore::new(permits)));
+                    let mut pipeline = HashPipeline::new(hasher, &Pool::new(seats, BATCH_BYTES));
                     for piece in content.chunks(piece_bytes) {
-                        pipeline.update(&content.slice_ref(piece)).await;
+                        pipeline.update(piece).await;
                     }
                     assert_eq!(pipeline.finish().await.finish().raw(), digest);
                 }
             }
         }
+    }
+
+    #[tokio::test]
+    async fn an_upload_that_loses_and_regains_its_seat_hashes_its_bytes_in_order() {
+        let pool = Pool::new(1, 4);
+        let mut pipeline = HashPipeline::new(UploadHasher::fast(Algorithm::Sha256), &pool);
+        pipeline.update(b"with a seat, ").await;
+        assert!(pool.seat().is_none());
+
+        pipeline.flush().await;
+        let other_upload = pool.seat().unwrap();
+        pipeline.update(b"without, ").await;
+        drop(other_upload);
+        pipeline.update(b"and with it").await;
+
+        let expected = sha2::Sha256::digest(b"with a seat, without, and with it").to_vec();
+        assert_eq!(pipeline.finish().await.finish().raw(), expected);
     }
 }

@@ -59,7 +59,7 @@ pub use uploads::{Chunk, Committed, Source, Upload};
 pub use write::Upstreams;
 
 use crate::{
-    blobstore::BlobStore,
+    blobstore::{BlobStore, buffers},
     keeping,
     lifecycle::Lifecycle,
     metadata::{self, MetadataStore, View},
@@ -84,8 +84,8 @@ struct Inner {
     commits: Commits,
     /// Has a permit for each missing object that is looked for again.
     looks: Arc<Semaphore>,
-    /// Has a permit for each upload that hashes on another thread.
-    hash_threads: Arc<Semaphore>,
+    /// Has a seat for each upload that hashes on another thread.
+    hash_buffers: buffers::Pool,
     merge_queue: merge::MergeQueue,
     rules: keeping::Latest,
     pulls: pulls::Noted,
@@ -128,7 +128,7 @@ impl Registry {
             objects,
             commits,
             looks,
-            hash_threads: Arc::new(Semaphore::new(hashing::OVERLAPPING_MAX)),
+            hash_buffers: hashing::buffer_pool(),
             merge_queue: merge::MergeQueue::default(),
             rules,
             pulls,

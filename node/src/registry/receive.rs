@@ -40,7 +40,7 @@ impl Registry {
         mut body: Body,
         hasher: UploadHasher,
     ) -> Result<Received, Error> {
-        let hasher = HashPipeline::new(hasher, &self.0.hash_threads);
+        let hasher = HashPipeline::new(hasher, &self.0.hash_buffers);
         let mut progress = Progress { object: None, length: 0, hasher, sums: Sums::new(session.feature_level) };
         let result = self.stream(session, &mut body, &mut progress).await;
 

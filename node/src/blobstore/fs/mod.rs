@@ -44,7 +44,7 @@ struct Shared {
     folders: durable::Folders,
     lifecycle: Lifecycle,
     metrics: Metrics,
-    direct: direct::Pool,
+    direct: super::buffers::Pool,
     pieces: super::pieces::Pieces,
     /// Received bytes of all writers that are not written to a file yet.
     held: AtomicUsize,
@@ -73,7 +73,7 @@ impl Filesystem {
             root,
             lifecycle,
             metrics,
-            direct: direct::Pool::new(),
+            direct: direct::pool(),
             pieces: super::pieces::Pieces::default(),
             held: AtomicUsize::new(0),
             marked: AtomicBool::new(false),

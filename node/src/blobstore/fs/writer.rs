@@ -1,9 +1,8 @@
-use super::{
-    Shared,
-    direct::{self, Buffer, Seat},
-    durable, failed,
+use super::{Shared, direct, durable, failed};
+use crate::blobstore::{
+    Error, Key, ObjectWriter, Operation,
+    buffers::{Buffer, Seat},
 };
-use crate::blobstore::{Error, Key, ObjectWriter, Operation};
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::{
@@ -340,7 +339,7 @@ impl Target {
     /// Writes an aligned buffer with direct I/O.
     fn append_direct(&mut self, buffer: &Buffer) -> io::Result<()> {
         let file = self.file(direct::create)?;
-        self.length += buffer.write(&file, self.length)?;
+        self.length += direct::write(buffer, &file, self.length)?;
         Ok(())
     }
 

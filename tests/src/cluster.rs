@@ -353,7 +353,16 @@ impl Node {
 
     /// Status of the node.
     pub async fn status(&self) -> Result<Status> {
-        let answer = self.operate(&["status", "--hash", "--json"], LIMIT).await?;
+        self.status_by(&["status", "--hash", "--json"]).await
+    }
+
+    /// The same without the hash, which takes so long for a large state on a slow disk that the leader can change meanwhile.
+    pub(crate) async fn status_without_hash(&self) -> Result<Status> {
+        self.status_by(&["status", "--json"]).await
+    }
+
+    async fn status_by(&self, arguments: &[&str]) -> Result<Status> {
+        let answer = self.operate(arguments, LIMIT).await?;
         let text = String::from_utf8_lossy(&answer.stdout);
         anyhow::ensure!(answer.status.success(), "{}: {}", answer.status, String::from_utf8_lossy(&answer.stderr));
         serde_json::from_str(&text).with_context(|| format!("status: {text}"))
@@ -428,7 +437,9 @@ impl Cluster {
     pub async fn leader(&self) -> usize {
         wait_for("a leader", LIMIT, || async {
             for (number, node) in self.nodes.iter().enumerate() {
-                if node.process.is_some() && node.status().await.is_ok_and(|status| status.role == "leader") {
+                if node.process.is_some()
+                    && node.status_without_hash().await.is_ok_and(|status| status.role == "leader")
+                {
                     return Some(number);
                 }
             }

@@ -180,8 +180,8 @@ struct Spill {
     file: Option<Arc<File>>,
     reserved: usize,
     written: usize,
-    pending: Vec<Bytes>,
-    pending_bytes: usize,
+    /// The next batch. It is a copy, so that the connection can reuse its read buffer (see `buffers`).
+    pending: Vec<u8>,
 }
 
 /// Part of a payload.
@@ -238,10 +238,15 @@ impl Buffer {
                 }
             }
         }
-        let Some(spill) = self.spill.as_mut().filter(|_| !bytes.is_empty()) else { return Ok(()) };
-        spill.pending_bytes += bytes.len();
-        spill.pending.push(bytes);
-        if spill.pending_bytes >= BATCH { self.write_spill().await } else { Ok(()) }
+
+        while let Some(spill) = self.spill.as_mut().filter(|_| !bytes.is_empty()) {
+            let room = BATCH - spill.pending.len();
+            spill.pending.extend_from_slice(&bytes.split_to(bytes.len().min(room)));
+            if spill.pending.len() == BATCH {
+                self.write_spill().await?;
+            }
+        }
+        Ok(())
     }
 
     /// Takes the next page, or starts to spill to disk if no page is free in time.
@@ -267,9 +272,8 @@ impl Buffer {
 
     async fn write_spill(&mut self) -> Result<(), Error> {
         let Some(spill) = &mut self.spill else { return Ok(()) };
-        let length = std::mem::take(&mut spill.pending_bytes);
-        let pieces = std::mem::take(&mut spill.pending);
-        spill.written += length;
+        let batch = std::mem::take(&mut spill.pending);
+        spill.written += batch.len();
         if spill.written > spill.reserved {
             let rest = (BUFFER_MAX - self.segments.len() * PAGE).max(spill.written) - spill.reserved;
             let (charge, bytes) = self.disk.take((spill.written - spill.reserved).next_multiple_of(PAGE), rest).await?;
@@ -284,7 +288,11 @@ impl Buffer {
                 spill.file.insert(Arc::new(blocking(move || unlinked(&folder)).await?)).clone()
             }
         };
-        blocking(move || pieces.iter().try_for_each(|piece| (&*file).write_all(piece))).await
+
+        // The next batch reuses the memory.
+        spill.pending = blocking(move || (&*file).write_all(&batch).map(|()| batch)).await?;
+        spill.pending.clear();
+        Ok(())
     }
 
     /// Completes the buffer.
@@ -292,7 +300,9 @@ impl Buffer {
         self.keep_page();
         if let Some(spill) = self.spill.take() {
             self.segments.extend(spill.file.map(|file| Segment::File { file, length: spill.written }));
-            self.segments.extend(spill.pending.into_iter().map(Segment::Memory));
+            if !spill.pending.is_empty() {
+                self.segments.push(Segment::Memory(spill.pending.into()));
+            }
         }
         let Self { segments, length, leases, crc32c, .. } = self;
         Payload(Arc::new(Frozen { segments, length, crc32c, _leases: leases }))
@@ -411,6 +421,24 @@ mod tests {
             buffer.push(Bytes::from(vec![7; BUFFER_MAX])).await.unwrap();
             assert_eq!(content(&buffer.freeze()).len(), BUFFER_MAX);
         }
+    }
+
+    #[tokio::test]
+    async fn a_buffer_that_spills_lets_go_of_each_received_piece() {
+        let folder = tempfile::tempdir().unwrap();
+        let budget = Budget::new(PAGE, BUFFER_MAX, folder.path().to_owned(), Metrics::default());
+        let mut buffer = budget.buffer();
+        let mut sent = Vec::new();
+
+        for (value, length) in [(1, PAGE), (2, 1), (3, BATCH - 1), (4, 2 * BATCH + 1)] {
+            let piece = Bytes::from(vec![value; length]);
+            buffer.push(piece.clone()).await.unwrap();
+            assert!(piece.is_unique(), "it holds the piece of {length} bytes");
+            sent.extend_from_slice(&piece);
+        }
+
+        assert!(buffer.has_spilled());
+        assert!(content(&buffer.freeze()) == sent);
     }
 
     #[tokio::test]

@@ -231,7 +231,8 @@ impl Stores {
 
     /// Swaps the roles if the markers of `pair` say so. Returns true if the roles differ from those of `pair` now.
     pub(crate) fn follow(&self, pair: &Pair, primary: Option<&Marker>, secondary: Option<&Marker>) -> bool {
-        let promotion = rules::promotion(secondary, primary, self.0.record.lock().as_ref());
+        let seen_generation = self.generation();
+        let promotion = rules::promotion(secondary, primary, self.0.record.lock().as_ref(), seen_generation);
         let has_swapped = self.0.roles.send_if_modified(|roles| {
             let Some(role) = promotion.filter(|_| roles.swaps == pair.swaps) else { return false };
             *roles = Roles { swaps: pair.swaps + 1, primary: role, is_outdated: false };

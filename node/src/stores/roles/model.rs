@@ -30,6 +30,8 @@ struct World {
     chosen: usize,
     /// The generation in the node's metadata.
     recorded: u64,
+    /// The one that it last found in the chosen store, since its start.
+    seen: u64,
     broken: Option<&'static str>,
 }
 
@@ -62,6 +64,7 @@ enum Mutant {
     IgnoresCopies,
     TrustsAnyRegistry,
     ForgetsGeneration,
+    ForgetsLastLook,
 }
 
 struct Rules(Option<Mutant>);
@@ -89,7 +92,8 @@ impl Rules {
         let record = Some(record_of(OURS, generation)).filter(|_| !self.lacks(Mutant::HasNoRecord));
         let primary = self.read(world.stores[world.chosen]);
         let secondary = self.read(world.stores[1 - world.chosen]);
-        let swaps = promotion(secondary.as_ref(), primary.as_ref(), record.as_ref()).is_some();
+        let seen = if self.lacks(Mutant::ForgetsLastLook) { 0 } else { world.seen };
+        let swaps = promotion(secondary.as_ref(), primary.as_ref(), record.as_ref(), seen).is_some();
         world.chosen ^= usize::from(swaps);
 
         let chosen = world.stores[world.chosen];
@@ -99,9 +103,13 @@ impl Rules {
             (OWN, chosen.owner != STRANGER),
             (COPY, !(chosen.is_readable && chosen.is_copy && chosen.owner == OURS)),
             (FINDS, world.chosen == world.primary || !world.stores[world.primary].is_readable || is_fenced),
-            (FORWARD, !swaps || chosen.generation >= world.recorded),
+            (FORWARD, !swaps || chosen.generation >= world.recorded.max(world.seen)),
         ];
         world.broken = promises.into_iter().find(|(_, holds)| !holds).map(|(promise, _)| promise);
+
+        if chosen.is_readable {
+            world.seen = chosen.generation;
+        }
     }
 }
 
@@ -116,7 +124,9 @@ impl Model for Rules {
     fn init_states(&self) -> Vec<World> {
         let original = Store { owner: OURS, generation: 0, is_copy: false, is_readable: true };
         let others = [Store { is_copy: true, ..original }, Store { owner: STRANGER, generation: 1, ..original }];
-        others.map(|other| World { stores: [original, other], primary: 0, chosen: 0, recorded: 0, broken: None }).into()
+        others
+            .map(|other| World { stores: [original, other], primary: 0, chosen: 0, recorded: 0, seen: 0, broken: None })
+            .into()
     }
 
     fn actions(&self, world: &World, acts: &mut Vec<Act>) {
@@ -141,7 +151,10 @@ impl Model for Rules {
             Act::Recover => world.stores[world.primary].owner = RECOVERED,
             Act::Record if primary.owner == OURS => world.recorded = primary.generation,
             Act::ToggleStore(store) => world.stores[store].is_readable ^= true,
-            Act::Restart => world.chosen = 0,
+            Act::Restart => {
+                world.chosen = 0;
+                world.seen = 0;
+            }
             Act::Look => self.look(&mut world),
             _ => return None,
         }
@@ -176,6 +189,7 @@ fn each_rule_for_the_roles_is_needed() {
         (Mutant::IgnoresCopies, COPY),
         (Mutant::TrustsAnyRegistry, OWN),
         (Mutant::ForgetsGeneration, FORWARD),
+        (Mutant::ForgetsLastLook, FORWARD),
     ] {
         let checker = Rules(Some(mutant)).checker().finish_when(HasDiscoveries::AnyOf([property].into()));
         assert!(checker.spawn_bfs().join().discovery(property).is_some(), "{mutant:?} survives: {property}");

@@ -6,14 +6,19 @@
 use crate::stores::marker::{Marker, Role};
 use flotilla_proto::wire::metadata as wire;
 
-/// The new role of the secondary store, if the two must swap.
+/// The new role of the secondary store, if the two must swap. `seen_generation` is the one that the caller last found in
+/// the primary.
 pub(super) fn promotion(
     secondary: Option<&Marker>,
     primary: Option<&Marker>,
     record: Option<&wire::Store>,
+    seen_generation: u64,
 ) -> Option<Role> {
     if let Some(secondary) = secondary {
-        return supersedes(secondary, primary, record).then(|| secondary.role.clone());
+        // Just after a switch, the record and the old store's marker still agree. A slow answer of the new store must not undo it.
+        let is_step_back = primary.is_none() && secondary.role.generation < seen_generation;
+        let must_swap = !is_step_back && supersedes(secondary, primary, record);
+        return must_swap.then(|| secondary.role.clone());
     }
 
     // If the assumed primary has our copy, the real one is down or lost. Pulls then need that copy as their secondary.

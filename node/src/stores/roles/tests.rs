@@ -73,6 +73,24 @@ async fn writes_follow_the_markers_there_and_back() {
 }
 
 #[tokio::test]
+async fn a_silent_new_store_does_not_undo_a_switch_that_the_log_still_lacks() {
+    let [storage, backup] = [Memory::new(), Memory::new()];
+    let stores = two(&storage, &backup);
+    let old = marker("ours", 1, None);
+    stores.set_record(old.to_record());
+    old.write(&storage).await.unwrap();
+    marker("ours", 2, None).write(&backup).await.unwrap();
+    stores.refresh_roles().await;
+
+    stores.follow(&stores.pair().unwrap(), None, Some(&old));
+    assert_eq!(stores.primary_id(), StoreId::Backup);
+
+    // An operator can still give up the new store.
+    stores.follow(&stores.pair().unwrap(), None, Some(&marker("ours", 3, None)));
+    assert_eq!(stores.primary_id(), StoreId::Storage);
+}
+
+#[tokio::test]
 async fn only_pulls_read_the_second_store_and_ask_for_a_repair() {
     let [storage, backup] = [Memory::new(), Memory::new()];
     let stores = two(&storage, &backup);

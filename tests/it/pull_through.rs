@@ -191,9 +191,13 @@ async fn fetched_once(store: Option<Garage>) {
         let reads = reads().await - reads_before;
         println!("{reads} reads from the bucket");
         assert!(reads <= 3 * 12 * (began.elapsed().as_secs() + 2));
-        return;
+    } else if is_timed() {
+        count_transfers_through_registry_2(upstream, pulls).await;
     }
-    // The figures in docs/pull-through.md.
+}
+
+/// Prints a figure of docs/benchmarks.md. This keeps registry:2 busy for too long to run beside other tests.
+async fn count_transfers_through_registry_2(upstream: &Upstream, pulls: u64) {
     let other = Debian::start(&format!("proxy: {{remoteurl: '{}'}}\n", upstream.url())).await.unwrap();
     upstream.seen();
     let failed = pull_many(&registry(std::slice::from_ref(&other.listen)), "compared", pulls).await;

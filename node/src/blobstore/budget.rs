@@ -241,6 +241,7 @@ impl Buffer {
 
         while let Some(spill) = self.spill.as_mut().filter(|_| !bytes.is_empty()) {
             let room = BATCH - spill.pending.len();
+            spill.pending.reserve_exact(room);
             spill.pending.extend_from_slice(&bytes.split_to(bytes.len().min(room)));
             if spill.pending.len() == BATCH {
                 self.write_spill().await?;

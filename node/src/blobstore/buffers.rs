@@ -1,6 +1,6 @@
 //! Reused buffers, in which a transfer hands bytes to another thread.
 //!
-//! New buffers would cost far more memory than is in use: when another thread frees them, the allocator keeps up to a hundred of
+//! New buffers would cost far more memory than is in use: when another thread frees them, mimalloc keeps up to a hundred of
 //! them for each thread.
 
 use parking_lot::Mutex;

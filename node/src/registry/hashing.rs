@@ -133,6 +133,8 @@ pub(super) fn buffer_pool() -> Pool {
 ///
 /// A batch is a copy. The pieces of a body are slices of the connection's read buffer: while we held one, the connection would
 /// have to allocate a new buffer for each read.
+///
+/// No method is cancel safe: a request that gives up must drop the whole pipeline.
 pub(super) struct HashPipeline {
     /// Yields the hasher when it has taken the earlier batches.
     earlier: BoxFuture<'static, Box<UploadHasher>>,
@@ -171,6 +173,7 @@ impl HashPipeline {
             piece = &piece[copied..];
 
             if batch.buffer.is_full() {
+                // This frees the previous buffer before a new one is taken.
                 let hasher = self.earlier.as_mut().await;
                 let full = std::mem::replace(&mut batch.buffer, batch.seat.buffer());
                 self.earlier = hash_on_another_thread(hasher, full);

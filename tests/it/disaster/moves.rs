@@ -244,6 +244,37 @@ async fn a_node_with_its_old_file_starts_and_serves_pulls_after_the_new_store_is
 }
 
 #[tokio::test]
+async fn the_old_store_takes_over_if_the_new_one_is_lost_during_a_switch() {
+    for is_restarted in [false, true] {
+        let mut cluster = Cluster::builder().nodes(1).prepare().unwrap();
+        let [old, new] = ["old", "new"].map(|name| folder(&cluster, name));
+        start_with(&mut cluster, &directory(&old), Some(&directory(&new))).await;
+        let layer = push(&cluster.client(), "v1", 1_001).await;
+        cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+
+        let old_marker = fs::read(old.join("flotilla.json")).unwrap();
+        cluster.nodes[0].ask(&["store", "switch"]).await;
+        cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+
+        // The stores are now as if the leader had not got as far as marking the old one.
+        fs::rename(&new, new.with_extension("lost")).unwrap();
+        fs::write(old.join("flotilla.json"), old_marker).unwrap();
+        if is_restarted {
+            cluster.nodes[0].kill();
+            cluster.nodes[0].start().unwrap();
+            says(&cluster.nodes[0], "status", "is not the first store of this cluster").await;
+            wait_for("a pull", LIMIT, || async { pull(&cluster.nodes[0], &layer).await.ok() }).await;
+        }
+
+        says(&cluster.nodes[0], "store switch --accept-loss", "is the first store now").await;
+        cluster.wait_ready().await;
+        push(&cluster.client(), "v2", 1_002).await;
+        assert_served(&cluster, &["v1", "v2"]).await;
+        assert!(object(&old, 1_002).await.is_some());
+    }
+}
+
+#[tokio::test]
 async fn a_switch_needs_all_nodes_and_one_without_the_new_store_takes_no_push() {
     let mut cluster = Cluster::builder().prepare().unwrap();
     let [first, second, unshared] = ["first", "second", "unshared"].map(|name| directory(&folder(&cluster, name)));

@@ -16,6 +16,7 @@ use crate::{
         },
         marker::Marker,
         monitor::{Found, look, place_of, unmarked},
+        roles::is_outdated,
     },
 };
 use async_trait::async_trait;
@@ -38,7 +39,7 @@ impl Witness for Ownership {
         }
 
         let position = Position::find(self.blobs(), store).await.map_err(away)?;
-        let is_unmarked = position.marker.as_ref().is_none_or(|marker| marker.role.is_copy());
+        let is_unmarked = position.marker.as_ref().is_none_or(|marker| is_outdated(marker, Some(store)));
         match (position.standing, position.advice(self.blobs(), store)) {
             // Pulls can use the second store meanwhile.
             (Standing::WrongStore | Standing::Unmarked, Some(advice))

@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use primary::Primary;
 use prometheus_client::metrics::counter::Counter;
 use reads::ReadFaults;
+pub(super) use rules::is_outdated;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 use tracing::warn;
@@ -280,7 +281,7 @@ impl Stores {
     }
 
     fn finds_outdated(&self, marker: &Marker) -> bool {
-        rules::is_outdated(marker, self.0.record.lock().as_ref())
+        is_outdated(marker, self.0.record.lock().as_ref())
     }
 }
 

@@ -15,7 +15,8 @@ pub(super) fn promotion(
     seen_generation: u64,
 ) -> Option<Role> {
     if let Some(secondary) = secondary {
-        // Just after a switch, the record and the old store's marker still agree. A slow answer of the new store must not undo it.
+        // Just after a switch, the record still agrees with the old store's marker. The node must not return to that store only
+        // because it cannot read the marker of the new one.
         let is_step_back = primary.is_none() && secondary.role.generation < seen_generation;
         let must_swap = !is_step_back && supersedes(secondary, primary, record);
         return must_swap.then(|| secondary.role.clone());
@@ -47,7 +48,7 @@ pub(super) fn supersedes(secondary: &Marker, primary: Option<&Marker>, record: O
 }
 
 /// True if the marker shows that another store has become the primary.
-pub(super) fn is_outdated(marker: &Marker, record: Option<&wire::Store>) -> bool {
+pub(crate) fn is_outdated(marker: &Marker, record: Option<&wire::Store>) -> bool {
     let is_older = |record: &wire::Store| marker.names_owner_of(record) && marker.role.generation < record.generation;
     marker.role.is_copy() || record.is_some_and(is_older)
 }

@@ -8,12 +8,16 @@ use crate::{
     stores::{
         archive::write,
         marker::{Marker, Role, Unchecked},
+        roles::{Pair, marker_of},
     },
 };
 use anyhow::{Context as _, bail, ensure};
 use flotilla_proto::{
     admin::{Refused, stores::StoreChange},
-    wire::{cluster::store_state::Sharing, metadata::steer_stores::Step},
+    wire::{
+        cluster::store_state::Sharing,
+        metadata::{Store, steer_stores::Step},
+    },
 };
 use std::time::Duration;
 use tokio::time::timeout;
@@ -52,9 +56,7 @@ impl SecondaryStore {
                 "If it is lost, add --accept-loss: images whose blobs were not copied yet must be pushed again";
             let state = format!("{} does not answer, or lacks the marker of this cluster", pair.primary.describe());
             ensure!(accept_loss, refused(format!("{state}. {advice}")));
-            // The operator may have swapped the two sections already.
-            let is_copy = found.is_some_and(|found| found.role.is_copy());
-            return self.promote(if is_copy { &*pair.primary } else { &*pair.secondary }).await;
+            return self.promote(self.surviving_store(&pair, found, &record).await).await;
         }
 
         let trial = Key::archived(&format!("{}trial/{:016x}", self.place()?.prefix(), rand::random::<u64>()))?;
@@ -90,6 +92,24 @@ impl SecondaryStore {
         Ok(change(generation, message))
     }
 
+    /// The store that is left after the loss of the real primary. `found` is the marker of the one that this node takes for it.
+    async fn surviving_store<'p>(&self, pair: &'p Pair, found: Option<Marker>, record: &Store) -> &'p dyn BlobStore {
+        let has_roles_reversed = match found {
+            // The operator may have swapped the two sections already.
+            Some(found) if found.role.is_copy() => true,
+            // The node has started with its old file, and cannot read the marker that would tell it of the switch.
+            Some(found) if self.is_former_primary(&found, record) => marker_of(&*pair.secondary).await.is_none(),
+            Some(_) | None => false,
+        };
+        if has_roles_reversed { &*pair.primary } else { &*pair.secondary }
+    }
+
+    /// True for the old store after a switch. The leader marks it as the copy only while the new store answers.
+    fn is_former_primary(&self, marker: &Marker, record: &Store) -> bool {
+        let newest_generation = record.generation.max(self.stores.generation());
+        marker.names_owner_of(record) && marker.role.generation < newest_generation
+    }
+
     /// `is_swapped` is true if the first store will be the one in `backup.store`.
     fn advice_on_files(&self, is_swapped: bool) -> String {
         if !is_swapped {
@@ -107,7 +127,9 @@ impl SecondaryStore {
         let record = self.store_record()?;
         let found = Marker::read(copy).await.with_context(|| format!("cannot read {}", copy.describe()))?;
         let is_ours = |found: &Marker| *found == record.clone().into() || found.is_earlier(&record);
-        let Some(found) = found.filter(|found| found.role.is_copy() && is_ours(found)) else {
+        let has_our_blobs =
+            |found: &Marker| (found.role.is_copy() && is_ours(found)) || self.is_former_primary(found, &record);
+        let Some(found) = found.filter(has_our_blobs) else {
             let advice = "If it is a directory, check that it is mounted. If both stores are lost, see `flotillactl store replace`";
             bail!(refused(format!("{} has no copy of this cluster. {advice}", copy.describe())));
         };

@@ -28,7 +28,7 @@ async fn an_unchanged_policy_removes_nothing_more_after_an_upgrade() {
         cluster.nodes[0].program = built(release).join("bin/flotilla");
         start_all(&mut cluster).await;
         push_images(&cluster.nodes[0]).await;
-        apply_policy(&cluster.nodes[0]).await;
+        apply_policy(&cluster.nodes[0], release).await;
         let kept = inventory(&cluster.nodes[0]).await;
 
         cluster.nodes[0].stop().await.unwrap();
@@ -72,13 +72,16 @@ async fn push_images(node: &Node) {
 }
 
 /// Applies the policy, waits until it has done its work, and brings one tag back.
-async fn apply_policy(node: &Node) {
+async fn apply_policy(node: &Node, release: Release) {
+    // Later releases keep one more of these tags.
+    let removed = if release.feature_level >= features::level5::LEVEL { 3 } else { 4 };
+
     let file = node.config.with_extension("policy");
     fs::write(&file, POLICY).unwrap();
-    operate(node, &format!("policy apply {} --remove 4", file.display())).await;
-    wait_for("the removal of four tags", LIMIT, || async {
+    operate(node, &format!("policy apply {} --remove {removed}", file.display())).await;
+    wait_for("the removal of the tags", LIMIT, || async {
         let status: Value = serde_json::from_str(&operate(node, "retention status --json").await).unwrap();
-        (status["runs"][0]["tags"] == 4).then_some(())
+        (status["runs"][0]["tags"] == removed).then_some(())
     })
     .await;
     operate(node, "undelete builds:b1").await;

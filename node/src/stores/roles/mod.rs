@@ -206,6 +206,11 @@ impl Stores {
         self.0.roles.borrow().is_outdated
     }
 
+    /// True if the marker is from before a switch that this node has seen, or that the record has.
+    pub(crate) fn is_former_primary(&self, marker: &Marker, record: &wire::Store) -> bool {
+        rules::is_former_primary(marker, record, self.generation())
+    }
+
     /// Counts the reads that the secondary has answered.
     pub(crate) fn secondary_reads(&self) -> &Counter {
         &self.0.secondary_reads

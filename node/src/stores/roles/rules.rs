@@ -49,6 +49,11 @@ pub(super) fn supersedes(secondary: &Marker, primary: Option<&Marker>, record: O
 
 /// True if the marker shows that another store has become the primary.
 pub(crate) fn is_outdated(marker: &Marker, record: Option<&wire::Store>) -> bool {
-    let is_older = |record: &wire::Store| marker.names_owner_of(record) && marker.role.generation < record.generation;
-    marker.role.is_copy() || record.is_some_and(is_older)
+    marker.role.is_copy() || record.is_some_and(|record| is_former_primary(marker, record, record.generation))
+}
+
+/// True for our old store after a switch. The leader marks it as the copy only while the new store answers.
+pub(super) fn is_former_primary(marker: &Marker, record: &wire::Store, seen_generation: u64) -> bool {
+    let newest_generation = record.generation.max(seen_generation);
+    marker.names_owner_of(record) && marker.role.generation < newest_generation
 }

@@ -98,16 +98,10 @@ impl SecondaryStore {
             // The operator may have swapped the two sections already.
             Some(found) if found.role.is_copy() => true,
             // The node has started with its old file, and cannot read the marker that would tell it of the switch.
-            Some(found) if self.is_former_primary(&found, record) => marker_of(&*pair.secondary).await.is_none(),
+            Some(found) if self.stores.is_former_primary(&found, record) => marker_of(&*pair.secondary).await.is_none(),
             Some(_) | None => false,
         };
         if has_roles_reversed { &*pair.primary } else { &*pair.secondary }
-    }
-
-    /// True for the old store after a switch. The leader marks it as the copy only while the new store answers.
-    fn is_former_primary(&self, marker: &Marker, record: &Store) -> bool {
-        let newest_generation = record.generation.max(self.stores.generation());
-        marker.names_owner_of(record) && marker.role.generation < newest_generation
     }
 
     /// `is_swapped` is true if the first store will be the one in `backup.store`.
@@ -128,7 +122,7 @@ impl SecondaryStore {
         let found = Marker::read(copy).await.with_context(|| format!("cannot read {}", copy.describe()))?;
         let is_ours = |found: &Marker| *found == record.clone().into() || found.is_earlier(&record);
         let has_our_blobs =
-            |found: &Marker| (found.role.is_copy() && is_ours(found)) || self.is_former_primary(found, &record);
+            |found: &Marker| (found.role.is_copy() && is_ours(found)) || self.stores.is_former_primary(found, &record);
         let Some(found) = found.filter(has_our_blobs) else {
             let advice = "If it is a directory, check that it is mounted. If both stores are lost, see `flotillactl store replace`";
             bail!(refused(format!("{} has no copy of this cluster. {advice}", copy.describe())));

@@ -263,6 +263,7 @@ async fn the_old_store_takes_over_if_the_new_one_is_lost_during_a_switch() {
             cluster.nodes[0].kill();
             cluster.nodes[0].start().unwrap();
             says(&cluster.nodes[0], "status", "is not the first store of this cluster").await;
+            says(&cluster.nodes[0], "status", "store switch --accept-loss").await;
             wait_for("a pull", LIMIT, || async { pull(&cluster.nodes[0], &layer).await.ok() }).await;
         }
 

@@ -48,7 +48,8 @@ pub(crate) fn unmarked(place: &str, found: Option<&Marker>, ours: &str) -> Strin
     if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours) {
         return format!(
             "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
-             serves, `flotillactl store status` shows it"
+             serves, `flotillactl store status` shows it. If it is lost, see `store switch --accept-loss` in \
+             docs/disaster-recovery.md"
         );
     }
     let state = found

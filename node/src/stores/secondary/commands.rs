@@ -8,7 +8,7 @@ use crate::{
     stores::{
         archive::write,
         marker::{Marker, Role, Unchecked},
-        roles::{Pair, marker_of},
+        roles::Pair,
     },
 };
 use anyhow::{Context as _, bail, ensure};
@@ -37,6 +37,11 @@ fn change(generation: u64, message: String) -> StoreChange {
     change
 }
 
+/// `None` if the store has no marker, or does not answer in time.
+async fn marker_unless_lost(store: &dyn BlobStore) -> Option<Marker> {
+    timeout(LOST_WAIT, Marker::read(store)).await.ok()?.ok()?
+}
+
 /// Writes a small object, and deletes it again.
 async fn takes_writes(store: &dyn BlobStore, key: Key) -> bool {
     let written = timeout(LOST_WAIT, write::object(store, key.clone(), vec!["trial".into()])).await;
@@ -50,7 +55,7 @@ impl SecondaryStore {
         self.stores.refresh_roles().await;
         let pair = self.stores.pair().ok_or_else(|| refused("this node has no second store: set backup.store"))?;
         let record = self.store_record()?;
-        let found = timeout(LOST_WAIT, Marker::read(&*pair.primary)).await.ok().and_then(|found| found.ok()?);
+        let found = marker_unless_lost(&*pair.primary).await;
         if !found.as_ref().is_some_and(|found| found.is_of(&record)) {
             let advice =
                 "If it is lost, add --accept-loss: images whose blobs were not copied yet must be pushed again";
@@ -98,7 +103,9 @@ impl SecondaryStore {
             // The operator may have swapped the two sections already.
             Some(found) if found.role.is_copy() => true,
             // The node has started with its old file, and cannot read the marker that would tell it of the switch.
-            Some(found) if self.stores.is_former_primary(&found, record) => marker_of(&*pair.secondary).await.is_none(),
+            Some(found) if self.stores.is_former_primary(&found, record) => {
+                marker_unless_lost(&*pair.secondary).await.is_none()
+            }
             Some(_) | None => false,
         };
         if has_roles_reversed { &*pair.primary } else { &*pair.secondary }

@@ -169,7 +169,10 @@ impl<'a> Session<'a> {
     /// archive are held, so that the new primary has all that they were promised.
     async fn prepare_switch<'p>(&self, primary_archiver: Option<&'p Archiver>) -> Option<Held<'p>> {
         let attempt = || async move {
-            self.node.raft.wait_until(|cluster| cluster.is_switch_wanted).await;
+            // Just after a switch, the sampled state can still have the request for it, with the id of the previous copy.
+            let our_copy = Some(self.claim.copy_id);
+            self.node.raft.wait_until(|cluster| cluster.is_switch_wanted && cluster.copy_id == our_copy).await;
+
             // Most of the way is made before anybody has to wait.
             self.archiver.flush().await?;
 

@@ -167,6 +167,11 @@ pub(crate) fn create_certificate(dir: &Path, name: &str, hosts: Vec<String>) -> 
         create(&key_file, &key.serialize_pem())?;
         key
     };
+
+    // On macOS and Windows, the name `CA` leads to ca.key and ca.pem.
+    let is_key_of_ca = key.public_key_raw() == issuer.public_key_raw();
+    ensure!(!is_key_of_ca, "{} is the key of the CA, which no node may get: choose another name", key_file.display());
+
     replace(&file, &sign(issuer, &key, name, hosts, DAYS)?.pem())
 }
 

@@ -7,6 +7,9 @@ use ipnet::IpNet;
 use std::{collections::BTreeSet, net::IpAddr};
 use url::Url;
 
+/// The server's limit for `cluster.zone`.
+const ZONE_BYTES_MAX: usize = 63;
+
 pub(super) fn parse_endpoint(text: &str) -> anyhow::Result<Url> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     url.context("write it like https://s3.example.com:9000")
@@ -40,7 +43,12 @@ fn check_machines(machines: &[Machine<'_>]) -> anyhow::Result<()> {
         let canonical = address.map_or_else(|| machine.folder().to_lowercase(), |address| address.to_string());
         ensure!(canonical != PKI, "{host:?} is the folder of the CA: write the host's full name");
         ensure!(seen.insert(canonical), "{host:?} is named twice");
-        ensure!(machine.zone.is_none_or(is_one_word), "the zone of {host} must be one word");
+
+        let is_zone = |zone: &str| is_one_word(zone) && zone.len() <= ZONE_BYTES_MAX;
+        ensure!(
+            machine.zone.is_none_or(is_zone),
+            "the zone of {host} must be one word of at most {ZONE_BYTES_MAX} bytes"
+        );
     }
     Ok(())
 }
@@ -60,7 +68,8 @@ fn check_stores(arguments: &Arguments) -> anyhow::Result<()> {
 
     for endpoint in arguments.endpoint.iter().chain(&arguments.second_endpoint) {
         let has_keys = !endpoint.username().is_empty() || endpoint.password().is_some();
-        ensure!(!has_keys, "all users of a node can read an endpoint: put the keys into the file of --environment");
+        let advice = "put them into the file of --environment";
+        ensure!(!has_keys, "the endpoint has keys, which every user of a node could read in config.yml: {advice}");
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ const CLUSTER_PORT: u16 = 5100;
 const PKI: &str = "pki";
 /// The service does not run as root, so it needs this mode whatever the umask is.
 const MODE_PUBLIC: u32 = 0o644;
-/// systemd reads such a file for the service.
+/// Only root may read a secret. systemd reads it, and passes it on to the service.
 const MODE_SECRET: u32 = 0o600;
 
 /// Write the configuration and the certificates for each node of a new cluster
@@ -105,11 +105,14 @@ impl<'a> Machine<'a> {
         }
     }
 
-    /// The NAME of `pki issue`, which selects the key that a renewal certifies.
+    /// The NAME of `pki issue`. A renewal must use the same one, because it certifies the existing NAME.key again.
     fn certificate_name(&self, all: &[Machine<'_>]) -> String {
         let name = self.short_name();
         let is_unique = all.iter().filter(|other| other.short_name().eq_ignore_ascii_case(&name)).count() == 1;
-        if is_unique && pki::check_name(&name).is_ok() { name } else { format!("node-{}", self.folder()) }
+        // On macOS and Windows, CA.key is the same file as ca.key.
+        let is_allowed = pki::check_name(&name.to_ascii_lowercase()).is_ok();
+
+        if is_unique && is_allowed { name } else { format!("node-{}", self.folder()) }
     }
 }
 
@@ -178,6 +181,7 @@ fn print_next_steps(dir: &Path, machines: &[Machine<'_>]) -> anyhow::Result<()> 
         let folder = dir.join(machine.folder());
         output::line(&format!("copy the files in {} to /etc/flotilla on {}", folder.display(), machine.host))?;
     }
+    output::line("before you start a node, install keys.conf, so that it can read its key: see docs/production.md")?;
 
     let pki = dir.join(PKI).display().to_string();
     output::line(&format!("keep {pki} secret: it gives full control over the cluster. To renew the certificates:"))?;
@@ -194,7 +198,8 @@ fn configuration(arguments: &Arguments, machines: &[Machine<'_>], own: &Machine<
         let endpoint = endpoint.map(|url| format!(", regionendpoint: {}", json!(url.as_str().trim_end_matches('/'))));
         format!("s3: {{bucket: {}, region: {}{}}}", json!(bucket), json!(region), endpoint.unwrap_or_default())
     };
-    // An empty list would mean that there is no balancer. Behind one, all clients would then share one limit on logins.
+    // Without --balancer, leave the key out. An empty list would declare that there is no balancer, and if there is one after all,
+    // its clients would share one limit on logins.
     let proxies = match arguments.balancer.as_slice() {
         [] => String::new(),
         balancers => format!("\n  trustedproxies: {}", json!(balancers)),

@@ -36,6 +36,7 @@ fn bad_input_is_refused_and_leaves_nothing() {
         ("0.0.0.0", "one machine"),
         ("pki", "folder of the CA"),
         ("a=zone a", "one word"),
+        (format!("a={}", "z".repeat(64)).as_str(), "at most 63 bytes"),
         ("a,--bucket=arn:aws:s3:::images", "not the name of a bucket"),
         ("a,--second-bucket=images", "of its own"),
         ("a,--region=", "not a region"),
@@ -65,6 +66,20 @@ fn keys_are_named_after_their_hosts() {
     ] {
         assert_eq!(written(&folder, &format!("{host}/node.key")), written(&folder, &format!("pki/{name}.key")));
     }
+}
+
+#[test]
+fn no_node_gets_the_key_of_the_ca() {
+    let folder = folder_with_inputs();
+    prepare(&folder, "CA.example").unwrap();
+    assert_eq!(written(&folder, "CA.example/node.key"), written(&folder, "pki/node-CA.example.key"));
+
+    // The copy stands for a file system that ignores the case of names.
+    let pki = folder.path().join("out/pki");
+    fs::copy(pki.join("ca.key"), pki.join("same.key")).unwrap();
+    let error = pki::create_certificate(&pki, "same", vec!["a.example".to_owned()]).unwrap_err();
+    assert!(error.to_string().contains("is the key of the CA"), "{error}");
+    assert!(!pki.join("same.pem").exists());
 }
 
 #[test]

@@ -22,7 +22,8 @@ pub(super) fn promotion(
         return must_swap.then(|| secondary.role.clone());
     }
 
-    // If the assumed primary has our copy, the real one is down or lost. Pulls then need that copy as their secondary.
+    // If the assumed primary is marked as our copy, the unreadable store must be the real primary, which is down or lost. Swap
+    // anyway: writes must not go to the copy, and pulls fall back to it as their secondary.
     let copy = primary.filter(|marker| marker.role.is_copy())?;
     copy.names_owner_of(record?).then(|| Role { copy: None, ..copy.role.clone() })
 }
@@ -34,7 +35,8 @@ pub(super) fn supersedes(secondary: &Marker, primary: Option<&Marker>, record: O
         return false;
     }
 
-    // This includes a cluster that was recovered from ours on the secondary. We must follow it there to find that we are replaced.
+    // A marker descends from our record if another cluster was recovered from ours on that store. We follow it there, too: only
+    // then do we learn that we have been replaced.
     let is_of_our_registry = |record: &wire::Store| secondary.names_owner_of(record) || secondary.descends_from(record);
     let Some(primary) = primary else {
         return record.is_some_and(|record| is_of_our_registry(record) && generation >= record.generation);
@@ -42,6 +44,7 @@ pub(super) fn supersedes(secondary: &Marker, primary: Option<&Marker>, record: O
 
     let is_related = primary.is_related(secondary)
         || record.is_some_and(|record| primary.names_owner_of(record) && is_of_our_registry(record));
+    // Within one generation, the store that is not marked as the copy wins.
     let is_later =
         generation > primary.role.generation || generation == primary.role.generation && primary.role.is_copy();
     is_related && is_later
@@ -52,7 +55,8 @@ pub(crate) fn is_outdated(marker: &Marker, record: Option<&wire::Store>) -> bool
     marker.role.is_copy() || record.is_some_and(|record| is_former_primary(marker, record, record.generation))
 }
 
-/// True for our old store after a switch. The leader marks it as the copy only while the new store answers.
+/// True for our old store after a switch. It is recognised by its older generation, because it may never have been marked as the
+/// copy: the leader does that only while the new store answers.
 pub(super) fn is_former_primary(marker: &Marker, record: &wire::Store, seen_generation: u64) -> bool {
     let newest_generation = record.generation.max(seen_generation);
     marker.names_owner_of(record) && marker.role.generation < newest_generation

@@ -88,6 +88,8 @@ impl SecondaryStore {
         let generation = self.store_record()?.generation + 1;
         ensure!(self.steer(Step::AskSwitch(generation)).await?, refused("the stores have just changed"));
         warn!("an operator has asked to make {} the first store", pair.secondary.describe());
+
+        // The client prints this only after the switch, which reverses today's order of the stores.
         let message = format!(
             "{} is the first store now, and {} has the copy. Before you give up the old store, run `flotillactl verify --hash`. {}",
             pair.secondary.describe(),
@@ -97,7 +99,8 @@ impl SecondaryStore {
         Ok(change(generation, message))
     }
 
-    /// The store that is left after the loss of the real primary. `found` is the marker of the one that this node takes for it.
+    /// The store that is left after the loss of the real primary. That is `pair.primary` if this node has the roles the wrong way
+    /// round. `found` is the marker of `pair.primary`.
     async fn surviving_store<'p>(&self, pair: &'p Pair, found: Option<Marker>, record: &Store) -> &'p dyn BlobStore {
         let has_roles_reversed = match found {
             // The operator may have swapped the two sections already.

@@ -28,7 +28,8 @@ const INSPECT_INTERVAL: Duration = Duration::from_secs(30);
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for the first snapshot to appear in a listing. After that, the copy begins anew.
 const LISTING_WAIT: Duration = Duration::from_secs(300);
-/// Longest time for which a switch keeps clients waiting that wait for the archive.
+/// Longest time that the archive gets to catch up before a switch. Clients that wait for the archive are held meanwhile, and until
+/// the new marker is written.
 const HOLD_MAX: Duration = Duration::from_secs(8);
 
 const TOO_FAR_BEHIND: &str = "it is too far behind to follow the log, so all objects are compared again";
@@ -173,7 +174,7 @@ impl<'a> Session<'a> {
             let our_copy = Some(self.claim.copy_id);
             self.node.raft.wait_until(|cluster| cluster.is_switch_wanted && cluster.copy_id == our_copy).await;
 
-            // Most of the way is made before anybody has to wait.
+            // Catch up first, so that the clients are held only for the last few entries.
             self.archiver.flush().await?;
 
             let held = primary_archiver.map(Archiver::hold);

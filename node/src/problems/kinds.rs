@@ -14,7 +14,7 @@ macro_rules! kinds {
 kinds! {
     NODE = "node", Critical, "look up the message in docs/runbooks/README.md";
     HEALTH = "health", Critical, "read /debug/health on the ops address of the node";
-    STORE = "store", Critical, "check the store, and the node's section `storage`; see docs/storage.md";
+    STORE = "store", Critical, "check the store, and the node's section `storage`; see docs/storage.md (or docs/disaster-recovery.md if it is lost)";
     ARCHIVE = "archive", Critical, "delete no data directory, and run flotillactl backup status; see docs/backup.md";
     HISTORY = "history", Critical, "follow docs/damage.md";
     BLOBS = "blobs", Critical, "run flotillactl broken; see docs/monitoring.md";

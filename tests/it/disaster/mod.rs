@@ -5,6 +5,7 @@ mod copy;
 mod healing;
 mod losses;
 mod merges;
+mod missed_switch;
 mod moves;
 mod overlaps;
 mod restores;

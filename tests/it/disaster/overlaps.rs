@@ -9,15 +9,15 @@ use http_body_util::{BodyExt, StreamBody};
 
 const DRILL: [&str; 3] = ["--second", "--drill", "--hash"];
 
-struct Site {
-    cluster: Cluster,
-    first: Bucket,
-    second: Bucket,
+pub(super) struct Site {
+    pub(super) cluster: Cluster,
+    pub(super) first: Bucket,
+    pub(super) second: Bucket,
 }
 
 impl Site {
     /// Starts nodes with two buckets, which both have the image `v1`.
-    async fn start(nodes: usize, sections: &str) -> Self {
+    pub(super) async fn start(nodes: usize, sections: &str) -> Self {
         let first = Bucket::start().await;
         let second = Bucket::start().await;
         let sections = format!("blobcache: {{disk: 'off', memory: 'off'}}\n{sections}");

@@ -287,9 +287,7 @@ impl Monitors {
         match report.found()? {
             // Another owner closes the fence, which has a message of its own.
             Found::Ours | Found::Foreign => None,
-            Found::Earlier | Found::Missing => {
-                Some(unmarked(&name, report.marker.as_ref(), &cluster.store.as_ref()?.cluster_id))
-            }
+            Found::Earlier | Found::Missing => Some(unmarked(&name, report.marker.as_ref(), cluster.store.as_ref()?)),
         }
     }
 }

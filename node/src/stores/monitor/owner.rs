@@ -43,15 +43,26 @@ pub(crate) fn place_of(store: &wire::Store) -> Place {
     Place { cluster_id: store.cluster_id.clone(), incarnation: store.incarnation.clone() }
 }
 
-/// Advice for cluster `ours`, whose store has no marker, or an outdated one.
-pub(crate) fn unmarked(place: &str, found: Option<&Marker>, ours: &str) -> String {
-    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours) {
+/// Advice for the cluster with the record `ours`, whose store has no marker, or an outdated one.
+pub(crate) fn unmarked(place: &str, found: Option<&Marker>, ours: &wire::Store) -> String {
+    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours.cluster_id) {
         return format!(
             "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
              serves, `flotillactl store status` shows it. If it is lost, see `store switch --accept-loss` in \
              docs/disaster-recovery.md"
         );
     }
+
+    // The earlier cluster went on after the state that this one was recovered from, so its marker is more than an old copy.
+    if let Some(earlier) = found.filter(|found| found.role.generation > ours.generation) {
+        return format!(
+            "the earlier cluster {} switched to {place}, and this cluster has missed that switch: it lacks all changes since \
+             then. To give them up, run `flotillactl store take`. To get them back, see \
+             docs/disaster-recovery.md#a-missed-switch",
+            earlier.cluster_id
+        );
+    }
+
     let state = found
         .map_or("is missing or damaged".to_owned(), |found| format!("names the earlier cluster {}", found.cluster_id));
     format!(

@@ -149,7 +149,7 @@ impl Ownership {
                     }
                 }
             }
-            match next(store, found.clone(), leads(), replaces.is_some() && replaces == found, &place) {
+            match next(store.clone(), found.clone(), leads(), replaces.is_some() && replaces == found, &place) {
                 Step::Agreed => {
                     // Rewritten only if the kind has changed: a node that takes the store at this moment is displaced again.
                     let is_stale = |found: &Marker| found.kind != Some(self.0.kind) && leads();
@@ -179,7 +179,7 @@ impl Ownership {
                     Err(error) => wait(away("read", error)).await,
                 },
                 Step::Wait => tokio::time::sleep(POLL).await,
-                Step::Outdated => wait(monitor::unmarked(&place, found.as_ref(), cluster_id)).await,
+                Step::Outdated => wait(monitor::unmarked(&place, found.as_ref(), &store.unwrap_or_default())).await,
                 Step::Create => {
                     let id = || Uuid::new_v4().simple().to_string();
                     let create =

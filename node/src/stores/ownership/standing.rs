@@ -127,7 +127,7 @@ impl Position {
             (Standing::WrongStore, Some(found)) => wrong_owner(&place, found, &store.clone().into()),
             (Standing::WrongStore, None) => no_marker(&place, ours),
             (Standing::Displaced, found) => displaced(found.as_ref().map_or("", |found| &found.cluster_id)),
-            (Standing::Unmarked, found) => unmarked(&place, found.as_ref(), ours),
+            (Standing::Unmarked, found) => unmarked(&place, found.as_ref(), store),
             (Standing::Outdated, _) => format!(
                 "this data directory and flotilla.json are outdated: cluster {} has replaced cluster {ours}. To continue with that \
                  one, run `flotillactl store yield` on every node. To continue with these disks, run `flotillactl store take`",

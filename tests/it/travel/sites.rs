@@ -13,6 +13,33 @@ async fn until_both_rules_are_idle(node: &Node) {
     .await;
 }
 
+/// Restarts the nodes one by one with another `events.keep`.
+async fn restart_with_events_kept_for(cluster: &mut Cluster, keep: &str) {
+    for number in 0..cluster.nodes.len() {
+        cluster.nodes[number].kill();
+        cluster.nodes[number].environment.push(("REGISTRY_EVENTS_KEEP".to_owned(), keep.to_owned()));
+        cluster.restart(number).await.unwrap();
+    }
+}
+
+async fn until_events_have_expired(node: &Node, repository: &str) {
+    let are_gone = || async { (!node.ask(&["events"]).await.contains(repository)).then_some(()) };
+    wait_for("the end of the events", LIMIT, are_gone).await;
+}
+
+/// Waits until a rule has queued a job for this item, and has failed to do it.
+async fn until_failing(node: &Node, rule_name: &str, item_name: &str) {
+    wait_for(&format!("a failure of rule {rule_name} for {item_name}"), LIMIT, || async {
+        let output = node.operate(&["replication", "status", "--json"], LIMIT).await.ok()?;
+        let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+        let rule = status["rules"].as_array()?.iter().find(|rule| rule["name"] == rule_name)?;
+
+        let is_the_failure = |item: &Value| item["name"] == item_name && item["state"] == "failing";
+        rule["items"].as_array()?.iter().any(is_the_failure).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 #[ignore = "needs cosign, docker-registry, haproxy"]
 async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed_leaders() {
@@ -27,8 +54,7 @@ async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed
         rule("a", format!("http://{}", lines[0].listen)),
         rule("b", format!("http://{}/east", lines[1].listen))
     ]);
-    let sections = format!("replication: {}\nevents: {{keep: 1s}}\n", json!({ "rules": rules }));
-    let mut east = Cluster::builder().sections(&sections).start().await.unwrap();
+    let mut east = with_rules(3, rules).start().await.unwrap();
     let (source, set) = (east.client(), |line| lines.iter().for_each(|relay| relay.set(line)));
     let targets = [
         (Client::new([&balancer.listen]), &balancer.listen, ""),
@@ -78,19 +104,17 @@ async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed
     delete(&source, "prod/web", "v2").await;
     let digest = source.push_image("prod/api", "latest", "during the outage").await.unwrap();
     cosign.sign(&format!("{signer}/prod/api@{digest}")).await;
-    let node = &east.nodes[0];
-    let are_gone = || async { (!node.ask(&["events"]).await.contains("prod/")).then_some(()) };
-    wait_for("the end of the events", LIMIT, are_gone).await;
+
+    // The outage outlasts the events. A short `events.keep` from the start could drop one before the rule has read it.
+    until_failing(&east.nodes[0], "b", "prod/web:v2").await;
+    restart_with_events_kept_for(&mut east, "1s").await;
+    until_events_have_expired(&east.nodes[0], "prod/").await;
     set(Line::FAST);
     arrives(&[format!("prod/api@{digest}")]).await;
     assert_eq!(tags(&targets[0].0, "staging/api").await, Some(BTreeMap::new()));
 
     // If an event expires during an election, the new leader cannot know what it was about, and compares everything.
-    for number in 0..east.nodes.len() {
-        east.nodes[number].kill();
-        east.nodes[number].environment.push(("REGISTRY_EVENTS_KEEP".to_owned(), "1h".to_owned()));
-        east.restart(number).await.unwrap();
-    }
+    restart_with_events_kept_for(&mut east, "1h").await;
     until_both_rules_are_idle(&east.nodes[0]).await;
 
     // A Flotilla is checked every few seconds, but registry:2 is left alone.
@@ -109,6 +133,40 @@ async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed
     until_same((&source, "prod/api"), (&targets[0].0, "prod/api")).await;
     println!("a small image was at the other site after {:?}", began.elapsed());
     assert!(began.elapsed() < in_time(Duration::from_secs(5)));
+}
+
+#[tokio::test]
+#[ignore = "needs docker-registry"]
+async fn a_rule_that_has_missed_events_copies_the_pushes_and_reports_the_deletions() {
+    let debian = Debian::start("").await.unwrap();
+    let mut east = Cluster::builder().nodes(1).sections("events: {enabled: true, keep: 1s}\n").prepare().unwrap();
+    let (source, target) = (east.client(), Client::new([&debian.listen]));
+
+    let without_rule = std::fs::read_to_string(&east.nodes[0].config).unwrap();
+    let rules = json!({"rules": to(&debian.listen, json!({"deletes": true}))});
+    let with_rule = format!("{without_rule}replication: {rules}\n");
+    let restart_with = async |cluster: &mut Cluster, config: &str| {
+        cluster.nodes[0].kill();
+        std::fs::write(&cluster.nodes[0].config, config).unwrap();
+        cluster.restart(0).await.unwrap();
+    };
+
+    restart_with(&mut east, &with_rule).await;
+    source.push_image("app", "old", "old").await.unwrap();
+    until_names(&target, "app", &["old"]).await;
+    until_idle(&east.nodes[0]).await;
+
+    restart_with(&mut east, &without_rule).await;
+    source.push_image("app", "new", "new").await.unwrap();
+    delete(&source, "app", "old").await;
+    until_events_have_expired(&east.nodes[0], "app").await;
+
+    restart_with(&mut east, &with_rule).await;
+    let has_compared = |rule: &Value| rule["reported"] == 1 && rule["waiting"] == 0;
+    let rule = until_rule(&east.nodes[0], "a reported tag", has_compared).await;
+
+    assert_eq!(rule["items"][0]["name"], "app:old");
+    assert_eq!(Vec::from_iter(tags(&target, "app").await.unwrap().into_keys()), ["new", "old"]);
 }
 
 #[tokio::test]

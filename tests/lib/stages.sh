@@ -228,8 +228,12 @@ stage_stress() {
     return $status
 }
 
-# What a newcomer types: a debug build, and all tests of a crate in one process.
-stage_plain() { cargo test --locked; }
+# What a newcomer types: a debug build, and all tests of a crate in one process. The stage `unit` has the long forms, which
+# would take hours without optimisation.
+stage_plain() (
+    unset "${!long_forms[@]}"
+    cargo test --locked
+)
 
 stage_deployments() { FLOTILLA_WHOLE=1 ignored=all run_tests --test=it --profile deployments; }
 

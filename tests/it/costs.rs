@@ -357,7 +357,8 @@ async fn a_node_joins_beside_a_million_manifests() {
     // The seeded manifests are not in the log. After a restore, a new node gets a snapshot instead.
     let restore_seconds = restore(&mut cluster).await;
     println!("restored in {restore_seconds:.0} s");
-    let (address, mut ratios, mut slowest) = (cluster.nodes[0].http.clone(), Vec::new(), 0.0_f64);
+    let (address, mut slowest) = (cluster.nodes[0].http.clone(), 0.0_f64);
+    let (mut baselines, mut during_joins) = (Vec::new(), Vec::new());
     for _ in 0..5 {
         let (usual, new) = (mixed_p99(&address).await, cluster.add().unwrap());
         // It stands for a node on another machine, so it has another disk, and only gets the CPU time that is left.
@@ -368,7 +369,8 @@ async fn a_node_joins_beside_a_million_manifests() {
         let (joined, during) = tokio::join!(seconds(start_with_million(&mut node)), mixed_p99(&address));
         println!("ready after {joined:.1} s; p99 {during} µs, usually {usual} µs");
         assert!(!node.log_text().contains("no quorum"), "a wrong reason for the wait: {}", node.log_text());
-        ratios.push(during / usual);
+        baselines.push(usual);
+        during_joins.push(during);
         slowest = slowest.max(joined);
         // `Node::status` would hash the whole state, and so slow down the next baseline.
         let status = cluster.nodes[0].operate(&["status", "--json"], LIMIT).await.unwrap();
@@ -378,7 +380,10 @@ async fn a_node_joins_beside_a_million_manifests() {
         cluster.nodes[0].ask(&["node", "remove", &learner["id"].to_string()]).await;
     }
     results.ratio("time of the slowest join, compared with a restore", slowest / restore_seconds, 0.9);
-    results.ratio("p99 while a node joins", quantile(ratios, 50), 1.2);
+
+    // The end of one round can disturb the baseline of the next. A slow baseline would let any join pass.
+    let quietest_baseline = baselines.into_iter().fold(f64::INFINITY, f64::min);
+    results.ratio("p99 while a node joins", quantile(during_joins, 50) / quietest_baseline, 1.2);
     results.check();
 }
 

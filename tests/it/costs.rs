@@ -357,8 +357,11 @@ async fn a_node_joins_beside_a_million_manifests() {
     // The seeded manifests are not in the log. After a restore, a new node gets a snapshot instead.
     let restore_seconds = restore(&mut cluster).await;
     println!("restored in {restore_seconds:.0} s");
-    let (address, mut slowest) = (cluster.nodes[0].http.clone(), 0.0_f64);
-    let (mut baselines, mut during_joins) = (Vec::new(), Vec::new());
+
+    let address = cluster.nodes[0].http.clone();
+    let mut slowest = 0.0_f64;
+    let mut baselines = Vec::new();
+    let mut during_joins = Vec::new();
     for _ in 0..5 {
         let (usual, new) = (mixed_p99(&address).await, cluster.add().unwrap());
         // It stands for a node on another machine, so it has another disk, and only gets the CPU time that is left.

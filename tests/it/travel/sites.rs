@@ -140,7 +140,8 @@ async fn all_targets_end_with_the_same_tags_and_signatures_after_cuts_and_killed
 async fn a_rule_that_has_missed_events_copies_the_pushes_and_reports_the_deletions() {
     let debian = Debian::start("").await.unwrap();
     let mut east = Cluster::builder().nodes(1).sections("events: {enabled: true, keep: 1s}\n").prepare().unwrap();
-    let (source, target) = (east.client(), Client::new([&debian.listen]));
+    let source = east.client();
+    let target = Client::new([&debian.listen]);
 
     let without_rule = std::fs::read_to_string(&east.nodes[0].config).unwrap();
     let rules = json!({"rules": to(&debian.listen, json!({"deletes": true}))});

@@ -69,6 +69,11 @@ impl Gcs {
         self.0.lock().objects.iter().map(|(name, content)| (name.clone(), content.len() as u64)).collect()
     }
 
+    /// All objects by name.
+    pub fn contents(&self) -> BTreeMap<String, Bytes> {
+        self.0.lock().objects.clone()
+    }
+
     /// Number of uploads that are neither completed nor aborted.
     pub fn uploads(&self) -> usize {
         self.0.lock().uploads.len()

@@ -15,3 +15,5 @@ mod release_a41fc3e;
 mod release_3461b62;
 #[rustfmt::skip]
 mod release_9f36b9c;
+#[rustfmt::skip]
+mod release_166f87b;

@@ -19,3 +19,8 @@ fn release_9f36b9c<C: Change>() {
     _ = <dyn MetadataStore>::change::<C>;
     _ = <dyn MetadataStore>::change_with::<C>;
 }
+
+fn release_166f87b<C: Change>() {
+    _ = <dyn MetadataStore>::change::<C>;
+    _ = <dyn MetadataStore>::change_with::<C>;
+}

@@ -153,6 +153,9 @@ async fn each_release_has_its_golden_files() {
         if release.feature_level >= features::level5::LEVEL && is_due(features::level5::HOME_FILE) {
             features::level5::pack(release, &built(release).join("bin/flotilla")).await;
         }
+        if release.feature_level >= features::level6::LEVEL && is_due(features::level6::FILE) {
+            features::level6::pack(release, &built(release).join("bin/flotilla")).await;
+        }
         if is_due("interfaces.txt") {
             let lines = interfaces::of(&built(release), &built(release).join("bin"), release.feature_level).await;
             fs::write(golden(release, "interfaces.txt"), Vec::from_iter(lines).join("\n") + "\n").unwrap();

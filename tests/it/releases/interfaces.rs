@@ -57,6 +57,9 @@ pub(super) async fn of(source: &Path, bin: &Path, feature_level: u32) -> Lines {
     if feature_level >= features::level5::LEVEL {
         lines.extend(features::level5::interfaces::of(&bin.join("flotilla")).await);
     }
+    if feature_level >= features::level6::LEVEL {
+        lines.extend(features::level6::interfaces::of(&bin.join("flotilla")).await);
+    }
     lines
 }
 

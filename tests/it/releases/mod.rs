@@ -23,11 +23,12 @@ use std::{
 };
 
 /// All releases, oldest first.
-const RELEASES: [Release; 4] = [
+const RELEASES: [Release; 5] = [
     Release { commit: "792525d", feature_level: 1 },
     Release { commit: "a41fc3e", feature_level: 3 },
     Release { commit: "3461b62", feature_level: 4 },
     Release { commit: "9f36b9c", feature_level: 5 },
+    Release { commit: "166f87b", feature_level: 6 },
 ];
 const LIMIT: Duration = Duration::from_secs(60);
 

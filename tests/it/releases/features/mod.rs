@@ -7,6 +7,7 @@ mod adoption;
 mod archive;
 pub(super) mod interfaces;
 pub(super) mod level5;
+pub(super) mod level6;
 mod logins;
 mod policy;
 mod provider;

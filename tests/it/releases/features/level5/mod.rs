@@ -4,7 +4,7 @@
 mod images;
 pub(in crate::releases) mod interfaces;
 mod pairing;
-mod teams;
+pub(super) mod teams;
 
 use super::*;
 use crate::releases::prepare;

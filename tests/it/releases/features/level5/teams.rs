@@ -10,18 +10,18 @@ immutable: [{repositories: ["pay/**"], tags: ["v*"]}]
 "#;
 
 /// The section `auth` of a node.
-pub(super) fn settings(registry: &Registry) -> Value {
+pub(in crate::releases::features) fn settings(registry: &Registry) -> Value {
     json!({"htpasswd": {"realm": "tests", "path": registry.cluster.dir().join(PASSWORD_FILE)}})
 }
 
-pub(super) fn write_passwords(registry: &Registry) {
+pub(in crate::releases::features) fn write_passwords(registry: &Registry) {
     let hash = bcrypt::hash(PASSWORD, 5).unwrap();
     let lines = ["root", "ann", "bob", "eve"].map(|user| format!("{user}:{hash}\n"));
     fs::write(registry.cluster.dir().join(PASSWORD_FILE), lines.concat()).unwrap();
 }
 
 /// The header `Authorization` of a user.
-pub(super) fn user(name: &str) -> String {
+pub(in crate::releases::features) fn user(name: &str) -> String {
     basic(name, PASSWORD)
 }
 

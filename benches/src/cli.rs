@@ -11,6 +11,7 @@ use crate::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand, builder::RangedU64ValueParser};
+use flotilla_proto::units::{parse_duration, parse_size};
 use std::{
     fs,
     io::{self, Write as _},
@@ -145,15 +146,14 @@ fn up_to(max: u64) -> RangedU64ValueParser<usize> {
 }
 
 pub(crate) fn seconds(text: &str) -> Result<Duration> {
-    let seconds = text.parse().ok().filter(|seconds| (0.0..=SECONDS_MAX).contains(seconds));
-    seconds.map(Duration::from_secs_f64).context("expected a number of seconds, such as 0.5 or 30")
+    let seconds = text.parse().ok().or_else(|| Some(parse_duration(text)?.as_secs_f64()));
+    let seconds = seconds.filter(|seconds| (0.0..=SECONDS_MAX).contains(seconds));
+    seconds.map(Duration::from_secs_f64).context("expected a number of seconds or a duration, such as 0.5, 30 or 5m")
 }
 
 fn size(text: &str) -> Result<usize> {
-    let units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("", 1)];
-    let bytes =
-        units.iter().find_map(|(unit, bytes)| text.strip_suffix(unit)?.parse::<usize>().ok()?.checked_mul(*bytes));
-    bytes.context("expected a size, such as 4096, 256KiB, 64MiB or 1GiB")
+    let bytes = text.parse().ok().or_else(|| parse_size(text)?.try_into().ok());
+    bytes.context("expected a size, such as 4096, 256KiB, 50MB or 1GiB")
 }
 
 fn chunk_size(text: &str) -> Result<NonZeroUsize> {

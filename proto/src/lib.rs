@@ -7,6 +7,7 @@
 //! * [`browse`]: lists and descriptions of images, for the API of the web page and for operators.
 //! * [`audit`]: chain of the audit log.
 //! * [`time`]: times as text.
+//! * [`units`]: parsers for durations and sizes.
 
 pub mod admin;
 pub mod audit;
@@ -16,6 +17,7 @@ pub mod oci;
 pub mod pattern;
 pub mod time;
 pub mod trust;
+pub mod units;
 
 /// Generated from `proto/*.proto`, which documents each message, by the test `generated`.
 pub mod wire {

@@ -1,5 +1,6 @@
 //! Times as text. All numbers are Unix milliseconds.
 
+use crate::units::parse_duration;
 use ::time::{Date, Month, UtcDateTime};
 
 /// Days from 1970-01-01 to a date of the Gregorian calendar; `None` if the date does not exist, or is before 1970 or after 9999.
@@ -45,14 +46,10 @@ pub fn moment(text: &str, now: u64) -> Option<u64> {
     span(text).map(|age| now.saturating_sub(age)).or_else(|| parse(text))
 }
 
-/// Parses a length of time into milliseconds: `90s`, `1h30m`, `2d`, `1w`.
+/// Parses a duration of whole seconds into milliseconds. [`parse_duration`] defines the syntax.
 pub fn span(text: &str) -> Option<u64> {
-    const UNITS: [(char, u64); 5] = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400), ('w', 604_800)];
-    let sum = text.split_inclusive(char::is_alphabetic).try_fold(0_u64, |sum, part| {
-        let (count, seconds) = UNITS.iter().find_map(|(unit, seconds)| Some((part.strip_suffix(*unit)?, seconds)))?;
-        sum.checked_add(number(count)?.checked_mul(seconds * 1_000)?)
-    });
-    sum.filter(|_| !text.is_empty())
+    let duration = parse_duration(text).filter(|duration| duration.subsec_nanos() == 0)?;
+    duration.as_millis().try_into().ok()
 }
 
 fn number(text: &str) -> Option<u64> {
@@ -71,6 +68,7 @@ mod tests {
             ("1h", "2026-12-27T11:00:00"),
             ("1d1h30m", "2026-12-26T10:30:00"),
             ("1w", "2026-12-20T12:00:00"),
+            ("7 days", "2026-12-20T12:00:00"),
             ("9999w", "1970-01-01T00:00:00"),
             ("2026-12-26", "2026-12-26T00:00:00"),
             ("2026-12-26T00:30+01:00", "2026-12-25T23:30:00"),

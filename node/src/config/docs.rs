@@ -14,8 +14,15 @@ pub fn manual() -> String {
          Generated from the rows in `node/src/config/sections`; regenerate with `FLOTILLA_WRITE_DOCS=1 cargo test -p flotilla-node manual`.\n\n\
          `flotilla serve CONFIG` reads one YAML file. It has the format of registry:2's `config.yml`, with the additional \
          sections {ours}. The variable `REGISTRY_CONFIGURATION_PATH` overrides the argument. Without both, the node uses the \
-         first existing file of {files}. If there is none, it uses only variables and defaults. Durations look like `30s` or \
-         `1h30m`.\n\n\
+         first existing file of {files}. If there is none, it uses only variables and defaults.\n\n\
+         ## Durations and sizes\n\n\
+         The configuration, the policy, command-line flags and web forms share one syntax.\n\n\
+         | type | examples | units |\n|---|---|---|\n\
+         | duration | `30s`, `1h30m`, `1.5h`, `7d`, `1w`, `30 days` | `ns`, `us`, `ms`, `s`, `m` (minutes), `h`, `d` (24 hours) \
+         and `w`, or the words from `seconds` to `weeks` |\n\
+         | size | `50MB`, `50G`, `1.5 TB`, `500GiB`, `500Gi` | `B`; `k`, `M`, `G` and `T` are powers of 1,000, and `Ki`, `Mi`, \
+         `Gi` and `Ti` are powers of 1,024. A final `B` is optional |\n\n\
+         Months, years and bits (`Mb`) are rejected. The policy, the web UI and `flotillactl` take whole seconds only.\n\n\
          ## Variables\n\n\
          An environment variable overrides a key. Its name is `REGISTRY_` and the path of the key in capitals, joined by `_`: \
          `REGISTRY_HTTP_ADDR` sets `http.addr`.\n\n\

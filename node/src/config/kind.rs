@@ -5,6 +5,8 @@ use regex_lite::Regex;
 use serde_json::Value;
 use std::{borrow::Cow, path::PathBuf, time::Duration};
 
+pub use flotilla_proto::units::parse_size as size;
+
 /// Problem of an invalid value, and a suggestion to fix it.
 pub(super) struct Wrong {
     pub(super) problem: Cow<'static, str>,
@@ -59,7 +61,7 @@ impl Kind for bool {
 impl Kind for Duration {
     fn parse(value: &Value) -> Result<Self, Wrong> {
         let parsed = value::duration(text(value)?);
-        parsed.ok_or_else(|| wrong("expected a duration", "write it with units, like `30s`, `1h30m` or `168h`"))
+        parsed.ok_or_else(|| wrong("expected a duration", "write it with units, like `30s`, `1h30m` or `7d`"))
     }
 }
 
@@ -73,7 +75,7 @@ pub(super) fn number(text: &str) -> Option<i64> {
 /// True for a duration that registry:2 accepts although nobody means it: a negative one, or a number without a unit, which Go reads
 /// as nanoseconds.
 pub(super) fn is_odd_duration(text: &str) -> bool {
-    let is_negative = || text.strip_prefix('-').is_some_and(|text| value::duration(text).is_some());
+    let is_negative = || text.strip_prefix('-').is_some_and(value::is_go_duration);
     value::duration(text).is_none() && (number(text).is_some() || is_negative())
 }
 
@@ -169,27 +171,4 @@ pub(super) fn choice<T: Copy>(value: &Value, words: &[(&str, T)]) -> Result<T, W
         let known: Vec<String> = words.iter().map(|(word, _)| format!("`{word}`")).collect();
         wrong("unknown value", format!("use one of {}", known.join(", ")))
     })
-}
-
-/// Parses a size in bytes, like `50GiB`, `1.5 TB`, or `500Gi` as Kubernetes writes it.
-pub fn size(text: &str) -> Option<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-    let (number, unit) = text.split_at(digits);
-    let factor: u64 = match unit.strip_prefix(' ').unwrap_or(unit) {
-        "B" => 1,
-        "kB" | "KB" => 1_000,
-        "MB" => 1_000_000,
-        "GB" => 1_000_000_000,
-        "TB" => 1_000_000_000_000,
-        "KiB" | "Ki" => 1 << 10,
-        "MiB" | "Mi" => 1 << 20,
-        "GiB" | "Gi" => 1 << 30,
-        "TiB" | "Ti" => 1 << 40,
-        _ => return None,
-    };
-
-    let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
-    let scale = 10_u64.checked_pow(u32::try_from(fraction.len()).ok()?)?;
-    let fraction_bytes = fraction.parse::<u64>().ok()?.checked_mul(factor)? / scale;
-    whole.parse::<u64>().ok()?.checked_mul(factor)?.checked_add(fraction_bytes)
 }

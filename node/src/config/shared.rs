@@ -5,6 +5,7 @@ use super::{
     kind::Kind as _,
     load::Loader,
     mistake::masked,
+    value::is_go_duration,
 };
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -90,6 +91,8 @@ fn normal(name: &str, value: Value) -> Value {
                 map.into_iter().map(|(name, value)| (name.clone(), normal(&name, value))).collect();
             sorted.into_iter().collect()
         }
+        // Older releases hash `30d` as text. Converting it here would report a difference during every rolling upgrade.
+        Value::String(ref text) if !is_go_duration(text) => value,
         Value::String(_) => Duration::parse(&value).map_or(value, |time| format!("{}ms", time.as_millis()).into()),
         Value::Bool(_) | Value::Number(_) => value.to_string().into(),
     }
@@ -112,6 +115,13 @@ mod tests {
         });
         assert_eq!(left.all == right.all, left.keys == right.keys);
         left.keys.into_iter().filter(|(key, value)| right.keys[key] != *value).map(|(key, _)| key).collect()
+    }
+
+    #[test]
+    fn durations_are_hashed_as_in_earlier_releases() {
+        for (written, hashed) in [("1h30m", "5400000ms"), ("0", "0ms"), ("30d", "30d"), ("1w", "1w")] {
+            assert_eq!(super::normal("life", written.into()), hashed);
+        }
     }
 
     #[test]

@@ -73,7 +73,7 @@ fn all_mistakes_come_at_once_and_secrets_are_masked() {
     let env = [
         ("REGISTRY_AUTH", "htpasswd"),
         ("REGISTRY_HTTP_ADDR", "nonsense"),
-        ("REGISTRY_HTTP_DRAINTIMEOUT", "1d"),
+        ("REGISTRY_HTTP_DRAINTIMEOUT", "1y"),
         ("REGISTRY_HTTP_HEADERS_X-Odd", "[[bar]]"),
         ("REGISTRY_HTTP_TLS_CERTIFICATE", "/x.pem"),
         ("REGISTRY_NOTIFICATIONS_ENDPOINTS", "[{url: 'ftp://u:p@h/x?hush', headers: {Authorization: [hush]}}]"),
@@ -218,7 +218,8 @@ fn what_would_take_effect_is_refused_and_what_would_not_is_a_notice() {
         ("middleware: {storage: [{name: redirect, disabled: true}]}", true),
         ("middleware: {registry: [{name: x}]}", false),
         ("http: {tls: {letsencrypt: {email: x}}}", true),
-        ("http: {draintimeout: 1d}", false),
+        ("http: {draintimeout: 1d}", true),
+        ("http: {draintimeout: 1y}", false),
         ("http: {draintimeout: 30}", true),
         ("storage: {filesystem: , delete: {enabled: perhaps}}", true),
         ("storage: {filesystem: , maintenance: {uploadpurging: {age: 0s}}}", true),
@@ -531,6 +532,23 @@ fn delays_of_collection_must_leave_room_for_readers_and_late_writes() {
         (recount("5s"), recount("off"), recount("false"), recount("0s")),
         (Some(hours(5) / 3_600), None, None, None)
     );
+}
+
+#[test]
+fn all_keys_share_one_syntax_for_durations_and_sizes() {
+    let text = "storage: {filesystem: }
+gc: {grace: 30 days, deletedelay: 7d, breaker: '10%, 50 G', rehash: 50M}
+events: {keep: 7d, size: 50MB}
+backup: {window: 1w}
+blobcache: {disk: 50G}";
+    let config = from_yaml(text, []).unwrap().config;
+
+    let week = Duration::from_hours(168);
+    assert_eq!([config.gc.delete_delay, config.events.keep, config.backup.unwrap().window], [week; 3]);
+    assert_eq!(config.gc.grace, Duration::from_hours(720));
+    assert_eq!([config.gc.breaker.floor, config.blob_cache.disk.0], [50_000_000_000; 2]);
+    assert_eq!(config.gc.rehash, Rehash::Rate(50_000_000));
+    assert_eq!(config.events.size, 50_000_000);
 }
 
 #[test]

@@ -4,44 +4,27 @@ use super::{
     key::{first, join},
     size::{self, Size},
 };
+use flotilla_proto::units::parse_duration;
 use serde::de::{
     self, DeserializeSeed, Deserializer, EnumAccess, IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde_json::{Map, Value};
 use std::{cell::RefCell, collections::BTreeSet, fmt, time::Duration};
 
-/// Parses a Go duration: `30s`, `168h`, `1h30m`, `1.5s`, `0`.
+/// Parses a duration up to Go's limit of 292 years. Larger ones could overflow when added to a point in time.
 pub(super) fn duration(text: &str) -> Option<Duration> {
-    if text == "0" {
-        return Some(Duration::ZERO);
-    }
-    let mut rest = text;
-    let mut sum = Duration::ZERO;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let unit = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-        let seconds = match &rest[..unit] {
-            "ns" => 1e-9,
-            "us" | "µs" => 1e-6,
-            "ms" => 1e-3,
-            "s" => 1.0,
-            "m" => 60.0,
-            "h" => 3600.0,
-            _ => return None,
-        };
-        sum = sum.checked_add(Duration::try_from_secs_f64(number * seconds).ok()?)?;
-        rest = &rest[unit..];
-    }
-    // Go's limit (292 years). Larger durations could overflow when added to a point in time.
-    (!text.is_empty() && sum.as_nanos() <= i64::MAX as u128).then_some(sum)
+    parse_duration(text).filter(|duration| i64::try_from(duration.as_nanos()).is_ok())
 }
 
-/// Parses a duration, also in days.
-pub(super) fn with_days(text: &str) -> Option<Duration> {
-    let days = text.strip_suffix('d').and_then(|days| days.parse::<u32>().ok());
-    days.map(|days| Duration::from_secs(u64::from(days) * 24 * 3600)).or_else(|| duration(text))
+/// Like [`duration`], for keys that also accept a huge number of days in the sense of "forever".
+pub(super) fn long_duration(text: &str) -> Option<Duration> {
+    parse_duration(text).filter(|duration| u32::try_from(duration.as_secs() / 86_400).is_ok())
+}
+
+/// True for a duration that uses only Go's units, from `ns` to `h`, and no spaces.
+pub(super) fn is_go_duration(text: &str) -> bool {
+    let mut units = text.split(|character: char| character.is_ascii_digit() || character == '.');
+    units.all(|unit| ["", "ns", "us", "µs", "ms", "s", "m", "h"].contains(&unit)) && duration(text).is_some()
 }
 
 /// Formats a duration so that [`duration`] can parse it.
@@ -65,7 +48,7 @@ pub(super) fn yaml(value: &Value) -> String {
                 && !text.ends_with(':')
                 && parse(text).is_ok_and(|read| read == *value)
                 && boolean(value).is_none();
-            if plain || duration(text).is_some() && text != "0" { text.clone() } else { quoted(text) }
+            if plain || is_go_duration(text) && text != "0" { text.clone() } else { quoted(text) }
         }
         Value::Array(items) => format!("[{}]", items.iter().map(inner).collect::<Vec<_>>().join(", ")),
         Value::Object(map) => {

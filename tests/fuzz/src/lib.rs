@@ -14,6 +14,9 @@ pub mod text;
 #[path = "../../../proto/src/oci/mod.rs"]
 pub mod oci;
 
+#[path = "../../../proto/src/units.rs"]
+pub mod units;
+
 /// The only limit of the log that the configuration uses.
 pub mod metadata {
     /// Maximum number of endpoints of webhooks.

@@ -92,18 +92,8 @@ fn verification(seen: &Verification) -> anyhow::Result<()> {
 
 /// Parses a size in bytes, like `1024`, `50MiB` or `2GiB`.
 fn size(text: &str) -> anyhow::Result<u64> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let shift = match unit {
-        "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        _ => anyhow::bail!("write a size like 50MiB"),
-    };
-    let number: u64 = number.parse().context("write a size like 50MiB")?;
-    let bytes = number.checked_mul(1 << shift).filter(|bytes| *bytes > 0);
-    bytes.context("the size is zero or too large")
+    let bytes = text.parse().ok().or_else(|| flotilla_proto::units::parse_size(text));
+    bytes.filter(|bytes| *bytes > 0).context("write a size above 0, like 50MB or 1GiB")
 }
 
 #[cfg(test)]
@@ -112,10 +102,12 @@ mod tests {
 
     #[test]
     fn sizes_are_read_with_their_units() {
-        for (text, bytes) in [("1", 1), ("7B", 7), ("2KiB", 2_048), ("50MiB", 50 << 20), ("3GiB", 3 << 30)] {
+        for (text, bytes) in
+            [("1", 1), ("7B", 7), ("2KiB", 2_048), ("50MiB", 50 << 20), ("3GiB", 3 << 30), ("50MB", 50_000_000)]
+        {
             assert_eq!(size(text).unwrap(), bytes, "{text}");
         }
-        for text in ["", "0", "0MiB", "MiB", "1.5MiB", "-1", "5MB", "99999999999GiB"] {
+        for text in ["", "0", "0MiB", "MiB", "-1", "99999999999GiB"] {
             assert!(size(text).is_err(), "{text}");
         }
     }

@@ -207,7 +207,7 @@ impl Robots {
     /// Makes the present secret the former one, and sets the life of the next.
     fn retire_secret(&self, record: wire::Robot, asked: &RotateRobot, mono: u64) -> Result<wire::Robot, Error> {
         let overlap = asked.overlap.as_deref().unwrap_or(OVERLAP);
-        let overlap = time::span(overlap).or((overlap == "0").then_some(0)).filter(|ms| *ms <= LIFE_MS_MAX);
+        let overlap = time::span(overlap).filter(|ms| *ms <= LIFE_MS_MAX);
         let overlap =
             overlap.ok_or_else(|| Error::Invalid("the overlap must be a time like 0, 1h or 7d".to_owned()))?;
         let end = |secret: wire::RobotSecret| {

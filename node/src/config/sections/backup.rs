@@ -56,7 +56,7 @@ impl Loader {
     pub(super) fn backup(&self, gc: &mut Gc, keeps_disk: bool) -> Option<Backup> {
         let enabled: bool = self.read("backup.enabled");
         let written: Option<String> = self.read("backup.window");
-        let parsed = written.as_deref().map(|text| value::with_days(text).filter(|window| !window.is_zero()));
+        let parsed = written.as_deref().map(|text| value::long_duration(text).filter(|window| !window.is_zero()));
         if parsed == Some(None) {
             self.mistake("backup.window", "expected a duration", "write it with units, like `7d` or `168h`");
         }
@@ -80,7 +80,7 @@ impl Loader {
     /// `first` is the driver of `storage`.
     pub(super) fn second_store(&self, first: &Driver, has_archive: bool) -> Option<SecondStore> {
         let delay: String = self.read("backup.deletedelay");
-        let delete_delay = value::with_days(&delay).filter(|delay| !delay.is_zero());
+        let delete_delay = value::long_duration(&delay).filter(|delay| !delay.is_zero());
         if delete_delay.is_none() && delay != "never" {
             self.mistake(
                 "backup.deletedelay",

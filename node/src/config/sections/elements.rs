@@ -69,7 +69,7 @@ impl Loader {
         let text = self.text_at(path).filter(|text| !is_odd_duration(text))?;
         let parsed = value::duration(&text);
         if parsed.is_none() {
-            self.mistake(path, "expected a duration", "write it with units, like `30s`, `1h30m` or `168h`");
+            self.mistake(path, "expected a duration", "write it with units, like `30s`, `1h30m` or `7d`");
         }
         parsed
     }

@@ -58,20 +58,20 @@ impl Kind for Breaker {
             return Ok(Self { permille: 1_000, floor: u64::MAX });
         }
         let fix = "write a share of the stored bytes and a size, like `10%,50GiB`, or `off`";
-        let unclear = || Err(wrong("expected a share and a size", fix));
-        let (mut share, mut floor) = (None, None);
-        for part in value.as_str().unwrap_or("?").split([',', ' ']).filter(|part| !part.is_empty()) {
-            let percent = part.strip_suffix('%').and_then(|percent| percent.parse::<u32>().ok());
-            match (percent.filter(|percent| *percent <= 100), size(part)) {
-                (Some(percent), _) if share.is_none() => share = Some(percent * 10),
-                (None, Some(bytes)) if floor.is_none() => floor = Some(bytes),
-                _ => return unclear(),
-            }
-        }
-        if share.is_none() && floor.is_none() {
-            return unclear();
-        }
-        Ok(Self { permille: share.unwrap_or(0), floor: floor.unwrap_or(0) })
+        let unclear = || wrong("expected a share and a size", fix);
+
+        // A space can separate the two values, but also a number from its unit.
+        let words = value.as_str().unwrap_or_default().split([',', ' ']).filter(|word| !word.is_empty());
+        let (shares, size_words): (Vec<&str>, Vec<&str>) = words.partition(|word| word.ends_with('%'));
+
+        let percent: Option<u32> = match shares[..] {
+            [] if !size_words.is_empty() => Some(0),
+            [share] => share.strip_suffix('%').and_then(|number| number.parse().ok()),
+            _ => None,
+        };
+        let percent = percent.filter(|percent| *percent <= 100).ok_or_else(unclear)?;
+        let floor = if size_words.is_empty() { 0 } else { size(&size_words.join(" ")).ok_or_else(unclear)? };
+        Ok(Self { permille: percent * 10, floor })
     }
 }
 
@@ -89,8 +89,7 @@ pub enum Rehash {
 /// `720h`, `10MiB` (per second), or `off`.
 impl Kind for Rehash {
     fn parse(value: &Value) -> Result<Self, Wrong> {
-        // Sizes end in `B`, durations do not.
-        match value.as_str().filter(|text| text.ends_with('B')).and_then(size).filter(|rate| *rate > 0) {
+        match value.as_str().and_then(size).filter(|rate| *rate > 0) {
             _ if is_off(value) => Ok(Self::Off),
             Some(rate) => Ok(Self::Rate(rate)),
             None => Duration::parse(value).map(|time| Self::Within(time.max(Duration::from_secs(1)))),

@@ -35,7 +35,7 @@ impl Loader {
 
     /// A duration from a second to a year.
     pub(super) fn span(&self, path: &'static str) -> Duration {
-        let span = value::with_days(&self.read::<String>(path));
+        let span = value::duration(&self.read::<String>(path));
         span.filter(|span| (Duration::from_secs(1)..=SPAN_MAX).contains(span)).unwrap_or_else(|| {
             self.mistake(path, "expected a duration from 1s to 365d", "write it with a unit, like `10m` or `30d`");
             SPAN_MAX

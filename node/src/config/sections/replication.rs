@@ -8,7 +8,7 @@ use crate::config::{
     key::{Key, keys},
     kind::{Kind as _, size},
     load::Loader,
-    value::{boolean, with_days},
+    value::{boolean, long_duration},
 };
 use flotilla_proto::oci::{RepositoryName, platform};
 use serde_json::{Map, Value};
@@ -124,7 +124,7 @@ fn rule(item: &Value) -> Result<ReplicationRule, String> {
     let tags = patterns(map, "tags", is_tags)?.unwrap_or_else(|| vec!["*".to_owned()]);
     let written = |key: &str| map.get(key).map(|_| text(map, key).unwrap_or_default());
     let interval = written("interval").map(|text| {
-        with_days(&text)
+        long_duration(&text)
             .filter(|interval| interval.as_secs() >= 1)
             .ok_or("`interval` must be a duration from `1s` on, like `10m`")
     });

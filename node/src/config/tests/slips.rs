@@ -261,7 +261,7 @@ fn sizes_have_fractions_and_the_units_of_kubernetes() {
     for (text, bytes) in [("1.5TB", 1_500_000_000_000), ("500Gi", 500 << 30), ("1.5 GiB", 3 << 29), ("0.05kB", 50)] {
         assert_eq!(crate::config::size(text), Some(bytes), "{text}");
     }
-    for wrong in ["1.GB", ".GB", "1.2.3GB", "1,5GB", "500G", "99999999TiB"] {
+    for wrong in [".GB", "1.2.3GB", "1,5GB", "500Gb", "99999999TiB"] {
         assert_eq!(crate::config::size(wrong), None, "{wrong}");
     }
 }

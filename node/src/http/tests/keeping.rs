@@ -244,7 +244,7 @@ async fn a_mistake_in_the_file_removes_nothing() {
         ("immutable: {repositories: '**', tags: 'v*'}".to_owned(), "expected a list"),
         ("quotas: [{namespace: 'pay/**', bytes: 1GiB}]".to_owned(), "`namespace` is not a valid path"),
         ("retention: [{repositories: a, tags: v*, untagged: 7d}]".to_owned(), "it keeps nothing"),
-        ("quotas: [{namespace: pay, bytes: 1G}]".to_owned(), "`bytes` must be a size"),
+        ("quotas: [{namespace: pay, bytes: 1Gb}]".to_owned(), "`bytes` must be a size"),
         ("quotas: [{namespace: pay, bytes: 1}, {namespace: pay, bytes: 2}]".to_owned(), "has two quotas"),
         ("ignorepulls: [$all]".to_owned(), "is not a valid name"),
         ("undo: 400d".to_owned(), "more than a year"),

@@ -22,9 +22,8 @@ use std::{
 };
 
 const LIMIT: Duration = Duration::from_secs(120);
-/// The URL of a redirect lives no longer than `deletedelay`, and its signature rounds the time down to a whole second.
 const SHORT: &str =
-    "gc: {unsafedelays: true, grace: 20s, promise: 15s, deletedelay: 10s, sweepdelay: 20s, breaker: 'off'}\n";
+    "gc: {unsafedelays: true, grace: 20s, promise: 15s, deletedelay: 1s, sweepdelay: 20s, breaker: 'off'}\n";
 
 #[tokio::test]
 #[ignore = "needs minio"]

@@ -23,6 +23,8 @@ pub fn manual() -> String {
          | size | `50MB`, `50G`, `1.5 TB`, `500GiB`, `500Gi` | `B`; `k`, `M`, `G` and `T` are powers of 1,000, and `Ki`, `Mi`, \
          `Gi` and `Ti` are powers of 1,024. A final `B` is optional |\n\n\
          Months, years and bits (`Mb`) are rejected. The policy, the web UI and `flotillactl` take whole seconds only.\n\n\
+         Lifetimes such as `events.keep` and `proxy.ttl` are measured by the cluster's clock, which normally advances every 5 s. A \
+         value below two such steps gets a warning.\n\n\
          ## Variables\n\n\
          An environment variable overrides a key. Its name is `REGISTRY_` and the path of the key in capitals, joined by `_`: \
          `REGISTRY_HTTP_ADDR` sets `http.addr`.\n\n\

@@ -303,9 +303,13 @@ impl Loader {
 
     /// Like [`Loader::notice`], as a warning. It replaces the notices about this key.
     pub(super) fn warn(&self, path: &str, text: impl Into<String>) {
-        let mut notices = self.notices.borrow_mut();
-        notices.retain(|notice| notice.key != path);
-        notices.push(Notice::new(path, text).warning());
+        self.notices.borrow_mut().retain(|notice| notice.key != path);
+        self.add_warning(path, text);
+    }
+
+    /// Like [`Loader::warn`], but keeps the other notices about this key.
+    pub(super) fn add_warning(&self, path: &str, text: impl Into<String>) {
+        self.notices.borrow_mut().push(Notice::new(path, text).warning());
     }
 
     /// The keys of the file that are ignored because they are unknown, and have no warning yet.

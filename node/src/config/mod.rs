@@ -16,6 +16,7 @@ mod network;
 mod overrides;
 mod permissions;
 mod reload;
+mod resolution;
 mod sections;
 mod shared;
 mod signing;

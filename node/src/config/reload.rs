@@ -24,6 +24,8 @@ pub struct Reloaded {
     pub waiting: Vec<String>,
     /// The warnings of [`Reloadable::misspelt`] that still apply.
     pub misspelt: Vec<String>,
+    /// Warnings about the sections that were reloaded.
+    pub warnings: Vec<String>,
 }
 
 impl Reloadable {
@@ -70,7 +72,10 @@ impl Reloadable {
         // A corrected section may be among those that wait for a restart.
         let applies = |notice: &&Notice| !waiting.is_empty() || new.loaded.notices.contains(notice);
         let misspelt = self.misspelt_keys().filter(applies).map(Notice::to_string).collect();
-        Ok(Reloaded { config, waiting: waiting.into_iter().collect(), misspelt })
+
+        let warnings = new.loaded.notices.iter().filter(|notice| notice.is_warning && is_in(SECTIONS, &notice.key));
+        let warnings = warnings.map(Notice::to_string).collect();
+        Ok(Reloaded { config, waiting: waiting.into_iter().collect(), misspelt, warnings })
     }
 }
 

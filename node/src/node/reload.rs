@@ -72,5 +72,8 @@ fn read(file: &Reloadable, contents: &Contents, present: &Config) -> anyhow::Res
     if !reloaded.waiting.is_empty() {
         warn!("these changed keys take effect at the next start: {}", reloaded.waiting.join(", "));
     }
+    for warning in &reloaded.warnings {
+        warn!("{warning}");
+    }
     Ok(reloaded)
 }

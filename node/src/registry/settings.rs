@@ -4,6 +4,9 @@ use super::{LayerUrls, Upstreams, hot::Hot};
 use crate::config::{Config, Network};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
+/// A signature rounds its start down to a whole second, so a very short-lived URL could expire before the client follows it.
+const URL_LIFE_MIN: Duration = Duration::from_secs(10);
+
 /// Options set by the operator, and time limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -111,9 +114,9 @@ impl Settings {
             // Half of the time that the check of `gc.sweepdelay` allows, because the session is first read a little before the
             // upload starts.
             freshness: defaults.freshness.min(gc.sweep_delay / 8),
-            // Only tests configure GC delays that are shorter than these defaults. Then the GC delays are the limit.
+            // Only tests configure GC delays that are shorter than these defaults. Then these values shrink with them.
             degraded_age: defaults.degraded_age.min(gc.grace.saturating_sub(gc.promise)),
-            url_life: defaults.url_life.min(gc.delete_delay),
+            url_life: defaults.url_life.min(gc.delete_delay).max(URL_LIFE_MIN),
             catalog_page: pages.catalog,
             tags_page: pages.tags,
             ..defaults

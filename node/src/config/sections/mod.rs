@@ -127,7 +127,7 @@ impl Config {
             (None, None, Driver::Filesystem(filesystem)) => filesystem.root_directory.join("flotilla"),
             (None, None, _) => PathBuf::from("/var/lib/registry/flotilla"),
         };
-        Self {
+        let config = Self {
             log: Log::read(loader),
             audit: loader.audit(),
             http: loader.http(),
@@ -150,7 +150,11 @@ impl Config {
             workloads,
             health: loader.health(),
             proxy: loader.proxy(),
-            events: loader.events(!notifications.endpoints.is_empty(), replication.iter().any(|rule| rule.is_push)),
+            events: loader.events(
+                &gc,
+                !notifications.endpoints.is_empty(),
+                replication.iter().any(|rule| rule.is_push),
+            ),
             replication,
             notifications,
             cluster,
@@ -158,6 +162,9 @@ impl Config {
             data_dir,
             // Last, because it needs the values that were read above.
             fingerprints: loader.fingerprints(),
-        }
+        };
+
+        loader.check_resolution(&config.gc);
+        config
     }
 }

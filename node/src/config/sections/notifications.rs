@@ -1,10 +1,11 @@
 //! Sections `notifications`, the webhooks of registry:2, and `events`.
 
 use crate::config::{
-    authority,
+    Gc, authority,
     key::{Key, is_enabled, keys},
     kind::{Kind, Wrong, size},
     load::Loader,
+    resolution::shortest_lifetime,
 };
 use ::http::Uri;
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -203,7 +204,7 @@ impl Loader {
     }
 
     /// `is_needed` is true if there is an endpoint.
-    pub(super) fn events(&self, has_endpoints: bool, replicates: bool) -> Events {
+    pub(super) fn events(&self, gc: &Gc, has_endpoints: bool, replicates: bool) -> Events {
         let is_needed = has_endpoints || replicates;
         let enabled: bool = self.read(ENABLED);
         if is_needed && !enabled {
@@ -213,6 +214,9 @@ impl Loader {
         if keep < KEEP_MIN {
             self.mistake("events.keep", "this time is too short", "write at least `1s`");
         }
+        // Otherwise the next tick could drop an event before webhooks and replication have read it.
+        let keep = keep.max(shortest_lifetime(gc));
+
         let written: String = self.read(SIZE);
         let size = size(&written).filter(|size| *size >= SIZE_MIN);
         if size.is_none() {

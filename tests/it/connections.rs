@@ -152,7 +152,7 @@ async fn request(stream: &mut TcpStream, path: &str) {
             let Some(head) = answer[..seen].windows(4).position(|four| four == b"\r\n\r\n") else { continue };
             let text = std::str::from_utf8(&answer[..head]).unwrap();
             assert!(text.starts_with("HTTP/1.1 200 "), "{text}");
-            let length = text.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
+            let length = text.lines().find_map(|line| line.strip_prefix("Content-Length: ")).unwrap();
             if seen == head + 4 + length.parse::<usize>().unwrap() {
                 return;
             }

@@ -39,6 +39,7 @@ mod feed;
 mod files;
 mod growth;
 mod guides;
+mod header_case;
 mod hostile;
 mod hot;
 mod image;

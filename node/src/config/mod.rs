@@ -44,7 +44,7 @@ pub use sections::{
     cluster::{Cluster, ClusterTls, Voters},
     gc::{Breaker, Gc, Rehash},
     health::{Check, Checked, Health, HttpService, Pace},
-    http::{Host, Http, Net},
+    http::{Host, Http, Http1, Net},
     ldap::{GroupSearch, Ldap},
     limits::Limits,
     log::{AccessLog, Formatter, Level, Log},
@@ -75,6 +75,8 @@ pub struct Config {
     pub audit: Option<Audit>,
     /// `http`
     pub http: Http,
+    /// `http.lowercaseheaders`
+    pub http1: Http1,
     /// `limits`
     pub limits: Limits,
     /// `gc`

@@ -1,9 +1,10 @@
 //! Limits for single clients and for all of them together, and the responses to requests beyond them.
 
 use super::body::Body;
+use super::connection::header_case::HeaderCase;
 use super::error::{self, Error, Refusal};
 use super::headers;
-use http::{HeaderMap, Method, Version, header, request::Parts};
+use http::{HeaderMap, HeaderValue, Method, Version, header, request::Parts};
 use std::time::Duration;
 
 /// Maximum length of a request target in bytes. The request line may be slightly longer.
@@ -48,7 +49,7 @@ pub(super) struct Overloaded;
 
 impl Refusal {
     /// The response as HTTP/1.1 bytes, for a connection that is closed after it. The response to a `HEAD` has no body.
-    pub(super) fn bytes(self, is_head: bool, own: &HeaderMap) -> Vec<u8> {
+    pub(super) fn bytes(self, is_head: bool, own: &HeaderMap, case: HeaderCase) -> Vec<u8> {
         let mut response = error::respond(&Error::Refused(self));
         let fields = response.headers_mut();
         fields.insert(headers::API_VERSION, headers::REGISTRY_2_0);
@@ -58,10 +59,14 @@ impl Refusal {
             Body::Full(Some(bytes)) => &bytes[..],
             _ => &[],
         };
-        let (status, length) = (response.status(), body.len());
-        let mut bytes = format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n").into_bytes();
-        for (name, value) in response.headers() {
-            bytes.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
+        let framing = HeaderMap::from_iter([
+            (header::CONTENT_LENGTH, HeaderValue::from(body.len())),
+            (header::CONNECTION, HeaderValue::from_static("close")),
+        ]);
+
+        let mut bytes = format!("HTTP/1.1 {}\r\n", response.status()).into_bytes();
+        for (name, value) in framing.iter().chain(response.headers()) {
+            bytes.extend([case.apply(name.as_str()).as_slice(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
         bytes.extend_from_slice(b"\r\n");
         bytes.extend_from_slice(if is_head { &[] } else { body });

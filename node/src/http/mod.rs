@@ -37,6 +37,7 @@ mod v2;
 mod web;
 
 pub use access_log::AccessLog;
+pub(crate) use connection::header_case::HeaderCase;
 pub use connection::{client::Client, listener::Listener};
 pub use front::{Front, Setup};
 pub use limits::Limits;

@@ -47,7 +47,9 @@ impl Node {
             let listener = listen::listen(ops)?;
             // Has its own lifecycle: probes and scrapes are answered while requests drain, and the stop does not wait for them.
             let serve = move |request| pages.clone().handle(request);
-            services.spawn(server::serve(listener, Lifecycle::new(), None, serve));
+            let case = http::HeaderCase::from_config(self.config.http1);
+            let settings = server::Settings::default();
+            services.spawn(server::serve_with_header_case(listener, Lifecycle::new(), settings, case, serve));
         }
         let verifier = Verifier::new(self.outage.content(), self.blobs.clone(), self.lifecycle.clone());
         let operators = Operators::new(
@@ -131,6 +133,7 @@ impl Node {
             let remotes = remotes.read().clone();
             front.with_remotes(remotes.proxy().cloned(), remotes.pulls()).handle_detached(request, requests.clone())
         };
-        Ok(self.lifecycle.spawn(server::serve_with(public, self.lifecycle.clone(), settings, handle)))
+        let case = http::HeaderCase::from_config(self.config.http1);
+        Ok(self.lifecycle.spawn(server::serve_with_header_case(public, self.lifecycle.clone(), settings, case, handle)))
     }
 }

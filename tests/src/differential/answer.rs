@@ -7,6 +7,9 @@ use std::collections::BTreeMap;
 /// Names and values of all compared properties; absent ones are missing.
 pub type Facts = BTreeMap<String, String>;
 
+/// Prefix of the facts that hold a header name in its original letter case.
+pub(super) const SPELLING: &str = "spelling of ";
+
 /// Headers compared without changes.
 const VERBATIM: [&str; 14] = [
     "accept-ranges",
@@ -45,7 +48,7 @@ impl Answer {
             let mut fields = Vec::new();
             for line in lines {
                 let (name, value) = line.split_once(':').with_context(|| format!("header line {line:?}"))?;
-                fields.push((name.to_ascii_lowercase(), value.trim().to_owned()));
+                fields.push((name.to_owned(), value.trim().to_owned()));
             }
             bytes = &bytes[end + 4..];
             if status.starts_with('1') {
@@ -68,16 +71,23 @@ impl Answer {
 
     /// The first value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.fields.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+        self.fields.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
     }
 
     /// The properties to compare.
     pub fn facts(&self, is_head: bool) -> Facts {
         let mut facts = Facts::from([("status".to_owned(), self.status.clone())]);
         let mut add = |name: &str, value: String| facts.insert(name.to_owned(), value);
+        for (name, _) in &self.fields {
+            add(&format!("{SPELLING}{}", name.to_ascii_lowercase()), name.clone());
+        }
         for name in VERBATIM {
-            let values: Vec<_> =
-                self.fields.iter().filter(|(key, _)| key == name).map(|(_, value)| value.as_str()).collect();
+            let values: Vec<_> = self
+                .fields
+                .iter()
+                .filter(|(key, _)| key.eq_ignore_ascii_case(name))
+                .map(|(_, value)| value.as_str())
+                .collect();
             if !values.is_empty() {
                 add(name, sorted_scopes(&values.join(" | ")));
             }

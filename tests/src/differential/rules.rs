@@ -1,6 +1,10 @@
 //! The intended differences, and the record of the observed ones.
 
-use super::{Group, answer::Facts, step::Step};
+use super::{
+    Group,
+    answer::{Facts, SPELLING},
+    step::Step,
+};
 use std::{collections::BTreeSet, fmt::Write};
 
 mod list;
@@ -71,6 +75,12 @@ impl Ledger {
         let names: BTreeSet<&String> = theirs.keys().chain(ours.keys()).collect();
         let (mut listed, mut unlisted) = (0, String::new());
         for name in names {
+            // Other facts cover whether a header is present.
+            let both_have_it = theirs.contains_key(name) && ours.contains_key(name);
+            if name.starts_with(SPELLING) && !both_have_it {
+                continue;
+            }
+
             let of = |facts: &'_ Facts| facts.get(name).cloned().unwrap_or_else(|| "-".into());
             let (theirs, ours) = (of(theirs), of(ours));
             if theirs == ours {

@@ -60,6 +60,17 @@ section! {
     }
 }
 
+section! {
+    /// Settings that only affect HTTP/1.1.
+    #[derive(Clone, Copy, Debug)]
+    #[non_exhaustive]
+    pub struct Http1 {
+        /// send HTTP/1.1 header names in lowercase, as releases up to 0.3.0 did. By default they are capitalized as in
+        /// registry:2, like `Docker-Content-Digest`. HTTP/2 always uses lowercase
+        lowercase_headers: bool = "http.lowercaseheaders", "false";
+    }
+}
+
 pub(in crate::config) const KEYS: &[Key] = &[
     ignored("http.secret", "upload sessions are part of the replicated state and need no secret"),
     ignored("http.h2c", "HTTP/2 without TLS (prior knowledge) needs no setting"),

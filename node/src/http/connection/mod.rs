@@ -10,6 +10,7 @@
 
 mod batches;
 pub(super) mod client;
+pub(super) mod header_case;
 pub(super) mod listener;
 pub mod server;
 pub mod tls;

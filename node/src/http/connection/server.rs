@@ -6,6 +6,7 @@
 use super::{
     batches::Batches,
     client::Connection,
+    header_case::HeaderCase,
     listener::{Listener, Socket},
     tls::{self, Opened},
     transport::{Exchange, Pulse, Sent, Stream, Transport},
@@ -103,11 +104,25 @@ where
     H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
+    serve_with_header_case(listener, lifecycle, settings, HeaderCase::Title, handler).await;
+}
+
+/// Like [`serve_with`]. The header case is a separate argument because [`Settings`] is released and cannot gain fields.
+pub(crate) async fn serve_with_header_case<H, F>(
+    listener: impl Into<Listener>,
+    lifecycle: Lifecycle,
+    settings: Settings,
+    header_case: HeaderCase,
+    handler: H,
+) where
+    H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
+    F: Future<Output = Response<Body>> + Send + 'static,
+{
     let listener = listener.into();
     let connections = Arc::new(Semaphore::new(settings.limits.connections));
     let refused = Arc::new(Semaphore::new(REFUSED_MAX));
     let draining = lifecycle.draining().clone();
-    let server = Arc::new(Server::new(settings, lifecycle.clone(), handler));
+    let server = Arc::new(Server::new(settings, header_case, lifecycle.clone(), handler));
     let accept = async {
         loop {
             let (socket, peer) = match listener.accept().await {
@@ -134,6 +149,7 @@ where
 
 struct Server<H> {
     settings: Settings,
+    header_case: HeaderCase,
     lifecycle: Lifecycle,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
@@ -147,13 +163,14 @@ where
     H: Fn(Request<Incoming>) -> F + Clone + Send + Sync + Unpin + 'static,
     F: Future<Output = Response<Body>> + Send + 'static,
 {
-    fn new(settings: Settings, lifecycle: Lifecycle, handler: H) -> Self {
+    fn new(settings: Settings, header_case: HeaderCase, lifecycle: Lifecycle, handler: H) -> Self {
         let mut http1 = http1::Builder::new();
         // `pipeline_flush` stays off, because it makes hyper copy the chunks of a body into one buffer. hyper's header timeout
         // stays off, because it sets a timer for every request, while `Watch` has one per connection.
         http1.timer(TokioTimer::new()).header_read_timeout(None);
         // A client may close its sending side after the request and still wait for the response.
         http1.half_close(true);
+        http1.title_case_headers(header_case == HeaderCase::Title);
         http1.max_headers(HEADERS_MAX).max_header_size(HEAD_BYTES_MAX);
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
@@ -161,7 +178,7 @@ where
             .max_concurrent_streams(STREAMS_MAX)
             .max_header_list_size(HEAD_BYTES_MAX as u32)
             .keep_alive_interval(PING_INTERVAL);
-        Self { settings, lifecycle, http1, http2, handler, requests: Arc::default() }
+        Self { settings, header_case, lifecycle, http1, http2, handler, requests: Arc::default() }
     }
 
     async fn connection(self: Arc<Self>, socket: Socket, peer: Option<SocketAddr>, _permit: OwnedSemaphorePermit) {
@@ -204,7 +221,8 @@ where
             match is_http2 {
                 None => break wire,
                 Some(true) if self.settings.http1_only => {
-                    return last_words(wire, &Refusal::Http2.bytes(false, &self.settings.headers)).await;
+                    return last_words(wire, &Refusal::Http2.bytes(false, &self.settings.headers, self.header_case))
+                        .await;
                 }
                 Some(true) => return Box::pin(self.http2(wire, end)).await,
                 Some(false) => match Box::pin(self.http1(wire, end)).await {
@@ -266,7 +284,7 @@ where
 
     async fn reject(&self, wire: Transport, refusal: Refusal) {
         let is_head = wire.is_at_head();
-        last_words(wire, &refusal.bytes(is_head, &self.settings.headers)).await;
+        last_words(wire, &refusal.bytes(is_head, &self.settings.headers, self.header_case)).await;
     }
 
     async fn http2(&self, mut wire: Transport, end: Connection) {
@@ -365,7 +383,7 @@ where
                 Ok(more) => seen += more,
             }
         }
-        let bytes = Refusal::Overloaded.bytes(head.starts_with(b"HEAD "), &self.settings.headers);
+        let bytes = Refusal::Overloaded.bytes(head.starts_with(b"HEAD "), &self.settings.headers, self.header_case);
         last_words(wire, &bytes).await;
     }
 

@@ -127,7 +127,9 @@ impl Transport {
             return false;
         }
         let Some(line) = bytes.windows(2).position(|two| two == b"\r\n") else { return false };
-        let bare = bytes[line + 2..].starts_with(b"connection: close\r\ncontent-length: 0\r\n");
+        let bare_headers = b"connection: close\r\ncontent-length: 0\r\n";
+        let first_headers = bytes[line + 2..].get(..bare_headers.len());
+        let bare = first_headers.is_some_and(|headers| headers.eq_ignore_ascii_case(bare_headers));
         if bare {
             let status = std::str::from_utf8(&bytes[9..12]).ok().and_then(|text| text.parse().ok());
             self.pulse.refused.store(status.unwrap_or(400), Relaxed);

@@ -52,7 +52,7 @@ async fn one(stream: &mut TcpStream) -> String {
         loop {
             let text = String::from_utf8_lossy(&answer).into_owned();
             if let Some(head) = text.find("\r\n\r\n") {
-                let length = text.lines().find_map(|line| line.strip_prefix("content-length: "));
+                let length = text.lines().find_map(|line| line.strip_prefix("Content-Length: "));
                 let length: usize = length.map_or(0, |length| length.parse().unwrap());
                 if answer.len() >= head + 4 + length {
                     return text;
@@ -70,8 +70,8 @@ async fn one(stream: &mut TcpStream) -> String {
 fn refused(answer: &str, status: &str, what: &str) {
     assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{what}: {answer}");
     let (head, body) = answer.split_once("\r\n\r\n").expect(what);
-    assert!(head.contains("connection: close"), "{what}: {head}");
-    assert!(head.contains(&format!("content-length: {}", body.len())), "{what}: {answer}");
+    assert!(head.contains("Connection: close"), "{what}: {head}");
+    assert!(head.contains(&format!("Content-Length: {}", body.len())), "{what}: {answer}");
     let body: serde_json::Value = serde_json::from_str(body).expect(what);
     assert!(body["errors"][0]["code"].is_string() && body["errors"][0]["message"].is_string(), "{what}: {body}");
 }
@@ -210,7 +210,7 @@ async fn targets_are_paths_or_urls() {
     for line in ["get /v2/", "BREW /v2/", "POST /v2/", "OPTIONS /v2/", "Get /v2/a/tags/list"] {
         let answer = exchange(&cluster, format!("{line} HTTP/1.1\r\nhost: r\r\nconnection: close\r\n\r\n")).await;
         refused(&answer, "405", line);
-        assert!(answer.contains("\r\nallow: GET"), "{line}: {answer}");
+        assert!(answer.contains("\r\nAllow: GET"), "{line}: {answer}");
     }
 }
 
@@ -312,13 +312,13 @@ async fn http_1_0_gets_whole_answers_of_its_version() {
         let answer = exchange(&cluster, format!("GET {path} HTTP/1.0\r\n\r\n")).await;
         assert!(answer.starts_with("HTTP/1.0 ") && !answer.contains("chunked"), "{answer:.300}");
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        assert!(head.contains(&format!("content-length: {}", body.len())), "{head}");
+        assert!(head.contains(&format!("Content-Length: {}", body.len())), "{head}");
     }
     let mut stream = connect(&cluster).await;
     for _ in 0..3 {
         stream.write_all(b"GET /v2/ HTTP/1.0\r\nconnection: keep-alive\r\n\r\n").await.unwrap();
         let answer = one(&mut stream).await;
-        assert!(answer.starts_with("HTTP/1.0 200 ") && answer.contains("connection: keep-alive"), "{answer}");
+        assert!(answer.starts_with("HTTP/1.0 200 ") && answer.contains("Connection: keep-alive"), "{answer}");
     }
 }
 
@@ -468,7 +468,7 @@ async fn connections_beyond_the_limit_are_told_so() {
     }
     let answer = exchange(&cluster, "GET /v2/ HTTP/1.1\r\nhost: r\r\n\r\n").await;
     refused(&answer, "503", "a third");
-    assert!(answer.contains("\r\nretry-after: ") && answer.contains("\"UNAVAILABLE\""), "{answer}");
+    assert!(answer.contains("\r\nRetry-After: ") && answer.contains("\"UNAVAILABLE\""), "{answer}");
     held.clear();
     let began = Instant::now();
     while !exchange(&cluster, "GET /v2/ HTTP/1.1\r\nhost: r\r\nconnection: close\r\n\r\n").await.contains(" 200 ") {

@@ -54,10 +54,10 @@ async fn every_answer_has_the_headers_of_the_operator() {
         stream.read_to_string(&mut answer).await.unwrap();
         let start = &bytes[..bytes.len().min(20)];
         assert!(
-            answer.starts_with("HTTP/1.1 4") && answer.contains("access-control-allow-origin: https://ui\r\n"),
+            answer.starts_with("HTTP/1.1 4") && answer.contains("Access-Control-Allow-Origin: https://ui\r\n"),
             "{start}: {answer}"
         );
-        assert!(answer.contains("x-own: a\r\nx-own: b\r\n"), "{start}: {answer}");
+        assert!(answer.contains("X-Own: a\r\nX-Own: b\r\n"), "{start}: {answer}");
     }
 }
 

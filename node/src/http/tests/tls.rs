@@ -148,7 +148,7 @@ async fn whole_addresses_have_the_scheme_of_the_connection() {
     stream.write_all(post).await.unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.contains("\r\nlocation: https://r:5000/v2/a/blobs/uploads/"), "{answer}");
+    assert!(answer.contains("\r\nLocation: https://r:5000/v2/a/blobs/uploads/"), "{answer}");
 
     // HTTP/2 has no `Host` header; `:authority` has the same meaning.
     let stream = secure.connect(&[&rustls::version::TLS13], &["h2"]).await.unwrap();

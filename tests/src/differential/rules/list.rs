@@ -7,7 +7,7 @@ pub const PREFACE: &str = "\
 Generated from `tests/src/differential/rules/list.rs`; regenerate with `FLOTILLA_WRITE_DOCS=1 cargo test -p flotilla-tests the_document`.
 
 The test `differential` sends the same requests to Debian's `docker-registry` 2.8.2 and to Flotilla, and compares status, error codes, body
-and the headers that clients depend on. This table lists every difference; any other one is a bug. Where the two disagree, the
+and the headers that clients depend on, including the letter case of their names. This table lists every difference; any other one is a bug. Where the two disagree, the
 [distribution specification](https://github.com/opencontainers/distribution-spec/blob/main/spec.md) decides. The test `events` compares the
 [webhooks](events.md#webhooks) in the same way.
 

@@ -8,6 +8,7 @@
 mod demo;
 mod files;
 mod front;
+mod hints;
 mod nodes;
 mod probe;
 mod settings;
@@ -119,8 +120,12 @@ async fn run_program(options: Options, extras: Extras, program: PathBuf, signals
     }
 
     let cluster = files::prepare(&options, extras.stateless.into(), &settings)?;
+    let hints = hints::Hints::new(client_address(listen), &program, &options.data)?;
     let mut nodes = nodes::Nodes::start(&program, &cluster)?;
-    let result = serve(&cluster, demo.as_ref(), &mut nodes, socket, listen, &signals).await;
+
+    let member_pids = &nodes.pids[..nodes.pids.len() - usize::from(extras.stateless)];
+    let hints = if demo.is_some() { hints.for_demo(member_pids) } else { hints.for_empty_cluster() };
+    let result = serve(&cluster, demo.as_ref(), &mut nodes, socket, listen, &hints, &signals).await;
     nodes.stop(&signals.hard).await;
     result
 }
@@ -131,6 +136,7 @@ async fn serve(
     nodes: &mut nodes::Nodes,
     socket: TcpSocket,
     listen: SocketAddr,
+    hints: &str,
     signals: &Signals,
 ) -> anyhow::Result<()> {
     cluster.write_report(listen, &nodes.pids)?;
@@ -147,8 +153,7 @@ async fn serve(
         say(&format!("{}  pid {pid}  http://{}", node.name(), node.http));
     }
 
-    let local = SocketAddr::from(([127, 0, 0, 1], listen.port()));
-    let registry = if listen.ip().is_unspecified() { local } else { listen };
+    let registry = client_address(listen);
     // Dropping this ends its task.
     let mut background = tokio::task::JoinSet::new();
     if let Some(demo) = demo {
@@ -160,7 +165,13 @@ async fn serve(
     }
 
     let listener = socket.listen(4096)?;
-    print_hints(registry, cluster.behind_front().len(), demo.is_some());
+    let count = cluster.behind_front().len();
+    say(&format!(
+        "ready: {registry} distributes connections over {count} node{}; try",
+        if count == 1 { "" } else { "s" }
+    ));
+    say(hints);
+
     let backends = Arc::new(front::Backends::new(cluster.behind_front()));
     let watch = probe::watch(backends.clone());
     let front = front::serve(listener, backends);
@@ -178,20 +189,9 @@ async fn serve(
     }
 }
 
-fn print_hints(registry: SocketAddr, count: usize, is_demo: bool) {
-    say(&format!(
-        "ready: {registry} distributes connections over {count} node{}; try",
-        if count == 1 { "" } else { "s" }
-    ));
-    if is_demo {
-        return say(&demo::tour(registry));
-    }
-    say(&format!("  docker pull alpine && docker tag alpine {registry}/alpine"));
-    say(&format!("  docker push {registry}/alpine"));
-    say(&format!("  docker pull {registry}/alpine"));
-    say("  flotillactl status");
-    say("  flotillactl tags alpine");
-    say(&format!("web page: http://{registry}/ui/"));
+/// The address at which clients on this machine reach a listener.
+fn client_address(listen: SocketAddr) -> SocketAddr {
+    if listen.ip().is_unspecified() { SocketAddr::from(([127, 0, 0, 1], listen.port())) } else { listen }
 }
 
 /// Prints a line. The cluster keeps running if nobody reads it.

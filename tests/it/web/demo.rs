@@ -223,17 +223,24 @@ async fn the_pages_of_an_admin_are_accessible() {
 #[ignore = "needs root, docker"]
 async fn the_tour_of_the_demo_works_as_it_is_printed() {
     let folder = tempfile::tempdir().unwrap();
-    let dev = Dev::start(&folder.path().join("data"), &["--demo", "--nodes", "1"]).await.unwrap();
+    let dev = Dev::start(&folder.path().join("the demo's data"), &["--demo"]).await.unwrap();
     let dockerd = Dockerd::start().await.unwrap();
     let place = crate::auth_docs::Place::new();
     place.set("DOCKER_HOST", dockerd.host());
 
     let tour = dev.output();
-    let commands = Vec::from_iter(tour.lines().filter(|line| line.starts_with("     ") && line.contains("docker ")));
-    let (blocked_pull, others) = commands.split_last().unwrap();
-    assert_eq!(others.len(), 4, "{tour}");
-    let printed = place.sh(&format!("{}\n! {blocked_pull} 2>&1", others.join("\n"))).await.unwrap();
-    assert!(printed.contains("v1: digest: sha256:") && printed.contains("log4j-core"), "{printed}");
+    let commands = Vec::from_iter(tour.lines().filter_map(|line| line.strip_prefix("     ")));
+    assert_eq!(commands.len(), 9, "{tour}");
+
+    let mut printed = String::new();
+    for command in commands {
+        let is_denied = command.contains("/prod/checkout:");
+        let script = if is_denied { format!("! {command} 2>&1") } else { command.to_owned() };
+        let output = place.sh(&script).await.unwrap();
+        assert!(!is_denied || output.contains("log4j-core"), "{output}");
+        printed += &output;
+    }
+    assert_eq!(printed.matches("v1: digest: sha256:").count(), 2, "{printed}");
     dockerd.stop().await.unwrap();
     dev.stop().await.unwrap();
 }

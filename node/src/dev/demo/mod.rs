@@ -39,7 +39,7 @@ use std::{
 };
 
 const USERS: [&str; 4] = ["admin", "owner", "developer", "leaver"];
-const PASSWORD: &str = "demo";
+pub(super) const PASSWORD: &str = "demo";
 /// The lowest cost of bcrypt: the password is no secret.
 const BCRYPT_COST: u32 = 4;
 /// Number of repositories that are filled at once.
@@ -74,10 +74,6 @@ pub(super) struct Robots {
     reporter: String,
     database: Time,
     running: Vec<String>,
-}
-
-pub(super) fn tour(registry: SocketAddr) -> String {
-    include_str!("tour.txt").trim_end().replace("REGISTRY", &registry.to_string()).replace("PASSWORD", PASSWORD)
 }
 
 impl Demo {

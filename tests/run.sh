@@ -37,6 +37,7 @@ source tests/lib/stages.sh
 source tests/lib/runner.sh
 
 export AWS_EC2_METADATA_DISABLED=true
+export RUSTC_WRAPPER=$PWD/tests/lib/rustc.sh
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
 stages=(nextest fmt build features pool)
 # Stages that run beside the stage `pool`, in the CPU time that it leaves.

@@ -37,7 +37,7 @@ mirror() {
     find "$copy" -mindepth 1 -depth -type d -empty ! -path "$copy/.git/*" -delete
 
     # Cargo does not look at the scripts through which it calls the compiler.
-    for file in .cargo/rustc.sh tests/lib/quick.sh; do
+    for file in tests/lib/rustc.sh tests/lib/quick.sh; do
         [ ! -e "$copy/$file" ] || cmp --silent "$checkout/$file" "$copy/$file" || is_stale=yes
     done
     # After the clock was set back, an earlier build seems newer than the files that are copied now.

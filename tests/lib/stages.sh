@@ -30,8 +30,9 @@ stage_clippy() { cargo clippy --locked --release --workspace "${ALL_TARGETS[@]}"
 
 stage_shellcheck() {
     needs shellcheck
-    shellcheck --external-sources --check-sourced .ci/run .cargo/rustc.sh tests/run.sh tests/lib/released-paths.sh \
-        benches/secure.sh benches/rollout.sh benches/features.sh
+    shellcheck --external-sources --check-sourced .ci/run tests/lib/rustc.sh tests/run.sh tests/lib/released-paths.sh \
+        benches/secure.sh benches/rollout.sh benches/features.sh \
+        deploy/package.sh deploy/compose/setup.sh deploy/compose/upgrade-garage.sh
 }
 
 # check_advisories CONFIG: fetches the advisory database, a git repository, and checks the dependencies against it.
@@ -231,7 +232,7 @@ stage_stress() {
 # What a newcomer types: a debug build, and all tests of a crate in one process. The stage `unit` has the long forms, which
 # would take hours without optimisation.
 stage_plain() (
-    unset "${!long_forms[@]}"
+    unset RUSTC_WRAPPER "${!long_forms[@]}"
     cargo test --locked
 )
 

@@ -77,6 +77,9 @@ free_port() {
   echo "$port"
 }
 
+# The regression threshold for large pushes depends on this.
+if grep -qw sha_ni /proc/cpuinfo; then client+=(--label sha_extensions=yes); fi
+
 disabled=false
 [ "${ACCESSLOG:-on}" = on ] || disabled=true
 

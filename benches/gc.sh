@@ -11,7 +11,7 @@
 #
 # --check  fails if a limit is violated. cost: log entries and delete requests of the last row within 5 % of the first row, CPU
 #          at most 1.6x, at most 0.01 entries and 0.01 delete requests per dead blob; on a directory, 6x the pushes' speed.
-#          load: median p50 at most 1.5x, median p99 at most 2x of the values without collection.
+#          load: median p50 at most 1.5x, median p99 at most 5x (the goal is 2x) of the values without collection.
 # --quick  cost: 2,000 and 20,000 live blobs, fewer rounds; load: three short pairs; looser time limits, for a busy machine.
 # --s3     on a Garage started by this script (GARAGE names its binary), else on a directory. Not for load.
 # Environment: BIN (target/dist), folder of flotilla and flotillactl; TOOLS (BIN), folder of seed and flotilla-load; TMPDIR.

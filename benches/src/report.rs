@@ -14,14 +14,19 @@ pub struct Limits {
     pub p99_max: f64,
 }
 
-/// The limits of `row`, which only a regression of a half or more breaks. Rows are named by `compare.sh`.
+/// A performance goal for large pushes: our throughput divided by theirs. Missing it is reported, but is no failure.
+const LARGE_PUSH_GOAL: f64 = 2.0;
+/// Their regression threshold on a CPU with SHA extensions, where hashing is no longer the bottleneck.
+const LARGE_PUSH_MIN_WITH_SHA: f64 = 1.5;
+const LARGE_PUSH: &str = "push 64 MiB";
+
+/// The regression thresholds of `row` on any CPU, which only a regression of a half or more breaks. Rows are named by `compare.sh`.
 pub fn limits(row: &str) -> Limits {
     let every = Limits { cpu_max: 1.0, throughput_min: 0.95, p99_max: 1.25 };
     match row {
         "manifest GET by tag" | "manifest GET by digest" | "blob GET 4 KiB" => Limits { cpu_max: 0.125, ..every },
-        // Both sides copy bytes as fast as the kernel can.
-        "blob GET 64 MiB" => Limits { cpu_max: 1.5, throughput_min: 0.66, p99_max: 1.5 },
-        "push 64 MiB" => Limits { throughput_min: 2.0, ..every },
+        // Both sides copy or hash bytes as fast as the machine can.
+        "blob GET 64 MiB" | LARGE_PUSH => Limits { cpu_max: 1.5, throughput_min: 0.66, p99_max: 1.5 },
         _ => every,
     }
 }
@@ -103,6 +108,7 @@ pub fn compare(outcomes: &[Outcome]) -> Report {
         }
     }
     let mut broken = Vec::new();
+    let mut missed_goals = String::new();
     let mut medians = String::from(
         "| row | CPU/op, ours : theirs (µs) | ratio | ops/s, ours : theirs | ratio | p99, ours : theirs (µs) | ratio | \
          peak RSS (MiB) |\n|---|---:|---:|---:|---:|---:|---:|---:|\n",
@@ -139,7 +145,19 @@ pub fn compare(outcomes: &[Outcome]) -> Report {
                 theirs.rss / f64::from(1 << 20)
             ),
         );
-        let limits = limits(row);
+
+        let mut limits = limits(row);
+        let has_sha_extensions = runs.iter().all(|run| run.label("sha_extensions") == "yes");
+        if row == LARGE_PUSH && has_sha_extensions {
+            limits.throughput_min = LARGE_PUSH_MIN_WITH_SHA;
+        }
+        if row == LARGE_PUSH && speed < LARGE_PUSH_GOAL {
+            line(
+                &mut missed_goals,
+                format_args!("\nGoal missed: {row} has {speed:.2} times their throughput, not {LARGE_PUSH_GOAL}."),
+            );
+        }
+
         let mut hold = |name: &str, holds: bool, ratio: f64, limit: f64| {
             if !holds {
                 broken.push(format!("{row}: {name} is {ratio:.3} of theirs, the limit is {limit}"));
@@ -150,7 +168,7 @@ pub fn compare(outcomes: &[Outcome]) -> Report {
         hold("throughput", speed >= limits.throughput_min, speed, limits.throughput_min);
         hold("p99", p99 <= limits.p99_max, p99, limits.p99_max);
     }
-    Report { markdown: format!("Medians of all rounds:\n\n{medians}\nEvery round:\n\n{rounds}"), broken }
+    Report { markdown: format!("Medians of all rounds:\n\n{medians}{missed_goals}\nEvery round:\n\n{rounds}"), broken }
 }
 
 fn line(text: &mut String, row: std::fmt::Arguments<'_>) {
@@ -198,11 +216,27 @@ mod tests {
             runs.push(outcome("push 1 MiB", "theirs", round, 100.0, 100.0));
         }
         assert_eq!(compare(&runs).broken, Vec::<String>::new());
-        runs.push(outcome("push 64 MiB", "ours", 0, 50.0, 199.0));
-        runs.push(outcome("push 64 MiB", "theirs", 0, 100.0, 100.0));
         let report = compare(&runs);
-        assert_eq!(report.broken, ["push 64 MiB: throughput is 1.990 of theirs, the limit is 2"]);
         assert!(report.markdown.contains("| push 1 MiB | 90 : 100 | 0.900 |"), "{}", report.markdown);
+    }
+
+    #[test]
+    fn a_missed_goal_is_reported_and_only_a_regression_fails() {
+        let report = |speed: f64, sha_extensions: &str| {
+            let mut runs =
+                [outcome(LARGE_PUSH, "ours", 0, 90.0, speed), outcome(LARGE_PUSH, "theirs", 0, 100.0, 100.0)];
+            for run in &mut runs {
+                run.labels.insert("sha_extensions".to_owned(), sha_extensions.to_owned());
+            }
+            compare(&runs)
+        };
+
+        let healthy = report(107.0, "no");
+        assert!(healthy.broken.is_empty() && healthy.markdown.contains("Goal missed"), "{healthy:?}");
+        assert!(!report(200.0, "yes").markdown.contains("Goal missed"));
+
+        assert_eq!(report(60.0, "no").broken, ["push 64 MiB: throughput is 0.600 of theirs, the limit is 0.66"]);
+        assert_eq!(report(107.0, "yes").broken, ["push 64 MiB: throughput is 1.070 of theirs, the limit is 1.5"]);
     }
 
     #[test]

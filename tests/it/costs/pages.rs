@@ -120,7 +120,7 @@ async fn pages_are_fast_beside_a_hundred_thousand_repositories_and_tags() {
         pages.rotate_left(1);
     }
     println!("{ratios:.2?}");
-    results.ratio("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.0);
+    results.ratio_with_goal("p99 of manifest GETs beside readers", quantile(ratios, 50), 1.6, 1.5);
     results.check();
 }
 

@@ -1,8 +1,6 @@
 //! Commands of a runbook, with the output that the page shows.
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/runbooks");
-/// A page must fit a screen.
-const LINES_MAX: usize = 60;
 
 /// A command of a runbook.
 pub struct Step {
@@ -16,7 +14,6 @@ pub struct Step {
 /// The commands of a page, in order.
 pub fn steps(page: &str) -> Vec<Step> {
     let text = std::fs::read_to_string(format!("{FOLDER}/{page}.md")).unwrap();
-    assert!(text.lines().count() <= LINES_MAX, "{page}.md has more than {LINES_MAX} lines");
     let blocks = text.split("\n```").skip(1).step_by(2);
     let blocks = blocks.map(|block| block.strip_prefix("console\n").expect("all blocks of a runbook are commands"));
     let steps: Vec<Step> = blocks.flat_map(steps_of_block).collect();

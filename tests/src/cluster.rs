@@ -12,7 +12,7 @@ use crate::{
     wait_for,
 };
 use anyhow::{Context, Result};
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use std::{
     ffi::OsStr,
     path::{Path, PathBuf},
@@ -82,7 +82,7 @@ impl Storage {
     }
 }
 
-/// Status of a node (`flotillactl status --hash --json`).
+/// Status of a node (`flotillactl status --json`).
 #[derive(Clone, Debug, serde::Deserialize)]
 pub struct Status {
     /// ID of the node.
@@ -351,13 +351,8 @@ impl Node {
         (ended.status.code().expect("no signal"), String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// Status of the node.
+    /// Status of the node, without the state hash, which takes seconds for a large state.
     pub async fn status(&self) -> Result<Status> {
-        self.status_by(&["status", "--hash", "--json"]).await
-    }
-
-    /// The same without the hash, which takes so long for a large state on a slow disk that the leader can change meanwhile.
-    pub(crate) async fn status_without_hash(&self) -> Result<Status> {
         self.status_by(&["status", "--json"]).await
     }
 
@@ -437,9 +432,7 @@ impl Cluster {
     pub async fn leader(&self) -> usize {
         wait_for("a leader", LIMIT, || async {
             for (number, node) in self.nodes.iter().enumerate() {
-                if node.process.is_some()
-                    && node.status_without_hash().await.is_ok_and(|status| status.role == "leader")
-                {
+                if node.process.is_some() && node.status().await.is_ok_and(|status| status.role == "leader") {
                     return Some(number);
                 }
             }
@@ -463,11 +456,23 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until all nodes report the same state hash at the same index, and returns it.
+    /// `None` unless all nodes respond and have applied the same entries.
+    async fn common_applied_index(&self) -> Option<u64> {
+        let statuses = try_join_all(self.nodes.iter().map(Node::status)).await.ok()?;
+        let index = statuses.first()?.applied_index;
+        statuses.iter().all(|status| status.applied_index == index).then_some(index)
+    }
+
+    /// Waits until all nodes report the same state hash at the same index, and returns it. Stop any load first: under load,
+    /// the nodes are hardly ever at the same index.
     pub async fn wait_equal_hash(&self) -> StateHash {
         wait_for("equal state hashes at one index", Duration::from_secs(60), || async {
+            // Hashing is expensive, and would slow down a node that is still catching up.
+            self.common_applied_index().await?;
+
             // Ticks move the index on, and a large state takes seconds to hash. So all nodes must begin at the same moment.
-            let statuses = join_all(self.nodes.iter().map(Node::status)).await;
+            let statuses =
+                join_all(self.nodes.iter().map(|node| node.status_by(&["status", "--hash", "--json"]))).await;
             let mut hashes = Vec::new();
             for status in statuses {
                 hashes.push(status.ok()?.state_hash?);

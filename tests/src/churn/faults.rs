@@ -229,7 +229,7 @@ async fn lose_packets(site: &mut Site, fault: Fault, victim: usize, random: &mut
 
 /// Gives a node an empty disk, so that it returns as a new member. Before that, an operator can `remove` or `replace` it.
 async fn renew(site: &mut Site, victim: usize, command: Option<&str>) -> Result<()> {
-    let Status { node_id: id, role, .. } = site.cluster.nodes[victim].status_without_hash().await?;
+    let Status { node_id: id, role, .. } = site.cluster.nodes[victim].status().await?;
     // Only a voter can be replaced.
     let command = command.map(|command| if role == "learner" { "remove" } else { command });
     if command.is_some() {
@@ -281,7 +281,7 @@ async fn wait_gone(site: &Site, victim: usize, id: &serde_json::Value, command: 
             // After a lost answer, the repeated command is refused. Only the members tell if it took effect.
             asked.operate(&["node", command, &id.to_string()], LIMIT).await.ok()?;
         }
-        let members = asked.status_without_hash().await.ok()?.members;
+        let members = asked.status().await.ok()?.members;
         let voters = members.iter().filter(|member| member["voter"] == true).count();
         (voters == 3 && members.iter().all(|member| member["id"] != *id)).then_some(())
     })

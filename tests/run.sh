@@ -39,7 +39,7 @@ source tests/lib/runner.sh
 export AWS_EC2_METADATA_DISABLED=true
 export RUSTC_WRAPPER=$PWD/tests/lib/rustc.sh
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-stages=(nextest fmt build features pool)
+stages=(nextest fmt build features deadlines pool)
 # Stages that run beside the stage `pool`, in the CPU time that it leaves.
 lints=(clippy)
 # The value of nextest's --run-ignored. A test that needs root or a foreign program is marked as ignored.
@@ -71,13 +71,13 @@ case ${1:-} in
     ;;
 real)
     shift
-    stages=(install build stores pool)
+    stages=(install build stores deadlines pool)
     lints=(shellcheck deny targets)
     ignored=only
     ;;
 all)
     shift
-    stages=(install fmt build features stores pool)
+    stages=(install fmt build features stores deadlines pool)
     lints=(clippy doc shellcheck deny targets)
     ignored=all
     ;;

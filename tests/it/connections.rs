@@ -27,58 +27,6 @@ const QUIET_MIN: Duration = Duration::from_millis(2);
 const GROWTH_MAX: u64 = 150 << 20;
 const REPOSITORY: &str = "team/held";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_and_idle_connections_do_not_slow_the_others_nor_eat_the_memory() {
-    raise_open_files();
-    let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let address = cluster.nodes[0].http.clone();
-    let client = cluster.client();
-    client.push_image(REPOSITORY, "v1", "held").await.unwrap();
-    let small = digest_of(&[7; 4096]);
-    client.push_blob(REPOSITORY, &small, full(vec![7; 4096].into())).await.unwrap();
-    let large = Noise::new(1, 64 << 20);
-    let large_digest = large.digest();
-    client.push_blob(REPOSITORY, &large_digest, large.body()).await.unwrap();
-    let paths = [format!("/v2/{REPOSITORY}/manifests/v1"), format!("/v2/{REPOSITORY}/blobs/{small}")];
-
-    measure(&address, &paths).await; // warm-up
-    let quiet = measure(&address, &paths).await;
-    let before = cluster.nodes[0].process().rss();
-
-    let mut held = Vec::new();
-    for _ in 0..IDLE {
-        let mut stream = TcpStream::connect(&address).await.unwrap();
-        request(&mut stream, &paths[0]).await;
-        held.push(stream);
-    }
-    let idle = cluster.nodes[0].process().rss();
-
-    for number in 0..SLOW {
-        held.push(sent(&address, "GET /v2/ HTTP/1.1\r\nhost: tests\r\nx-slow: ").await);
-        let location = client.open_upload(REPOSITORY).await.unwrap();
-        let upload = format!("PATCH {location} HTTP/1.1\r\nhost: tests\r\ncontent-length: 1000000\r\n\r\n{number}");
-        held.push(sent(&address, &upload).await);
-        let get = format!("GET /v2/{REPOSITORY}/blobs/{large_digest} HTTP/1.1\r\nhost: tests\r\n\r\n");
-        held.push(sent(&address, &get).await);
-    }
-    let beside = measure(&address, &paths).await;
-    let after = cluster.nodes[0].process().peak_rss();
-    println!(
-        "p99 quiet {quiet:?}, beside {IDLE} idle and {} slow connections {beside:?}; RSS {} MiB, {} MiB with the idle \
-         ones ({} bytes each), at most {} MiB",
-        3 * SLOW,
-        before >> 20,
-        idle >> 20,
-        idle.saturating_sub(before) / IDLE as u64,
-        after >> 20,
-    );
-    assert!(beside <= quiet.max(QUIET_MIN) * 2, "p99 {beside:?}, quiet {quiet:?}");
-    assert!(after - before < GROWTH_MAX, "RSS grew from {} to {} MiB", before >> 20, after >> 20);
-    // The idle connections must still be open.
-    let mut stream = held.swap_remove(0);
-    request(&mut stream, &paths[0]).await;
-}
-
 #[tokio::test]
 async fn probes_are_answered_if_clients_open_more_connections_than_the_node_may_have_files() {
     let mut cluster = Cluster::builder().nodes(1).prepare().unwrap();
@@ -172,4 +120,60 @@ pub fn raise_open_files() {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum }).unwrap();
     assert!(limit.maximum.is_none_or(|maximum| maximum > IDLE as u64 + 2_000), "{limit:?} is not enough");
+}
+
+mod measurements {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn slow_and_idle_connections_do_not_slow_the_others_nor_eat_the_memory() {
+        raise_open_files();
+        let mut cluster = Cluster::builder().nodes(1).start().await.unwrap();
+        let address = cluster.nodes[0].http.clone();
+        let client = cluster.client();
+        client.push_image(REPOSITORY, "v1", "held").await.unwrap();
+        let small = digest_of(&[7; 4096]);
+        client.push_blob(REPOSITORY, &small, full(vec![7; 4096].into())).await.unwrap();
+        let large = Noise::new(1, 64 << 20);
+        let large_digest = large.digest();
+        client.push_blob(REPOSITORY, &large_digest, large.body()).await.unwrap();
+        let paths = [format!("/v2/{REPOSITORY}/manifests/v1"), format!("/v2/{REPOSITORY}/blobs/{small}")];
+
+        measure(&address, &paths).await; // warm-up
+        let quiet = measure(&address, &paths).await;
+        let before = cluster.nodes[0].process().rss();
+
+        let mut held = Vec::new();
+        for _ in 0..IDLE {
+            let mut stream = TcpStream::connect(&address).await.unwrap();
+            request(&mut stream, &paths[0]).await;
+            held.push(stream);
+        }
+        let idle = cluster.nodes[0].process().rss();
+
+        for number in 0..SLOW {
+            held.push(sent(&address, "GET /v2/ HTTP/1.1\r\nhost: tests\r\nx-slow: ").await);
+            let location = client.open_upload(REPOSITORY).await.unwrap();
+            let upload = format!("PATCH {location} HTTP/1.1\r\nhost: tests\r\ncontent-length: 1000000\r\n\r\n{number}");
+            held.push(sent(&address, &upload).await);
+            let get = format!("GET /v2/{REPOSITORY}/blobs/{large_digest} HTTP/1.1\r\nhost: tests\r\n\r\n");
+            held.push(sent(&address, &get).await);
+        }
+        let beside = measure(&address, &paths).await;
+        let after = cluster.nodes[0].process().peak_rss();
+        println!(
+            "p99 quiet {quiet:?}, beside {IDLE} idle and {} slow connections {beside:?}; RSS {} MiB, {} MiB with the idle \
+         ones ({} bytes each), at most {} MiB",
+            3 * SLOW,
+            before >> 20,
+            idle >> 20,
+            idle.saturating_sub(before) / IDLE as u64,
+            after >> 20,
+        );
+        assert!(beside <= quiet.max(QUIET_MIN) * 2, "p99 {beside:?}, quiet {quiet:?}");
+        assert!(after - before < GROWTH_MAX, "RSS grew from {} to {} MiB", before >> 20, after >> 20);
+        // The idle connections must still be open.
+        let mut stream = held.swap_remove(0);
+        request(&mut stream, &paths[0]).await;
+    }
 }

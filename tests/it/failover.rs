@@ -109,7 +109,7 @@ async fn received(address: &str) -> u64 {
 }
 
 /// Longest interruption of writes after the leader was killed or hangs.
-const INTERRUPTED_MAX: Duration = Duration::from_secs(3);
+const INTERRUPTED_MAX: Duration = Duration::from_secs(2);
 /// Number of killed leaders from which on the times below are checked; a few say little about them.
 const MANY: usize = 100;
 const MEDIAN: Duration = Duration::from_millis(600);
@@ -124,44 +124,6 @@ async fn first_write(node: &Node, tag: &str) -> Duration {
     })
     .await;
     begun.elapsed()
-}
-
-/// Kills the leader `FLOTILLA_FAILOVERS` times, by default 5 times, then lets one hang.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_within_two_seconds_of_losing_the_leader() {
-    let mut cluster = Cluster::builder().start().await.unwrap();
-    cluster.client().push_blob("team/app", &digest_of(b"{}"), full(b"{}".as_slice().into())).await.unwrap();
-    let report = Arc::new(Report::default());
-    let tags = Tags::new(cluster.addresses(), report.clone()).await.unwrap();
-    let load = tags.start(seed(), Duration::from_millis(130));
-    let mut times = Vec::new();
-    for kill in 0..number("FLOTILLA_FAILOVERS").unwrap_or(5) {
-        let leader = cluster.leader().await;
-        cluster.nodes[leader].kill();
-        let survivor = &cluster.nodes[(leader + 1) % 3];
-        times.push(first_write(survivor, &format!("v{kill}")).await);
-        let members = survivor.status().await.unwrap().members;
-        assert!(members.iter().filter(|member| member["role"] == "leader").count() <= 1, "{members:#?}");
-        cluster.restart(leader).await.unwrap();
-    }
-    let leader = cluster.leader().await;
-    cluster.nodes[leader].process().signal(Signal::STOP);
-    let hung = first_write(&cluster.nodes[(leader + 1) % 3], "hung").await;
-    cluster.nodes[leader].process().signal(Signal::CONT);
-    cluster.wait_ready().await;
-    drop(load);
-    let answered = tags.check().await;
-    times.sort_unstable();
-    let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
-    println!(
-        "{} leaders killed: writes resumed after {median:?} in the median, {worst:?} at most; after {hung:?} when the \
-         leader hung; {answered} requests on shared tags",
-        times.len()
-    );
-    assert!(worst.max(hung) < in_time(INTERRUPTED_MAX), "{worst:?}, {hung:?}");
-    assert!(!is_timed() || times.len() < MANY || median <= MEDIAN && worst <= WORST, "{times:?}");
-    assert!(report.violations().is_empty(), "{:#?}", report.violations());
-    cluster.wait_equal_hash().await;
 }
 
 /// Most connections per second that all other nodes together may open to a dead node: heartbeats every 100 ms, and appends with
@@ -218,4 +180,46 @@ async fn what_was_acknowledged_survives_kill_9_of_all_nodes() {
         assert_eq!(check_tag("team/app", &tag, &cluster.addresses()).await.unwrap(), digest);
     }
     cluster.wait_equal_hash().await;
+}
+
+mod deadlines {
+    use super::*;
+
+    /// Kills the leader `FLOTILLA_FAILOVERS` times, by default 5 times, then lets one hang.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn writes_resume_within_two_seconds_of_losing_the_leader() {
+        let mut cluster = Cluster::builder().start().await.unwrap();
+        cluster.client().push_blob("team/app", &digest_of(b"{}"), full(b"{}".as_slice().into())).await.unwrap();
+        let report = Arc::new(Report::default());
+        let tags = Tags::new(cluster.addresses(), report.clone()).await.unwrap();
+        let load = tags.start(seed(), Duration::from_millis(130));
+        let mut times = Vec::new();
+        for kill in 0..number("FLOTILLA_FAILOVERS").unwrap_or(5) {
+            let leader = cluster.leader().await;
+            cluster.nodes[leader].kill();
+            let survivor = &cluster.nodes[(leader + 1) % 3];
+            times.push(first_write(survivor, &format!("v{kill}")).await);
+            let members = survivor.status().await.unwrap().members;
+            assert!(members.iter().filter(|member| member["role"] == "leader").count() <= 1, "{members:#?}");
+            cluster.restart(leader).await.unwrap();
+        }
+        let leader = cluster.leader().await;
+        cluster.nodes[leader].process().signal(Signal::STOP);
+        let hung = first_write(&cluster.nodes[(leader + 1) % 3], "hung").await;
+        cluster.nodes[leader].process().signal(Signal::CONT);
+        cluster.wait_ready().await;
+        drop(load);
+        let answered = tags.check().await;
+        times.sort_unstable();
+        let (median, worst) = (times[times.len() / 2], times[times.len() - 1]);
+        println!(
+            "{} leaders killed: writes resumed after {median:?} in the median, {worst:?} at most; after {hung:?} when the \
+         leader hung; {answered} requests on shared tags",
+            times.len()
+        );
+        assert!(worst.max(hung) < in_time(INTERRUPTED_MAX), "{worst:?}, {hung:?}");
+        assert!(!is_timed() || times.len() < MANY || median <= MEDIAN && worst <= WORST, "{times:?}");
+        assert!(report.violations().is_empty(), "{:#?}", report.violations());
+        cluster.wait_equal_hash().await;
+    }
 }

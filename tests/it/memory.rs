@@ -75,14 +75,6 @@ async fn push_to_a_slow_store(client: &Client, noise: Noise, size: u64) {
     answer.expect(201).unwrap();
 }
 
-#[tokio::test]
-#[ignore = "needs garage"]
-async fn the_time_from_the_last_byte_to_201_does_not_depend_on_the_size() {
-    last_byte(Cluster::builder().start().await.unwrap(), "directory").await;
-    let store = garage().await;
-    last_byte(on_garage(&store).await.start().await.unwrap(), "s3").await;
-}
-
 async fn last_byte(cluster: Cluster, store: &str) {
     let mut times = Vec::new();
     for mib in [10, layer_mib()] {
@@ -180,14 +172,6 @@ async fn found_everywhere(cluster: &Cluster, digest: &str) {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs garage"]
-async fn twelve_stalled_uploads_do_not_slow_a_further_push() {
-    stalled(Cluster::builder().nodes(1).start().await.unwrap(), "directory").await;
-    let store = garage().await;
-    stalled(on_garage(&store).await.nodes(1).start().await.unwrap(), "s3").await;
-}
-
 async fn stalled(cluster: Cluster, store: &str) {
     let client = Arc::new(cluster.client());
     let mut alone = Duration::MAX;
@@ -253,4 +237,24 @@ async fn an_upload_goes_on_at_another_node_after_its_own_was_killed_in_mid_patch
     let answer = cluster.nodes[1].client().send_body(Method::PUT, &put, &[], full(whole[4..].to_vec().into())).await;
     answer.unwrap().expect(201).unwrap();
     assert_eq!(client.get(&format!("/v2/team/moving/blobs/{digest}")).await.unwrap().body, whole.as_slice());
+}
+
+mod measurements {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs garage"]
+    async fn the_time_from_the_last_byte_to_201_does_not_depend_on_the_size() {
+        last_byte(Cluster::builder().start().await.unwrap(), "directory").await;
+        let store = garage().await;
+        last_byte(on_garage(&store).await.start().await.unwrap(), "s3").await;
+    }
+
+    #[tokio::test]
+    #[ignore = "needs garage"]
+    async fn twelve_stalled_uploads_do_not_slow_a_further_push() {
+        stalled(Cluster::builder().nodes(1).start().await.unwrap(), "directory").await;
+        let store = garage().await;
+        stalled(on_garage(&store).await.nodes(1).start().await.unwrap(), "s3").await;
+    }
 }

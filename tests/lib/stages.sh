@@ -10,6 +10,10 @@ ALL_TESTS=(--lib --bins --test '*')
 # The same for all that can be compiled. `--benches` stands for the unit tests of libraries and programs.
 ALL_TARGETS=(--lib --bins --examples --benches --test '*')
 
+# Six slots per core let three usual tests share a core. The cap keeps a large machine from overloading its disk.
+pool_slots=$((6 * $(nproc)))
+POOL=(--profile integration --test-threads $((pool_slots < 24 ? pool_slots : 24)))
+
 # report_skip TEXT: says that something did not run, now and in the summary.
 report_skip() { echo "$1" | tee -a "$scratch/skipped"; }
 
@@ -133,9 +137,9 @@ run_tests() {
     return $status
 }
 
-# run_usual_tests TARGETS ARGUMENT...: the same without `long_tests`, and without those of the stage `stores`.
+# run_usual_tests TARGETS ARGUMENT...: the same without `long_tests`, and without those of the stages `stores` and `deadlines`.
 run_usual_tests() {
-    local left_out='test(::a_real_service_)'
+    local left_out='test(::a_real_service_) - (binary(it) & test(::deadlines::))'
     if [ ${#long_tests[@]} -gt 0 ]; then
         left_out+=" - test(/^($(IFS='|' && echo "${long_tests[*]}"))/)"
         report_skip "long tests, which tests/run.sh deep runs: ${long_tests[*]}" >/dev/null
@@ -144,7 +148,13 @@ run_usual_tests() {
 }
 
 # The stages `unit` and `integration` at once, so that tests that wait overlap with those that compute.
-stage_pool() { run_usual_tests all --profile integration; }
+stage_pool() { run_usual_tests all "${POOL[@]}"; }
+
+stage_deadlines() {
+    # Otherwise the nodes' fsyncs could wait for the output of the build.
+    sync
+    FLOTILLA_TIMING=1 run_tests --test=it --profile deadlines
+}
 
 stage_unit() { run_usual_tests --tests; }
 
@@ -196,8 +206,8 @@ stage_fuzz() {
 
 # Real clusters, which mostly wait: several at once (tests/nextest.toml).
 stage_integration() {
-    [ ${#long_tests[@]} = 0 ] || { run_usual_tests --test=it --profile integration; return; }
-    left_out='test(/^churn::/)' run_tests --test=it --profile integration
+    [ ${#long_tests[@]} = 0 ] || { run_usual_tests --test=it "${POOL[@]}"; return; }
+    left_out='test(/^churn::/)' run_tests --test=it "${POOL[@]}"
 }
 
 # In `deep`, the clients of the churn never rest and must reach a number of pushes. So each test needs the machine for itself.
@@ -209,7 +219,7 @@ stage_test() { run_tests --lib --bins "$wanted"; }
 
 stage_it() {
     cargo build --locked --release --workspace --bins --examples --test it &&
-        ignored=all run_tests --test=it --profile integration "$wanted"
+        ignored=all run_tests --test=it "${POOL[@]}" "$wanted"
 }
 
 stage_story() { wanted=linearizable:: stage_it; }
@@ -260,7 +270,27 @@ with_dist() {
         BIN=$target/dist FLOTILLA_BIN=$target/dist/flotilla ignored=all "$@"
 }
 
-stage_timing() { FLOTILLA_TIMING=1 with_dist run_tests --test=it --profile timing; }
+# Finds the modules of tests/it that have a time limit. Prints `| test(...)` for each, to be appended to a nextest filter.
+timed_modules() {
+    local file module
+    grep -rlE '(in_time|is_timed)\(' tests/it | while read -r file; do
+        module=${file#tests/it/}
+        module=${module%.rs}
+
+        # A file without tests has helpers for its parent module.
+        if [[ $module = */mod ]] || ! grep -q '#\[tokio::test' "$file"; then module=${module%/*}; fi
+        echo "| test(/^${module//\//::}::\w+$/)"
+    done
+}
+
+stage_timing() {
+    # The limit of the `hostile` tests is in their HTTP client, tests/src/wire.rs.
+    local timed
+    timed="test(::deadlines::) | test(::measurements::) | test(/^hostile::/) $(timed_modules)"
+
+    # A small sample of the failure table, because its rows run concurrently and would slow each other down.
+    left_out="not ($timed)" FLOTILLA_TIMING=1 FLOTILLA_TABLE_ROWS=3 with_dist run_tests --test=it --profile timing
+}
 
 stage_compare() { with_dist bash benches/compare.sh --check; }
 

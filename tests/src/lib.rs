@@ -55,7 +55,7 @@ pub mod wait;
 pub mod wire;
 
 pub use programs::{program, tool};
-pub use wait::{in_time, is_timed, wait_for};
+pub use wait::{in_time, is_timed, wait_for, wait_in_time};
 
 use std::path::PathBuf;
 

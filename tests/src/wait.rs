@@ -64,13 +64,30 @@ fn pause_after(waited: Duration) -> Duration {
     if is_timed() { PAUSE_MIN } else { (waited / 4).clamp(PAUSE_MIN, PAUSE_MAX) }
 }
 
-/// True if the test has the machine for itself, so that times mean something: the stage `timing` of `tests/run.sh deep`.
+/// True if the test has the machine for itself, so that times mean something: the stages `deadlines` and `timing`.
 pub fn is_timed() -> bool {
     std::env::var_os("FLOTILLA_TIMING").is_some()
 }
 
-/// The time that a test allows for what must take at most `limit`. The limit is exact only in the stage `timing`, so add the test
-/// to that profile in `tests/nextest.toml`. Beside other tests, this only detects a hang.
+/// Like [`wait_for`] with a limit of [`in_time`], but a timed test also fails if its last, successful poll ends too late.
+pub async fn wait_in_time<T, F>(what: &str, limit: Duration, condition: impl FnMut() -> F) -> T
+where
+    F: Future<Output = Option<T>>,
+{
+    let start = Instant::now();
+    let value = wait_for(what, in_time(limit), condition).await;
+
+    if is_timed() {
+        let took = start.elapsed();
+        println!("waited {took:.1?} of at most {limit:?} for {what}");
+        assert!(took < limit, "{what} came too late");
+    }
+    value
+}
+
+/// The time that a test allows for something that must take at most `limit`. Among other tests, this only detects a hang.
+///
+/// The limit is exact when the test runs alone: in CI if its module is named `deadlines`, and otherwise in `tests/run.sh deep`.
 pub fn in_time(limit: Duration) -> Duration {
     if is_timed() { limit } else { limit + PATIENCE / 2 }
 }

@@ -215,15 +215,23 @@ impl Proxy {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let end = Instant::now() + UPSTREAM_WAIT;
-        let mut last = Err(self.upstream(image).away(false, RETRY));
-        while let Ok(result) = timeout_at(end, attempt()).await {
-            last = result;
-            if !matches!(last, Err(Error::Away { .. })) || Instant::now() + RETRY >= end {
-                break;
-            }
-            sleep(RETRY).await;
-        }
-        last
+        retry_while_away(self.upstream(image), attempt).await
     }
+}
+
+/// Repeats `attempt` until the upstream responds, for at most [`UPSTREAM_WAIT`].
+async fn retry_while_away<T, F>(upstream: &Upstream, attempt: impl Fn() -> F) -> Result<T, Error>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let end = Instant::now() + UPSTREAM_WAIT;
+    let mut last = Err(upstream.away(false, RETRY));
+    while let Ok(result) = timeout_at(end, attempt()).await {
+        last = result;
+        if !matches!(last, Err(Error::Away { .. })) || Instant::now() + RETRY >= end {
+            break;
+        }
+        sleep(RETRY).await;
+    }
+    last
 }

@@ -33,77 +33,6 @@ async fn ends(cluster: &Cluster, callers: &[&str], end: impl Future<Output = Str
 }
 
 #[tokio::test]
-async fn every_node_refuses_within_a_second_and_pulls_write_nothing() {
-    let issuer = Issuer::start().await;
-    let mut cluster = issuer.cluster().start().await.unwrap();
-    let [first, second, third] = [0, 1, 2].map(|number| &cluster.nodes[number]);
-    let more = (0..999).map(|n| {
-        format!(
-            "  - {{repositories: ['other-{n}/{{x}}/**'], users: ['@ci:a-long-name-{n}/{{x}}'], rights: [pull]}}\r\n"
-        )
-    });
-    let large: Vec<u8> =
-        format!("\u{feff}{POLICY}{}", more.collect::<String>()).encode_utf16().flat_map(u16::to_le_bytes).collect();
-    assert!(apply(first, large).await.ends_with("1,001 changes; version 1 is in force\n"));
-
-    // What one node gives out works on the next one at once.
-    let job = basic("ci", &issuer.signer.sign(&github("pay", "main")));
-    let (robot_secret, begun) = (robot(first, "ci-pay").await, login(second, &job).await);
-    refresh(&third.client(), &begun).await.expect(200).unwrap();
-    let robot_token = bearer(&login(third, &robot_secret).await);
-    let before = first.status().await.unwrap().applied_index;
-    for node in cluster.nodes.iter().cycle().take(100) {
-        for caller in [&job, &bearer(&begun), &robot_secret, &robot_token] {
-            assert!(may_pull(node, caller).await);
-        }
-        refresh(&node.client(), &begun).await.expect(200).unwrap();
-    }
-    // Time passes in the log, and each node may note the day on which the robot was used.
-    assert!(first.status().await.unwrap().applied_index - before < 30);
-    wait_for("the day of use", LIMIT, || async {
-        ask_json(second, &["robot", "list"]).await["robots"][0]["last_used"].as_str().map(drop)
-    })
-    .await;
-
-    let id = ask_json(first, &["login", "list"]).await["logins"][0]["id"].as_str().unwrap().to_owned();
-    ends(&cluster, &[&bearer(&begun)], third.ask(&["login", "end", &id])).await;
-    ends(&cluster, &[&robot_secret, &robot_token], second.ask(&["robot", "delete", "ci-pay"])).await;
-    let check = ["access", "check", "ci:job", "pay/api", "push", "--group", "ci:acme/pay:refs/heads/main"];
-    let said = first.ask(&check).await;
-    assert!(
-        said.contains("by rule 1 of version 1") && said.contains("member of ci:acme/pay:refs/heads/main"),
-        "{said}"
-    );
-    ends(&cluster, &[&job, &bearer(&login(first, &job).await)], apply(third, "rules: []")).await;
-    for (arguments, code) in [(&check[..], 1), (&["access", "check", "robot:ci-pay", "pay/api", "pull"], 2)] {
-        assert_eq!(first.operate(arguments, LIMIT).await.unwrap().status.code(), Some(code));
-    }
-
-    // Of two operators who began with the same version, one is refused.
-    let got = first.ask(&["policy", "get"]).await;
-    let edits = [(first, "a"), (second, "b")].map(async |(node, name)| {
-        let file = cluster.dir().join(name);
-        std::fs::write(&file, format!("{got}groups: {{{name}: [ann]}}\n")).unwrap();
-        node.operate(&["policy", "apply", &file.display().to_string()], LIMIT).await.unwrap().status.code().unwrap()
-    });
-    assert_eq!(futures_util::future::join_all(edits).await.iter().sum::<i32>(), 1);
-
-    // A node that was frozen during a change does not answer by what it knew before.
-    let leader = cluster.leader().await;
-    let (frozen, secret) = ((leader + 1) % 3, robot(&cluster.nodes[leader], "late").await);
-    assert!(may_pull(&cluster.nodes[frozen], &secret).await);
-    cluster.nodes[frozen].process().signal(Signal::STOP);
-    cluster.nodes[leader].ask(&["robot", "delete", "late"]).await;
-    let pid = rustix::process::Pid::from_raw(cluster.nodes[frozen].process().pid().cast_signed()).unwrap();
-    let thaw = async {
-        // The promise holds from one second after the change, so this time is the condition.
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        rustix::process::kill_process(pid, Signal::CONT).unwrap();
-    };
-    assert!(!tokio::join!(may_pull(&cluster.nodes[frozen], &secret), thaw).0);
-}
-
-#[tokio::test]
 #[ignore = "needs garage"]
 async fn a_policy_keeps_nodes_with_an_open_configuration_closed() {
     let garage = garage().await;
@@ -205,4 +134,79 @@ async fn a_moment_before_the_first_robot_is_closed_too() {
     std::fs::write(&cluster.nodes[0].config, config.split_once("auth: ").unwrap().0).unwrap();
     cluster.restart(0).await.unwrap();
     assert!(!may_pull(&cluster.nodes[0], "").await);
+}
+
+mod deadlines {
+    use super::*;
+
+    #[tokio::test]
+    async fn every_node_refuses_within_a_second_and_pulls_write_nothing() {
+        let issuer = Issuer::start().await;
+        let mut cluster = issuer.cluster().start().await.unwrap();
+        let [first, second, third] = [0, 1, 2].map(|number| &cluster.nodes[number]);
+        let more = (0..999).map(|n| {
+            format!(
+                "  - {{repositories: ['other-{n}/{{x}}/**'], users: ['@ci:a-long-name-{n}/{{x}}'], rights: [pull]}}\r\n"
+            )
+        });
+        let large: Vec<u8> =
+            format!("\u{feff}{POLICY}{}", more.collect::<String>()).encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert!(apply(first, large).await.ends_with("1,001 changes; version 1 is in force\n"));
+
+        // What one node gives out works on the next one at once.
+        let job = basic("ci", &issuer.signer.sign(&github("pay", "main")));
+        let (robot_secret, begun) = (robot(first, "ci-pay").await, login(second, &job).await);
+        refresh(&third.client(), &begun).await.expect(200).unwrap();
+        let robot_token = bearer(&login(third, &robot_secret).await);
+        let before = first.status().await.unwrap().applied_index;
+        for node in cluster.nodes.iter().cycle().take(100) {
+            for caller in [&job, &bearer(&begun), &robot_secret, &robot_token] {
+                assert!(may_pull(node, caller).await);
+            }
+            refresh(&node.client(), &begun).await.expect(200).unwrap();
+        }
+        // Time passes in the log, and each node may note the day on which the robot was used.
+        assert!(first.status().await.unwrap().applied_index - before < 30);
+        wait_for("the day of use", LIMIT, || async {
+            ask_json(second, &["robot", "list"]).await["robots"][0]["last_used"].as_str().map(drop)
+        })
+        .await;
+
+        let id = ask_json(first, &["login", "list"]).await["logins"][0]["id"].as_str().unwrap().to_owned();
+        ends(&cluster, &[&bearer(&begun)], third.ask(&["login", "end", &id])).await;
+        ends(&cluster, &[&robot_secret, &robot_token], second.ask(&["robot", "delete", "ci-pay"])).await;
+        let check = ["access", "check", "ci:job", "pay/api", "push", "--group", "ci:acme/pay:refs/heads/main"];
+        let said = first.ask(&check).await;
+        assert!(
+            said.contains("by rule 1 of version 1") && said.contains("member of ci:acme/pay:refs/heads/main"),
+            "{said}"
+        );
+        ends(&cluster, &[&job, &bearer(&login(first, &job).await)], apply(third, "rules: []")).await;
+        for (arguments, code) in [(&check[..], 1), (&["access", "check", "robot:ci-pay", "pay/api", "pull"], 2)] {
+            assert_eq!(first.operate(arguments, LIMIT).await.unwrap().status.code(), Some(code));
+        }
+
+        // Of two operators who began with the same version, one is refused.
+        let got = first.ask(&["policy", "get"]).await;
+        let edits = [(first, "a"), (second, "b")].map(async |(node, name)| {
+            let file = cluster.dir().join(name);
+            std::fs::write(&file, format!("{got}groups: {{{name}: [ann]}}\n")).unwrap();
+            node.operate(&["policy", "apply", &file.display().to_string()], LIMIT).await.unwrap().status.code().unwrap()
+        });
+        assert_eq!(futures_util::future::join_all(edits).await.iter().sum::<i32>(), 1);
+
+        // A node that was frozen during a change does not answer by what it knew before.
+        let leader = cluster.leader().await;
+        let (frozen, secret) = ((leader + 1) % 3, robot(&cluster.nodes[leader], "late").await);
+        assert!(may_pull(&cluster.nodes[frozen], &secret).await);
+        cluster.nodes[frozen].process().signal(Signal::STOP);
+        cluster.nodes[leader].ask(&["robot", "delete", "late"]).await;
+        let pid = rustix::process::Pid::from_raw(cluster.nodes[frozen].process().pid().cast_signed()).unwrap();
+        let thaw = async {
+            // The promise holds from one second after the change, so this time is the condition.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            rustix::process::kill_process(pid, Signal::CONT).unwrap();
+        };
+        assert!(!tokio::join!(may_pull(&cluster.nodes[frozen], &secret), thaw).0);
+    }
 }

@@ -8,7 +8,7 @@ use super::{
 use flotilla_tests::{
     cluster::{Cluster, Node},
     relay::{Line, Relay},
-    wait::in_time,
+    wait::wait_in_time,
     wait_for,
 };
 use http::Method;
@@ -83,7 +83,7 @@ async fn a_rolling_change_to_a_copy_of_the_store_takes_no_push_and_a_full_stop_m
 async fn leaves(node: &Node) {
     let mut client = node.client();
     client.limit = Duration::from_secs(1);
-    wait_for("the node to leave", in_time(Duration::from_secs(15)), || async {
+    wait_in_time("the node to leave", Duration::from_secs(15), || async {
         client.push_image("team/app", "lost", "lost").await.unwrap_err();
         (!node.is_ready().await).then_some(())
     })

@@ -6,8 +6,7 @@ use flotilla_tests::{
     cluster::{Cluster, Node},
     http::{Response, digest_of},
     netns::Network,
-    wait::in_time,
-    wait_for,
+    wait::{in_time, wait_in_time},
 };
 use http::Method;
 use rustix::process::Signal;
@@ -20,7 +19,7 @@ const POLICY: &str = "rules: [{repositories: ['team/**'], users: ['$all'], right
 
 /// Waits until a load balancer would get a degraded answer from the node.
 pub(super) async fn degraded(node: &Node, path: &str) -> Response {
-    wait_for(&format!("a degraded answer for {path}"), in_time(Duration::from_secs(15)), || async {
+    wait_in_time(&format!("a degraded answer for {path}"), Duration::from_secs(15), || async {
         let answer = node.client().send(Method::GET, path).await.ok()?;
         assert!([200, 503].contains(&answer.status.as_u16()), "{answer:?}");
         (!answer.header(DEGRADED).is_empty() && node.is_ready().await).then_some(answer)
@@ -39,50 +38,6 @@ pub(super) async fn refused(node: &Node, method: Method, path: &str, text: &str)
 /// Path of the only blob of an image of `push_image`.
 fn blob(repository: &str, label: &str) -> String {
     format!("/v2/{repository}/blobs/{}", digest_of(format!(r#"{{"label":"{label}"}}"#).as_bytes()))
-}
-
-#[tokio::test]
-async fn the_survivor_serves_pulls_and_the_cache_also_after_a_restart() {
-    let upstream = Cluster::builder().nodes(1).start().await.unwrap();
-    let proxy = format!("proxy: {{upstreams: [{{name: up.test, remoteurl: 'http://{}'}}]}}\n", upstream.nodes[0].http);
-    let mut cluster = Cluster::builder().sections(&proxy).start().await.unwrap();
-    for tag in ["cached", "new"] {
-        upstream.client().push_image("base", tag, tag).await.unwrap();
-    }
-    cluster.client().get("/v2/up.test/base/manifests/cached").await.unwrap();
-    let digest = cluster.client().push_image("team/app", "v1", "one").await.unwrap();
-    archived(&cluster.nodes[2]).await;
-    // Machines without power do not refuse connections.
-    cluster.nodes[..2].iter_mut().for_each(|node| node.process().signal(Signal::STOP));
-
-    for restarts in [false, true] {
-        let node = &mut cluster.nodes[2];
-        if restarts {
-            node.start().unwrap();
-        }
-        assert_eq!(degraded(node, TAG).await.header(DIGEST), digest);
-        for path in [format!("manifests/{digest}"), format!("referrers/{digest}"), "tags/list".to_owned()] {
-            degraded(node, &format!("/v2/team/app/{path}")).await;
-        }
-        degraded(node, &blob("team/app", "one")).await;
-        degraded(node, "/v2/up.test/base/manifests/cached").await;
-        node.client().get("/v2/up.test/base/manifests/new").await.unwrap();
-        assert_eq!(node.client().get(&blob("up.test/base", "new")).await.unwrap().body, r#"{"label":"new"}"#);
-        for path in ["/v2/team/app/manifests/v2", "/v2/team/none/tags/list", &blob("team/app", "two")] {
-            refused(node, Method::GET, path, "has no leader").await;
-        }
-        let signature = format!("/v2/team/app/manifests/{}.sig", digest.replace(':', "-"));
-        node.client().send(Method::GET, &signature).await.unwrap().expect(404).unwrap();
-        refused(node, Method::POST, "/v2/team/app/blobs/uploads/", "needs the leader").await;
-        refused(node, Method::DELETE, TAG, "needs the leader").await;
-    }
-
-    cluster.nodes[..2].iter_mut().for_each(|node| node.process().signal(Signal::CONT));
-    cluster.wait_ready().await;
-    let client = cluster.nodes[2].client();
-    client.push_image("team/app", "v1", "two").await.unwrap();
-    assert_eq!(client.get(TAG).await.unwrap().header(DEGRADED), "");
-    healthy(&cluster.nodes[2]).await;
 }
 
 #[tokio::test]
@@ -155,38 +110,87 @@ async fn a_node_that_cannot_reach_the_end_of_the_archive_serves_nothing() {
     assert!(!node.is_ready().await && node.client().send(Method::GET, TAG).await.is_err());
 }
 
-#[tokio::test]
-#[ignore = "needs root, iptables"]
-async fn a_node_that_is_cut_off_serves_tags_only_while_no_majority_does() {
-    let network = Network::new(3).unwrap();
-    let builder = Cluster::builder().hosts(network.addresses()).cluster_section(&network.section().unwrap());
-    let mut cluster = builder.prepare().unwrap();
-    cluster.nodes.iter_mut().enumerate().for_each(|(host, node)| node.runner = network.runner(host));
-    start_all(&mut cluster);
-    cluster.wait_ready().await;
-    cluster.client().push_image("team/app", "v1", "one").await.unwrap();
-    let alone = cluster.leader().await;
-    let [first, second] = [1, 2].map(|step| (alone + step) % 3);
-    for other in [first, second] {
-        network.lose(alone, other, 1.0).and(network.lose(other, alone, 1.0)).unwrap();
+mod deadlines {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_survivor_serves_pulls_and_the_cache_also_after_a_restart() {
+        let upstream = Cluster::builder().nodes(1).start().await.unwrap();
+        let proxy =
+            format!("proxy: {{upstreams: [{{name: up.test, remoteurl: 'http://{}'}}]}}\n", upstream.nodes[0].http);
+        let mut cluster = Cluster::builder().sections(&proxy).start().await.unwrap();
+        for tag in ["cached", "new"] {
+            upstream.client().push_image("base", tag, tag).await.unwrap();
+        }
+        cluster.client().get("/v2/up.test/base/manifests/cached").await.unwrap();
+        let digest = cluster.client().push_image("team/app", "v1", "one").await.unwrap();
+        archived(&cluster.nodes[2]).await;
+        // Machines without power do not refuse connections.
+        cluster.nodes[..2].iter_mut().for_each(|node| node.process().signal(Signal::STOP));
+
+        for restarts in [false, true] {
+            let node = &mut cluster.nodes[2];
+            if restarts {
+                node.start().unwrap();
+            }
+            assert_eq!(degraded(node, TAG).await.header(DIGEST), digest);
+            for path in [format!("manifests/{digest}"), format!("referrers/{digest}"), "tags/list".to_owned()] {
+                degraded(node, &format!("/v2/team/app/{path}")).await;
+            }
+            degraded(node, &blob("team/app", "one")).await;
+            degraded(node, "/v2/up.test/base/manifests/cached").await;
+            node.client().get("/v2/up.test/base/manifests/new").await.unwrap();
+            assert_eq!(node.client().get(&blob("up.test/base", "new")).await.unwrap().body, r#"{"label":"new"}"#);
+            for path in ["/v2/team/app/manifests/v2", "/v2/team/none/tags/list", &blob("team/app", "two")] {
+                refused(node, Method::GET, path, "has no leader").await;
+            }
+            let signature = format!("/v2/team/app/manifests/{}.sig", digest.replace(':', "-"));
+            node.client().send(Method::GET, &signature).await.unwrap().expect(404).unwrap();
+            refused(node, Method::POST, "/v2/team/app/blobs/uploads/", "needs the leader").await;
+            refused(node, Method::DELETE, TAG, "needs the leader").await;
+        }
+
+        cluster.nodes[..2].iter_mut().for_each(|node| node.process().signal(Signal::CONT));
+        cluster.wait_ready().await;
+        let client = cluster.nodes[2].client();
+        client.push_image("team/app", "v1", "two").await.unwrap();
+        assert_eq!(client.get(TAG).await.unwrap().header(DEGRADED), "");
+        healthy(&cluster.nodes[2]).await;
     }
-    let digest = cluster.nodes[first].client().push_image("team/app", "v1", "two").await.unwrap();
-    // This request waits for longer than the node needs to decide.
-    cluster.nodes[alone].client().send(Method::GET, TAG).await.unwrap().expect(503).unwrap();
-    says(&cluster.nodes[alone], "problems", "serves elsewhere").await;
 
-    archived(&cluster.nodes[first]).await;
-    cluster.nodes[second].process().signal(Signal::STOP);
-    assert_eq!(degraded(&cluster.nodes[alone], TAG).await.header(DIGEST), digest);
+    #[tokio::test]
+    #[ignore = "needs root, iptables"]
+    async fn a_node_that_is_cut_off_serves_tags_only_while_no_majority_does() {
+        let network = Network::new(3).unwrap();
+        let builder = Cluster::builder().hosts(network.addresses()).cluster_section(&network.section().unwrap());
+        let mut cluster = builder.prepare().unwrap();
+        cluster.nodes.iter_mut().enumerate().for_each(|(host, node)| node.runner = network.runner(host));
+        start_all(&mut cluster);
+        cluster.wait_ready().await;
+        cluster.client().push_image("team/app", "v1", "one").await.unwrap();
+        let alone = cluster.leader().await;
+        let [first, second] = [1, 2].map(|step| (alone + step) % 3);
+        for other in [first, second] {
+            network.lose(alone, other, 1.0).and(network.lose(other, alone, 1.0)).unwrap();
+        }
+        let digest = cluster.nodes[first].client().push_image("team/app", "v1", "two").await.unwrap();
+        // This request waits for longer than the node needs to decide.
+        cluster.nodes[alone].client().send(Method::GET, TAG).await.unwrap().expect(503).unwrap();
+        says(&cluster.nodes[alone], "problems", "serves elsewhere").await;
 
-    cluster.nodes[second].process().signal(Signal::CONT);
-    ready(&cluster.nodes[first]).await;
-    let has_left = || async { (!cluster.nodes[alone].is_ready().await).then_some(()) };
-    wait_for("the node to step aside", in_time(Duration::from_secs(10)), has_left).await;
-    cluster.nodes[alone].client().send(Method::GET, TAG).await.unwrap().expect(503).unwrap();
+        archived(&cluster.nodes[first]).await;
+        cluster.nodes[second].process().signal(Signal::STOP);
+        assert_eq!(degraded(&cluster.nodes[alone], TAG).await.header(DIGEST), digest);
 
-    // The leader does not miss a node that it has removed.
-    cluster.nodes[first].ask(&["node", "remove", &cluster.nodes[alone].cluster]).await;
-    says(&cluster.nodes[alone], "problems", "was removed").await;
-    assert!(!cluster.nodes[alone].is_ready().await);
+        cluster.nodes[second].process().signal(Signal::CONT);
+        ready(&cluster.nodes[first]).await;
+        let has_left = || async { (!cluster.nodes[alone].is_ready().await).then_some(()) };
+        wait_in_time("the node to step aside", Duration::from_secs(10), has_left).await;
+        cluster.nodes[alone].client().send(Method::GET, TAG).await.unwrap().expect(503).unwrap();
+
+        // The leader does not miss a node that it has removed.
+        cluster.nodes[first].ask(&["node", "remove", &cluster.nodes[alone].cluster]).await;
+        says(&cluster.nodes[alone], "problems", "was removed").await;
+        assert!(!cluster.nodes[alone].is_ready().await);
+    }
 }

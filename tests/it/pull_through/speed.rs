@@ -26,23 +26,6 @@ async fn timed(registry: &Registry, digest: &str) -> [Duration; 2] {
 
 #[tokio::test]
 #[ignore = "needs docker-registry, haproxy"]
-async fn a_large_layer_passes_through_at_the_speed_of_the_upstream() {
-    let cache = Cache::start(3, "").await;
-    let clients = cache.registry();
-    let Cache { upstream, cluster, .. } = &cache;
-    let leader = cluster.leader().await;
-    let term = cluster.nodes[leader].status().await.unwrap().term;
-    upstream.behave(Behavior { speed: Some(50_000_000), ..Behavior::default() });
-    let layer = upstream.push_noise("library/large", "v1", 1_001, layer_mib() << 20).await.unwrap();
-    let direct = timed(&registry(std::slice::from_ref(&upstream.listen)), &layer).await;
-    let cached = timed(&clients, &layer).await;
-    println!("{} MiB, first and last byte: {direct:?}, through the cache {cached:?}", layer_mib());
-    assert!(cached[0] < direct[0] + Duration::from_millis(100) && cached[1] < direct[1].mul_f64(1.5));
-    assert_eq!(cluster.nodes[leader].status().await.unwrap().term, term, "the transfer disturbed the heartbeats");
-}
-
-#[tokio::test]
-#[ignore = "needs docker-registry, haproxy"]
 async fn two_hundred_clients_of_a_new_layer_stay_under_200_mib() {
     let mut cache = Cache::start(3, "").await;
     let clients = cache.registry();
@@ -65,4 +48,25 @@ async fn two_hundred_clients_of_a_new_layer_stay_under_200_mib() {
     assert_eq!(cluster.nodes[leader].status().await.unwrap().term, term, "the transfers disturbed the heartbeats");
     let path = format!("/v2/library/large/blobs/{layer}");
     assert_eq!(transfers(&upstream.seen()).get(path.as_str()), Some(&1));
+}
+
+mod measurements {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs docker-registry, haproxy"]
+    async fn a_large_layer_passes_through_at_the_speed_of_the_upstream() {
+        let cache = Cache::start(3, "").await;
+        let clients = cache.registry();
+        let Cache { upstream, cluster, .. } = &cache;
+        let leader = cluster.leader().await;
+        let term = cluster.nodes[leader].status().await.unwrap().term;
+        upstream.behave(Behavior { speed: Some(50_000_000), ..Behavior::default() });
+        let layer = upstream.push_noise("library/large", "v1", 1_001, layer_mib() << 20).await.unwrap();
+        let direct = timed(&registry(std::slice::from_ref(&upstream.listen)), &layer).await;
+        let cached = timed(&clients, &layer).await;
+        println!("{} MiB, first and last byte: {direct:?}, through the cache {cached:?}", layer_mib());
+        assert!(cached[0] < direct[0] + Duration::from_millis(100) && cached[1] < direct[1].mul_f64(1.5));
+        assert_eq!(cluster.nodes[leader].status().await.unwrap().term, term, "the transfer disturbed the heartbeats");
+    }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{
     metadata::local::LocalStore,
-    proxy::{Names, Place, UPSTREAM_WAIT},
+    proxy::{Names, Place, retry_while_away},
 };
 use flotilla_client::error::{OciError, Refusal};
 use http::{Method, StatusCode};
@@ -58,12 +58,20 @@ async fn a_client_that_waits_is_served_if_a_long_outage_ends() {
         upstream.request(&image, Kind::Other, "v1", ready(refused(StatusCode::BAD_GATEWAY))).await.unwrap_err();
         sleep(RETRY).await;
     }
-    let served = async {
-        while upstream.request(&image, Kind::Other, "v1", ready(Ok(()))).await.is_err() {
-            sleep(RETRY).await;
-        }
-    };
-    timeout(UPSTREAM_WAIT, served).await.unwrap();
+    retry_while_away(&upstream, || upstream.request(&image, Kind::Other, "v1", ready(Ok(())))).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_waits_twenty_seconds_for_an_upstream_that_fails_or_hangs() {
+    for hangs in [false, true] {
+        let (upstream, image) = upstream();
+        let response = || async move { if hangs { pending().await } else { refused(StatusCode::BAD_GATEWAY) } };
+
+        let start = tokio::time::Instant::now();
+        let result = retry_while_away(&upstream, || upstream.request(&image, Kind::Other, "v1", response())).await;
+        assert!(matches!(result, Err(Error::Away { .. })), "{result:?}");
+        assert!((19..=20).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+    }
 }
 
 #[tokio::test(start_paused = true)]

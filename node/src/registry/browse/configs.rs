@@ -93,3 +93,36 @@ impl Configs {
 pub(super) fn platform(config: &[u8]) -> Option<String> {
     serde_json::from_slice::<Platform>(config).ok()?.name()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        auth::{Caller, Policy},
+        blobstore::memory::Memory,
+        lifecycle::Lifecycle,
+        metadata::local::LocalStore,
+        registry::Settings,
+    };
+    use tokio::time::Instant;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_list_gives_up_on_stalled_reads_long_before_a_single_read_does() {
+        let registry =
+            Registry::new(Arc::new(LocalStore::new()), Arc::new(Memory::new()), Lifecycle::new(), Settings::default());
+        let configs = Arc::new(Configs::new(registry));
+        let grant = Policy::open().grant(&Caller::Anonymous, &"app".parse().unwrap()).unwrap();
+        let digest = format!("sha256:{}", "0".repeat(64)).parse().unwrap();
+
+        // A hanging store occupies all read slots.
+        configs.reading.forget_permits(READING_MAX);
+
+        let start = Instant::now();
+        assert_eq!(configs.platforms(&grant, &[Some(digest)]).await, [None]);
+        assert_eq!(start.elapsed(), Duration::from_millis(200));
+
+        let start = Instant::now();
+        assert!(matches!(configs.read(&grant, digest, platform).await, Err(Error::Busy)));
+        assert_eq!(start.elapsed(), Duration::from_secs(5));
+    }
+}

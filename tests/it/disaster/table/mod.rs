@@ -133,3 +133,26 @@ async fn the_room_with_two_nodes_and_the_first_store_goes_dark_after_a_switch() 
         .check()
         .await;
 }
+
+mod deadlines {
+    use super::*;
+
+    /// The two clusters run concurrently, because both mostly wait.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_second_store_serves_within_30_seconds_and_its_loss_is_reported_within_60() {
+        let healthy =
+            Row { history: History::Fresh, lost_nodes: 0, primary: Condition::Sound, secondary: Condition::Sound };
+
+        let pulls_resume = async {
+            let mut site = Site::with_history(healthy.history).await;
+            site.fail(Row { lost_nodes: 2, primary: Condition::Hanging, ..healthy }).await;
+            site.wait_for_pulls().await;
+        };
+        let loss_is_reported = async {
+            let mut site = Site::with_history(healthy.history).await;
+            site.fail(Row { secondary: Condition::Refusing, ..healthy }).await;
+            site.wait_until_unhealthy().await;
+        };
+        tokio::join!(Box::pin(pulls_resume), Box::pin(loss_is_reported));
+    }
+}

@@ -10,7 +10,7 @@ use flotilla_tests::{
     cluster::{Cluster, Node},
     relay::Line,
     wait::in_time,
-    wait_for,
+    wait_for, wait_in_time,
 };
 use http::Method;
 use serde_json::Value;
@@ -139,7 +139,7 @@ impl Site {
     }
 
     pub(super) async fn wait_for_pulls(&self) {
-        wait_for("pulls by tag", in_time(PULLS_WITHIN), || async { self.pull_all().await.ok() }).await;
+        wait_in_time("pulls by tag", PULLS_WITHIN, || async { self.pull_all().await.ok() }).await;
     }
 
     async fn is_healthy(&self) -> bool {
@@ -148,6 +148,10 @@ impl Site {
 
     pub(super) async fn wait_until_healthy(&self) {
         wait_for("a healthy cluster", LIMIT, || async { self.is_healthy().await.then_some(()) }).await;
+    }
+
+    pub(super) async fn wait_until_unhealthy(&self) {
+        wait_in_time("a reported problem", NOTICED_WITHIN, || async { (!self.is_healthy().await).then_some(()) }).await;
     }
 
     pub(super) async fn wait_for_honest_status(&self) {

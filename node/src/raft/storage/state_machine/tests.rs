@@ -272,6 +272,28 @@ async fn a_checkpoint_follows_each_writeback() {
     assert_eq!(open(crashed.path()).1.view().unwrap().cluster().unwrap().repositories, 2_000);
 }
 
+#[tokio::test(start_paused = true)]
+async fn only_a_large_checkpoint_has_a_writeback_and_fails_with_it() {
+    let dir = TempDir::new().unwrap();
+    let options =
+        Options { threads: crate::raft::threads::Threads::Caller, ..Options::new(dir.path().join("state"), "cluster") };
+    let two_checkpoints = options.checkpoint_every * 2;
+    let (mut machine, handle) = StateMachine::open(options).unwrap();
+
+    // The database keeps its open file. Only a writeback opens the path again, and /dev/null cannot be synced.
+    let path = handle.shared.database().path.clone();
+    std::fs::remove_file(&path).unwrap();
+    std::os::unix::fs::symlink("/dev/null", &path).unwrap();
+
+    apply(&mut machine, [tick(0)]).await.unwrap();
+    handle.durable().wait_for(|durable| *durable == Some(log_id(0))).await.unwrap();
+
+    apply(&mut machine, [pushes(1, (0..1_000).map(|number| format!("r{number}")))]).await.unwrap();
+    tokio::time::sleep(two_checkpoints).await;
+    assert_eq!(*handle.durable().borrow(), Some(log_id(0)));
+    assert!(apply(&mut machine, [tick(2)]).await.is_err());
+}
+
 #[tokio::test]
 async fn a_search_skips_most_names_and_follows_pushes_and_deletes() {
     let dir = TempDir::new().unwrap();

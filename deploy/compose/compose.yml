@@ -18,7 +18,7 @@ x-node: &node
 x-setup: &setup
   image: flotilla
   healthcheck: {disable: true}
-  volumes: ["./setup.sh:/setup.sh:ro", "secrets:/secrets"]
+  volumes: ["./setup.sh:/setup.sh:ro", "secrets:/secrets", "garage:/var/lib/garage"]
 
 services:
   secrets:

@@ -18,12 +18,16 @@ use tempfile::TempDir;
 const ADMIN_TOKEN: &str = "flotilla-tests";
 const LIMIT: Duration = Duration::from_secs(30);
 
+/// Most tests need speed rather than durability.
+const UNSYNCED: &str = "db_engine = \"sqlite\"\nmetadata_fsync = false\ndata_fsync = false";
+
 /// A running Garage.
 pub struct Garage {
     program: PathBuf,
     /// Its configuration file.
     pub config: PathBuf,
     admin: String,
+    log_level: String,
     /// `host:port` of its S3 interface.
     pub s3: String,
     /// Access key with access to every bucket created here.
@@ -78,18 +82,37 @@ impl Garage {
 
     /// Like [`Garage::start`], with a level of its log. At `info`, it has a line for each request.
     pub async fn start_at(level: &str) -> Result<Self> {
+        Self::launch(level, None, UNSYNCED).await
+    }
+
+    /// Starts Garage with its data in `volume`. `durability` has the TOML lines for the database engine and for fsync.
+    pub async fn start_on(volume: &Path, durability: &str) -> Result<Self> {
+        Self::launch("warn", Some(volume), durability).await
+    }
+
+    /// Kills Garage if it is running, and starts it again with the same data and ports.
+    pub async fn restart(&mut self) -> Result<()> {
+        self.process.kill();
+        self.process = spawn(&self.program, &self.config, &self.log_level)?;
+
+        let s3 = self.s3.as_str();
+        wait_for("garage's S3 port", LIMIT, || async { tokio::net::TcpStream::connect(s3).await.ok() }).await;
+        Ok(())
+    }
+
+    async fn launch(level: &str, volume: Option<&Path>, durability: &str) -> Result<Self> {
         let program = crate::tool("garage");
         let dir = TempDir::new()?;
         let (s3, rpc, admin) = (ports::address(), ports::address(), ports::address());
         let config = dir.path().join("garage.toml");
-        std::fs::write(&config, configuration(dir.path(), &s3, &rpc, &admin))?;
-        let mut command = Command::new(&program);
-        command.arg("-c").arg(&config).arg("server").env("RUST_LOG", format!("garage={level}"));
-        let process = Process::start("garage", &mut command, &dir.path().join("garage.log"))?;
+        std::fs::write(&config, configuration(volume.unwrap_or(dir.path()), durability, &s3, &rpc, &admin))?;
+
+        let process = spawn(&program, &config, level)?;
         let garage = Self {
             program,
             config,
             admin,
+            log_level: level.to_owned(),
             s3,
             access_key: String::new(),
             secret_key: String::new(),
@@ -166,13 +189,17 @@ impl Garage {
     }
 }
 
-fn configuration(dir: &Path, s3: &str, rpc: &str, admin: &str) -> String {
+fn spawn(program: &Path, config: &Path, log_level: &str) -> Result<Process> {
+    let mut command = Command::new(program);
+    command.arg("-c").arg(config).arg("server").env("RUST_LOG", format!("garage={log_level}"));
+    Process::start("garage", &mut command, &config.with_file_name("garage.log"))
+}
+
+fn configuration(dir: &Path, durability: &str, s3: &str, rpc: &str, admin: &str) -> String {
     format!(
         r#"metadata_dir = "{dir}/meta"
 data_dir = "{dir}/data"
-db_engine = "sqlite"
-metadata_fsync = false
-data_fsync = false
+{durability}
 replication_factor = 1
 compression_level = "none"
 rpc_bind_addr = "{rpc}"

@@ -6,6 +6,7 @@ mod compose;
 mod kube;
 mod kubernetes;
 mod packages;
+mod power_cut;
 mod reporter;
 mod steps;
 mod workloads;

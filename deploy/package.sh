@@ -1,24 +1,33 @@
 #!/usr/bin/env bash
-# package.sh OUT [KIND...]: makes what people install, in the folder OUT. The kinds are tar, deb and image; by default all.
+# package.sh OUT [KIND...]: makes what people install, in the folder OUT. The kinds are tar, deb, image and chart;
+# by default the first three. The chart needs helm.
 # BIN names a folder with the two programs; without it, they are built. The image needs what image/root.sh names.
+# These optional variables say where you publish:
+#   REPOSITORY_URL     the source repository, for the home page and the runbook links
+#   IMAGE_REPOSITORY   the chart's default image, without a tag
+#   MAINTAINER         the maintainer of the .deb, as "Name <address>"
 set -euo pipefail
-[ $# -ge 1 ] || { sed -n '2,3s/^# //p' "$0" >&2 && exit 2; }
+[ $# -ge 1 ] || { sed -n '2,8s/^# //p' "$0" >&2 && exit 2; }
 mkdir -p "$1"
 out=$(realpath "$1") bin=${BIN:+$(realpath "$BIN")}
 shift
 [ $# -gt 0 ] || set -- tar deb image
 cd "$(dirname "$0")"
-if [ -z "$bin" ]; then
+if [ -z "$bin" ] && [ "$*" != chart ]; then
     cargo build --locked --profile dist -p flotilla-node -p flotilla-client --features flotilla-client/cli --bins
     bin=${CARGO_TARGET_DIR:-../target}/dist
 fi
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' ../Cargo.toml)
 arch=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
+repository=${REPOSITORY_URL:+${REPOSITORY_URL%/}}
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 umask 022
 
 pack() { tar --sort=name --numeric-owner --owner=0 --group=0 "$@"; }
+
+# link_runbooks FILE: turns the runbook paths in a copy of the alerts into links.
+link_runbooks() { sed -i "s|runbook_url: |&$repository/blob/main/|" "$1"; }
 
 # prefix FOLDER ZSH: the files below /usr or /usr/local. ZSH is the folder in which zsh looks for completions there.
 prefix() {
@@ -35,6 +44,11 @@ prefix() {
     install -D -m 644 -t "$1/lib/systemd/system" systemd/*.service systemd/*.timer
     install -D -m 644 -t "$1/share/flotilla" systemd/{config.yml,keys.conf} haproxy.cfg nginx.conf prometheus/alerts.yml \
         grafana/flotilla.json ../LICENSE
+
+    if [ -n "$repository" ]; then
+        sed -i "s|^Documentation=.*|& $repository|" "$1"/lib/systemd/system/*.service
+        link_runbooks "$1/share/flotilla/alerts.yml"
+    fi
 }
 
 make_tar() {
@@ -52,17 +66,17 @@ make_deb() {
 Package: flotilla
 Version: $version
 Architecture: $arch
-Maintainer: Flotilla <flotilla-registry@users.noreply.github.com>
+Maintainer: ${MAINTAINER:-Local build <root@localhost>}
 Installed-Size: $(du -sk "$root" | cut -f1)
 Depends: libc6 (>= $(objdump -p "$root"/usr/bin/* | sed -n 's/.* GLIBC_\([0-9]\)/\1/p' | sort -V | tail -n 1)), libgcc-s1
 Recommends: ca-certificates
 Section: admin
 Priority: optional
-Homepage: https://github.com/flotilla-registry/flotilla
 Description: highly available container registry
  Docker clients push to and pull from any node of a cluster. Blobs are in
  S3-compatible storage or in a directory.
 END
+    [ -z "$repository" ] || echo "Homepage: $repository" >>"$root/DEBIAN/control"
     dpkg-deb --root-owner-group -Zgzip -z6 --build "$root" "$out/flotilla_${version}_$arch.deb" >/dev/null
 }
 
@@ -85,8 +99,23 @@ END
     pack -C "$work" -cf "$out/flotilla-$version-image-$arch.tar" manifest.json config.json layer.tar
 }
 
+make_chart() {
+    local chart=$work/chart
+    cp -rL helm/flotilla "$chart"
+
+    if [ -n "$repository" ]; then
+        echo "home: $repository" >>"$chart/Chart.yaml"
+        link_runbooks "$chart/files/alerts.yml"
+    fi
+    if [ -n "${IMAGE_REPOSITORY:-}" ]; then
+        sed -i "s|repository: localhost/flotilla$|repository: $IMAGE_REPOSITORY|" "$chart/values.yaml"
+    fi
+
+    helm package "$chart" --destination "$out" >/dev/null
+}
+
 for kind in "$@"; do
-    declare -F "make_$kind" >/dev/null || { echo "package.sh: $kind is none of tar, deb and image" >&2 && exit 2; }
+    declare -F "make_$kind" >/dev/null || { echo "package.sh: $kind is none of tar, deb, image and chart" >&2 && exit 2; }
     "make_$kind"
 done
 ls "$out"/flotilla[-_]"$version"*

@@ -56,8 +56,6 @@ jobs:
       - uses: actions/checkout@v4
       - name: the pinned toolchain
         run: |
-          # The wrapper in .cargo/config.toml is a shell script, which Windows cannot start.
-          rm .cargo/config.toml
           rustup toolchain install
           rustup target add "$TARGET"
       - run: cargo clippy --locked -p flotilla-client --target "$TARGET" -- -D warnings

@@ -4,6 +4,10 @@ on:
     tags: ["v*"]
 permissions:
   contents: read
+env:
+  # deploy/package.sh writes these into the packages and the chart.
+  REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
+  MAINTAINER: ${{ github.repository_owner }} <${{ github.repository_owner }}@users.noreply.github.com>
 jobs:
   package:
     strategy:
@@ -41,8 +45,6 @@ jobs:
       - uses: actions/checkout@v4
       - name: the pinned toolchain
         run: |
-          # The wrapper in .cargo/config.toml is a shell script, which Windows cannot start.
-          rm .cargo/config.toml
           rustup toolchain install
           rustup target add "$TARGET"
       - run: FLOTILLA_COMMIT=${GITHUB_SHA:0:7} cargo build --locked --profile dist -p flotilla-client --target "$TARGET"
@@ -70,21 +72,22 @@ jobs:
     permissions: {contents: write, packages: write}
     env:
       GH_TOKEN: ${{ github.token }}
-      IMAGE: ghcr.io/${{ github.repository }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with: {path: dist, merge-multiple: true}
+      - name: the image name, which must be lowercase
+        run: echo "IMAGE_REPOSITORY=ghcr.io/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
       - name: the image for both architectures
         run: |
           version=${GITHUB_REF_NAME#v}
           echo "$GH_TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
           for arch in amd64 arm64; do
             docker load --input "dist/flotilla-$version-image-$arch.tar"
-            docker tag "flotilla:$version" "$IMAGE:$version-$arch"
-            docker push "$IMAGE:$version-$arch"
+            docker tag "flotilla:$version" "$IMAGE_REPOSITORY:$version-$arch"
+            docker push "$IMAGE_REPOSITORY:$version-$arch"
           done
-          docker buildx imagetools create --tag "$IMAGE:$version" "$IMAGE:$version-amd64" "$IMAGE:$version-arm64"
-      - run: helm package deploy/helm/flotilla --destination dist
+          docker buildx imagetools create --tag "$IMAGE_REPOSITORY:$version" "$IMAGE_REPOSITORY:$version"-{amd64,arm64}
+      - run: bash deploy/package.sh dist chart
       - run: cd dist && sha256sum flotilla* >SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --notes "See CHANGELOG.md." dist/*

@@ -1,4 +1,5 @@
 # Alerts for Flotilla (docs/monitoring.md). The nodes of one cluster must have the same labels `job` and `namespace`.
+# deploy/package.sh turns each runbook path into a link if REPOSITORY_URL is set.
 groups:
   - name: flotilla
     rules:
@@ -9,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No node of the registry answers Prometheus.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotilladown
+          runbook_url: docs/monitoring.md#flotilladown
       - alert: FlotillaNoQuorum
         expr: >-
           max by (namespace, job) (flotilla_readiness{state="ready"}) == 0
@@ -17,7 +18,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: No node is ready, so pushes fail. Degraded nodes still serve pulls.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/lost-quorum.md
+          runbook_url: docs/runbooks/lost-quorum.md
       - alert: FlotillaStoreFails
         expr: >-
           sum by (namespace, job) (rate(flotilla_blobstore_operation_seconds_count{result=~"unavailable|full|refused"}[2m]))
@@ -26,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: More than a quarter of the calls to the blob store fail.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillastorefails
+          runbook_url: docs/monitoring.md#flotillastorefails
       - alert: FlotillaRequestsFail
         expr: >-
           sum by (namespace, job) (rate(flotilla_http_requests_total{code=~"5..", endpoint!="probe"}[5m]))
@@ -35,7 +36,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: More than 5 % of the requests fail.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillarequestsfail
+          runbook_url: docs/monitoring.md#flotillarequestsfail
       - alert: FlotillaNodeDown
         expr: >-
           (max by (namespace, job) (flotilla_raft_members_silent) > 0
@@ -45,7 +46,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node does not answer, or is not ready. One more failure may stop the registry.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/replace-node.md
+          runbook_url: docs/runbooks/replace-node.md
       - alert: FlotillaDiskFull
         expr: >-
           flotilla_disk_free_bytes / flotilla_disk_size_bytes < 0.1
@@ -53,7 +54,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Less than 10 % of the disk of a node is free.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/full-disk.md
+          runbook_url: docs/runbooks/full-disk.md
       - alert: FlotillaArchiveOutdated
         expr: >-
           time() - max by (namespace, job) (flotilla_backup_complete_timestamp_seconds) > 60
@@ -62,7 +63,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The archive of the metadata is behind, so a restore would lose pushes.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillaarchiveoutdated
+          runbook_url: docs/monitoring.md#flotillaarchiveoutdated
       - alert: FlotillaBlobsDamaged
         expr: >-
           max by (namespace, job) (flotilla_gc_suspect_blobs) > 0
@@ -70,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Blobs are missing or damaged in the store.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#flotillablobsdamaged
+          runbook_url: docs/monitoring.md#flotillablobsdamaged
       - alert: FlotillaCollectionPaused
         expr: >-
           max by (namespace, job) (flotilla_gc_paused) == 1
@@ -78,21 +79,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Garbage collection has been paused for a day.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/gc.md#when-collection-is-paused
+          runbook_url: docs/gc.md#when-collection-is-paused
       - alert: FlotillaRetentionWaits
         expr: max by (namespace, job) (flotilla_retention_waiting) == 1
         for: 1d
         labels: {severity: warning}
         annotations:
           summary: Retention has waited for a day, because the feed of events is nearly full.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/retention.md#retention
+          runbook_url: docs/retention.md#retention
       - alert: FlotillaQuotaNearlyFull
         expr: max by (namespace, job, path) (flotilla_quota_used_bytes / flotilla_quota_bytes) > 0.9
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: A path uses more than 90 % of its quota, so pushes to it may soon be refused.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/retention.md#quotas
+          runbook_url: docs/retention.md#quotas
       - alert: FlotillaCertificateMissing
         expr: >-
           max by (namespace, job) (flotilla_http_tls_certificate_expiry_timestamp_seconds) == 0
@@ -101,7 +102,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The registry has no certificate from Let's Encrypt, so clients cannot connect.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/lets-encrypt.md#problems
+          runbook_url: docs/lets-encrypt.md#problems
       - alert: FlotillaCertificateExpires
         expr: >-
           min by (namespace, job, instance) (flotilla_cluster_tls_certificate_expiry_timestamp_seconds > 0) < time() + 14 * 86400
@@ -113,38 +114,38 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A certificate expires in less than 14 days.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/runbooks/certificates.md
+          runbook_url: docs/runbooks/certificates.md
       - alert: FlotillaReplicationIsBehind
         expr: max by (namespace, job, rule) (flotilla_replication_oldest_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: A replication rule has not copied a change for 20 minutes, or waits for an operator.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/replication.md#watch-it
+          runbook_url: docs/replication.md#watch-it
       - alert: FlotillaScannerIsAbsent
         expr: max by (namespace, job) (flotilla_trust_scanner_silence_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: Trust rules need a scanner, but none has asked for work for 20 minutes.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/trust.md#watch-it
+          runbook_url: docs/trust.md#watch-it
       - alert: FlotillaLoginSourceFailing
         expr: max by (namespace, job, source) (flotilla_login_source_failing) == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: A node cannot use the LDAP directory or the OpenID provider, so people cannot log in.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/people.md#problems
+          runbook_url: docs/people.md#problems
       - alert: FlotillaIssuerKeysMissing
         expr: max by (namespace, job, source) (flotilla_workload_keys_failing) == 1
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: The keys of an issuer of identity tokens cannot be read, so its jobs and pods may be refused.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/workloads.md#problems
+          runbook_url: docs/workloads.md#problems
       - alert: FlotillaProblem
         expr: max by (namespace, job, source, severity) (flotilla_problems) > 0
         for: 10m
         annotations:
           summary: The registry reports a problem ({{ $labels.source }}). `flotillactl status` names it and the next step.
-          runbook_url: https://github.com/flotilla-registry/flotilla/blob/main/docs/monitoring.md#problems
+          runbook_url: docs/monitoring.md#problems

@@ -86,7 +86,7 @@ async fn each_alert_fires_at_its_limit_and_has_a_runbook() {
     let rules: Value = serde_yaml_ng::from_str(&rules).unwrap();
     for rule in rules["groups"][0]["rules"].as_array().unwrap() {
         assert!(tests.contains(&format!("alertname={}", rule["alert"])), "{rule}");
-        let link = rule["annotations"]["runbook_url"].as_str().unwrap().split_once("/main/").unwrap().1;
+        let link = rule["annotations"]["runbook_url"].as_str().unwrap();
         let (page, anchor) = link.split_once('#').unwrap_or((link, ""));
         let text = std::fs::read_to_string(Path::new(DEPLOY).join("..").join(page)).unwrap();
         assert!(text.to_lowercase().replace(' ', "-").contains(&format!("#-{anchor}")), "{link}");

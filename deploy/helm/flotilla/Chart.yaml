@@ -1,7 +1,6 @@
 apiVersion: v2
 name: flotilla
 description: A highly available container registry
-home: https://github.com/flotilla-registry/flotilla
 version: 0.4.0
 appVersion: 0.4.0
 kubeVersion: ">=1.27.0-0"

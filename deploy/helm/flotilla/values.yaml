@@ -26,7 +26,8 @@ checkStore: true
 replicas: null
 
 image:
-  repository: ghcr.io/flotilla-registry/flotilla
+  # Where you pushed the image (docs/deploy.md#kubernetes). A name under localhost/ must be preloaded on each machine.
+  repository: localhost/flotilla
   tag: "" # the version of the chart
   pullPolicy: IfNotPresent
   pullSecrets: []

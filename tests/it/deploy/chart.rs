@@ -91,7 +91,7 @@ config:
         }
         let (spec, mut check) = (&pod(&objects)["spec"], Command::new(server()));
         assert_eq!(spec["terminationGracePeriodSeconds"], grace);
-        assert!(spec["containers"][0]["image"].as_str().unwrap().ends_with(VERSION));
+        assert_eq!(spec["containers"][0]["image"], format!("localhost/flotilla:{VERSION}"));
         for variable in spec["containers"][0]["env"].as_array().unwrap() {
             let value = variable["value"].as_str().unwrap_or_default().replace("$(POD)", "images-flotilla-0");
             check.env(variable["name"].as_str().unwrap(), value);
@@ -220,7 +220,7 @@ scanner: {{secret: robot}}\ndrill: {{schedule: '@daily'}}\nrecover: {{pod: regis
         let spec = &pod["spec"];
         assert_eq!(pod["metadata"]["labels"]["cost-center"], "7");
         assert_eq!(spec["imagePullSecrets"], json!([{"name": "mirror"}]));
-        assert_eq!(spec["containers"][0]["image"], format!("mirror.example/flotilla-registry/flotilla:{VERSION}"));
+        assert_eq!(spec["containers"][0]["image"], format!("mirror.example/flotilla:{VERSION}"));
         assert!(spec["securityContext"]["runAsUser"].is_null() && spec["securityContext"]["runAsNonRoot"] == true);
         let is_scanner = object["kind"] == "Deployment";
         assert_eq!(pod["metadata"]["labels"]["identity"] == "true", !is_scanner, "{object}");
@@ -236,4 +236,24 @@ scanner: {{secret: robot}}\ndrill: {{schedule: '@daily'}}\nrecover: {{pod: regis
     let spread = &pod(&objects)["spec"]["topologySpreadConstraints"][0];
     assert_eq!(spread["topologyKey"], "topology.kubernetes.io/zone");
     assert_eq!(spread["labelSelector"]["matchLabels"]["app.kubernetes.io/instance"], "images");
+}
+
+#[tokio::test]
+#[ignore = "needs kubernetes"]
+async fn packaging_sets_the_image_and_the_runbook_links() {
+    let tools = tool("kubernetes");
+    let dir = tempfile::tempdir().unwrap();
+
+    let mut package = Command::new("bash");
+    package.arg(format!("{DEPLOY}/package.sh")).arg(dir.path()).arg("chart");
+    package.env("PATH", format!("{}:{}", tools.display(), std::env::var("PATH").unwrap()));
+    package.env("REPOSITORY_URL", "https://git.example/ops/flotilla");
+    package.env("IMAGE_REPOSITORY", "images.example/ops/flotilla");
+    let chart = run(&mut package, LIMIT).await.unwrap();
+
+    let mut template = Command::new(tools.join("helm"));
+    template.args(["template", chart.trim(), "--set", "monitoring.serviceMonitor=true,monitoring.rules=true"]);
+    let objects = run(&mut template, LIMIT).await.unwrap();
+    assert!(objects.contains(&format!("images.example/ops/flotilla:{VERSION}")), "{objects}");
+    assert!(objects.contains("runbook_url: https://git.example/ops/flotilla/blob/main/docs/"), "{objects}");
 }

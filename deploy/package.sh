@@ -108,7 +108,7 @@ make_chart() {
         link_runbooks "$chart/files/alerts.yml"
     fi
     if [ -n "${IMAGE_REPOSITORY:-}" ]; then
-        sed -i "s|repository: localhost/flotilla$|repository: $IMAGE_REPOSITORY|" "$chart/values.yaml"
+        sed -i "s|repository: localhost/flotilla-registry/flotilla$|repository: $IMAGE_REPOSITORY|" "$chart/values.yaml"
     fi
 
     helm package "$chart" --destination "$out" >/dev/null

@@ -27,7 +27,7 @@ replicas: null
 
 image:
   # Where you pushed the image (docs/deploy.md#kubernetes). A name under localhost/ must be preloaded on each machine.
-  repository: localhost/flotilla
+  repository: localhost/flotilla-registry/flotilla
   tag: "" # the version of the chart
   pullPolicy: IfNotPresent
   pullSecrets: []

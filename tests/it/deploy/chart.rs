@@ -91,7 +91,7 @@ config:
         }
         let (spec, mut check) = (&pod(&objects)["spec"], Command::new(server()));
         assert_eq!(spec["terminationGracePeriodSeconds"], grace);
-        assert_eq!(spec["containers"][0]["image"], format!("localhost/flotilla:{VERSION}"));
+        assert_eq!(spec["containers"][0]["image"], format!("localhost/flotilla-registry/flotilla:{VERSION}"));
         for variable in spec["containers"][0]["env"].as_array().unwrap() {
             let value = variable["value"].as_str().unwrap_or_default().replace("$(POD)", "images-flotilla-0");
             check.env(variable["name"].as_str().unwrap(), value);
@@ -220,7 +220,7 @@ scanner: {{secret: robot}}\ndrill: {{schedule: '@daily'}}\nrecover: {{pod: regis
         let spec = &pod["spec"];
         assert_eq!(pod["metadata"]["labels"]["cost-center"], "7");
         assert_eq!(spec["imagePullSecrets"], json!([{"name": "mirror"}]));
-        assert_eq!(spec["containers"][0]["image"], format!("mirror.example/flotilla:{VERSION}"));
+        assert_eq!(spec["containers"][0]["image"], format!("mirror.example/flotilla-registry/flotilla:{VERSION}"));
         assert!(spec["securityContext"]["runAsUser"].is_null() && spec["securityContext"]["runAsNonRoot"] == true);
         let is_scanner = object["kind"] == "Deployment";
         assert_eq!(pod["metadata"]["labels"]["identity"] == "true", !is_scanner, "{object}");

@@ -156,6 +156,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(cases()))]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow: use --release")]
     fn no_configuration_panics_or_shows_a_secret(
         file in file(), variables in variables(), secrets in subsequence(SECRETS.to_vec(), 0..=SECRETS.len())
     ) {

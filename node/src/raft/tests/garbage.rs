@@ -48,6 +48,7 @@ fn odd(kind: u64, random: &mut StdRng) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn a_thousand_kinds_of_garbage_stop_no_node() {
     let cluster = Cluster::started(3).await;
     let seed = rand::random();

@@ -221,6 +221,7 @@ impl Model for Rules {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn disks_that_go_back_in_time_lose_nothing_and_make_no_second_truth() {
     let checker = Rules(None).checker().threads(2).spawn_bfs().join();
     println!("{} states", checker.unique_state_count());

@@ -284,6 +284,7 @@ impl Model for Rules {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn a_node_serves_without_a_leader_exactly_if_none_serves_elsewhere() {
     let checker = Rules(None).checker().spawn_bfs().join();
     println!("{} states", checker.unique_state_count());
@@ -291,6 +292,7 @@ fn a_node_serves_without_a_leader_exactly_if_none_serves_elsewhere() {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn each_rule_for_outages_is_needed() {
     for (mutant, property) in [
         (Mutant::IgnoresPeers, LEAVES),

@@ -321,6 +321,7 @@ impl Model for Rules {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn no_accident_loses_a_push_or_displaces_an_owner() {
     let checker = Rules(None).checker().spawn_bfs().join();
     println!("{} states", checker.unique_state_count());

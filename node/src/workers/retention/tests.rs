@@ -32,6 +32,7 @@ fn tags(start: &str, count: usize) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn ten_thousand_tags_come_back_just_before_undo_ends() {
     let mut world = World::new();
     for n in 0..250 {
@@ -182,6 +183,7 @@ async fn at_level_4_what_a_tag_has_left_stays_for_undo() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn older_data_is_counted_beside_pushes_and_counts_as_pushed_at_the_upgrade() {
     let mut world = World::at_level(3);
     (0..2_100).for_each(|n| world.push(["pay/a", "pay/b"][n as usize % 2], 10 + n, &[], &[format!("old-{n}")]));

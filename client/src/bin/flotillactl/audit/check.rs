@@ -341,6 +341,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow: use --release")]
     fn each_of_a_thousand_changes_in_a_million_lines_is_found() {
         assert_eq!((1..=10).map(changes_are_found).sum::<usize>(), 1_000);
     }

@@ -363,6 +363,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(debug_assertions, ignore = "slow: use --release")]
     fn the_state_machine_does_what_the_model_does(steps in steps()) {
         let (mut tables, mut model) = (MemoryTables::new(), Model::default());
         for (serial, step) in steps.iter().enumerate() {

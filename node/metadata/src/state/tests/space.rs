@@ -394,51 +394,61 @@ fn dies<S: Scene>(scene: S, broken: impl Into<Broken>, name: &'static str) {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn links_are_collected_and_what_was_promised_stays() {
     holds(links::Links);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn objects_are_deleted_when_nobody_reads_them() {
     holds(deletes::Deletes);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn what_was_never_recorded_is_swept() {
     holds(sweeps::Sweeps);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn uploads_commit_once_and_retries_change_nothing() {
     holds(sessions::Sessions);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn manifests_that_something_holds_stay() {
     holds(manifests::Manifests);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn a_deleted_repository_takes_only_what_was_in_it() {
     holds(repositories::Repositories);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn what_was_deleted_comes_back_whole() {
     holds(trash::Trash);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn a_push_heals_a_rotten_blob() {
     holds(rot::Rot);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn a_merge_loses_and_leaks_nothing() {
     holds(merges::Merges);
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn every_mutant_dies_by_a_named_invariant() {
     dies(links::Links, Mutant::CollectReferenced, "S2");
     dies(links::Links, Mutant::RenewLate, "S7");

@@ -141,6 +141,7 @@ fn texts(list: &Value, field: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn checks_tokens_lists_mounts_and_requests_agree_with_a_naive_evaluation() {
     let (stage, number) = (Stage::new(&USERS).await, rand::random());
     println!("seed {number}");

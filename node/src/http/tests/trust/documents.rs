@@ -147,6 +147,7 @@ impl Site {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "measures CPU time: use --release")]
 async fn no_document_makes_the_requests_of_another_team_much_dearer() {
     let mut writer = Writer::new();
     let [plain, burdened] = [Site::new("").await, Site::new("").await];
@@ -180,6 +181,7 @@ async fn no_document_makes_the_requests_of_another_team_much_dearer() {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn no_owner_reaches_beyond_the_namespace_or_weakens_the_policy() {
     let site = Site::new("").await;
     let mut writer = Writer::new();

@@ -165,6 +165,7 @@ impl Question {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn each_view_equals_a_naive_search_over_what_the_caller_may_see() {
     let seed = std::env::var("FLOTILLA_SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
     println!("FLOTILLA_SEED={seed}");

@@ -62,6 +62,7 @@ impl Site {
 }
 
 #[tokio::test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn one_right_signature_is_found_among_a_thousand_and_a_huge_one_is_not_read() {
     let ((site, key), wrong) = (signed_site().await, KeyPair::generate().unwrap());
     let (one, two, cluster) = (site.push("a", "one").await, site.push("a", "two").await, &site.stage.cluster);

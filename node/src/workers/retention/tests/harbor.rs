@@ -161,6 +161,7 @@ async fn fill(world: &World, rng: &mut StdRng, repository: &str, now: u64) -> Ve
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn a_translation_keeps_every_tag_that_harbor_keeps() {
     let mut removed_here = 0;
     let mut removed_at_harbor = 0;

@@ -89,6 +89,7 @@ async fn history(seed: u64) -> usize {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 async fn what_is_in_use_stays_and_all_else_leaves_through_the_trash() {
     let cases = std::env::var("FLOTILLA_CASES").map_or(100, |cases| cases.parse().unwrap());
     let mut removed = 0;

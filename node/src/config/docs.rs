@@ -22,7 +22,9 @@ pub fn manual() -> String {
          and `w`, or the words from `seconds` to `weeks` |\n\
          | size | `50MB`, `50G`, `1.5 TB`, `500GiB`, `500Gi` | `B`; `k`, `M`, `G` and `T` are powers of 1,000, and `Ki`, `Mi`, \
          `Gi` and `Ti` are powers of 1,024. A final `B` is optional |\n\n\
-         Months, years and bits (`Mb`) are rejected. The policy, the web UI and `flotillactl` take whole seconds only.\n\n\
+         Units are case-insensitive, except for ambiguous ones, which are rejected: `M` in a duration, and `m` \
+         or bits (`Mb`) in a size. There are no months or years. Use the same spelling on all nodes, or `status` reports \
+         a difference. The policy, the web UI and `flotillactl` take whole seconds only.\n\n\
          Lifetimes such as `events.keep` and `proxy.ttl` are measured by the cluster's clock, which normally advances every 5 s. A \
          value below two such steps gets a warning.\n\n\
          ## Variables\n\n\

@@ -225,6 +225,7 @@ fn what_would_take_effect_is_refused_and_what_would_not_is_a_notice() {
         ("storage: {filesystem: , maintenance: {uploadpurging: {age: 0s}}}", true),
         ("storage: {filesystem: , maintenance: {uploadpurging: {age: -1h}}}", true),
         ("gc: {grace: -1h}", false),
+        ("gc: {rehash: 6M}", false),
         ("catalog: {maxentries: 1_000}", true),
         ("proxy: {remoteurl: '', ttl: 168h}", true),
         ("health: {file: [{file: /x}]}", true),
@@ -232,7 +233,7 @@ fn what_would_take_effect_is_refused_and_what_would_not_is_a_notice() {
         ("health: {file: {file: /x}}", false),
         ("health: {file: [{interval: 5s}]}", false),
         ("health: {file: [{file: /x, interval: 5}]}", true),
-        ("health: {tcp: [{addr: 'h:1', timeout: 5 s}]}", false),
+        ("health: {tcp: [{addr: 'h:1', timeout: 5 x}]}", false),
         ("health: {tcp: []}", true),
         ("health: {tcp: [{addr: 'h:1', threshold: -1}]}", true),
         ("health: {tcp: [{addr: ':1'}]}", true),
@@ -537,7 +538,7 @@ fn delays_of_collection_must_leave_room_for_readers_and_late_writes() {
 #[test]
 fn all_keys_share_one_syntax_for_durations_and_sizes() {
     let text = "storage: {filesystem: }
-gc: {grace: 30 days, deletedelay: 7d, breaker: '10%, 50 G', rehash: 50M}
+gc: {grace: 30 days, deletedelay: 7d, breaker: '10%, 50 G', rehash: 50MB}
 events: {keep: 7d, size: 50MB}
 backup: {window: 1w}
 blobcache: {disk: 50G}";

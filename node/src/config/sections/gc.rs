@@ -89,6 +89,13 @@ pub enum Rehash {
 /// `720h`, `10MiB` (per second), or `off`.
 impl Kind for Rehash {
     fn parse(value: &Value) -> Result<Self, Wrong> {
+        if value.as_str().is_some_and(|text| text.trim_end().ends_with('M')) {
+            return Err(wrong(
+                "`M` could mean months or megabytes",
+                "write a duration like `180d`, or a rate like `6MB`",
+            ));
+        }
+
         match value.as_str().and_then(size).filter(|rate| *rate > 0) {
             _ if is_off(value) => Ok(Self::Off),
             Some(rate) => Ok(Self::Rate(rate)),

@@ -220,7 +220,7 @@ impl Loader {
         let written: String = self.read(SIZE);
         let size = size(&written).filter(|size| *size >= SIZE_MIN);
         if size.is_none() {
-            self.mistake(SIZE, "expected a size of at least 1MiB", "write a size, like `256MiB`");
+            self.mistake(SIZE, "expected a size of at least 1MiB", "write a size with its unit, like `256MiB`");
         }
         Events { enabled: enabled || is_needed, keep, size: size.unwrap_or(SIZE_MIN) }
     }

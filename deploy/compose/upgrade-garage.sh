@@ -17,6 +17,7 @@ setup() { compose run --rm --no-deps -T secrets sh /setup.sh "$@"; }
 
 engine=$(setup engine)
 trap 'echo "The upgrade did not finish. Run it again, or start Garage with: docker compose up --detach" >&2' EXIT
+trap 'exit 130' INT TERM
 
 if [ "$engine" = sqlite ]; then
     compose stop store

@@ -23,6 +23,9 @@ struct Objects {
     uploads_begun: u64,
     /// Keys for which [`BlobStore::length`] and [`BlobStore::read`] fail.
     refused: BTreeSet<Key>,
+    /// Objects whose reads fail until they are written again.
+    unreadable: BTreeSet<Key>,
+    are_all_unreadable: bool,
     marker: Option<Bytes>,
     allows_overwrites: bool,
 }
@@ -41,6 +44,18 @@ impl Memory {
     /// Lets [`BlobStore::length`] and [`BlobStore::read`] fail for exactly these keys from now on.
     pub fn refuse(&self, keys: impl IntoIterator<Item = Key>) {
         self.lock().refused = keys.into_iter().collect();
+    }
+
+    /// Lets reads of these objects fail as on a bad disk, although they are still listed.
+    #[cfg(test)]
+    pub(crate) fn break_reads(&self, keys: impl IntoIterator<Item = Key>) {
+        self.lock().unreadable = keys.into_iter().collect();
+    }
+
+    /// The same for all objects but the marker, including new ones.
+    #[cfg(test)]
+    pub(crate) fn break_all_reads(&self, are_broken: bool) {
+        self.lock().are_all_unreadable = are_broken;
     }
 
     /// Lets a write replace an object, as a repair does.
@@ -79,8 +94,11 @@ impl BlobStore for Memory {
         if self.lock().refused.contains(key) {
             return Err(Error::refused("403"));
         }
-        let object = self.lock().objects.get(key).cloned();
-        let object = object.ok_or_else(|| Error::NotFound { key: key.to_string() })?;
+        let held = self.lock();
+        let object = held.objects.get(key).ok_or_else(|| Error::NotFound { key: key.to_string() })?;
+        if held.are_all_unreadable || held.unreadable.contains(key) {
+            return Err(Error::read_fault("500"));
+        }
         let bytes = object.slice(clamp(&range, object.len()));
         Ok(stream::iter((!bytes.is_empty()).then_some(Ok(bytes))).boxed())
     }
@@ -168,6 +186,7 @@ impl ObjectWriter for Writer {
         if held.uploads.remove(&self.id).is_none() {
             return refused("was aborted");
         }
+        held.unreadable.remove(&key);
         match held.objects.insert(key.clone(), bytes.freeze()) {
             Some(_) if !held.allows_overwrites => refused("was written before"),
             _ => Ok(length),

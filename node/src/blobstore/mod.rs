@@ -34,7 +34,8 @@ pub use crate::released::blobstore::*;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream, stream::BoxStream};
-use std::{ops::Range, sync::Arc, time::Duration};
+use rustix::io::Errno;
+use std::{io, ops::Range, sync::Arc, time::Duration};
 
 /// Errors of the blob store.
 #[derive(Debug, thiserror::Error)]
@@ -77,11 +78,31 @@ impl Error {
         Self::Unavailable { context: context.into(), source: None }
     }
 
+    /// [`Error::Unavailable`] for a read that the store has accepted and then failed, with an internal error or a broken body.
+    pub(crate) fn read_fault(context: impl Into<String>) -> Self {
+        Self::Unavailable { context: context.into(), source: Some(Box::new(ReadFault)) }
+    }
+
+    /// True if the cause may be a damaged object. Timeouts, throttling, failed connections and missing permissions never are.
+    pub(crate) fn is_read_fault(&self) -> bool {
+        let (Self::Unavailable { source: Some(source), .. } | Self::Refused { source: Some(source), .. }) = self else {
+            return false;
+        };
+        let errno = source.downcast_ref::<io::Error>().and_then(Errno::from_io_error);
+        // File systems report their own failed checksums and damaged structures with the last two.
+        source.is::<ReadFault>() || matches!(errno, Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN))
+    }
+
     /// [`Error::Refused`] without a cause.
     fn refused(context: impl Into<String>) -> Self {
         Self::Refused { context: context.into(), source: None }
     }
 }
+
+/// The cause of an [`Error::read_fault`].
+#[derive(Debug, thiserror::Error)]
+#[error("the store could not deliver the object")]
+struct ReadFault;
 
 /// Name of the marker object under the store's root.
 pub(crate) const MARKER: &str = "flotilla.json";

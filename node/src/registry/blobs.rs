@@ -10,7 +10,6 @@ use crate::{
     auth::{Delete, Grant, Pull},
     blobstore::{self, ByteStream, Key},
     metadata::{self, View},
-    stores::marker,
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -19,13 +18,9 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use futures_util::{StreamExt, TryStreamExt as _, stream};
-use std::{collections::VecDeque, net::IpAddr, ops::Range, sync::Arc, time::Duration};
-use tracing::{error, warn};
+use std::{collections::VecDeque, net::IpAddr, ops::Range, sync::Arc};
+use tracing::error;
 
-/// Time after which a missing object is looked for a second time.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// Largest number of missing objects that are looked for at the same time.
-pub(super) const LOOKS_MAX: usize = 64;
 /// Number of blocks that are read directly from the store after the cache has failed, before it is tried again.
 const DIRECT_BLOCKS: u64 = 16;
 
@@ -160,14 +155,17 @@ impl Registry {
             has_used_copy: false,
         };
         if reader.at < reader.end {
-            reader.open().await?;
+            reader.open().await.inspect_err(|error| reader.note_failure(error))?;
         }
         Ok(stream::unfold(Some(reader), |reader| async move {
             let mut reader = reader?;
             match reader.next().await {
                 Ok(Some(bytes)) => Some((Ok(bytes), Some(reader))),
                 Ok(None) => None,
-                Err(error) => Some((Err(error), None)),
+                Err(error) => {
+                    reader.note_failure(&error);
+                    Some((Err(error), None))
+                }
             }
         })
         .boxed())
@@ -358,7 +356,7 @@ impl BlobReader {
                 Some(Err(error)) => return Err(error),
                 None => {
                     if !self.go_on_in_copy().await? {
-                        self.look_for_object();
+                        self.recheck_object();
                         return Err(self.damaged("the object is shorter than recorded"));
                     }
                 }
@@ -390,23 +388,16 @@ impl BlobReader {
         Err(self.damaged("the segments are shorter than the blob"))
     }
 
-    /// Reports a block that does not match its checksum; the response breaks off. In the background, the block is read again: if
-    /// it is wrong a second time, the blob is marked as suspect, so that clients push it again.
+    /// Reports a block that does not match its checksum; the response breaks off.
     fn wrong(&self, key: Key, block: Range<u64>) -> blobstore::Error {
-        let (registry, digest) = (self.registry.clone(), self.digest);
-        let segment = self.segments.iter().find(|segment| segment.key == key.as_str()).cloned();
-        let (object, at) = (key.clone(), block.clone());
-        self.registry.lifecycle.spawn(async move {
-            let Some(segment) = segment else { return };
-            match reads_wrong(&registry, &object, &segment, at).await {
-                Ok(true) => mark_suspect(&registry, &digest, &segment).await,
-                Ok(false) => {
-                    warn!(oci.digest = %digest, "a block with a wrong checksum was correct when read again, or in the second store")
-                }
-                Err(error) => warn!(oci.digest = %digest, %error, "cannot reread a block with a wrong checksum"),
-            }
-        });
+        self.recheck_object();
         self.damaged(&format!("bytes {} to {} of object {key} do not match their checksum", block.start, block.end))
+    }
+
+    fn note_failure(&self, error: &blobstore::Error) {
+        if error.is_read_fault() {
+            self.recheck_object();
+        }
     }
 
     /// Reads the record of the blob again. Returns the error `gone` if the segments are unchanged or the record was already read
@@ -422,7 +413,7 @@ impl BlobReader {
         });
         let Some(fresh) = fresh else {
             error!(oci.digest = %self.digest, error = %gone, "an object of a blob is missing from the blob store");
-            self.look_for_object();
+            self.recheck_object();
             return Err(gone);
         };
         self.reread = true;
@@ -430,73 +421,15 @@ impl BlobReader {
         Ok(())
     }
 
-    /// Looks again, in the background, for the object with the byte `at`. If it is still missing or too short, the blob is marked as
-    /// suspect, so that clients push it again.
-    fn look_for_object(&self) {
-        let (registry, digest) = (self.registry.clone(), self.digest);
-        // If all places are taken, the next read of this blob tries again.
-        let (Ok((key, segment, _)), Ok(place)) = (self.place(), registry.looks.clone().try_acquire_owned()) else {
-            return;
-        };
-        self.registry.lifecycle.spawn(async move {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            match is_lost(&registry, &key, segment.length).await {
-                Ok(true) => mark_suspect(&registry, &digest, &segment).await,
-                Ok(false) => {}
-                Err(error) => warn!(oci.digest = %digest, "cannot look for a missing object again: {error:#}"),
-            }
-            drop(place);
-        });
+    /// Has the object with the byte `at` checked in the background.
+    fn recheck_object(&self) {
+        if let Ok((_, segment, rest)) = self.place() {
+            self.registry.recheck(self.digest, segment, rest.start);
+        }
     }
 
     fn damaged(&self, what: &str) -> blobstore::Error {
         error!(oci.digest = %self.digest, "blob is damaged: {what}");
         blobstore::Error::Refused { context: format!("reading blob {}: {what}", self.digest), source: None }
-    }
-}
-
-/// True if the store of this cluster lacks an object, or a part of it. In a wrong store, all objects would seem to be missing.
-async fn is_lost(registry: &Inner, key: &Key, length: u64) -> anyhow::Result<bool> {
-    if registry.blobs.length(key).await? == Some(length) {
-        return Ok(false);
-    }
-    marker::is_ours(&*registry.metadata, &*registry.blobs).await
-}
-
-/// True if a block of an object does not match its checksum.
-async fn reads_wrong(
-    registry: &Inner,
-    key: &Key,
-    segment: &wire::Segment,
-    block: Range<u64>,
-) -> Result<bool, blobstore::Error> {
-    let (mut check, read) = Check::new(segment, block);
-    let mut stream = registry.blobs.read(key, read).await?;
-    while let Some(bytes) = stream.next().await {
-        if check.update(&bytes?).is_err() {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Marks a blob as suspect, so that it counts as absent, if it still has this segment.
-async fn mark_suspect(registry: &Inner, digest: &Digest, segment: &wire::Segment) {
-    // With two stores, the read has queued the object for the healer, which looks at both.
-    if registry.blobs.secondary().is_some() {
-        return;
-    }
-
-    let list = || -> Result<Option<Bytes>, metadata::Error> {
-        let view = registry.metadata.view()?;
-        let Some(blob) = view.blob_anywhere(digest)? else { return Ok(None) };
-        let segments = view.segments(&blob.segment_list, blob.segments)?;
-        Ok(segments.iter().any(|other| other.key == segment.key).then_some(blob.segment_list))
-    };
-    let Some(segment_list) = list().ok().flatten() else { return };
-    let command = wire::MarkSuspect { digest: digest.to_bytes().into(), segment_list };
-    match registry.metadata.change(command).await {
-        Ok(_) => error!(oci.digest = %digest, "a blob is damaged: it counts as absent until it is pushed again"),
-        Err(error) => error!(oci.digest = %digest, %error, "a blob is damaged, but could not be marked as suspect"),
     }
 }

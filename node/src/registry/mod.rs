@@ -11,6 +11,7 @@ pub mod browse;
 mod cached;
 mod catalog;
 mod commits;
+mod damage;
 mod descriptions;
 mod error;
 mod guards;
@@ -82,8 +83,8 @@ struct Inner {
     boot_id: String,
     objects: AtomicU64,
     commits: Commits,
-    /// Has a permit for each missing object that is looked for again.
-    looks: Arc<Semaphore>,
+    /// Has a permit for each object that is checked after a failed pull.
+    rechecks: Arc<Semaphore>,
     /// Has a seat for each upload that hashes on another thread.
     hash_buffers: buffers::Pool,
     merge_queue: merge::MergeQueue,
@@ -117,7 +118,7 @@ impl Registry {
     ) -> Self {
         let boot_id = Uuid::new_v4().as_simple().to_string();
         let (objects, commits) = (AtomicU64::new(0), Commits::default());
-        let looks = Arc::new(Semaphore::new(blobs::LOOKS_MAX));
+        let rechecks = Arc::new(Semaphore::new(damage::RECHECKS_MAX));
         let (rules, pulls, trust, signers) = Default::default();
         Self(Arc::new(Inner {
             metadata,
@@ -127,7 +128,7 @@ impl Registry {
             boot_id,
             objects,
             commits,
-            looks,
+            rechecks,
             hash_buffers: hashing::buffer_pool(),
             merge_queue: merge::MergeQueue::default(),
             rules,

@@ -148,6 +148,7 @@ impl Registry {
         let grant = Grant::of_operator(name.clone(), None);
         let Upload { id, .. } = self.begin_session(&grant, digest.algorithm()).await?;
         let session = self.open_session(&grant, id).await?;
+        self.0.check_duplicate(digest, &session.record).await?;
         let Received { object, length, sums, .. } =
             self.receive(&session, stream::iter([Ok(bytes)]).boxed(), UploadHasher::Verified(digest)).await?;
         let segment = self.store(object.ok_or(Error::Invalid("the content is empty"))?, length, sums).await?;
@@ -335,6 +336,7 @@ impl Registry {
         let (id, at) = (session.id, session.record.offset);
         let (registry, running, request) = (self.clone(), self.0.commits.begin(id), grant.request());
         self.outlive(id, async move {
+            registry.0.check_duplicate(digest, &session.record).await?;
             let segment = match object {
                 Some(object) => Some(registry.store(object, length, sums).await?),
                 None => None,

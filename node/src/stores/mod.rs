@@ -22,11 +22,12 @@
 //!
 //! # Parts
 //!
-//! Each uses only those above it. The first three do not know Raft, so that the registry and collection can use them.
+//! Each uses only those above it. The first four do not know Raft, so that the registry and collection can use them.
 //!
 //! | part | job | runs on |
 //! |---|---|---|
 //! | `marker` | the format of the marker, and the check before a write or a delete | |
+//! | `integrity` | whether a failed read means a damaged object or an unavailable store | every reader |
 //! | `roles` | which store is the primary; reads that use both | every node |
 //! | `repair` | the comparison of state and listing, and the healer | whoever finds damage |
 //! | `task` | results and retries of the tasks below | |
@@ -34,7 +35,7 @@
 //! | `monitor` | one for each store: its owner, its failures and its hazards | every node |
 //! | `ownership` | who may use or take the primary; the fence | every node |
 //! | `outage` | heartbeats, and pulls without a leader | every node |
-//! | `secondary` | the copy of the objects, late deletes, and the switch | the leader |
+//! | `secondary` | the copy of the objects, late deletes, the switch, and the search for lost writes | the leader |
 //!
 //! # Waiting
 //!
@@ -43,6 +44,7 @@
 //! for the end of its term, so it must be safe to cancel at every `await`, as it is at a crash.
 
 pub mod archive;
+pub(crate) mod integrity;
 pub(crate) mod marker;
 pub(crate) mod monitor;
 pub(crate) mod outage;

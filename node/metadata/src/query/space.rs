@@ -1,7 +1,10 @@
 //! Queries of the GC workers about links, objects, blobs and session buckets.
 
 use super::{Blob, Error, Table, View, get, key, keys, prefix_end, text};
-use crate::state::records::{damaged, decode};
+use crate::state::{
+    blobs::{Upload, prefers_stored_bytes},
+    records::{damaged, decode},
+};
 use bytes::Bytes;
 use flotilla_proto::{metadata::SEGMENTS_MAX, oci::Digest, wire::metadata as wire};
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,6 +73,15 @@ impl View {
         }
         live.sort_unstable_by(|one, other| one.segment.key.cmp(&other.segment.key));
         Ok(live)
+    }
+
+    /// The stored blob in whose favour a commit of `session` would discard the uploaded bytes.
+    #[doc(hidden)]
+    pub fn blob_kept_by_push(&self, digest: &Digest, session: &wire::Session) -> Result<Option<Blob>, Error> {
+        let blob: Option<wire::Blob> = get(self.tables(), &key(Table::Blob, &[&digest.to_bytes()]))?;
+        let Some(blob) = blob.filter(|blob| !blob.suspect) else { return Ok(None) };
+        let is_kept = prefers_stored_bytes(&self.cluster()?, &blob, session, Upload::Push);
+        Ok(is_kept.then(|| blob.into()))
     }
 
     /// The blobs with one of these segment lists that are not suspect yet. Reads all blobs of the state.

@@ -14,10 +14,26 @@ pub(super) const BLOB_UNKNOWN: Outcome = Outcome::BlobUnknown(wire::BlobUnknown 
 
 /// The origin of an upload.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Upload {
+pub(crate) enum Upload {
     Push,
     /// Its object is in both stores before the commit.
     Merge,
+}
+
+/// True if a commit of `session` keeps the stored bytes of `blob`, unless they are known to be damaged. So a node reads them before
+/// it proposes such a commit.
+pub(crate) fn prefers_stored_bytes(
+    cluster: &wire::Cluster,
+    blob: &wire::Blob,
+    session: &wire::Session,
+    upload: Upload,
+) -> bool {
+    let is_recent = blob.commit > session.commits;
+
+    // New bytes reach the second store only after its lag. Until then, the loss of the first would break all old images with this
+    // blob.
+    let has_second_store = cluster.feature_level >= KEPT_COPIES_LEVEL && cluster.second_store.is_some();
+    is_recent || has_second_store && upload == Upload::Push
 }
 
 impl Machine<'_> {
@@ -96,14 +112,8 @@ impl Machine<'_> {
 
     /// True if the stored bytes of `blob` stay when `session` commits the same digest.
     fn keeps_bytes(&self, blob: &wire::Blob, session: &wire::Session, upload: Upload) -> bool {
-        let is_recent = blob.commit > session.commits || self.broken(Mutant::KeepUnproven);
-
-        // New bytes reach the second store only after its lag. Until then, the loss of the first would break all old images with this
-        // blob. And the stored bytes need no replacement, as damage is repaired from their copy.
-        let has_second_store = self.cluster.feature_level >= KEPT_COPIES_LEVEL && self.cluster.second_store.is_some();
-        let relies_on_copy = has_second_store && upload == Upload::Push;
-
-        (is_recent || relies_on_copy) && (!blob.suspect || self.broken(Mutant::KeepSuspect))
+        let keeps = prefers_stored_bytes(&self.cluster, blob, session, upload) || self.broken(Mutant::KeepUnproven);
+        keeps && (!blob.suspect || self.broken(Mutant::KeepSuspect))
     }
 
     /// The blob with this digest, unless it is suspect.

@@ -14,7 +14,7 @@ pub(crate) mod activity;
 mod adoption;
 mod apply;
 mod audit;
-mod blobs;
+pub(crate) mod blobs;
 mod cached;
 mod cluster;
 mod events;

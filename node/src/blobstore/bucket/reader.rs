@@ -101,7 +101,7 @@ impl Response {
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while self.bytes_left > 0 {
             let piece = self.body.next().await.unwrap_or_else(|| Err("the body ended early".to_owned()));
-            let mut piece = piece.map_err(|cause| Error::unavailable(format!("GET {}: {cause}", self.object.path)))?;
+            let mut piece = piece.map_err(|cause| Error::read_fault(format!("GET {}: {cause}", self.object.path)))?;
             if piece.is_empty() {
                 continue;
             }

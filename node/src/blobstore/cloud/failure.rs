@@ -42,6 +42,8 @@ pub(super) enum Kind {
     /// The range begins after the end of the object.
     PastTheEnd,
     Throttled,
+    /// The store has failed internally. That is retried, but its cause may also be a damaged object.
+    Internal,
     Temporary,
     Full,
     Refused,
@@ -73,7 +75,8 @@ impl Failure {
         let context = format!("{action} {path}: {}", self.text);
         match self.kind {
             Kind::Missing => Error::NotFound { key: path.to_owned() },
-            Kind::Throttled | Kind::Temporary => Error::unavailable(context),
+            Kind::Internal if action == "GET" => Error::read_fault(context),
+            Kind::Throttled | Kind::Internal | Kind::Temporary => Error::unavailable(context),
             Kind::Full => Error::Full { context },
             Kind::PastTheEnd | Kind::Refused => Error::refused(context),
         }
@@ -87,6 +90,7 @@ fn kind(status: u16, code: &str) -> Kind {
         // Azure answers either of its two codes when a partition has too much load.
         (429, _) | (_, "ServerBusy" | "OperationTimedOut" | "SlowDown") => Kind::Throttled,
         (507, _) | (_, "AccountSizeOverQuota") => Kind::Full,
+        (500, _) => Kind::Internal,
         (501, _) => Kind::Refused,
         // Bytes that were damaged on the way, uploads that the store has dropped, and a 404 that may be that of a proxy.
         (_, "Md5Mismatch" | "BadDigest" | "IncompleteBody" | "RequestTimeout" | "Conflict")

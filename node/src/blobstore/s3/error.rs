@@ -23,6 +23,7 @@ where
     match by_code(code, status, format!("{action} {path}: {cause}")) {
         Error::NotFound { .. } => Error::NotFound { key: path.to_owned() },
         Error::Refused { context, .. } => Error::refused(context + &advice),
+        Error::Unavailable { context, .. } if action == "GET" && status == Some(500) => Error::read_fault(context),
         other => other,
     }
 }

@@ -60,6 +60,7 @@ pub(super) enum Failure {
 impl From<blobstore::Error> for Failure {
     fn from(error: blobstore::Error) -> Self {
         match error {
+            _ if error.is_read_fault() => Self::Other,
             blobstore::Error::Unavailable { context, .. } => Self::Unavailable(context),
             _ => Self::Other,
         }

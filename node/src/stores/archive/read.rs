@@ -1,9 +1,10 @@
-//! Reads archives. Nothing is written, and nothing is taken from a damaged object.
+//! Reads archives. Nothing is taken from a damaged object.
 
 use super::format::{self, LogName, Object, Place, SnapshotName, Unusable};
 use crate::{
     blobstore::{self, BlobStore, Key, Listed},
     clock,
+    stores::integrity::diagnose,
 };
 use bytes::{Bytes, BytesMut};
 use flotilla_client::progress::{Done, Progress};
@@ -339,6 +340,20 @@ pub(crate) async fn each(
 
 /// Messages of an object.
 pub(crate) async fn messages(store: &dyn BlobStore, object: &Object) -> Result<Vec<Bytes>, Error> {
+    let bytes = match content(store, object).await {
+        Ok(bytes) => bytes,
+        // It has expired since it was listed, so the caller has to list again.
+        Err(error @ blobstore::Error::NotFound { .. }) => return Err(error.into()),
+        Err(error) => {
+            diagnose(store, &[(object.key.clone(), object.length)], error).await?;
+            return Err(damaged(&object.key));
+        }
+    };
+    let unusable = |reason| Error::Unusable { key: object.key.clone(), reason };
+    format::messages(&object.key, &bytes).map_err(unusable)
+}
+
+async fn content(store: &dyn BlobStore, object: &Object) -> Result<Bytes, blobstore::Error> {
     let mut bytes = BytesMut::with_capacity(usize::try_from(object.length).unwrap_or(0).min(format::OBJECT_BYTES * 4));
     let mut pieces = store.read(&object.key, 0..object.length).await?;
     while let Some(piece) = pieces.try_next().await? {
@@ -346,10 +361,9 @@ pub(crate) async fn messages(store: &dyn BlobStore, object: &Object) -> Result<V
     }
     if (bytes.len() as u64) < object.length {
         let context = format!("it has returned only {} of the {} bytes of {}", bytes.len(), object.length, object.key);
-        return Err(blobstore::Error::Unavailable { context, source: None }.into());
+        return Err(blobstore::Error::unavailable(context));
     }
-    let unusable = |reason| Error::Unusable { key: object.key.clone(), reason };
-    format::messages(&object.key, &bytes.freeze()).map_err(unusable)
+    Ok(bytes.freeze())
 }
 
 fn damaged(key: &Key) -> Error {

@@ -1,6 +1,6 @@
 //! Repairs the primary store from the secondary, and marks the blobs that neither has as suspect.
 //!
-//! A store that refuses a request, or does not answer, has lost nothing: that is an error, and the caller tries again later.
+//! `integrity` decides what counts as damage. Anything else is an error, and the caller tries again later.
 
 use super::{
     run_all,
@@ -13,7 +13,7 @@ use crate::{
         query::{Blob, LiveObject},
     },
     rate::Rate,
-    stores::marker::ensure_ours,
+    stores::{integrity::diagnose, marker::ensure_ours},
 };
 use anyhow::ensure;
 use bytes::Bytes;
@@ -64,7 +64,7 @@ impl Healer {
         match transfer::is_intact(&*self.primary, segment).await {
             Ok(true) => Ok(true),
             Ok(false) => self.copy_back(segment).await,
-            // A new copy cures a bad sector, or an object in a cold storage class.
+            // A new copy cures an object in a cold storage class.
             Err(error) if matches!(error.downcast_ref(), Some(Error::Refused { .. })) => {
                 if self.copy_back(segment).await? { Ok(true) } else { Err(error) }
             }
@@ -201,7 +201,8 @@ async fn has_digest(
     rate: &Rate,
 ) -> anyhow::Result<bool> {
     let objects = segments.iter().map(|segment| Ok((key_of(segment)?, segment.length)));
-    let mut pieces = read_objects(store.clone(), objects.collect::<anyhow::Result<_>>()?);
+    let objects: Vec<_> = objects.collect::<anyhow::Result<_>>()?;
+    let mut pieces = read_objects(store.clone(), objects.clone());
     let mut hasher = Hasher::new(digest.algorithm());
     loop {
         match pieces.try_next().await {
@@ -210,8 +211,7 @@ async fn has_digest(
                 rate.pay(piece.len() as u64).await;
             }
             Ok(None) => return Ok(hasher.finish() == digest),
-            Err(Error::NotFound { .. }) => return Ok(false),
-            Err(error) => return Err(error.into()),
+            Err(error) => return Ok(diagnose(&**store, &objects, error).await.map(|_| false)?),
         }
     }
 }

@@ -27,6 +27,7 @@ enum Object {
     Intact,
     Missing,
     Damaged,
+    Unreadable,
     Refused,
 }
 
@@ -52,7 +53,7 @@ impl World {
         primary.allow_overwrites();
         let secondary = Memory::new();
         Marker::from(metadata.view().unwrap().cluster().unwrap().store.unwrap()).write(&primary).await.unwrap();
-        secondary.write_marker("{}".into()).await.unwrap();
+        secondary.write_marker(primary.read_marker().await.unwrap().unwrap()).await.unwrap();
         let stores = two(&primary, &secondary);
         let world = Self {
             registry: Registry::new(metadata.clone(), stores.serving(), Lifecycle::new(), Settings::default()),
@@ -75,6 +76,10 @@ impl World {
             match object {
                 Object::Intact => contract::put(store, &key, LAYER).await,
                 Object::Damaged => contract::put(store, &key, b"lazer").await,
+                Object::Unreadable => {
+                    contract::put(store, &key, LAYER).await;
+                    store.break_reads([key.clone()]);
+                }
                 Object::Refused => store.refuse([key.clone()]),
                 Object::Missing => {}
             }
@@ -89,9 +94,13 @@ impl World {
     }
 
     async fn push(&self) {
+        self.try_push().await.unwrap();
+    }
+
+    async fn try_push(&self) -> Result<(), crate::registry::Error> {
         let grant = Policy::open().grant(&Caller::Anonymous, &"team/app".parse().unwrap()).unwrap();
         let chunk = Chunk { body: stream::iter([Ok(LAYER.into())]).boxed(), start: None };
-        self.registry.upload(&grant, self.digest, chunk).await.unwrap();
+        self.registry.upload(&grant, self.digest, chunk).await.map(drop)
     }
 
     fn blob(&self) -> Blob {
@@ -107,11 +116,11 @@ impl World {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_blob_is_lost_only_if_no_store_has_it() {
     use Object::*;
-    for in_primary in [Missing, Damaged, Refused] {
-        for in_secondary in [Intact, Missing, Damaged, Refused] {
+    for in_primary in [Missing, Damaged, Unreadable, Refused] {
+        for in_secondary in [Intact, Missing, Damaged, Unreadable, Refused] {
             let case = format!("{in_primary:?}, {in_secondary:?}");
             let world = World::with(in_primary, in_secondary).await;
             let result = world.heal_or_mark().await;
@@ -150,6 +159,25 @@ async fn a_second_push_keeps_the_object_that_both_stores_have() {
     assert!(world.heal_or_mark().await.unwrap());
     world.push().await;
     assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_push_replaces_stored_bytes_that_no_store_delivers() {
+    use Object::*;
+    for objects in [(Missing, Missing), (Damaged, Damaged), (Unreadable, Missing), (Missing, Refused)] {
+        let world = World::with(objects.0, objects.1).await;
+        world.push().await;
+        assert_eq!(contract::get(&world.primary, &world.key(), 0..5).await.unwrap(), LAYER, "{objects:?}");
+        assert!(!world.blob().suspect, "{objects:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_push_fails_if_it_cannot_tell_whether_the_stored_bytes_are_intact() {
+    let world = World::with(Object::Refused, Object::Refused).await;
+    let before = world.blob();
+    world.try_push().await.unwrap_err();
+    assert_eq!(world.blob(), before);
 }
 
 #[tokio::test]

@@ -4,6 +4,7 @@ use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key},
     rate::Rate,
     registry::blocks::Check,
+    stores::integrity::diagnose,
 };
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -29,17 +30,10 @@ pub(crate) enum Copied {
 }
 
 enum Failure {
-    SourceLost,
-    Store(Error),
-}
-
-impl Failure {
-    fn of_source(error: Error) -> Self {
-        match error {
-            Error::NotFound { .. } => Self::SourceLost,
-            error => Self::Store(error),
-        }
-    }
+    /// The source has delivered wrong bytes.
+    Corrupt,
+    Source(Error),
+    Target(Error),
 }
 
 /// Makes sure that `to` has the object.
@@ -61,7 +55,7 @@ pub(crate) async fn copy(
         Some(_) => return replace(from, to, segment, rate).await,
         None => abort_unfinished(to, &key).await,
     }
-    outcome(write(from, to, &key, segment, rate).await, &key)
+    outcome(write(from, to, &key, segment, rate).await, from, segment).await
 }
 
 /// Writes the object although `to` has one under its key. That one stays if the source is not intact.
@@ -82,7 +76,7 @@ pub(crate) async fn replace(
     if to.links() {
         abort_unfinished(to, &key).await;
     }
-    outcome(write(from, to, &key, segment, rate).await, &key)
+    outcome(write(from, to, &key, segment, rate).await, from, segment).await
 }
 
 /// True if the store has the object with its length and its checksums.
@@ -93,19 +87,24 @@ pub(crate) async fn is_intact(store: &dyn BlobStore, segment: &Segment) -> anyho
         while source.next().await?.is_some() {}
         Ok(())
     };
-    Ok(outcome(read.await, &key)? == Copied::Done && store.length(&key).await? == Some(segment.length))
+    Ok(outcome(read.await, store, segment).await? == Copied::Done && store.length(&key).await? == Some(segment.length))
 }
 
 pub(crate) fn key_of(segment: &Segment) -> anyhow::Result<Key> {
     segment.key.parse().with_context(|| format!("invalid object key in the metadata: {}", segment.key))
 }
 
-fn outcome(result: Result<(), Failure>, key: &Key) -> anyhow::Result<Copied> {
-    match result {
+/// Interprets the result of a read of `segment` from `source`.
+async fn outcome(result: Result<(), Failure>, source: &dyn BlobStore, segment: &Segment) -> anyhow::Result<Copied> {
+    let copied = match result {
         Ok(()) => Ok(Copied::Done),
-        Err(Failure::SourceLost) => Ok(Copied::SourceLost),
-        Err(Failure::Store(error)) => Err(error).with_context(|| format!("object {key}")),
-    }
+        Err(Failure::Corrupt) => Ok(Copied::SourceLost),
+        Err(Failure::Source(error)) => {
+            diagnose(source, &[(key_of(segment)?, segment.length)], error).await.map(|_| Copied::SourceLost)
+        }
+        Err(Failure::Target(error)) => Err(error),
+    };
+    copied.with_context(|| format!("object {}", segment.key))
 }
 
 /// Removes what an interrupted copy has left. Credentials without the right to do so leave it to a lifecycle rule.
@@ -124,16 +123,16 @@ async fn write(
     rate: &Rate,
 ) -> Result<(), Failure> {
     let mut source = Source::open(from, key, segment).await?;
-    let mut writer = to.writer(key.clone()).await.map_err(Failure::Store)?;
+    let mut writer = to.writer(key.clone()).await.map_err(Failure::Target)?;
     let pour = async {
         while let Some(piece) = source.next().await? {
             rate.pay(piece.len() as u64).await;
-            writer.write(piece).await.map_err(Failure::Store)?;
+            writer.write(piece).await.map_err(Failure::Target)?;
         }
         Ok(())
     };
     match pour.await {
-        Ok(()) => writer.finish().await.map(drop).map_err(Failure::Store),
+        Ok(()) => writer.finish().await.map(drop).map_err(Failure::Target),
         Err(failure) => {
             writer.abort().await;
             Err(failure)
@@ -155,7 +154,7 @@ impl Source {
         let (check, range) = Check::new(segment, 0..segment.length);
         let digest = segment.key.strip_prefix(OLD_TREE).and_then(Key::old_digest).filter(|_| segment.crcs.is_empty());
         Ok(Self {
-            pieces: store.read(key, range).await.map_err(Failure::of_source)?,
+            pieces: store.read(key, range).await.map_err(Failure::Source)?,
             left: segment.length,
             check,
             digest: digest.map(|digest| (digest, Hasher::new(digest.algorithm()))),
@@ -163,12 +162,12 @@ impl Source {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
-        let Some(piece) = self.pieces.next().await.transpose().map_err(Failure::of_source)? else {
+        let Some(piece) = self.pieces.next().await.transpose().map_err(Failure::Source)? else {
             let has_digest = self.digest.take().is_none_or(|(digest, hasher)| hasher.finish() == digest);
-            return if self.left == 0 && has_digest { Ok(None) } else { Err(Failure::SourceLost) };
+            return if self.left == 0 && has_digest { Ok(None) } else { Err(Failure::Corrupt) };
         };
-        self.left = self.left.checked_sub(piece.len() as u64).ok_or(Failure::SourceLost)?;
-        self.check.update(&piece).map_err(|_| Failure::SourceLost)?;
+        self.left = self.left.checked_sub(piece.len() as u64).ok_or(Failure::Corrupt)?;
+        self.check.update(&piece).map_err(|_| Failure::Corrupt)?;
         if let Some((_, hasher)) = &mut self.digest {
             hasher.update(&piece);
         }

@@ -108,7 +108,7 @@ impl Stores {
         let mut is_object_at_fault = false;
         let primary = async {
             let answer = requests.primary.await;
-            is_object_at_fault = matches!(answer, Err(Error::NotFound { .. } | Error::Refused { .. }));
+            is_object_at_fault = answer.as_ref().is_err_and(may_be_damage);
             Ok((Side::Primary, answer?))
         };
         let secondary = async { Ok((Side::Secondary, requests.secondary.await?)) };
@@ -156,6 +156,11 @@ async fn hedge<T>(
     }
 }
 
+/// True if the healer should look at an object whose read has failed with this error.
+fn may_be_damage(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. } | Error::Refused { .. }) || error.is_read_fault()
+}
+
 fn more_telling(error: Error, other: Error) -> Error {
     if matches!(error, Error::NotFound { .. }) { other } else { error }
 }
@@ -195,11 +200,21 @@ impl MirroredObject {
         };
         let (side, response) = self.stores.ask_either(&self.key, order, requests).await?;
 
+        self.last_used = side;
         if side == Side::Secondary {
             self.stores.secondary_reads().inc();
+            return Ok(response);
         }
-        self.last_used = side;
-        Ok(response)
+
+        // The read continues in the secondary if the body breaks off, so nobody else would see this error.
+        let stores = self.stores.clone();
+        let key = self.key.clone();
+        let report = move |error: &Error| {
+            if may_be_damage(error) {
+                stores.note_damage(&key);
+            }
+        };
+        Ok(response.inspect_err(report).boxed())
     }
 }
 

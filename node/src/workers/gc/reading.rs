@@ -2,9 +2,10 @@
 
 use super::{Setup, pace::Pace};
 use crate::{
-    blobstore::{BlobStore, ByteStream, Error, read_objects},
+    blobstore::{BlobStore, ByteStream, Error, Key, read_objects},
     metadata::{View, query::Blob},
     registry::Renewal,
+    stores::integrity::diagnose,
 };
 use anyhow::Context;
 use flotilla_proto::{
@@ -20,9 +21,20 @@ const STRIDE: u64 = 1 << 20;
 
 /// One pass over the bytes of a blob, for its digest and for new checksums.
 pub(super) struct Pass {
+    store: Arc<dyn BlobStore>,
+    objects: Vec<(Key, u64)>,
     pieces: ByteStream,
     hasher: Hasher,
     renewal: Renewal,
+}
+
+/// The result of reading on.
+pub(super) enum Step {
+    /// This number of bytes was read.
+    Read(u64),
+    End,
+    /// An object is missing or unreadable.
+    Damaged,
 }
 
 impl Pass {
@@ -36,15 +48,20 @@ impl Pass {
         let objects = segments.iter().map(|segment| anyhow::Ok((segment.key.parse()?, segment.length)));
         let objects = objects.collect::<anyhow::Result<Vec<_>>>().context("invalid object key in the metadata")?;
         let (hasher, renewal) = (Hasher::new(digest.algorithm()), Renewal::new(view, blob, segments)?);
-        Ok(Self { pieces: read_objects(store, objects), hasher, renewal })
+        Ok(Self { pieces: read_objects(store.clone(), objects.clone()), store, objects, hasher, renewal })
     }
 
-    /// Reads the next bytes, and returns their number. `None` at the end.
-    pub(super) async fn next(&mut self) -> Result<Option<u64>, Error> {
-        let Some(piece) = self.pieces.next().await.transpose()? else { return Ok(None) };
-        self.hasher.update(&piece);
-        self.renewal.update(&piece);
-        Ok(Some(piece.len() as u64))
+    /// Reads the next bytes. An error means that the store is unavailable.
+    pub(super) async fn next(&mut self) -> Result<Step, Error> {
+        match self.pieces.next().await {
+            Some(Ok(piece)) => {
+                self.hasher.update(&piece);
+                self.renewal.update(&piece);
+                Ok(Step::Read(piece.len() as u64))
+            }
+            Some(Err(error)) => diagnose(&*self.store, &self.objects, error).await.map(|_| Step::Damaged),
+            None => Ok(Step::End),
+        }
     }
 
     /// Digest of the bytes, and their checksums.
@@ -78,11 +95,10 @@ impl Reading {
         drop(view);
         let (mut read, mut unpaid) = (0, 0);
         loop {
-            let length = match pass.next().await {
-                Ok(Some(length)) => length,
-                Ok(None) => break,
-                Err(Error::NotFound { .. }) => return Ok(Some(false)),
-                Err(error) => return Err(error.into()),
+            let length = match pass.next().await? {
+                Step::Read(length) => length,
+                Step::End => break,
+                Step::Damaged => return Ok(Some(false)),
             };
             read += length;
             unpaid += length;

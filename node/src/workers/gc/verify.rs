@@ -2,7 +2,7 @@
 //! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
 //! reported.
 
-use super::reading::Pass;
+use super::reading::{Pass, Step};
 use crate::{
     blobstore::{BlobStore, Key},
     lifecycle::Lifecycle,
@@ -317,9 +317,17 @@ impl Run {
             }
         }
         let Some(rate) = rate else { return Ok(None) };
-        while let Some(length) = pass.next().await.context("cannot read it")? {
-            self.seen().bytes += length;
-            rate.pay(length).await;
+        loop {
+            match pass.next().await.context("cannot read it")? {
+                Step::Read(length) => {
+                    self.seen().bytes += length;
+                    rate.pay(length).await;
+                }
+                Step::End => break,
+                Step::Damaged => {
+                    return Ok(Some(format!("S1: {digest}: the store lists its objects, but cannot read them")));
+                }
+            }
         }
         let (actual, renewal) = pass.finish();
         if actual != *digest {

@@ -16,12 +16,13 @@ use crate::{
             lineage::{self, Parent},
             restore::CHECK_ACCESS,
         },
-        marker::{Kind, Marker, Role},
+        marker::{Kind, Marker, Role, Unchecked},
         ownership::{self, call::Caller},
+        roles::Stores,
     },
 };
 use anyhow::{Context, bail, ensure};
-use std::{fmt::Write as _, sync::Arc, time::Duration};
+use std::{fmt::Write as _, time::Duration};
 use tokio::time::Instant;
 
 /// Time between writing the marker and reading it again. If two nodes are recovered at once, the last writer wins.
@@ -65,14 +66,13 @@ pub async fn recover(config: &Config, accept: bool, choices: &Choices) -> anyhow
         Err(error) if !accept => return Ok(describe(&survivor, "", Err(error))),
         stores => stores?,
     };
-    let primary = stores.current();
     let warning = warning_of_missed_switch(&stores).await.unwrap_or_default();
     if !accept {
-        let archive = describe_archive(&survivor, primary).await;
-        return Ok(describe(&survivor, &archive, read_marker(&**primary).await) + &warning);
+        let archive = describe_archive(&survivor, &stores).await;
+        return Ok(describe(&survivor, &archive, read_marker(&**stores.current()).await) + &warning);
     }
 
-    match accept_loss(survivor, primary, ownership::kind_of(config), choices).await {
+    match accept_loss(survivor, &stores, ownership::kind_of(config), choices).await {
         Err(error) if error.is::<blobstore::Error>() && has_copy(&stores).await => {
             bail!("{error:#}. To continue with the second store instead, {SWITCH_FIRST}")
         }
@@ -87,9 +87,9 @@ fn old_place(survivor: &Survivor) -> Option<Place> {
 }
 
 /// Line about the archive, compared with the survivor.
-async fn describe_archive(survivor: &Survivor, blobs: &Arc<dyn BlobStore>) -> String {
+async fn describe_archive(survivor: &Survivor, stores: &Stores) -> String {
     let compare = async {
-        let Some(archive) = ownership::testimony(blobs, old_place(survivor)?).await.ok()? else {
+        let Some(archive) = ownership::newest_testimony(stores, old_place(survivor)?).await.ok()? else {
             return Some("there is none".to_owned());
         };
         Some(match survivor.examine(&archive).await.ok()?.ok()? {
@@ -102,9 +102,9 @@ async fn describe_archive(survivor: &Survivor, blobs: &Arc<dyn BlobStore>) -> St
 }
 
 /// Takes the entries that the survivor lacks from the archive. Fails if it has another history, or if they cannot be read.
-async fn catch_up(survivor: &mut Survivor, blobs: &Arc<dyn BlobStore>) -> anyhow::Result<()> {
+async fn catch_up(survivor: &mut Survivor, stores: &Stores) -> anyhow::Result<()> {
     let Some(place) = old_place(survivor) else { return Ok(()) };
-    let Some(archive) = ownership::testimony(blobs, place).await.context(NO_STORE)? else { return Ok(()) };
+    let Some(archive) = ownership::newest_testimony(stores, place).await.context(NO_STORE)? else { return Ok(()) };
     let unread = match survivor.examine(&archive).await? {
         Ok(Finding::Current) => return Ok(()),
         Ok(Finding::Behind(after)) => match survivor.complete(after, &archive).await? {
@@ -128,11 +128,11 @@ async fn catch_up(survivor: &mut Survivor, blobs: &Arc<dyn BlobStore>) -> anyhow
 /// Recovers the cluster. Can be repeated after a failure at any point.
 pub(crate) async fn accept_loss(
     mut survivor: Survivor,
-    store: &Arc<dyn BlobStore>,
+    stores: &Stores,
     kind: Kind,
     choices: &Choices,
 ) -> anyhow::Result<String> {
-    let (blobs, instead_of) = (&**store, choices.instead_of.as_deref());
+    let (blobs, instead_of) = (&**stores.current(), choices.instead_of.as_deref());
     let known = survivor.found.store.clone().map(Marker::from);
     let planned = survivor.planned().map(Marker::from);
     let present = read_marker(blobs).await?;
@@ -157,9 +157,11 @@ pub(crate) async fn accept_loss(
         ownership::ensure_silent(blobs, [Place::from(&present)].into(), &caller, choices.force, advice).await?;
     }
     if !choices.ignore_archive {
-        catch_up(&mut survivor, store).await?;
+        catch_up(&mut survivor, stores).await?;
     }
-    let role = Role::succeeding(Some(&present), known.map_or(0, |known| known.role.generation));
+    let mut role = Role::succeeding(Some(&present), known.map_or(0, |known| known.role.generation));
+    // The operator has chosen this disk's history over all archived ones.
+    role.unchecked.take_if(|cause| *cause == Unchecked::Conflict && choices.ignore_archive);
     let ours = Marker { role, ..Marker::from(survivor.begin(replaced)?).of_kind(kind) };
     // The marker comes before the metadata: it stops the old cluster.
     if !is_planned {
@@ -178,7 +180,7 @@ pub(crate) async fn accept_loss(
     settle(blobs, &ours, &present).await?;
     // The old cluster may have archived more until now.
     if !choices.ignore_archive {
-        catch_up(&mut survivor, store).await?;
+        catch_up(&mut survivor, stores).await?;
     }
     let Found { node_id, term, index, has_access, .. } = survivor.found;
     let access = if has_access {

@@ -6,7 +6,7 @@ mod whole;
 
 use super::{
     recover::{SETTLE, settle},
-    stores::{pair_for_restore, primary_without_metadata, read_marker},
+    stores::{pair_for_restore, primary_without_metadata, read_marker, stores_without_metadata},
 };
 use crate::{
     blobstore::BlobStore,
@@ -17,6 +17,7 @@ use crate::{
         archive::{
             drill::{self, Drill, drill},
             format::Place,
+            history::{self, Newest},
             lineage::Lineage,
             read::{Archive, Moment, Point},
             restore::{HOLD, Source, Successor},
@@ -92,6 +93,8 @@ pub async fn restore_with(
     options: Options,
 ) -> anyhow::Result<String> {
     let mut vacant = Vacant::open(config, allowed.set_aside)?;
+    let is_second_newer = !options.second && is_second_store_newer(config, wanted).await?;
+    let options = Options { second: options.second || is_second_newer, ..options };
     let (archived_in, archive_owner, source) = open(config, wanted, options).await?;
     let blobs = if options.second { pair_for_restore(config).await?.primary } else { archived_in.clone() };
     let owner = if options.second { read_marker(&*blobs).await.context(NO_TARGET)? } else { archive_owner.clone() };
@@ -181,6 +184,11 @@ pub async fn restore_with(
     if config.http.tls.as_ref().is_some_and(|tls| matches!(tls.certificate, ServerCertificate::Ordered(_))) {
         notes.push(NO_CERTIFICATE.to_owned());
     }
+    if is_second_newer {
+        notes.push(
+            "the second store had later changes than the first, so the metadata was restored from there".to_owned(),
+        );
+    }
     let access = access::describe(config, &state.view()?)?;
     vacant.fill(state).await?;
     let second = if options.second { " --second" } else { "" };
@@ -195,6 +203,30 @@ pub async fn restore_with(
         lines("warning: ", &notes),
         damage.describe(),
     ))
+}
+
+/// True if the last moment is wanted, and only the second store has it. Fails if the stores have different histories.
+async fn is_second_store_newer(config: &Config, wanted: &Wanted) -> anyhow::Result<bool> {
+    if wanted.at.is_some() || wanted.cluster.is_some() || config.second_store.is_none() {
+        return Ok(false);
+    }
+    let stores = stores_without_metadata(config).await?;
+    let owner = Marker::read(&**stores.current()).await?;
+    let Some(owner) = owner.filter(|owner| !owner.role.is_copy()) else { return Ok(false) };
+    let first = Archive::open(stores.current(), Place::from(&owner)).await?;
+
+    match history::newest(&first, &stores).await? {
+        Newest::Second { archive, has_changes: true } => {
+            // Entries after a hole in the first store must not be dropped silently. A restore from there reports the hole.
+            let (first_end, second_end) = tokio::try_join!(first.end(), archive.end())?;
+            Ok(second_end.map(|end| end.index) >= first_end.map(|end| end.index))
+        }
+        Newest::First | Newest::Second { has_changes: false, .. } => Ok(false),
+        Newest::Conflict(conflict) => anyhow::bail!(
+            "{conflict}. Add --second to restore the second store, or --cluster {} to restore the first. Nothing was changed",
+            owner.cluster_id
+        ),
+    }
 }
 
 /// Lists the moments that can be restored.

@@ -44,8 +44,13 @@ pub(super) async fn warning_of_missed_switch(stores: &Stores) -> Option<String> 
     })
 }
 
-/// The primary for a command that has no metadata. A copy in `storage` stays the primary: it is restored in place.
+/// The primary for a command that has no metadata.
 pub(super) async fn primary_without_metadata(config: &Config) -> anyhow::Result<Arc<dyn BlobStore>> {
+    Ok(stores_without_metadata(config).await?.current().clone())
+}
+
+/// The stores for such a command. A copy in `storage` stays the primary: it is restored in place.
+pub(super) async fn stores_without_metadata(config: &Config) -> anyhow::Result<Stores> {
     let stores = open_stores(config).await?;
     let marker = only_marker(&stores).await.filter(|marker| !marker.role.is_copy());
     follow_record(&stores, marker.as_ref().map(Marker::to_record)).await;
@@ -53,7 +58,7 @@ pub(super) async fn primary_without_metadata(config: &Config) -> anyhow::Result<
     let next_step =
         "put the second store in `storage`, remove backup.store, and run this again; see docs/disaster-recovery.md";
     read_primary_marker(config, &stores, next_step).await?;
-    Ok(stores.current().clone())
+    Ok(stores)
 }
 
 /// Both stores, for a restore with `--second`.

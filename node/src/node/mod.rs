@@ -49,7 +49,7 @@ use crate::{
         outage::Outage,
         ownership::{Ownership, establish},
         roles::Stores,
-        secondary::{RepairObjects, SecondaryStore},
+        secondary::{FindLosses, RepairObjects, SecondaryStore},
     },
     telemetry,
     workers::{
@@ -317,6 +317,7 @@ impl Node {
         if let Some(marks) = self.audit_marks() {
             self.supervisor.run(marks, audit_marks::INTERVAL);
         }
+        self.supervisor.run(FindLosses::new(self.secondary.clone()), FindLosses::INTERVAL);
         if self.config.second_store.is_some() {
             self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);
         }

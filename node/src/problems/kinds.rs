@@ -17,6 +17,7 @@ kinds! {
     STORE = "store", Critical, "check the store, and the node's section `storage`; see docs/storage.md (or docs/disaster-recovery.md if it is lost)";
     ARCHIVE = "archive", Critical, "delete no data directory, and run flotillactl backup status; see docs/backup.md";
     HISTORY = "history", Critical, "follow docs/damage.md";
+    CONFLICT = "history", Critical, "choose one history; see \"Two histories\" in docs/disaster-recovery.md";
     BLOBS = "blobs", Critical, "run flotillactl broken; see docs/monitoring.md";
     EXPIRED = "certificates", Critical, "follow docs/runbooks/certificates.md";
     LOGINS = "logins", Critical, "run flotillactl access test; see docs/people.md";

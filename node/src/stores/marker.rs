@@ -46,6 +46,9 @@ pub(crate) struct Role {
 pub(crate) enum Unchecked {
     /// Some may only be in the second store: the last ones after a switch, and many while a replaced store is refilled.
     Switch,
+    /// The second store has another history. No image changes until an operator has chosen one. Earlier releases read this
+    /// as `Loss`.
+    Conflict,
     /// They may be lost. No manifest is accepted until it is known which.
     #[serde(other)]
     Loss,

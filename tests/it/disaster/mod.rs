@@ -4,6 +4,7 @@ mod bucket;
 mod copy;
 mod healing;
 mod losses;
+mod lost_writes;
 mod merges;
 mod missed_switch;
 mod moves;

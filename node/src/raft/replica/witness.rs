@@ -15,10 +15,10 @@ use flotilla_proto::wire::{
     cluster::{self as wire, entry::Payload},
     metadata::{self as meta, command::Kind},
 };
-use futures_util::{StreamExt as _, stream::BoxStream};
+use futures_util::{StreamExt as _, stream, stream::BoxStream};
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
 use prost::Message as _;
-use std::{fmt::Debug, io};
+use std::{fmt::Debug, io, sync::Arc};
 
 /// Number of committed entries that are compared. One is not enough: the first entry of a leader is the same in every history.
 const COMPARED: u64 = 8;
@@ -56,6 +56,46 @@ pub struct Testimony {
     pub end: wire::LogId,
     /// Reads the entries after an index.
     pub entries: Box<dyn Fn(u64) -> Entries + Send + Sync>,
+}
+
+impl Testimony {
+    /// Joins two archives of the same history. Wherever one ends or fails, the other one continues if it can.
+    pub(crate) fn joined(self, other: Self) -> Self {
+        let end = if other.end.index > self.end.index { other.end } else { self.end };
+        let archives = Arc::new([self, other]);
+        let entries = move |after: u64| {
+            let reader =
+                JoinedReader { current: (archives[0].entries)(after), archives: archives.clone(), side: 0, after };
+            stream::try_unfold(reader, JoinedReader::next).boxed()
+        };
+        Self { end, entries: Box::new(entries) }
+    }
+}
+
+struct JoinedReader {
+    archives: Arc<[Testimony; 2]>,
+    /// The position in `archives` of the one that `current` reads.
+    side: usize,
+    current: Entries,
+    /// Index of the last entry that was returned.
+    after: u64,
+}
+
+impl JoinedReader {
+    async fn next(mut self) -> Result<Option<(wire::Entry, Self)>, Unread> {
+        let mut next = self.current.next().await;
+        if !matches!(next, Some(Ok(_))) {
+            self.side = 1 - self.side;
+            self.current = (self.archives[self.side].entries)(self.after);
+            next = match self.current.next().await {
+                Some(Ok(entry)) => Some(Ok(entry)),
+                failure => next.or(failure),
+            };
+        }
+
+        self.after += 1;
+        Ok(next.transpose()?.map(|entry| (entry, self)))
+    }
 }
 
 /// Reason why an archived entry cannot be read.
@@ -234,7 +274,6 @@ mod tests {
     use crate::raft::storage::log::Config;
     use bytes::Bytes;
     use flotilla_proto::metadata::{batch_of, operation, secret::is_erased};
-    use futures_util::stream;
 
     /// Entries from index 1 on. Each is a term, and a number that tells entries of one term apart.
     fn entries(history: &[(u64, u8)]) -> Vec<wire::Entry> {
@@ -285,6 +324,20 @@ mod tests {
             let (log, _dir) = log_of(history, committed).await;
             assert_eq!(examine(&log, None, &archive(&TRUE, expired)).await.unwrap(), expected, "{what}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_log_is_completed_from_two_archives_that_each_have_a_part() {
+        for (first, second) in
+            [(archive(&TRUE[..2], 0), archive(&TRUE, 2)), (archive(&TRUE, 3), archive(&TRUE[..3], 0))]
+        {
+            let (log, _dir) = log_of(&TRUE[..1], 1).await;
+            assert_eq!(complete(&log, None, 1, &first.joined(second)).await.unwrap(), 4);
+        }
+
+        let (log, _dir) = log_of(&TRUE[..1], 1).await;
+        let with_hole = archive(&TRUE[..2], 0).joined(archive(&TRUE, 3));
+        assert!(matches!(complete(&log, None, 1, &with_hole).await, Err(Failure::Archive(Unread::Lacks { .. }))));
     }
 
     #[tokio::test]

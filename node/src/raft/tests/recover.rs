@@ -46,8 +46,8 @@ async fn recover(cluster: &Cluster, node: usize, blobs: &Memory, instead_of: Opt
     let survivor = Survivor::open(&cluster.config(node)).await.unwrap();
     // These nodes do not answer calls.
     let choices = Choices { instead_of: instead_of.map(str::to_owned), force: true, ..Choices::default() };
-    let blobs: Arc<dyn BlobStore> = Arc::new(blobs.clone());
-    accept_loss(survivor, &blobs, Kind::Durable, &choices).await.map_err(|error| error.to_string())
+    let stores = crate::stores::roles::Stores::single(Arc::new(blobs.clone()));
+    accept_loss(survivor, &stores, Kind::Durable, &choices).await.map_err(|error| error.to_string())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,8 +2,8 @@
 //! (`docs/backup.md`).
 //!
 //! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. The `archiver` keeps
-//! the archive of a store up to date. `restore` has the steps of a restore, and `lineage` links the archives of a
-//! registry. Read `format` next.
+//! the archive of a store up to date. `history` chooses between the archives of two stores, `restore` has the steps of
+//! a restore, and `lineage` links the archives of a registry. Read `format` next.
 //!
 //! The archive has committed log entries and snapshots of the state, without secrets. In the secondary store, an entry
 //! is archived only after its objects were copied (`secondary::copier`). So every archived moment has its blobs.
@@ -12,6 +12,7 @@ mod archiver;
 pub(crate) mod drill;
 mod expiry;
 pub mod format;
+pub(crate) mod history;
 pub(crate) mod lineage;
 pub(crate) mod log;
 mod metrics;
@@ -24,7 +25,7 @@ mod tests;
 pub(crate) mod write;
 
 pub use archiver::Archiver;
-pub(crate) use archiver::{Destination, Held, IDLE, Lag};
+pub(crate) use archiver::{Destination, Held, IDLE, Lag, OtherHistory};
 pub use metrics::Metrics;
 pub use status::status;
 

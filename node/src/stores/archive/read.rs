@@ -271,6 +271,13 @@ impl Snapshot {
         (0..=self.last).all(|number| self.parts.get(&number).is_some_and(|part| part.length > 0))
     }
 
+    /// Fails unless the part that was written last is intact. A store that loses power damages that one first.
+    pub(super) async fn check_last_part(&self) -> Result<(), Error> {
+        let part =
+            self.parts.get(&self.last).ok_or(Error::PartMissing { index: self.name.index, number: self.last })?;
+        messages(&*self.store, part).await.map(drop)
+    }
+
     /// Total length of its objects in bytes.
     pub fn bytes(&self) -> u64 {
         self.parts.values().map(|part| part.length).sum()

@@ -77,6 +77,8 @@ impl End {
 pub struct Source {
     /// The archive.
     pub archive: Archive,
+    /// If `archive` is in the second store, the one in the first. The old cluster may still add entries to that.
+    in_first_store: Option<Archive>,
     end: End,
     /// Shows how far the restore is.
     pub progress: Progress,
@@ -95,6 +97,15 @@ pub struct Loaded {
 }
 
 impl Source {
+    fn new(archive: Archive, end: End) -> Self {
+        Self { archive, in_first_store: None, end, progress: Progress::default(), expected: 0 }
+    }
+
+    /// The last moment of a history of which the second store has more than the first.
+    pub(crate) fn in_both_stores(first: Archive, second: Archive) -> Self {
+        Self { in_first_store: Some(first), ..Self::new(second, End { moment: Moment::Newest, last: None }) }
+    }
+
     /// Finds `moment` in the history of the cluster at `place`. This history may begin in the archives of earlier clusters. `None`
     /// if it does not contain the moment.
     pub async fn find(store: &Arc<dyn BlobStore>, mut place: Place, moment: Moment) -> anyhow::Result<Option<Self>> {
@@ -102,7 +113,7 @@ impl Source {
         loop {
             let archive = Archive::open(store, place).await?;
             if archive.snapshots.iter().any(|snapshot| end.includes(snapshot.point())) {
-                return Ok(Some(Self { archive, end, progress: Progress::default(), expected: 0 }));
+                return Ok(Some(Self::new(archive, end)));
             }
             let Some(parent) = Parent::of(&**store, &archive.place).await? else { return Ok(None) };
             // An interrupted restore leaves no snapshot either, but then the cluster has never run.
@@ -144,8 +155,16 @@ impl Source {
     }
 
     /// Applies the log entries after `loaded`, up to the moment to restore.
-    pub async fn advance(&self, mut loaded: Loaded) -> anyhow::Result<Loaded> {
-        let mut entries = self.archive.entries(loaded.reached.index);
+    pub async fn advance(&self, loaded: Loaded) -> anyhow::Result<Loaded> {
+        let loaded = self.advance_in(&self.archive, loaded).await?;
+        match &self.in_first_store {
+            Some(archive) => self.advance_in(archive, loaded).await,
+            None => Ok(loaded),
+        }
+    }
+
+    async fn advance_in(&self, archive: &Archive, mut loaded: Loaded) -> anyhow::Result<Loaded> {
+        let mut entries = archive.entries(loaded.reached.index);
         let (mut batch, mut bytes, mut last) = (Vec::new(), 0, loaded.reached);
         let (first, all) = (last.index, self.expected.saturating_sub(last.index));
         loop {

@@ -47,6 +47,8 @@ pub(crate) struct Report {
     is_wanted: bool,
     /// Set if the last check could not read the store.
     pub(crate) failure: Option<String>,
+    /// Number of times that the store has answered again after a failure.
+    pub(crate) outages: u64,
     /// From the last check that could, so it outlasts failures. For the secondary, [`Found::Ours`] means a copy of this cluster.
     pub(crate) found: Option<Streak<Found>>,
     pub(crate) marker: Option<Marker>,
@@ -251,7 +253,7 @@ impl Monitors {
             report.is_wanted = false;
             match result {
                 Ok((found, marker)) => {
-                    report.failure = None;
+                    report.outages += u64::from(report.failure.take().is_some());
                     report.found =
                         Some(Streak::extend(report.found.take().filter(|before| before.latest == found), found));
                     report.marker = marker;

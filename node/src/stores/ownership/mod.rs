@@ -17,7 +17,7 @@ mod watch;
 pub(crate) use decisions::{ensure_silent, while_answering};
 #[cfg(test)]
 pub(crate) use origin::SILENCE;
-pub(crate) use standing::testimony;
+pub(crate) use standing::{newest_testimony, testimony};
 pub(crate) use watch::NOTICE;
 
 use crate::{

@@ -16,8 +16,9 @@ use crate::{
     stores::{
         archive::{
             format::Place,
+            history::{self, Newest},
             lineage::Lineage,
-            read::Moment,
+            read::{Archive, Moment},
             restore::{CHECK_ACCESS, HOLD, Loaded, Source, Successor, is_damage},
         },
         marker::{Kind, Marker},
@@ -142,7 +143,7 @@ impl Claim {
         let (is_outdated, place) = (successor.is_some(), successor.unwrap_or(marked));
         self.members.take_if(|(of, _)| *of != place || heard == Heard::Now);
         self.ownership.seen().is_chosen &= heard != Heard::Now;
-        let source = Source::find(&blobs, place.clone(), Moment::Newest).await?;
+        let (source, conflict) = self.find_source(&place).await?;
         let refused = |claim: &Self| {
             let refusal = may_restore(claim.facts(&owner, heard, is_outdated)).err()?;
             Some(Outcome::Refused(claim.advice(refusal, &owner, &place)))
@@ -153,6 +154,13 @@ impl Claim {
         if let Some(refused) = refused(self) {
             return Ok(refused);
         }
+        if let Some(conflict) = conflict.filter(|_| !self.ownership.seen().is_chosen) {
+            return Ok(Outcome::Refused(format!(
+                "this node has no metadata, and {conflict}. To continue with the second store, stop this node and run `flotilla \
+                 restore --second CONFIG`. To give up its changes, run `flotillactl store take` on the node at {}",
+                self.me.address
+            )));
+        }
         let loaded = source.load(&self.dir).await?;
         let (voters, count) = loaded.state.members()?;
         self.members = Some((place.clone(), Members { voters, count }));
@@ -162,6 +170,23 @@ impl Claim {
         anyhow::ensure!(!line.was_answered().await?, "cluster {} still runs", owner.cluster_id);
         info!("this node has no metadata: restoring that of cluster {} from {}", place.cluster_id, blobs.describe());
         self.take(&owner, &source, loaded).await.map(Outcome::Restored)
+    }
+
+    /// The newest history of the cluster at `place` in either store, and a description of their conflict if there is one.
+    async fn find_source(&self, place: &Place) -> anyhow::Result<(Option<Source>, Option<String>)> {
+        let blobs = &self.ownership.0.blobs;
+        let source = Source::find(blobs, place.clone(), Moment::Newest).await?;
+        let first = match &source {
+            Some(chosen) if chosen.was_chosen() => return Ok((source, None)),
+            Some(source) => source.archive.clone(),
+            None => Archive::open(blobs, place.clone()).await?,
+        };
+
+        Ok(match history::newest(&first, &self.ownership.0.stores).await? {
+            Newest::Second { archive, has_changes: true } => (Some(Source::in_both_stores(first, archive)), None),
+            Newest::First | Newest::Second { has_changes: false, .. } => (source, None),
+            Newest::Conflict(conflict) => (source, Some(conflict)),
+        })
     }
 
     async fn without_marker(&self) -> anyhow::Result<Outcome> {

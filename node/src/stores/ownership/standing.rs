@@ -11,12 +11,13 @@ use crate::{
     stores::{
         archive::{
             format::Place,
+            history::{self, Newest},
             lineage::Lineage,
             read::{self, Archive},
         },
         marker::Marker,
         monitor::{Found, look, place_of, unmarked},
-        roles::is_outdated,
+        roles::{Stores, is_outdated},
     },
 };
 use async_trait::async_trait;
@@ -50,7 +51,7 @@ impl Witness for Ownership {
             (Standing::WrongStore, Some(advice)) if position.marker.is_none() => Err(Objection::Wait(advice)),
             (Standing::WrongStore, Some(advice)) => Err(Objection::Fail(advice)),
             (_, Some(advice)) => Err(Objection::Wait(advice)),
-            (_, None) if self.0.has_archive => testimony(&self.0.blobs, place_of(store)).await.map_err(away),
+            (_, None) if self.0.has_archive => newest_testimony(&self.0.stores, place_of(store)).await.map_err(away),
             (_, None) => Ok(None),
         }
     }
@@ -76,9 +77,25 @@ fn away(error: &anyhow::Error) -> String {
     format!("cannot compare the metadata with the blob store, so nothing can be pushed until it answers: {error:#}")
 }
 
-/// The archive at `place` as a witness. `None` if it is empty.
+/// The newest history that the archives at `place` have, as a witness. `None` if they are empty.
+pub(crate) async fn newest_testimony(stores: &Stores, place: Place) -> anyhow::Result<Option<Testimony>> {
+    let archive = Archive::open(&stores.primary(), place).await?;
+    let (newest, first) = tokio::join!(history::newest(&archive, stores), testimony_of(archive.clone()));
+
+    // In a conflict, the disks continue with the first store, and the leader then stops the pushes.
+    let Newest::Second { archive, .. } = newest? else { return first };
+    Ok(match (first?, testimony_of(archive).await?) {
+        (Some(first), Some(second)) => Some(first.joined(second)),
+        (first, second) => first.or(second),
+    })
+}
+
+/// The archive at `place` in one store as a witness. `None` if it is empty.
 pub(crate) async fn testimony(blobs: &Arc<dyn BlobStore>, place: Place) -> anyhow::Result<Option<Testimony>> {
-    let archive = Archive::open(blobs, place).await?;
+    testimony_of(Archive::open(blobs, place).await?).await
+}
+
+async fn testimony_of(archive: Archive) -> anyhow::Result<Option<Testimony>> {
     let Some(end) = archive.end().await? else { return Ok(None) };
     let unread = |error: read::Error| match error {
         read::Error::Store(_) => Unread::Away(away(&error.into())),

@@ -45,6 +45,7 @@ struct Inner {
     read_faults: Mutex<ReadFaults>,
     secondary_reads: Counter,
     repairs: Counter,
+    archive_damage: Counter,
 }
 
 /// Each store is opened once for each role. So the metrics follow the role, and the copy takes no buffers from the pushes.
@@ -105,6 +106,7 @@ impl Stores {
             read_faults: Mutex::default(),
             secondary_reads: Counter::default(),
             repairs: Counter::default(),
+            archive_damage: Counter::default(),
         }))
     }
 
@@ -219,6 +221,16 @@ impl Stores {
     /// Counts the objects that were copied from the secondary to the primary.
     pub(crate) fn repairs(&self) -> &Counter {
         &self.0.repairs
+    }
+
+    /// Reports that the archive in the primary has lost objects.
+    pub(crate) fn note_archive_damage(&self) {
+        self.0.archive_damage.inc();
+    }
+
+    /// Grows whenever this node finds the archive of the primary damaged, or repairs one of its objects.
+    pub(crate) fn damage_reports(&self) -> u64 {
+        self.0.archive_damage.get() + self.0.repairs.get()
     }
 
     /// Tells what the metadata says about the store. That decides the roles while only one marker can be read.

@@ -182,7 +182,7 @@ fn named_in(entries: &[Entry], view: &View) -> anyhow::Result<BTreeMap<String, N
 }
 
 /// The objects that a command may have recorded, or found intact again.
-fn named_objects(command: Kind, view: &View) -> anyhow::Result<Vec<wire::Segment>> {
+pub(super) fn named_objects(command: Kind, view: &View) -> anyhow::Result<Vec<wire::Segment>> {
     let mut segments = match command {
         Kind::RecordChunk(chunk) => Vec::from_iter(chunk.segment),
         Kind::CommitBlob(commit) => Vec::from_iter(commit.segment),

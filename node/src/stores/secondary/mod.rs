@@ -1,8 +1,9 @@
 //! Keeps a copy of everything in the secondary store, and makes it the primary on request (`docs/second-store.md`).
 //!
 //! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and
-//! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` works in the other
-//! direction. `commands` has the requests of operators, and `status` what they see. Read `session` next.
+//! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` and `losses` work in the
+//! other direction, and `conflict` handles a store with another history. `commands` has the requests of
+//! operators, and `status` what they see. Read `session` next.
 //!
 //! A switch is one write of a marker (`roles::rules`). The new generation then goes through the log, which makes all
 //! nodes read the markers. Uploads that began earlier may still write to the old store. Pulls find such objects there,
@@ -11,8 +12,10 @@
 
 mod claim;
 mod commands;
+mod conflict;
 mod copier;
 mod expiry;
+mod losses;
 mod metrics;
 mod repair;
 mod session;
@@ -22,6 +25,7 @@ mod tests;
 mod upkeep;
 
 pub(crate) use claim::{SILENCE, ensure_unused};
+pub(crate) use losses::FindLosses;
 pub(crate) use repair::RepairObjects;
 
 use crate::{
@@ -29,7 +33,7 @@ use crate::{
     metadata::MetadataStore,
     raft::RaftStore,
     stores::{
-        archive::{Archiver, format::Place},
+        archive::{Archiver, OtherHistory, format::Place},
         marker::{Kind, ensure_ours},
         monitor::{Monitors, place_of},
         outage::Outage,
@@ -39,7 +43,7 @@ use crate::{
         task::{Task, retry},
     },
 };
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use flotilla_proto::{
     metadata::STORES_LEVEL,
     wire::metadata::{self as wire, steer_stores::Step},
@@ -52,7 +56,7 @@ use std::{
     convert::Infallible,
     future::pending,
     path::PathBuf,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicBool},
     time::Duration,
 };
 use tokio::time::Instant;
@@ -80,6 +84,8 @@ pub(crate) struct SecondaryStore {
     leads_since: Mutex<Option<Instant>>,
     /// The archiver of the running session.
     archiver: Mutex<Weak<Archiver>>,
+    /// True from the first damaged object that a comparison finds in the primary until its end.
+    is_repairing: AtomicBool,
 }
 
 /// The tasks of the leader.
@@ -142,6 +148,7 @@ impl SecondaryStore {
             data_dir: config.data_dir.clone(),
             leads_since: Mutex::default(),
             archiver: Mutex::default(),
+            is_repairing: AtomicBool::new(false),
         });
 
         metrics::register_lag(registry, Arc::downgrade(&secondary));
@@ -185,7 +192,14 @@ impl SecondaryStore {
             return Ok(());
         };
 
-        let ended = Session::begin(self, pair, settings).await?.run(primary_archiver).await;
+        // The other history must stay as it is, for the operator to choose it.
+        ensure!(!self.has_conflict(), "it has another history than this cluster");
+        let session = match Session::begin(self, pair, settings).await {
+            Err(error) if error.is::<OtherHistory>() => return self.record_conflict().await.and(Err(error)),
+            session => session?,
+        };
+
+        let ended = session.run(primary_archiver).await;
         self.tasks.of_session().into_iter().for_each(Task::stand_by);
         ended
     }

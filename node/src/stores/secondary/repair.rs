@@ -39,18 +39,23 @@ struct Check {
 }
 
 #[derive(Default)]
-struct Results {
+pub(super) struct Results {
     healed: u64,
-    losses: Losses,
+    pub(super) losses: Losses,
     /// The last error. Its object is tried again.
-    failure: Option<anyhow::Error>,
+    pub(super) failure: Option<anyhow::Error>,
+}
+
+/// The reason to check a primary with this role. No check resolves a conflict.
+fn due_check(role: &Role) -> Option<Unchecked> {
+    role.unchecked.filter(|cause| *cause != Unchecked::Conflict)
 }
 
 impl SecondaryStore {
     /// Checks the primary whenever its marker asks for that.
     pub(super) async fn keep_checking(&self) -> Infallible {
         loop {
-            self.stores.wait_until(|roles| roles.primary.unchecked.is_some()).await;
+            self.stores.wait_until(|roles| due_check(&roles.primary).is_some()).await;
             retry!(self.tasks.check, self.check_primary());
         }
     }
@@ -58,7 +63,7 @@ impl SecondaryStore {
     /// Makes one pass, and notes in the marker what is left to do.
     async fn check_primary(&self) -> anyhow::Result<()> {
         let role = self.stores.roles().primary;
-        let Some(cause) = role.unchecked else { return Ok(()) };
+        let Some(cause) = due_check(&role) else { return Ok(()) };
         self.raft.catch_up().await?;
         self.record_generation().await?;
 
@@ -123,7 +128,7 @@ impl SecondaryStore {
     }
 
     /// An object that fails does not hold up the others.
-    async fn heal_all(&self, keys: Vec<Key>, results: &mut Results) {
+    pub(super) async fn heal_all(&self, keys: Vec<Key>, results: &mut Results) {
         let repairs: Vec<_> = keys.into_iter().map(|key| self.heal(key)).collect();
         let mut repairs = stream::iter(repairs).buffer_unordered(COPIES);
         while let Some(result) = repairs.next().await {

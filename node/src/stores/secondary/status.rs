@@ -1,6 +1,6 @@
 //! The state of the copy for operators: `flotillactl store status`, the problems, and the lag.
 
-use super::{NEEDS_LEVEL, SecondaryStore};
+use super::{NEEDS_LEVEL, SecondaryStore, conflict::CONFLICT};
 use crate::{
     clock::millis,
     metadata::MetadataStore as _,
@@ -21,7 +21,10 @@ use flotilla_proto::admin::{
     Moment,
     stores::{SecondStore, Stores},
 };
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::time::timeout;
 
 /// Lag from which the copy is a problem, and no switch begins.
@@ -37,12 +40,23 @@ impl SecondaryStore {
             .problems()
             .register(kinds::SECOND_STORE, move || weak.upgrade().map(|it| it.problems()).unwrap_or_default());
 
-        let stores = self.stores.clone();
-        let raft = Arc::downgrade(&self.raft);
-        self.raft.problems().register(kinds::STORE, move || {
-            let is_waiting = stores.roles().primary.unchecked == Some(Unchecked::Loss) && raft.upgrade()?.is_leader();
-            is_waiting.then(|| "pushes wait until the leader has looked for all blobs in the new store".to_owned())
-        });
+        let weak = Arc::downgrade(self);
+        self.raft.problems().register(kinds::STORE, move || weak.upgrade()?.primary_check().map(str::to_owned));
+
+        let weak = Arc::downgrade(self);
+        self.raft
+            .problems()
+            .register(kinds::CONFLICT, move || weak.upgrade()?.has_conflict().then(|| CONFLICT.to_owned()));
+    }
+
+    /// Describes the search for lost objects that this node runs in the primary.
+    fn primary_check(&self) -> Option<&'static str> {
+        if self.stores.roles().primary.unchecked == Some(Unchecked::Loss) && self.raft.is_leader() {
+            return Some("pushes wait until the leader has looked for all blobs in the new store");
+        }
+        let is_repairing = self.is_repairing.load(Ordering::Relaxed);
+        is_repairing
+            .then_some("the blob store has lost objects that it had acknowledged: looking for all damaged blobs")
     }
 
     fn problems(&self) -> Vec<String> {

@@ -1,9 +1,9 @@
 //! Lists the archive: to find its end, objects that have vanished, and entries of another history.
 //!
-//! Another history in the primary means that the disks have gone back in time, or that a copy of this cluster runs. That closes the
-//! fence. The secondary has no such authority: its archive continues with a new snapshot.
+//! Another history means that the disks have gone back in time, or that a copy of this cluster runs. In the primary, that closes
+//! the fence. The secondary has no such authority, so the cluster keeps serving pulls (`secondary::conflict`).
 
-use super::{Archiver, seconds};
+use super::{Archiver, Destination, seconds};
 use crate::{
     metadata::MetadataStore as _,
     stores::archive::{
@@ -25,7 +25,7 @@ const COMPARED_MAX: usize = 8;
 /// Error for a secondary whose archive does not match the log.
 #[derive(Debug, thiserror::Error)]
 #[error("the archive in the second store has a log entry {0} that this cluster lacks")]
-struct OtherHistory(u64);
+pub(crate) struct OtherHistory(u64);
 
 /// The objects with log entries, by their last entry.
 #[derive(Default)]
@@ -56,9 +56,9 @@ impl Archiver {
         self.ensure_log_reaches(archive.end().await?.map_or(0, |end| end.index)).await?;
 
         let resumed = match self.resume(&archive).await {
-            Err(error) if is_damage(&error) || error.is::<OtherHistory>() => {
+            Err(error) if is_damage(&error) => {
                 warn!("{error:#}; the archive continues with a new snapshot");
-                self.metrics.holes.inc();
+                self.note_hole();
                 None
             }
             resumed => resumed?,
@@ -66,6 +66,14 @@ impl Archiver {
         let progress = resumed.unwrap_or_else(|| Progress::starting_after(self.raft.applied_index()));
         self.progress.send_replace(Some(Progress { generation, ..progress }));
         Ok(())
+    }
+
+    /// A store that has lost a part of the archive may have lost blobs, too. For the secondary, its session concludes that.
+    fn note_hole(&self) {
+        self.metrics.holes.inc();
+        if let Destination::Primary(stores) = &self.destination {
+            stores.note_archive_damage();
+        }
     }
 
     /// Leaves out all entries up to `index`. The archive continues with a new snapshot.
@@ -90,6 +98,7 @@ impl Archiver {
         } else if own_term.is_some_and(|term| term != snapshot.name.term) {
             return Err(self.diverged(end.index));
         }
+        snapshot.check_last_part().await?;
 
         // The last leader may have ended before it had archived the log up to its snapshot. Continue there, to leave no gap.
         let logged = listing.ranges.end(snapshot_before.point());
@@ -120,7 +129,7 @@ impl Archiver {
     }
 
     /// Checks that the archive still has its newest snapshot and the log after it. If not, a new snapshot is due. Must not run while
-    /// a snapshot is written.
+    /// the last part of a snapshot is written.
     pub(crate) async fn inspect(&self) -> anyhow::Result<()> {
         let Some(known) = self.progress().filter(|known| known.reach().is_some()) else { return Ok(()) };
         let archive = Archive::open(self.destination.store(), self.place.clone()).await?;
@@ -141,7 +150,7 @@ impl Archiver {
             self.destination.ensure_ours(&self.raft).await?;
             let store = self.destination.store().describe();
             warn!("objects of the archive are missing from {} in {store}: writing a new snapshot", self.place.prefix());
-            self.metrics.holes.inc();
+            self.note_hole();
             self.advance(|progress| progress.snapshot = None);
         }
         Ok(())

@@ -11,6 +11,7 @@ mod snapshots;
 
 pub(crate) use destination::Destination;
 pub(crate) use entries::IDLE;
+pub(crate) use inspect::OtherHistory;
 pub(super) use snapshots::Snapshots;
 
 use super::{format::Place, log, metrics::Metrics, progress::Progress};

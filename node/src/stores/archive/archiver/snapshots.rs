@@ -59,6 +59,10 @@ impl Archiver {
 
         // With its last part, a restore would use it. So its objects must be there first.
         self.destination.wait_for_limit(unfinished.name.index).await?;
+
+        // An inspection looks only at the log after the newest snapshot. So this one would hide a hole, and with it the only sign
+        // that the store has lost writes.
+        self.inspect().await?;
         let (name, bytes) = unfinished.finish(store).await?;
         if generation != self.destination.generation() {
             return Ok(None);

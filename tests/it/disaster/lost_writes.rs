@@ -1,0 +1,198 @@
+//! A first store that loses writes which it has acknowledged, alone or together with the disks.
+
+use super::*;
+use crate::accidents::archived;
+use flotilla_tests::relay::Line;
+use http::Method;
+use std::process::Command;
+
+/// The scrub would need hours to reach an object, as in a large registry.
+const SLOW_SCRUB: &str = "gc: {scrub: 1}\n";
+
+async fn is_healthy(node: &Node) -> bool {
+    ctl(node, "status --check").await.0 == 0
+}
+
+async fn wait_until_healthy(node: &Node) {
+    wait_for("a healthy cluster", LIMIT, || async { is_healthy(node).await.then_some(()) }).await;
+}
+
+/// Returns a function that removes all objects that are written from now on.
+fn checkpoint(bucket: &Bucket) -> impl Fn() {
+    let kept = bucket.content.objects();
+    move || _ = bucket.content.remove(|name| !kept.contains_key(name))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_layers_are_reported_with_and_without_a_restart() {
+    let bucket = Bucket::start().await;
+    let mut cluster = Cluster::builder().nodes(1).redirects().sections(SLOW_SCRUB).prepare().unwrap();
+    start_with(&mut cluster, &bucket.driver(), None).await;
+    push(&cluster.client(), "old", 1_000).await;
+
+    for (tag, length, restarts) in [("crash", 1_001, true), ("running", 1_002, false)] {
+        archived(&cluster.nodes[0]).await;
+        let lose_writes = checkpoint(&bucket);
+        let layer = push(&cluster.client(), tag, length).await;
+        archived(&cluster.nodes[0]).await;
+
+        if restarts {
+            cluster.nodes[0].kill();
+            lose_writes();
+            cluster.restart(0).await.unwrap();
+        } else {
+            lose_writes();
+        }
+
+        let node = &cluster.nodes[0];
+        let broken = says(node, "broken", &format!("team/app:{tag}")).await;
+        assert!(!broken.contains("team/app:old") && !is_healthy(node).await, "{broken}");
+        assert_eq!(node.client().send(Method::HEAD, &layer).await.unwrap().status, 404);
+
+        push(&node.client(), tag, length).await;
+        assert!(!ctl(node, "broken").await.1.contains("team/app"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_backup_does_not_block_a_start_and_is_replaced() {
+    let bucket = Bucket::start().await;
+    let mut cluster = Cluster::builder().nodes(1).prepare().unwrap();
+    start_with(&mut cluster, &bucket.driver(), None).await;
+    push(&cluster.client(), "v1", 1_000).await;
+    cluster.nodes[0].stop().await.unwrap();
+
+    let mut unreadable = bucket.content.objects();
+    unreadable.retain(|name, _| name.contains("/log/") || name.contains("/snapshot/"));
+    bucket.set_fault(move |asked| {
+        let path = percent_encoding::percent_decode_str(asked.uri().path()).decode_utf8_lossy();
+        let fails = asked.method() == Method::GET && unreadable.keys().any(|name| path.ends_with(name));
+        fails.then(|| gcs::error(500, "InternalError").map(full))
+    });
+
+    cluster.restart(0).await.unwrap();
+    assert_served(&cluster, &["v1"]).await;
+    let node = &cluster.nodes[0];
+    node.wait_log("the archive continues with a new snapshot").await;
+    wait_for("a drill", LIMIT, || async { (node.command("restore", &["--drill"]).await.0 == 0).then_some(()) }).await;
+}
+
+/// A machine with its metadata and its first store, which was restored from a snapshot. Only the second store has the tag `new`.
+struct RolledBack {
+    cluster: Cluster,
+    second: Bucket,
+}
+
+impl RolledBack {
+    async fn new(sections: &str) -> Self {
+        let second = Bucket::start().await;
+        let mut cluster = Cluster::builder().nodes(1).sections(sections).prepare().unwrap();
+        let first = folder(&cluster, "first");
+        start_with(&mut cluster, &directory(&first), Some(&second.driver())).await;
+        push(&cluster.client(), "old", 1_000).await;
+        copied(&cluster.nodes[0]).await;
+
+        cluster.nodes[0].stop().await.unwrap();
+        let folders = [first, cluster.nodes[0].data.clone()];
+        for folder in &folders {
+            let copy = Command::new("cp").arg("-a").arg(folder).arg(folder.with_extension("snapshot")).status();
+            assert!(copy.unwrap().success());
+        }
+
+        cluster.restart(0).await.unwrap();
+        push(&cluster.client(), "new", 1_001).await;
+        copied(&cluster.nodes[0]).await;
+        cluster.nodes[0].kill();
+        for folder in &folders {
+            fs::remove_dir_all(folder).unwrap();
+            fs::rename(folder.with_extension("snapshot"), folder).unwrap();
+        }
+        Self { cluster, second }
+    }
+
+    /// Starts the node without its second store, and pushes the tag `other`. Then the store returns.
+    async fn with_conflict() -> Self {
+        let mut site = Self::new("").await;
+        site.second.way.set(Line::Cut);
+        site.cluster.restart(0).await.unwrap();
+        push(&site.cluster.client(), "other", 1_002).await;
+        site.second.way.set(Line::FAST);
+
+        says(&site.cluster.nodes[0], "status", "the second store has changes that this cluster lacks").await;
+        site.assert_serves_only_pulls().await;
+        site
+    }
+
+    async fn assert_serves_only_pulls(&self) {
+        assert_served(&self.cluster, &["old", "other"]).await;
+        let upload = self.cluster.client().send(Method::POST, "/v2/team/app/blobs/uploads/").await.unwrap();
+        assert_eq!(upload.status, 503);
+    }
+
+    async fn run(&mut self, command: &str, arguments: &[&str]) -> (i32, String) {
+        self.cluster.nodes[0].stop().await.unwrap();
+        self.cluster.nodes[0].command(command, arguments).await
+    }
+
+    /// Starts the node, and waits until the first store alone has these tags.
+    async fn assert_continues_with(&mut self, tags: &[&str]) {
+        self.cluster.restart(0).await.unwrap();
+        assert_served(&self.cluster, tags).await;
+        push(&self.cluster.client(), "after", 1_003).await;
+
+        let node = &self.cluster.nodes[0];
+        archived(node).await;
+        let drill = || async { (node.command("restore", &["--drill", "--hash"]).await.0 == 0).then_some(()) };
+        wait_for("a drill of the first store", LIMIT, drill).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_start_takes_the_changes_that_only_the_second_store_has() {
+    let mut site = RolledBack::new(SLOW_SCRUB).await;
+    site.assert_continues_with(&["old", "new"]).await;
+    wait_until_healthy(&site.cluster.nodes[0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_automatic_restore_takes_the_newer_backup() {
+    let mut site = RolledBack::new("backup: {sync: true}\n").await;
+    site.cluster.wipe(0).unwrap();
+    site.assert_continues_with(&["old", "new"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_restore_command_takes_the_newer_backup() {
+    let mut site = RolledBack::new("").await;
+    let (code, page) = site.run("restore", &["--set-aside", "--force"]).await;
+    assert!(code == 0 && page.contains("the second store had later changes"), "{page}");
+    site.assert_continues_with(&["old", "new"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conflict_lasts_until_the_operator_keeps_the_disk() {
+    let mut site = RolledBack::with_conflict().await;
+
+    site.second.way.set(Line::Cut);
+    site.cluster.nodes[0].start().unwrap();
+    let node = &site.cluster.nodes[0];
+    wait_for("a ready node", LIMIT, || async { node.is_ready().await.then_some(()) }).await;
+    site.assert_serves_only_pulls().await;
+    site.second.way.set(Line::FAST);
+
+    let (code, page) = site.run("recover", &["--accept-loss", "--ignore-archive", "--force"]).await;
+    assert_eq!(code, 0, "{page}");
+    site.assert_continues_with(&["old", "other"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_conflict_ends_when_the_operator_restores_the_second_store() {
+    let mut site = RolledBack::with_conflict().await;
+
+    let (code, page) = site.run("restore", &["--set-aside", "--force"]).await;
+    assert!(code != 0 && page.contains("different histories"), "{page}");
+
+    let (code, page) = site.run("restore", &["--second", "--set-aside", "--force"]).await;
+    assert_eq!(code, 0, "{page}");
+    site.assert_continues_with(&["old", "new"]).await;
+}

@@ -1,8 +1,16 @@
-//! A power cut under Garage, with the durability settings of `deploy/compose/setup.sh`.
+//! A power cut under Garage, with the durability settings of `deploy/compose/setup.sh` and with its defaults.
 
 use super::DEPLOY;
+use crate::clients::check_tag;
 use anyhow::Result;
-use flotilla_tests::{garage::Garage, process::run};
+use flotilla_tests::{
+    cluster::{Cluster, Node, Storage},
+    dockerd::{Dockerd, clis},
+    garage::Garage,
+    http::Noise,
+    process::run,
+    wait_in_time,
+};
 use std::{fs, path::PathBuf, process::Command, time::Duration};
 use tempfile::TempDir;
 
@@ -105,4 +113,64 @@ async fn the_shipped_settings_keep_the_objects_that_sqlite_loses() {
         lost_with_sqlite += lost_objects(&with_sqlite, count).await.len();
     }
     assert!(lost_with_sqlite > 0, "the simulated power cut discards nothing");
+}
+
+/// Imports an image with one layer of its own.
+async fn import_image(dockerd: &Dockerd, name: &str, seed: u64) {
+    let folder = TempDir::new().unwrap();
+    let mut noise = Noise::new(seed, 300_000);
+    let content: Vec<u8> = std::iter::from_fn(|| noise.take()).flatten().collect();
+    fs::write(folder.path().join("file"), content).unwrap();
+    run(Command::new("tar").args(["-cf", "layer.tar", "file"]).current_dir(folder.path()), LIMIT).await.unwrap();
+
+    let tar = folder.path().join("layer.tar");
+    dockerd.docker(&clis()[0].0, &["import", tar.to_str().unwrap(), name]).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root, docker, garage, mkfs.ext4"]
+async fn with_garages_defaults_the_lost_images_are_named_and_docker_repairs_them() {
+    let disk = Disk::mount().await;
+    let mut garage = Garage::start_on(&disk.path(), "").await.unwrap();
+    let storage = Storage::garage(&garage).await.unwrap();
+    let settings = "gc: {scrub: 1}\nblobcache: {disk: 'off', memory: 'off'}\n";
+    let mut cluster = Cluster::builder().storage(storage).sections(settings).start().await.unwrap();
+
+    let dockerd = Dockerd::start().await.unwrap();
+    let registry = cluster.nodes[0].http.clone();
+    let name = |tag: &str| format!("{registry}/team/app:{tag}");
+    let push = async |tag: &str| dockerd.docker(&clis()[0].0, &["push", &name(tag)]).await.unwrap();
+    let tags = ["synced", "v1", "v2", "v3"];
+    for (seed, tag) in (1..).zip(tags) {
+        import_image(&dockerd, &name(tag), seed).await;
+    }
+
+    push(tags[0]).await;
+    disk.sh("sync -f mount").await;
+    for tag in &tags[1..] {
+        push(tag).await;
+    }
+
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    garage.process().kill();
+    disk.cut_power().await;
+    garage.restart().await.unwrap();
+    cluster.nodes.iter_mut().for_each(|node| node.start().unwrap());
+
+    // No pull may help to find the damage.
+    let node = &cluster.nodes[0];
+    let status = wait_in_time("the names of the lost images", Duration::from_secs(60), || async {
+        let status = String::from_utf8(node.operate(&["status"], LIMIT).await.ok()?.stdout).ok()?;
+        tags[1..].iter().all(|tag| status.contains(&format!("team/app:{tag}"))).then_some(status)
+    })
+    .await;
+    assert!(!status.contains("team/app:synced"), "{status}");
+
+    cluster.wait_ready().await;
+    for tag in tags {
+        push(tag).await;
+        check_tag("team/app", tag, &cluster.addresses()).await.unwrap();
+    }
+    cluster.nodes[0].wait_healthy().await;
+    dockerd.stop().await.unwrap();
 }

@@ -5,8 +5,20 @@ use crate::{
     output::{self, count, duration, line, lines, size},
 };
 use clap::Args;
-use flotilla_proto::admin::{Member, Status, ask::GetStatus};
-use std::process::ExitCode;
+use flotilla_proto::admin::{
+    Member, Status,
+    ask::GetStatus,
+    stores::{BrokenImage, ListBrokenImages},
+};
+use std::{process::ExitCode, time::Duration};
+use tokio::time::timeout;
+
+/// Source of the problem about missing or damaged blobs.
+const DAMAGED_BLOBS: &str = "blobs";
+/// Largest number of broken images that are named.
+const BROKEN_IMAGES_MAX: usize = 10;
+/// Longest wait for their names.
+const BROKEN_IMAGES_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Show the state of a node and its cluster
 #[derive(Args)]
@@ -24,17 +36,31 @@ pub(crate) struct Arguments {
 
 pub(crate) async fn run(node: &Node, Arguments { hash, check }: Arguments) -> anyhow::Result<ExitCode> {
     let answer = node.open()?.ask(GetStatus { hash }).await?;
-    node.show(&answer, status)?;
+    let has_damage = answer.problems.iter().any(|problem| problem.source == DAMAGED_BLOBS);
+    let broken =
+        if has_damage && !node.json { first_broken_images(node).await.unwrap_or_default() } else { Vec::new() };
+
+    node.show(&answer, |answer| status(answer, &broken))?;
     Ok(if check && answer.problem.is_some() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// The names of some broken images. The status is still worth printing if this fails, for example without a leader.
+async fn first_broken_images(node: &Node) -> anyhow::Result<Vec<String>> {
+    let page = timeout(BROKEN_IMAGES_TIMEOUT, node.open()?.ask(ListBrokenImages::default())).await??;
+    Ok(page.images.iter().flat_map(BrokenImage::names).take(BROKEN_IMAGES_MAX).collect())
+}
+
 /// Prints a status: first the problems, then the node, and the members as a table.
-fn status(status: &Status) -> anyhow::Result<()> {
+fn status(status: &Status, broken_images: &[String]) -> anyhow::Result<()> {
     for problem in &status.problems {
         line(&format!("problem: {}", problem.text))?;
         let mut facts = vec![problem.severity.as_str().to_owned(), problem.source.clone()];
         facts.extend(problem.nodes.iter().map(|id| format!("node {id}")));
         line(&format!("  {} · next: {}", facts.join(" · "), problem.next_step))?;
+
+        if problem.source == DAMAGED_BLOBS && !broken_images.is_empty() {
+            line(&format!("  broken images include: {}", broken_images.join(", ")))?;
+        }
     }
     match &status.problem {
         Some(_) if !status.problems.is_empty() => {}

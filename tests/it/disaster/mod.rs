@@ -9,6 +9,7 @@ mod merges;
 mod missed_switch;
 mod moves;
 mod overlaps;
+mod random;
 mod restores;
 mod table;
 

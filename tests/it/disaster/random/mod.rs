@@ -1,0 +1,171 @@
+//! Random histories of pushes, deletes and accidents on real nodes and mock buckets, checked against three promises:
+//!
+//! 1. After detection has settled, `healthy` means that each acknowledged image can be pulled, and that the drill of each store
+//!    passes.
+//! 2. Following the advice of `status` leads back to `healthy`.
+//! 3. What a surviving copy holds is served, or reported as lost.
+//!
+//! The operator only starts nodes, pushes the images that `broken` lists, and resumes garbage collection. After damage to a single
+//! layer, it also runs `verify --hash`. `status` has no machine-readable advice for anything else, so `history::Model` rejects
+//! histories that need `store switch`, `store take`, `recover` or `restore`: a lost store, a lost quorum, or conflicting
+//! histories. The `table` covers lost stores and quorums. The model also rejects damage that nothing looks for, such as an
+//! unreadable blob in the second store alone.
+//!
+//! To add an accident, give it a variant and a rule in `history`, a weight in `generate`, and an effect in `accidents`.
+//! `docs/testing.md` describes the variables that choose seeds.
+
+mod accidents;
+mod client;
+mod generate;
+mod history;
+mod operator;
+mod oracle;
+mod shrink;
+mod site;
+
+use super::LIMIT;
+use crate::churn::number;
+use client::Pushed;
+use flotilla_tests::wait_for;
+use futures_util::{FutureExt as _, StreamExt as _, stream};
+use history::{Accident, History, Step};
+use oracle::{Promise, Violation};
+use site::Site;
+use std::{
+    panic::AssertUnwindSafe,
+    time::{Duration, Instant},
+};
+
+/// Number of histories that run at the same time. They mostly wait.
+const AT_ONCE: usize = 8;
+/// Time for which a restart waits for a node. During an accident, the node may never get ready.
+const RESTART_LIMIT: Duration = Duration::from_secs(20);
+
+/// The seeds that CI runs, each with the accidents for which it was chosen.
+const FIXED_SEEDS: &[(u64, &[&str])] = &[
+    (4, &["has_second_store: true", "RollBackMachines"]),
+    (14, &["has_second_store: false", "RollBackStore(First)"]),
+    (26, &["has_second_store: true", "LoseAllDisks", "RollBackStore(First)"]),
+    (39, &["nodes: 3, has_second_store: true", "RollBackMachines"]),
+    (102, &["All, Vanishes", "LoseDisk(Leader)"]),
+    (177, &["In(First), ReadFails", "Outage(First, Refuses)"]),
+    (182, &["CrashAll", "First, NewestLog, ReadFails"]),
+];
+
+struct Failure {
+    /// The history up to the step that failed.
+    history: History,
+    /// `None` if the test has panicked, and so has printed the reason.
+    promise: Option<Promise>,
+    evidence: String,
+}
+
+async fn run(history: &History) -> Result<(), Failure> {
+    let mut steps_begun = 0;
+    let play = async {
+        let mut site = Site::start(history).await;
+        for step in &history.steps {
+            steps_begun += 1;
+            if let Err(violation) = take_step(&mut site, *step).await {
+                return Err(Violation {
+                    evidence: format!("{}\n{}", violation.evidence, site.log_tails()),
+                    ..violation
+                });
+            }
+        }
+        Ok(())
+    };
+    let outcome = AssertUnwindSafe(Box::pin(play)).catch_unwind().await;
+
+    let history = History { topology: history.topology, steps: history.steps[..steps_begun].to_vec() };
+    match outcome {
+        Ok(Ok(())) => Ok(()),
+        Ok(Err(Violation { promise, evidence })) => Err(Failure { history, promise: Some(promise), evidence }),
+        Err(_) => Err(Failure { history, promise: None, evidence: String::new() }),
+    }
+}
+
+async fn take_step(site: &mut Site, step: Step) -> Result<(), Violation> {
+    match step {
+        Step::Push(image) if site.accidents.is_empty() => _ = site.push(image).await.unwrap(),
+        Step::Push(image) => {
+            // During an accident, a push may fail.
+            let has_uploaded = site.push(image).await.is_ok_and(|pushed| pushed == Pushed::AllBytes);
+            if has_uploaded && !site.has_outage() {
+                oracle::check_upload_is_served(site, image).await?;
+            }
+        }
+        Step::Delete(image) => _ = site.delete(image).await,
+        Step::DeleteAndCollect(image) => site.delete_and_collect(image).await,
+        Step::Snapshot => site.take_snapshot().await,
+        Step::Accident(accident) => {
+            site.suffer(accident).await;
+            if matches!(accident, Accident::Outage(..)) {
+                oracle::check_outage_is_reported(site).await?;
+            }
+        }
+        Step::Restart => {
+            site.start_stopped_nodes();
+            let node = site.node();
+            let is_ready = wait_for("a restart", LIMIT, || async { node.is_ready().await.then_some(()) });
+            let _may_stay_unready = tokio::time::timeout(RESTART_LIMIT, is_ready).await;
+        }
+        Step::Recover => {
+            site.end_outages();
+            oracle::check_recovery(site).await?;
+            site.accidents.clear();
+        }
+    }
+    Ok(())
+}
+
+fn seeds() -> Vec<u64> {
+    if let Ok(seeds) = std::env::var("FLOTILLA_RANDOM_SEED") {
+        return seeds.split(',').map(|seed| seed.parse().unwrap()).collect();
+    }
+    match number("FLOTILLA_RANDOM_SEEDS") {
+        Some(count) => (1..=count).collect(),
+        None => FIXED_SEEDS.iter().map(|(seed, _)| *seed).collect(),
+    }
+}
+
+async fn check_seed(seed: u64) -> Option<(u64, Failure)> {
+    let start = Instant::now();
+    let outcome = run(&generate::history(seed)).await;
+    let seconds = start.elapsed().as_secs();
+
+    let Err(failure) = outcome else {
+        println!("seed {seed} passed after {seconds} s");
+        return None;
+    };
+    let reason = failure.promise.map_or("the test panicked".to_owned(), |promise| format!("{promise:?} is violated"));
+    println!("seed {seed} FAILED after {seconds} s: {reason}\n{}{}", failure.history, failure.evidence);
+    Some((seed, failure))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_promises_hold_in_each_history() {
+    let results: Vec<_> = stream::iter(seeds()).map(check_seed).buffer_unordered(AT_ONCE).collect().await;
+    let failures = Vec::from_iter(results.into_iter().flatten());
+    let Some((seed, shortest)) = failures.iter().min_by_key(|(_, failure)| failure.history.steps.len()) else { return };
+
+    // Each attempt that fails takes a minute or more, so only one history is shrunk, and only on request.
+    let budget = number("FLOTILLA_RANDOM_SHRINK").filter(|_| shortest.promise.is_some()).unwrap_or(0);
+    let fails = async |history: History| run(&history).await.is_err_and(|failure| failure.promise == shortest.promise);
+    let shrunk = shrink::shrink(shortest.history.clone(), budget as usize, fails).await;
+
+    let seeds = Vec::from_iter(failures.iter().map(|(seed, _)| seed));
+    panic!(
+        "these seeds failed: {seeds:?}\nseed {seed}, after up to {budget} attempts to shrink it:\n{shrunk}\
+         to replay and shrink it: FLOTILLA_RANDOM_SEED={seed} FLOTILLA_RANDOM_SHRINK=60 tests/run.sh it disaster::random"
+    );
+}
+
+/// A change of the generator or of `rand` gives each seed another history.
+#[test]
+fn the_fixed_seeds_have_the_accidents_for_which_they_were_chosen() {
+    for (seed, accidents) in FIXED_SEEDS {
+        let history = generate::history(*seed).to_string();
+        assert!(accidents.iter().all(|accident| history.contains(accident)), "replace seed {seed}:\n{history}");
+    }
+}

@@ -1,10 +1,11 @@
-//! The merge of a blob that came in chunks, with two stores: during a pull through a stateless node, and with `kill -9`.
+//! Blobs that come in chunks and their merge, with two stores: during a pull through a stateless node, with `kill -9`, and while a
+//! large object is on its way to the second store.
 
 use super::*;
 use crate::{accidents::archived, garage, on_garage, stateless::push_in_chunks};
 use bytes::Bytes;
 use flotilla_tests::{
-    http::path_of,
+    http::{path_of, with_digest},
     mock::{Asked, forward},
     stateless::Stateless,
 };
@@ -192,4 +193,117 @@ async fn a_merge_that_is_killed_at_any_step_loses_and_leaks_nothing() {
     })
     .await;
     cluster.nodes[0].ask(&["verify", "--hash"]).await;
+}
+
+/// A node whose second store stalls the writes of objects with [`MERGED_BYTES`].
+struct SlowCopy {
+    cluster: Cluster,
+    second: Bucket,
+    /// Number of such writes that have begun.
+    writes: watch::Sender<usize>,
+    /// Writes with a number up to this one stall.
+    stalls_up_to: watch::Sender<usize>,
+    _first: Bucket,
+    _proxy: Mock,
+}
+
+impl SlowCopy {
+    async fn start() -> Self {
+        let first = Bucket::start().await;
+        let second = Bucket::start().await;
+        let writes = watch::Sender::new(0);
+        let stalls_up_to = watch::Sender::new(usize::MAX);
+
+        let answer = {
+            let address = second.server.address.clone();
+            let writes = writes.clone();
+            let stalls_up_to = stalls_up_to.clone();
+            move |asked: Asked| {
+                let number = (asked.body().len() == MERGED_BYTES).then(|| {
+                    writes.send_modify(|writes| *writes += 1);
+                    *writes.borrow()
+                });
+                let mut stalls_up_to = stalls_up_to.subscribe();
+                let request = forward(address.clone(), asked);
+                async move {
+                    if let Some(number) = number {
+                        _ = stalls_up_to.wait_for(|last| number > *last).await;
+                    }
+                    request.await
+                }
+            }
+        };
+        let proxy = Mock::start(answer).await.unwrap();
+        let mut driver = second.driver_with_root("/second");
+        driver["gcs"]["credentials"] = gcs::Gcs::key(&proxy.address);
+
+        let mut cluster = Cluster::builder().nodes(1).redirects().prepare().unwrap();
+        start_with(&mut cluster, &first.driver_with_root("/first"), Some(&driver)).await;
+        cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+        Self { cluster, second, writes, stalls_up_to, _first: first, _proxy: proxy }
+    }
+
+    async fn wait_for_writes(&self, count: usize) {
+        wait_for("a stalled write", LIMIT, || ready((*self.writes.borrow() >= count).then_some(()))).await;
+    }
+
+    /// Fails unless the latest restore point of the second store has this many blobs, and all their bytes.
+    async fn assert_restorable(&self, blobs: usize) {
+        let (code, page) = self.cluster.nodes[0].command("restore", &["--second", "--drill", "--hash"]).await;
+        assert!(code == 0 && page.contains(&format!("{blobs} blobs")), "{page}");
+    }
+}
+
+#[tokio::test]
+async fn the_object_of_a_merge_does_not_hold_up_the_copy() {
+    let site = SlowCopy::start().await;
+    let node = &site.cluster.nodes[0];
+    let path = push_in_chunks(&node.client(), &Bytes::from(vec![1; MERGED_BYTES]), MERGED_BYTES / 3).await;
+    site.wait_for_writes(1).await;
+
+    push(&node.client(), "v1", 1_001).await;
+    copied(node).await;
+    assert!(!site.second.has_object_of(MERGED_BYTES as u64));
+    site.assert_restorable(3).await;
+
+    site.stalls_up_to.send_replace(0);
+    wait_for_redirect(node, &path).await;
+    copied(node).await;
+    site.assert_restorable(3).await;
+}
+
+#[tokio::test]
+async fn a_commit_is_not_archived_before_a_chunk_that_the_former_leader_left_behind() {
+    let mut site = SlowCopy::start().await;
+    let client = site.cluster.client();
+    let layer = Bytes::from(vec![1; MERGED_BYTES]);
+    let upload = client.open_upload("team/app").await.unwrap();
+    let answer = client.send_body(Method::PATCH, &upload, &[], full(layer.clone())).await.unwrap();
+    let upload = path_of(answer.expect(202).unwrap().header("location"));
+    site.wait_for_writes(1).await;
+
+    // The archive passes the chunk, so the next leader does not find it in the log.
+    push(&client, "v1", 1_001).await;
+    copied(&site.cluster.nodes[0]).await;
+    site.cluster.nodes[0].kill();
+    site.cluster.restart(0).await.unwrap();
+    site.wait_for_writes(2).await;
+
+    let node = &site.cluster.nodes[0];
+    let client = node.client();
+    client.send(Method::PUT, &with_digest(&upload, &digest_of(&layer))).await.unwrap().expect(201).unwrap();
+
+    // Later objects are copied, but the archive stays before the commit.
+    push(&client, "v2", 1_002).await;
+    wait_for("the later layer", LIMIT, || ready(site.second.has_object_of(1_002).then_some(()))).await;
+    wait_for("a lag", LIMIT, || async {
+        (stores(node).await["second"]["lag_ms"].as_u64() > Some(2_500)).then_some(())
+    })
+    .await;
+    site.assert_restorable(2).await;
+    assert_eq!(*site.writes.borrow(), 2, "the commit must not start another copy of the chunk");
+
+    site.stalls_up_to.send_replace(1);
+    copied(node).await;
+    site.assert_restorable(5).await;
 }

@@ -10,6 +10,7 @@
 //! and the copier brings them to the new one. A new primary is marked as unchecked until the leader has looked for all
 //! objects. After a loss, no manifest is accepted until the leader knows which blobs are in neither store.
 
+mod backlog;
 mod claim;
 mod commands;
 mod conflict;

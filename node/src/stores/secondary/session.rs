@@ -1,7 +1,7 @@
 //! The leader's work on a secondary store that it has claimed. A session ends with a switch, or when the copy can no longer be
 //! continued. The next one then compares all objects, and begins the archive with a new snapshot.
 
-use super::{NEEDS_LEVEL, SecondaryStore, claim::Claimed, copier::Copier, upkeep};
+use super::{NEEDS_LEVEL, SecondaryStore, backlog::Backlog, claim::Claimed, copier::Copier, upkeep};
 use crate::{
     config,
     metadata::MetadataStore as _,
@@ -40,7 +40,9 @@ pub(super) struct Session<'a> {
     pub(super) pair: Pair,
     pub(super) settings: &'a config::SecondStore,
     pub(super) claim: Claim,
-    /// Index of the last log entry whose objects are copied. The copier raises it, and the archiver follows.
+    /// The objects that the copier still has to bring. Change it with [`Session::change_backlog`].
+    pub(super) backlog: watch::Sender<Backlog>,
+    /// Index of the last log entry whose blobs are copied. It follows the backlog, and the archiver follows it.
     pub(super) copied: watch::Sender<u64>,
     archiver: Arc<Archiver>,
     /// True if the store had all objects that its archive names when the session began.
@@ -74,7 +76,7 @@ impl<'a> Session<'a> {
         archiver.find_end().await?;
 
         *node.archiver.lock() = Arc::downgrade(&archiver);
-        Ok(Self { node, pair, settings, claim, copied, archiver, was_whole })
+        Ok(Self { node, pair, settings, claim, backlog: watch::Sender::default(), copied, archiver, was_whole })
     }
 
     /// Only succeeds when it has made the store the primary.
@@ -94,7 +96,7 @@ impl<'a> Session<'a> {
         let mut copier = Copier::new(self)?;
         let resumed_at = self.archiver.reach().filter(|_| self.was_whole);
         match resumed_at {
-            Some(index) => _ = self.copied.send_replace(index),
+            Some(index) => self.change_backlog(|backlog| *backlog = Backlog::after(index)),
             // In a full store, only the expiry can make room for the copy.
             None => tokio::select! {
                 copied = self.make_first_copy(&mut copier) => copied?,
@@ -124,7 +126,8 @@ impl<'a> Session<'a> {
         info!("copying all blobs to {store}");
 
         // An object that is recorded during the comparison is named by a later entry than this one.
-        self.copied.send_replace(self.node.raft.applied_index());
+        let applied = self.node.raft.applied_index();
+        self.change_backlog(|backlog| *backlog = Backlog::after(applied));
         self.fill().await?;
         ensure!(copier.catch_up().await, TOO_FAR_BEHIND);
 
@@ -175,13 +178,22 @@ impl<'a> Session<'a> {
             self.node.raft.wait_until(|cluster| cluster.is_switch_wanted && cluster.copy_id == our_copy).await;
 
             // Catch up first, so that the clients are held only for the last few entries.
-            self.archiver.flush().await?;
+            self.flush().await?;
 
             let held = primary_archiver.map(Archiver::hold);
-            timeout(HOLD_MAX, self.archiver.flush()).await.context("it has not caught up in time for a switch")??;
+            timeout(HOLD_MAX, self.flush()).await.context("it has not caught up in time for a switch")??;
             anyhow::Ok(held)
         };
         retry!(self.node.tasks.copy, attempt())
+    }
+
+    /// Waits until the store has all that is committed now. That includes the chunks of open uploads, which continue after a switch.
+    async fn flush(&self) -> anyhow::Result<()> {
+        self.node.raft.catch_up().await?;
+        let applied = self.node.raft.applied_index();
+
+        self.wait_for_backlog(|backlog| backlog.is_drained_to(applied)).await;
+        self.archiver.flush().await
     }
 
     async fn switch(&self) -> anyhow::Result<()> {

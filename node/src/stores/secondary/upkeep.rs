@@ -1,10 +1,14 @@
 //! Compares the secondary store with the state: for the first copy, for each new leader, and then regularly.
 
-use super::{expiry, session::Session};
+use super::{
+    backlog::{Need, Wanted},
+    expiry,
+    session::Session,
+};
 use crate::{
     blobstore::Key,
     config,
-    metadata::{MetadataStore as _, query::LiveObject},
+    metadata::{MetadataStore as _, View, query::LiveObject},
     rate::Rate,
     stores::{
         repair::{Losses, comparison::Comparison, run_all, transfer},
@@ -124,11 +128,21 @@ impl Session<'_> {
         Ok(true)
     }
 
-    /// Waits until the copier has caught up, and returns the objects that it has not brought. Two copies of one object at the
-    /// same time would double the traffic after an outage, and abort each other's uploads.
+    /// Returns the objects that are not the copier's job, and that the store still lacks. Two copies of one object at the same time
+    /// would double the traffic after an outage, and abort each other's uploads.
     async fn still_missing(&self, objects: Vec<LiveObject>) -> anyhow::Result<Vec<LiveObject>> {
+        // In this order, the copier has read the commit of each object that is not among the chunks.
+        let (chunks, mut objects) = split_off_open_uploads(objects, &self.node.raft.view()?)?;
         let applied = self.node.raft.applied_index();
-        self.copied.subscribe().wait_for(|copied| *copied >= applied).await?;
+        self.wait_for_backlog(|backlog| backlog.read() >= applied && backlog.has_room()).await;
+
+        // A former leader may have left chunks behind. The copier gets them, because their commit can come at any time.
+        self.change_backlog(|backlog| {
+            for LiveObject { segment, .. } in chunks {
+                backlog.add(Wanted { segment, need: Need::Upload { index: applied }, may_be_copied: true });
+            }
+        });
+        objects.retain(|object| self.backlog.borrow().need_of(&object.segment.key).is_none());
 
         let check = |object: LiveObject| async move {
             let length = self.pair.secondary.length(&transfer::key_of(&object.segment)?).await?;
@@ -137,4 +151,18 @@ impl Session<'_> {
         let checked = run_all(transfer::COPIES, objects.into_iter().map(check).collect()).await?;
         Ok(checked.into_iter().flatten().collect())
     }
+}
+
+/// Returns the chunks of open uploads, and the other objects.
+fn split_off_open_uploads(objects: Vec<LiveObject>, view: &View) -> anyhow::Result<(Vec<LiveObject>, Vec<LiveObject>)> {
+    let mut chunks = Vec::new();
+    let mut others = Vec::new();
+    for object in objects {
+        // The segment list of an upload has the id of its session.
+        match object.list.as_ref().try_into() {
+            Ok(id) if view.session(id)?.is_some() => chunks.push(object),
+            _ => others.push(object),
+        }
+    }
+    Ok((chunks, others))
 }

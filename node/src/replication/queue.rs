@@ -34,6 +34,9 @@ struct Entry {
     due: Instant,
     /// True if an attempt has found a deletion that must wait for the limit.
     is_limited: bool,
+    /// True for a deletion that may be obsolete: the source may have the item again, or the target may have lost it. It gets one
+    /// attempt even while deletions are stopped. That attempt reads both sides, and defers the deletion again if it is still due.
+    needs_recheck: bool,
 }
 
 /// One attempt of a job.
@@ -45,7 +48,11 @@ pub(super) struct Attempt {
 
 impl Entry {
     fn new(task: wire::Task, revision: u64) -> Self {
-        Self { task, revision, failures: 0, due: Instant::now(), is_limited: false }
+        Self { task, revision, failures: 0, due: Instant::now(), is_limited: false, needs_recheck: false }
+    }
+
+    fn is_waiting_deletion(&self) -> bool {
+        self.task.state() == TaskState::Waiting && self.task.deleted_wall.is_some()
     }
 }
 
@@ -57,7 +64,11 @@ pub(super) fn counts_as_deletion(job: &Job, task: &wire::Task) -> bool {
 impl Queue {
     pub(super) fn of(stored: Vec<wire::TaskChange>) -> Self {
         let entry = |stored: wire::TaskChange| Some((Job::of(&stored)?, Entry::new(stored.task?, 0)));
-        Self { tasks: stored.into_iter().filter_map(entry).collect(), ..Self::default() }
+        let mut queue = Self { tasks: stored.into_iter().filter_map(entry).collect(), ..Self::default() };
+
+        // The rechecks that the former leader had planned are not stored.
+        queue.recheck_all_deletions();
+        queue
     }
 
     pub(super) fn len(&self) -> usize {
@@ -74,9 +85,32 @@ impl Queue {
 
     /// The held and reported items of a repository.
     pub(super) fn settled_in(&self, repository: &RepositoryName) -> Vec<Job> {
+        self.items_in(repository, |entry| entry.task.state() != TaskState::Waiting)
+    }
+
+    /// The items of a repository that wait to be deleted.
+    pub(super) fn deletions_in(&self, repository: &RepositoryName) -> Vec<Job> {
+        self.items_in(repository, Entry::is_waiting_deletion)
+    }
+
+    fn items_in(&self, repository: &RepositoryName, is_wanted: impl Fn(&Entry) -> bool) -> Vec<Job> {
         let first = Job::Sync(repository.clone(), Reference::Tag("0".parse().expect("the tag before all others")));
         let own = self.tasks.range(first..).take_while(|(job, _)| job.repository() == Some(repository));
-        own.filter(|(_, entry)| entry.task.state() != TaskState::Waiting).map(|(job, _)| job.clone()).collect()
+        own.filter(|(_, entry)| is_wanted(entry)).map(|(job, _)| job.clone()).collect()
+    }
+
+    /// Lets an attempt find out if a deletion is still due, even while deletions are stopped.
+    pub(super) fn recheck_deletion(&mut self, job: &Job) {
+        let Some(entry) = self.tasks.get_mut(job).filter(|entry| entry.is_waiting_deletion()) else { return };
+        entry.needs_recheck = true;
+
+        // An attempt that is running may have read both sides too early.
+        self.revisions += 1;
+        entry.revision = self.revisions;
+    }
+
+    pub(super) fn recheck_all_deletions(&mut self) {
+        self.tasks.values_mut().for_each(|entry| entry.needs_recheck = entry.is_waiting_deletion());
     }
 
     /// Adds a reason for a job. False if there is no room.
@@ -130,16 +164,18 @@ impl Queue {
         self.tasks.values_mut().for_each(|entry| entry.due = Instant::now());
     }
 
-    /// The next job that `may_begin`. Changes go before the results of comparisons, and both before failures.
+    /// The next job that `may_begin`. Changes go before rechecks and the results of comparisons, and all before failures.
     pub(super) fn next(&self, stops_deletes: bool, may_begin: impl Fn(&Job) -> bool) -> Option<Attempt> {
         let now = Instant::now();
         let is_stopped = |job, entry: &Entry| {
             stops_deletes && !entry.task.confirmed && (entry.is_limited || counts_as_deletion(job, &entry.task))
         };
         let ready = self.tasks.iter().filter(|(job, entry)| {
-            entry.task.state() == TaskState::Waiting && entry.due <= now && !is_stopped(job, entry) && may_begin(job)
+            let is_allowed = entry.needs_recheck || !is_stopped(job, entry);
+            entry.task.state() == TaskState::Waiting && entry.due <= now && is_allowed && may_begin(job)
         });
-        let (job, entry) = ready.min_by_key(|(_, entry)| (entry.failures > 0, entry.task.bulk, entry.due))?;
+        let is_bulk = |entry: &Entry| entry.task.bulk || stops_deletes && entry.needs_recheck;
+        let (job, entry) = ready.min_by_key(|(_, entry)| (entry.failures > 0, is_bulk(entry), entry.due))?;
         Some(Attempt { job: job.clone(), task: entry.task.clone(), revision: entry.revision })
     }
 
@@ -177,6 +213,7 @@ impl Queue {
                 ..Default::default()
             };
             entry.is_limited = true;
+            entry.needs_recheck = false;
         }
     }
 
@@ -261,6 +298,26 @@ mod tests {
         }
         let stored = Queue::of(queue.take_changes());
         assert_eq!((stored.summary(), stored.summary().failing), (queue.summary(), 1));
+    }
+
+    #[test]
+    fn a_stopped_deletion_gets_one_attempt_for_each_recheck_and_each_new_leader() {
+        let mut queue = Queue::default();
+        queue.add(job("deleted"), wire::Task { deleted_wall: Some(1), ..Default::default() });
+        assert!(queue.next(true, |_| true).is_none());
+
+        queue.recheck_deletion(&job("deleted"));
+        let overtaken = queue.next(true, |_| true).unwrap();
+        queue.recheck_deletion(&job("deleted"));
+        queue.defer_deletion(&overtaken, 1);
+
+        let attempt = queue.next(true, |_| true).unwrap();
+        assert_eq!((attempt.task.deleted_wall, attempt.task.confirmed), (Some(1), false));
+        queue.defer_deletion(&attempt, 1);
+        assert!(queue.next(true, |_| true).is_none());
+
+        let of_next_leader = Queue::of(queue.take_changes());
+        assert_eq!(of_next_leader.next(true, |_| true).unwrap().job, job("deleted"));
     }
 
     #[test]

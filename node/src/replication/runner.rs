@@ -11,7 +11,7 @@ mod intake;
 use super::{
     Leads,
     compare::Differences,
-    decision::{FREE_DELETES, is_too_many},
+    decision::{FREE_DELETES, SURPLUS, is_too_many},
     job::Job,
     link::{Course, Link},
     local,
@@ -320,9 +320,15 @@ impl<'a> RuleRun<'a> {
 
     fn take_differences(&mut self, repository: &RepositoryName, differences: Differences) {
         let mut outdated: HashSet<Job> = self.queue.settled_in(repository).into_iter().collect();
+        let mut doubtful_deletions: HashSet<Job> = self.queue.deletions_in(repository).into_iter().collect();
         for (reference, task) in differences {
             let job = Job::Sync(repository.clone(), reference);
             outdated.remove(&job);
+            let is_only_at_target = task.deleted_wall.is_some() || task.reason == SURPLUS;
+            if is_only_at_target {
+                doubtful_deletions.remove(&job);
+            }
+
             if task.state() != TaskState::Held {
                 self.add(job, task);
             } else if self.queue.get(&job).is_none_or(|known| known.reason != task.reason) {
@@ -331,6 +337,9 @@ impl<'a> RuleRun<'a> {
             }
         }
         outdated.iter().for_each(|job| self.queue.remove(job));
+
+        // These cannot simply be dropped: the comparison may have read the source before the deletion.
+        doubtful_deletions.iter().for_each(|job| self.queue.recheck_deletion(job));
     }
 
     /// Stores the changes of the tasks, and with the last of them the cursor.

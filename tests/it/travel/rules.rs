@@ -87,6 +87,12 @@ async fn many_deletions_wait_for_a_person_and_surplus_tags_are_only_reported() {
     until_same((&source, "other"), (&target, "other")).await;
     assert_eq!(tags(&target, "doomed").await.unwrap().len(), 8);
 
+    // An undelete withdraws the deletions.
+    node.ask(&["repository", "undelete", "doomed"]).await;
+    assert_eq!(until_idle(node).await["stopped_deletes"], 0);
+    node.ask(&["repository", "delete", "doomed"]).await;
+    until_rule(node, "stopped deletions", |rule| rule["stopped_deletes"] == 8).await;
+
     node.ask(&["replication", "run", "west", "--delete"]).await;
     let rule = until_idle(node).await;
     assert_eq!(

@@ -141,9 +141,35 @@ async fn the_next_owner_finds_no_image_of_a_deleted_namespace_at_the_standby() {
     until_names(&west.client(), "pay/r0", &["new"]).await;
     until_names(&west.client(), "pay/r1", &["old"]).await;
 
-    // So many deletes need a confirmation at the home.
-    east.nodes[0].ask(&["replication", "run", "west", "--delete"]).await;
+    // The standby has followed the deletion by itself, so nothing is left to confirm at the home.
     assert_eq!(until_idle(&east.nodes[0]).await["held"], 0);
+}
+
+#[tokio::test]
+async fn an_undeleted_namespace_returns_to_the_standby() {
+    let dir = TempDir::new().unwrap();
+    let rules = json!([{"repositories": ["**"], "users": ["$all"], "rights": ["push"]}]);
+    let (east, west) = two_sites(&users(dir.path(), &["cat"]), rules).await;
+    let home = &east.nodes[0];
+    home.ask(&["namespace", "create", "pay", "--owner", "cat"]).await;
+
+    // Enough tags to exceed the deletion limit.
+    let releases = ["v1", "v2", "v3", "v4", "v5", "v6", "v7", "v8"];
+    for tag in releases {
+        east.client().push_image("pay/app", tag, tag).await.unwrap();
+    }
+    compared(home).await;
+
+    // Two steps, so that the deletions are stopped before the standby follows the deletion of the namespace.
+    home.ask(&["repository", "delete", "pay/app"]).await;
+    until_rule(home, "stopped deletions", |rule| rule["stopped_deletes"] == releases.len()).await;
+    home.ask(&["namespace", "delete", "pay", "--yes"]).await;
+    until_names(&west.client(), "pay/app", &[]).await;
+
+    home.ask(&["namespace", "create", "pay", "--owner", "cat"]).await;
+    home.ask(&["repository", "undelete", "pay/app"]).await;
+    until_names(&west.client(), "pay/app", &releases).await;
+    assert_eq!(until_idle(home).await["problem"], Value::Null);
 }
 
 #[tokio::test]

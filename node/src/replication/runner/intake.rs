@@ -130,6 +130,7 @@ impl RuleRun<'_> {
         }
         if orders.runs != followed.runs {
             self.queue.hurry();
+            self.queue.recheck_all_deletions();
             self.checks.hurry();
             self.link.remote().end_pause();
             self.compare_all(overwrites);

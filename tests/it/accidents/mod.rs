@@ -2,6 +2,7 @@
 //! and a command that brings every acknowledged push back.
 
 mod archive;
+mod data_directory;
 mod lost_store;
 mod members;
 mod no_leader;

@@ -50,11 +50,14 @@ pub(crate) async fn tick(replica: Arc<Replica>) {
     }
 }
 
-/// Waits until a read finds damage in the state, and returns it.
+/// Waits until a read finds damage in the state, or the log is gone. Returns the reason to stop.
 pub(crate) async fn damage(replica: &Replica) -> String {
     loop {
         if let Some(damage) = replica.state.damage() {
-            return damage;
+            return format!("the state is damaged: {damage}");
+        }
+        if replica.disk.has_lost_log() {
+            return "the log was deleted or moved while this node was running; see docs/damage.md".to_owned();
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

@@ -75,10 +75,18 @@ async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>, opened: Arc<O
     let passing = |reason| Failure { reason, lasts: false };
     let failure = tokio::select! {
         failure = replica.failure() => failure.map(passing),
-        damage = upkeep::damage(&replica) => Some(passing(format!("the state is damaged: {damage}"))),
+        damage = upkeep::damage(&replica) => Some(passing(damage)),
         difference = compare::watch(&replica, &opened) => difference,
         () = host.stopping.cancelled() => None,
     };
+
+    // Without the log, acknowledged changes survive only in a last checkpoint. Nothing is applied after it.
+    if replica.disk.has_lost_log()
+        && let Err(error) = replica.state.shutdown().await
+    {
+        tracing::error!(%error, "cannot save the state, so the changes since the last checkpoint are lost on this node");
+    }
+
     if let Some(Failure { reason, lasts }) = failure {
         match replica.state.refusal() {
             // The refusal is more specific than openraft's error.

@@ -1,6 +1,6 @@
-//! Monitors the disk of the data directory: if it responds, and how much free space it has.
+//! Monitors the disk of the data directory: if it responds, how much free space it has, and if the log is still there.
 
-use super::{log::tail::files as log_files, state_file::StateFile, state_machine::files};
+use super::{dir::if_exists, log::tail::files as log_files, state_file::StateFile, state_machine::files};
 use crate::{
     clock,
     raft::{measures::Delay, threads::Threads},
@@ -110,6 +110,9 @@ pub struct Disk {
     /// Free space and size in bytes; 0 if they are unknown.
     free: AtomicU64,
     size: AtomicU64,
+    /// The newest log file seen so far.
+    newest_log_file: Mutex<Option<PathBuf>>,
+    has_lost_log: AtomicBool,
 }
 
 impl Disk {
@@ -124,6 +127,8 @@ impl Disk {
             overdrawn: AtomicU64::new(0),
             free: AtomicU64::new(0),
             size: AtomicU64::new(0),
+            newest_log_file: Mutex::default(),
+            has_lost_log: AtomicBool::new(false),
         });
         if threads == Threads::Own {
             disk.look();
@@ -159,9 +164,27 @@ impl Disk {
         (self.free.load(Ordering::Relaxed), self.size.load(Ordering::Relaxed))
     }
 
+    /// True if the log file that this node appends to was deleted or moved. Writes to it still succeed, but a restart loses them.
+    pub(crate) fn has_lost_log(&self) -> bool {
+        self.has_lost_log.load(Ordering::Relaxed)
+    }
+
+    fn check_log_exists(&self) {
+        let Ok(files) = if_exists(log_files(&self.dir.join("log"))) else { return };
+        let newest = files.unwrap_or_default().pop();
+
+        // Each new file sorts after the others, and a purge never deletes the newest one.
+        let mut seen = self.newest_log_file.lock();
+        if newest < *seen {
+            self.has_lost_log.store(true, Ordering::Relaxed);
+        }
+        *seen = newest;
+    }
+
     /// Checks the disk once. Errors are only logged for debugging, because a broken disk also fails where it is used.
     fn look(&self) {
         let _look = self.looks.begin();
+        self.check_log_exists();
         let pulse = File::options().create(true).truncate(false).write(true).open(self.dir.join("pulse"));
         if let Err(error) = pulse.and_then(|file| file.write_all_at(&clock::wall_ms().to_be_bytes(), 0)) {
             tracing::debug!(%error, "the data directory cannot be written to");
@@ -258,6 +281,26 @@ mod tests {
         );
         disk.look();
         assert!(disk.overdraw(OVERDRAFT));
+    }
+
+    #[test]
+    fn the_log_is_lost_with_its_newest_file_but_not_by_a_purge() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("log");
+        fs::create_dir(&log).unwrap();
+        let disk = Disk::watch(dir.path(), Threads::Caller).unwrap();
+        for name in ["r-1.wal", "r-2.wal", "r-3.wal"] {
+            fs::write(log.join(name), "x").unwrap();
+            disk.check_log_exists();
+        }
+
+        fs::remove_file(log.join("r-1.wal")).unwrap();
+        disk.check_log_exists();
+        assert!(!disk.has_lost_log());
+
+        fs::remove_file(log.join("r-3.wal")).unwrap();
+        disk.check_log_exists();
+        assert!(disk.has_lost_log());
     }
 
     #[test]

@@ -6,6 +6,7 @@ pub(super) mod history;
 pub(super) mod identity;
 pub mod log;
 mod name_cache;
+mod page_cache;
 pub mod snapshot;
 pub mod standing;
 mod state_file;

@@ -24,7 +24,7 @@ use super::{
     replica::{STALLED_MAX, handover},
     start::{addresses, admission, bootstrap},
     status::Status,
-    storage::identity::IdentityFile,
+    storage::{identity::IdentityFile, state_machine::files},
     types::LogId,
 };
 use crate::{
@@ -332,6 +332,7 @@ impl RaftStore {
         if let Some(parts) = self.host.parts() {
             let (raft, state) = (parts.replica.raft.clone(), parts.replica.state.clone());
             let stopping = self.host.stopping.clone();
+            let state_dir = self.host.dir.join("state");
             let stop = self.host.runtime.spawn(async move {
                 if let Err(error) = state.checkpoint().await {
                     tracing::warn!(%error, "the last checkpoint failed; the next start replays the missing entries");
@@ -339,7 +340,7 @@ impl RaftStore {
                 stopping.cancel();
                 // The result only reports if openraft's task could be joined.
                 let _ = raft.shutdown().await;
-                if let Err(error) = state.shutdown().await {
+                if let Err(error) = state.shutdown().await.and_then(|()| files::mark_synced(&state_dir)) {
                     tracing::debug!(%error, "the state machine did not stop cleanly");
                 }
             });

@@ -2,7 +2,10 @@
 //! follows, the damage was not caused by an incomplete write, and the damaged entries may have been acknowledged.
 
 use super::record::Types;
-use crate::raft::storage::dir::{make_dir, sync_dir};
+use crate::raft::storage::{
+    dir::{if_exists, make_dir, sync_dir},
+    page_cache,
+};
 use raft_log::{
     RaftLogRecord,
     codeq::{Decode as _, OffsetReader},
@@ -13,11 +16,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Removes an incomplete record from the end of the log in `dir`. Other damage is an error of kind `InvalidData` that names the
-/// file and the position, and the file is not changed.
+/// Makes the end of the log in `dir` durable, and removes an incomplete record from it. Other damage is an error of kind
+/// `InvalidData` that names the file and the position, and the file is not changed.
 pub(super) fn cut(dir: &Path) -> io::Result<()> {
     // A new file stays empty until the one before it is on disk. So if it is empty, the one before it may end anywhere.
     for path in files(dir)?.iter().rev() {
+        // The last process may have ended with a failed sync. A log file is small enough to check that at every start.
+        page_cache::persist(path)?;
         cut_file(path)?;
         if fs::metadata(path)?.len() > 0 {
             break;
@@ -73,7 +78,7 @@ pub struct Loss {
 /// Finds damage in the log files in `dir`. With `keep`, removes everything from the first damage on. The files that this changes
 /// are in this new folder then, as they were.
 pub fn loss(dir: &Path, keep: Option<&Path>) -> io::Result<Option<Loss>> {
-    let files = files(dir)?;
+    let files = if_exists(files(dir))?.unwrap_or_default();
     for (number, path) in files.iter().enumerate() {
         let file = File::options().read(true).write(true).open(path)?;
         let Some((at, _)) = first_damage(&file, file.metadata()?.len()) else { continue };

@@ -2,7 +2,7 @@
 //! either the old or the new file is the current one.
 
 use crate::raft::{
-    storage::{dir, tables::Database},
+    storage::{dir, page_cache, tables::Database},
     types::LogId,
 };
 use std::{
@@ -16,6 +16,8 @@ const CURRENT: &str = "CURRENT";
 const NEXT: &str = "state.next";
 const DIVERGED: &str = "DIVERGED";
 const LOST: &str = "LOST";
+/// Empty file beside the state's folder. It exists from a clean stop until the state is opened again.
+const SYNCED: &str = "state-synced";
 
 /// Name of a file that was created with the state at `log_id`.
 pub(in crate::raft) fn file_name(log_id: Option<LogId>) -> String {
@@ -37,6 +39,8 @@ pub(in crate::raft) fn guarded<T>(read: impl FnOnce() -> io::Result<T>) -> io::R
 /// Opens the state of `cluster_id` in `dir`, or creates it if there is none. Deletes files left behind by a crash.
 pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize) -> io::Result<Database> {
     dir::close_dir(dir)?;
+    let is_synced = dir::if_exists(fs::remove_file(dir.with_file_name(SYNCED)))?.is_some();
+
     let mut names = Vec::new();
     for item in fs::read_dir(dir)? {
         names.extend(item?.file_name().into_string().ok().filter(|name| name.starts_with("state.")));
@@ -58,7 +62,12 @@ pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize
         fs::remove_file(dir.join(stale))?;
     }
     if let Some(name) = current {
-        return Database::open(&dir.join(name), cluster_id, cache_bytes_max);
+        let path = dir.join(name);
+        // The last process may have ended with a failed sync. The file can be large, so a clean stop saves this check.
+        if !is_synced {
+            page_cache::persist(&path)?;
+        }
+        return Database::open(&path, cluster_id, cache_bytes_max);
     }
     // Only a complete file gets the name of a state file.
     let staged = dir.join(file_name(None)).with_extension("tmp");
@@ -67,6 +76,11 @@ pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize
     switch.prepare(&staged, None)?;
     database.keep_at(switch.finish(&staged, None)?);
     Ok(database)
+}
+
+/// Records that every write to the state in `dir` has reached the disk. If this is lost, the next start only takes longer.
+pub(in crate::raft) fn mark_synced(dir: &Path) -> io::Result<()> {
+    fs::write(dir.with_file_name(SYNCED), b"")
 }
 
 /// Records that a majority has another history than the state in `dir`. Later, the histories may be too far apart to compare.

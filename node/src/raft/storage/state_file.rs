@@ -2,12 +2,17 @@
 //! redb doubles the length of the file when it needs more room, and may then write anywhere in it.
 
 use super::disk::{RESERVE, ROOMY, allocate, allocated};
+use rustix::fs::FallocateFlags;
 use std::{
     fs::File,
     io,
+    ops::Range,
     os::unix::fs::FileExt as _,
     sync::atomic::{AtomicU64, Ordering},
 };
+
+/// Bytes per write when a range is filled with zeros.
+const ZEROS_PER_WRITE: usize = 1 << 20;
 
 /// Does not lock the file, because the data directory is locked.
 #[derive(Debug)]
@@ -46,6 +51,24 @@ impl StateFile {
         let stat = rustix::fs::fstatvfs(&self.file)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
+
+    /// Fills a range of the file with zeros, and keeps its disk space.
+    fn zero(&self, range: Range<u64>) -> io::Result<()> {
+        if range.is_empty() {
+            return Ok(());
+        }
+        if rustix::fs::fallocate(&self.file, FallocateFlags::ZERO_RANGE, range.start, range.end - range.start).is_ok() {
+            return Ok(());
+        }
+
+        // Not every file system has that call.
+        let zeros = vec![0; ZEROS_PER_WRITE];
+        for offset in range.clone().step_by(ZEROS_PER_WRITE) {
+            let size = usize::try_from(range.end - offset).map_or(ZEROS_PER_WRITE, |rest| rest.min(ZEROS_PER_WRITE));
+            self.file.write_all_at(&zeros[..size], offset)?;
+        }
+        Ok(())
+    }
 }
 
 impl redb::StorageBackend for StateFile {
@@ -60,8 +83,12 @@ impl redb::StorageBackend for StateFile {
     /// Truncating the file also releases the space reserved beyond its end, which a full disk may not give back. There the file
     /// keeps its length. At the next start, redb accepts this, as after a crash before the truncation.
     fn set_len(&self, length: u64) -> Result<(), redb::BackendError> {
+        // redb expects zeros where the file grows, but a file that was not truncated still has its old bytes there.
+        let file_length = self.file.metadata()?.len();
+        self.zero(self.length.load(Ordering::Relaxed)..length.min(file_length))?;
+
         self.length.store(length, Ordering::Relaxed);
-        if length <= self.file.metadata()?.len() && self.free().is_ok_and(|free| free < self.free_min) {
+        if length <= file_length && self.free().is_ok_and(|free| free < self.free_min) {
             return Ok(());
         }
         self.file.set_len(length)?;
@@ -98,6 +125,24 @@ mod tests {
         for (length, on_disk) in [(8000, 8000), (4000, 8000), (6000, 8000), (9000, 9000)] {
             state.set_len(length).unwrap();
             assert_eq!((state.len().unwrap(), file.metadata().unwrap().len()), (length, on_disk));
+        }
+    }
+
+    #[test]
+    fn a_file_that_was_not_truncated_grows_with_zeros() {
+        // Only the first of these file systems can zero a range by itself.
+        for file in [tempfile::tempfile().unwrap(), tempfile::tempfile_in("/dev/shm").unwrap()] {
+            let state = on_a_full_disk(&file);
+            state.set_len(8000).unwrap();
+            state.write(0, &[7; 8000]).unwrap();
+            state.set_len(4000).unwrap();
+
+            for length in [6000, 9000] {
+                state.set_len(length as u64).unwrap();
+                let mut content = vec![1; length];
+                state.read(0, &mut content).unwrap();
+                assert!(content == [vec![7; 4000], vec![0; length - 4000]].concat(), "at {length} bytes");
+            }
         }
     }
 

@@ -1,3 +1,4 @@
+use super::rejections::{Rejection, Rejections};
 use crate::telemetry::{Counts, Tally, spans::step};
 use parking_lot::Mutex;
 use prometheus_client::{
@@ -86,8 +87,7 @@ pub struct Metrics {
     operations: Arc<Operations>,
     retries: Family<Retried, Counter>,
     failures: Counter,
-    /// Time at which the store last said that it is full.
-    full: Arc<Mutex<Option<Instant>>>,
+    pub(super) rejections: Rejections,
     /// Start of the first operation since the last answer of the store.
     unanswered: Arc<Mutex<Option<Instant>>>,
     pub(super) written: Counter,
@@ -168,7 +168,7 @@ impl Metrics {
             operations: Arc::new(Operations::new(driver)),
             retries,
             failures: Counter::default(),
-            full: Arc::default(),
+            rejections: Rejections::default(),
             unanswered: Arc::default(),
             written: Counter::default(),
             read: Counter::default(),
@@ -222,9 +222,6 @@ impl Metrics {
             Some(super::Error::Refused { .. }) => Outcome::Refused,
         };
         self.operations.record(operation, result, started.elapsed().as_secs_f64());
-        if result == Outcome::Full {
-            *self.full.lock() = Some(Instant::now());
-        }
         if !matches!(result, Outcome::Ok | Outcome::NotFound) {
             self.failures.inc();
         } else if operation != Operation::Presign {
@@ -232,9 +229,9 @@ impl Metrics {
         }
     }
 
-    /// True if the store has said within this time that it is full.
-    pub(crate) fn was_full_within(&self, time: Duration) -> bool {
-        self.full.lock().is_some_and(|at| at.elapsed() < time)
+    /// Set if the store has recently rejected a write.
+    pub(crate) fn rejection(&self) -> Option<Rejection> {
+        self.rejections.current()
     }
 
     /// Number of operations that have failed.

@@ -16,6 +16,7 @@ pub mod memory;
 mod metrics;
 mod open;
 pub(crate) mod pieces;
+mod rejections;
 mod resumable;
 pub(crate) mod resume;
 pub mod s3;
@@ -26,6 +27,7 @@ pub use key::{Key, KeyError};
 pub use metrics::{Metrics, Operation};
 pub use open::{check, open};
 pub(crate) use open::{check_driver, connect};
+pub(crate) use rejections::Rejection;
 pub use resumable::{ResumableHasher, StateError};
 
 #[doc(hidden)]

@@ -9,6 +9,7 @@ mod no_leader;
 mod old_disks;
 mod pace;
 mod problems;
+mod rejected_writes;
 mod second_process;
 
 use crate::clients::check_tag;

@@ -73,7 +73,7 @@ impl BlobStore for Cloud {
     }
 
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error> {
-        Ok(Box::new(bucket::Writer::new(self.0.clone(), &key)))
+        Ok(self.0.base.metrics.rejections.observe(bucket::Writer::new(self.0.clone(), &key)))
     }
 
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {

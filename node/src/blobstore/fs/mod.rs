@@ -165,7 +165,7 @@ impl Shared {
 #[async_trait]
 impl BlobStore for Filesystem {
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error> {
-        Ok(Box::new(writer::Writer::new(self.0.clone(), &key)))
+        Ok(self.0.metrics.rejections.observe(writer::Writer::new(self.0.clone(), &key)))
     }
 
     async fn read(&self, key: &Key, range: Range<u64>) -> Result<ByteStream, Error> {

@@ -29,6 +29,21 @@ async fn the_directory_keeps_the_contract_and_leaves_nothing() {
 }
 
 #[tokio::test]
+async fn an_error_in_the_middle_of_an_object_is_counted() {
+    let root = tempfile::tempdir().unwrap();
+    let store = store(root.path()).await;
+    let key = contract::key();
+    // A file in place of the first folder makes every write fail, even for root.
+    fs::write(store.0.root.join(key.as_str().split('/').next().unwrap()), "").unwrap();
+
+    let mut writer = store.writer(key).await.unwrap();
+    let error = writer.write(Bytes::from(vec![1; 4 * direct::BUFFER])).await.unwrap_err();
+    assert!(matches!(error, Error::Refused { .. }), "{error}");
+    assert_eq!(store.0.metrics.failures(), 1);
+    assert!(store.0.metrics.rejection().is_some());
+}
+
+#[tokio::test]
 async fn a_key_is_written_once() {
     let root = tempfile::tempdir().unwrap();
     let store = store(root.path()).await;

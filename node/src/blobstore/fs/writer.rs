@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
 };
-use tokio::task::JoinHandle;
+use tokio::{task::JoinHandle, time::Instant};
 
 /// Received bytes at which a writer starts to write them, if no write is running.
 const BATCH: usize = 256 * 1024;
@@ -175,31 +175,7 @@ impl Writer {
         Batch { shared: self.shared.clone(), slices, bytes: std::mem::take(&mut self.pending_bytes) }
     }
 
-    async fn finish_now(&mut self) -> Result<u64, Error> {
-        self.settle().await?;
-        if let Some(running) = self.sync.take() {
-            self.synced(running).await?;
-        }
-        let mut target = self.take_target()?;
-        let batch = self.take_pending();
-        let direct = self.direct.take();
-        let length = super::blocking(move || {
-            let appended = match direct {
-                Some(direct) => target.append_direct(&direct.filling),
-                None => target.append(batch),
-            };
-            let result = appended.and_then(|()| target.publish());
-            result.map_err(|error| failed(&target.path, error))
-        });
-        let length = length.await?;
-        self.shared.metrics.written.inc_by(length);
-        Ok(length)
-    }
-}
-
-#[async_trait]
-impl ObjectWriter for Writer {
-    async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
+    async fn write_now(&mut self, bytes: Bytes) -> Result<(), Error> {
         if bytes.is_empty() {
             return Ok(());
         }
@@ -228,6 +204,38 @@ impl ObjectWriter for Writer {
             self.settle().await?;
         }
         Ok(())
+    }
+
+    async fn finish_now(&mut self) -> Result<u64, Error> {
+        self.settle().await?;
+        if let Some(running) = self.sync.take() {
+            self.synced(running).await?;
+        }
+        let mut target = self.take_target()?;
+        let batch = self.take_pending();
+        let direct = self.direct.take();
+        let length = super::blocking(move || {
+            let appended = match direct {
+                Some(direct) => target.append_direct(&direct.filling),
+                None => target.append(batch),
+            };
+            let result = appended.and_then(|()| target.publish());
+            result.map_err(|error| failed(&target.path, error))
+        });
+        let length = length.await?;
+        self.shared.metrics.written.inc_by(length);
+        Ok(length)
+    }
+}
+
+#[async_trait]
+impl ObjectWriter for Writer {
+    async fn write(&mut self, bytes: Bytes) -> Result<(), Error> {
+        // The caller gives up after an error, so `finish` would never count this object.
+        let started = Instant::now();
+        self.write_now(bytes)
+            .await
+            .inspect_err(|error| self.shared.metrics.record(Operation::Put, started, Some(error)))
     }
 
     async fn finish(mut self: Box<Self>) -> Result<u64, Error> {

@@ -5,7 +5,7 @@ mod proof;
 
 use super::{Outage, POLL, Store};
 use crate::{
-    blobstore::Error,
+    blobstore::{Error, Rejection},
     raft::Members,
     stores::monitor::{Found, look},
 };
@@ -18,8 +18,6 @@ use tokio::time::{Instant, sleep, timeout};
 const PAUSE: Duration = Duration::from_secs(1);
 /// Shortest time between two proofs of a node that takes pushes. Its endpoint may have begun to lead to a replica.
 const PROVE_AGAIN: Duration = Duration::from_secs(10);
-/// Time for which a store counts as full after it has said so. It may still take objects as small as a proof.
-const FULL: Duration = Duration::from_secs(60);
 /// Time without an answer to any request after which the store is checked.
 const STALLED: Duration = Duration::from_secs(2);
 /// Limits of the wait for one request. It grows while checks fail, because the store may only be slow.
@@ -114,15 +112,20 @@ impl Outage {
     }
 
     pub(super) fn store_problem(&self) -> Option<String> {
-        if self.requests.was_full_within(FULL) {
-            return Some(
+        // Failed reads are the business of the monitor.
+        let failure = self.store.lock().failure.clone().filter(|failure| failure.count > 1 && failure.can_read);
+        match (self.requests.rejection(), failure) {
+            (Some(Rejection::Full), _) => Some(
                 "the blob store is full, and has refused a write in the last minute: see docs/runbooks/full-bucket.md"
                     .to_owned(),
-            );
+            ),
+            (_, Some(failure)) => Some(format!("cannot write to the blob store: {}", failure.cause)),
+            // A read-only node may well have read-only credentials.
+            (Some(Rejection::Refused(cause)), None) if !self.is_read_only => {
+                Some(format!("the blob store has rejected a write in the last minute: {cause}"))
+            }
+            (_, None) => None,
         }
-        // Failed reads are the business of the monitor.
-        let failure = self.store.lock().failure.clone().filter(|failure| failure.count > 1 && failure.can_read)?;
-        Some(format!("cannot write to the blob store: {}", failure.cause))
     }
 
     /// Checks the store whenever there is a reason. Never returns.
@@ -143,7 +146,7 @@ impl Outage {
                 continue;
             };
             let began = Instant::now();
-            let condition = self.check(store, &members, limit).await;
+            let condition = self.check(store, &members, has_failed, limit).await;
             limit = match &condition.failure {
                 Some(failure) if failure.count == 1 => limit,
                 _ => (began.elapsed() * 2).clamp(WAIT_MIN, WAIT_MAX),
@@ -163,8 +166,8 @@ impl Outage {
         failure.is_some() || is_suspect || !is_confirmed && self.has_leader() || stores(members).any(|(_, it)| it.fails)
     }
 
-    /// Runs one check, and tells the other nodes its result.
-    async fn check(&self, store: &Store, members: &Members, limit: Duration) -> Condition {
+    /// Runs one check, and tells the other nodes its result. `has_failed` is true if a request has failed since the last one.
+    async fn check(&self, store: &Store, members: &Members, has_failed: bool, limit: Duration) -> Condition {
         let began = Instant::now();
         let mut condition = self.store.lock().clone();
         let before = condition.failure.take();
@@ -181,7 +184,8 @@ impl Outage {
         }
         let written = match read {
             Ok(()) if self.has_leader() && !condition.is_outdated => {
-                self.check_writes(store, members, &mut condition, limit).await
+                let is_suspect = has_failed || before.is_some();
+                self.check_writes(store, members, &mut condition, is_suspect, limit).await
             }
             read => read.map(|()| false),
         };
@@ -210,13 +214,17 @@ impl Outage {
         store: &Store,
         members: &Members,
         condition: &mut Condition,
+        is_suspect: bool,
         limit: Duration,
     ) -> anyhow::Result<bool> {
         let term = Some(self.raft.status().term);
         if members.others().next().is_none() {
             condition.sharing = Sharing::Proven;
             condition.term = term;
-            return Ok(false);
+            // A single node has nobody to convince. It writes only to find out if a failing store accepts writes.
+            if !is_suspect || self.is_read_only {
+                return Ok(false);
+            }
         }
         let id = rand::random();
         let generation = self.stores.generation();

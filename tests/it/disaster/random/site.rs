@@ -15,11 +15,11 @@ use flotilla_tests::{
 };
 use std::{collections::BTreeMap, future::ready, time::Duration};
 
-/// Limit of one request of a client. During an accident, it may never get an answer.
+/// Limit of a request that may never get an answer because of an accident.
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
-/// Delays with which the objects of a deleted image leave the first store after about 20 s.
+/// Delays with which the objects of a deleted image leave the first store after about 25 s. A push must take less than `grace`.
 const SHORT_DELAYS: &str =
-    "unsafedelays: true, grace: 6s, promise: 4s, deletedelay: 4s, sweepdelay: 4s, breaker: 'off'";
+    "unsafedelays: true, grace: 12s, promise: 8s, deletedelay: 4s, sweepdelay: 4s, breaker: 'off'";
 
 /// What a client may expect of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,6 +111,11 @@ impl Site {
         &self.cluster.nodes[number]
     }
 
+    /// A client for changes. Outside of accidents they must succeed, so it waits longer.
+    fn writer(&mut self) -> Client {
+        if self.accidents.is_empty() { self.node().client() } else { impatient_client(&self.node().http) }
+    }
+
     pub(super) fn start_stopped_nodes(&mut self) {
         for node in &mut self.cluster.nodes {
             if !node.is_running() {
@@ -125,7 +130,7 @@ impl Site {
 
     pub(super) async fn push(&mut self, image: Image) -> Result<Pushed> {
         self.images.entry(image).or_insert(Expectation::Optional);
-        let pushed = client::push(&impatient_client(&self.node().http), image).await?;
+        let pushed = client::push(&self.writer(), image).await?;
         self.images.insert(image, Expectation::Acknowledged);
         Ok(pushed)
     }
@@ -169,7 +174,7 @@ impl Site {
     pub(super) async fn mark_log(&mut self) -> Result<LogPosition> {
         let status = self.status().await?;
         // The last entry may be a clock tick, which is only backed up at once if a change follows it.
-        impatient_client(&self.node().http).open_upload("team/other").await?;
+        self.writer().open_upload("team/other").await?;
         Ok(LogPosition {
             cluster_id: status.cluster_id.context("the node has no cluster")?,
             index: status.applied_index,

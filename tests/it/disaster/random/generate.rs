@@ -11,12 +11,21 @@ const REPOSITORIES: u8 = 4;
 pub(super) fn history(seed: u64) -> History {
     let mut rng = StdRng::seed_from_u64(seed);
     let nodes = if rng.random_bool(0.6) { 1 } else { 3 };
-    let topology = Topology { nodes, has_second_store: rng.random_bool(0.7), has_sync_backup: rng.random_bool(0.5) };
+    let mut topology = Topology {
+        nodes,
+        has_second_store: rng.random_bool(0.7),
+        has_sync_backup: rng.random_bool(0.5),
+        has_short_delays: true,
+    };
 
     let mut generator = Generator { rng, model: Model::new(topology), steps: Vec::new() };
     for _ in 0..generator.rng.random_range(1..=2) {
         generator.add_incident();
     }
+
+    // Only deletes need them, and they keep an idle cluster busy.
+    topology.has_short_delays =
+        generator.steps.iter().any(|step| matches!(step, Step::Delete(_) | Step::DeleteAndCollect(_)));
     History { topology, steps: generator.steps }
 }
 

@@ -16,6 +16,8 @@ pub(super) struct Topology {
     pub(super) has_second_store: bool,
     /// `backup.sync`
     pub(super) has_sync_backup: bool,
+    /// Garbage collection takes seconds. The backup window is as short, so snapshots of the metadata are frequent.
+    pub(super) has_short_delays: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,10 +93,6 @@ impl History {
         let mut model = Model::new(self.topology);
         self.steps.iter().all(|step| model.try_step(*step))
     }
-
-    pub(super) fn has_deletes(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Delete(_) | Step::DeleteAndCollect(_)))
-    }
 }
 
 impl fmt::Display for History {
@@ -168,7 +166,9 @@ impl Model {
         let is_calm = self.accidents.is_empty();
         match step {
             Step::Push(_) => !self.is_down(),
-            Step::Delete(image) | Step::DeleteAndCollect(image) => is_calm && self.images.contains(&image),
+            Step::Delete(image) | Step::DeleteAndCollect(image) => {
+                is_calm && self.topology.has_short_delays && self.images.contains(&image)
+            }
             Step::Snapshot => is_calm && !self.has_snapshot,
             Step::Accident(accident) => self.allows_accident(accident),
             // Without one of its stores, a cluster that has lost metadata could start a conflicting history.

@@ -63,7 +63,7 @@ struct Failure {
 async fn run(history: &History) -> Result<(), Failure> {
     let mut steps_begun = 0;
     let play = async {
-        let mut site = Site::start(history).await;
+        let mut site = Site::start(history.topology).await;
         for step in &history.steps {
             steps_begun += 1;
             if let Err(violation) = take_step(&mut site, *step).await {

@@ -37,6 +37,7 @@ fn reductions(history: &History) -> Vec<History> {
         Topology { nodes: 1, ..*topology },
         Topology { has_second_store: false, ..*topology },
         Topology { has_sync_backup: false, ..*topology },
+        Topology { has_short_delays: false, ..*topology },
     ];
     candidates.extend(simpler_topologies.map(|topology| History { topology, steps: steps.clone() }));
 
@@ -68,7 +69,10 @@ mod tests {
         let shrunk = shrink(long_history(), 1_000, |history| ready(history.steps.contains(&CULPRIT))).await;
 
         assert_eq!(shrunk.steps, [Step::Snapshot, CULPRIT, Step::Recover]);
-        assert_eq!(shrunk.topology, Topology { nodes: 1, has_second_store: false, has_sync_backup: false });
+        assert_eq!(
+            shrunk.topology,
+            Topology { nodes: 1, has_second_store: false, has_sync_backup: false, has_short_delays: false }
+        );
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 
 use super::{
     client::{self, Pulled, Pushed},
-    history::{Accident, BackupObject, History, Image, Store, Topology},
+    history::{Accident, BackupObject, Image, Store, Topology},
 };
 use crate::disaster::{Bucket, LIMIT, bucket, start_with};
 use anyhow::{Context as _, Result, ensure};
@@ -62,11 +62,9 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) async fn start(history: &History) -> Self {
-        let topology = history.topology;
-
+    pub(super) async fn start(topology: Topology) -> Self {
         // The slow scrub stands for a large registry, in which it takes hours. Without a cache, each pull needs a store.
-        let delays = if history.has_deletes() { SHORT_DELAYS } else { "" };
+        let delays = if topology.has_short_delays { SHORT_DELAYS } else { "" };
         let sections = format!(
             "gc: {{scrub: 1, {delays}}}\nblobcache: {{disk: 'off', memory: 'off'}}\nbackup: {{sync: {}}}\n",
             topology.has_sync_backup

@@ -160,10 +160,12 @@ async fn an_undeleted_namespace_returns_to_the_standby() {
     }
     compared(home).await;
 
-    // Two steps, so that the deletions are stopped before the standby follows the deletion of the namespace.
-    home.ask(&["repository", "delete", "pay/app"]).await;
-    until_rule(home, "stopped deletions", |rule| rule["stopped_deletes"] == releases.len()).await;
+    // A stray robot holds the copy of the documents, so the limit stops the deletions before the standby follows the namespace.
+    robot(&west.nodes[0], "stray", "other/**:pull").await;
+    until_rule(home, "a held copy", |rule| rule["held"] == 1).await;
     home.ask(&["namespace", "delete", "pay", "--yes"]).await;
+    until_rule(home, "stopped deletions", |rule| rule["stopped_deletes"] == releases.len()).await;
+    west.nodes[0].ask(&["robot", "delete", "stray"]).await;
     until_names(&west.client(), "pay/app", &[]).await;
 
     home.ask(&["namespace", "create", "pay", "--owner", "cat"]).await;

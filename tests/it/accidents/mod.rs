@@ -10,6 +10,7 @@ mod old_disks;
 mod pace;
 mod problems;
 mod rejected_writes;
+mod returning_store;
 mod second_process;
 
 use crate::clients::check_tag;

@@ -45,11 +45,16 @@ pub(crate) fn place_of(store: &wire::Store) -> Place {
 
 /// Advice for the cluster with the record `ours`, whose store has no marker, or an outdated one.
 pub(crate) fn unmarked(place: &str, found: Option<&Marker>, ours: &wire::Store) -> String {
-    if found.is_some_and(|found| found.role.is_copy() || found.cluster_id == ours.cluster_id) {
+    if let Some(found) = found.filter(|found| found.role.is_copy() || found.cluster_id == ours.cluster_id) {
+        let after_replace = if found.role.is_copy() {
+            ""
+        } else {
+            ". If this store has returned after `store replace`, run `flotillactl store take`"
+        };
         return format!(
             "{place} is not the first store of this cluster: set `storage` to the one that it has switched to. On a node that \
              serves, `flotillactl store status` shows it. If it is lost, see `store switch --accept-loss` in \
-             docs/disaster-recovery.md"
+             docs/disaster-recovery.md{after_replace}"
         );
     }
 
@@ -63,8 +68,10 @@ pub(crate) fn unmarked(place: &str, found: Option<&Marker>, ours: &wire::Store) 
         );
     }
 
-    let state = found
-        .map_or("is missing or damaged".to_owned(), |found| format!("names the earlier cluster {}", found.cluster_id));
+    let state = match found {
+        Some(found) => format!("names the earlier cluster {}", found.cluster_id),
+        None => "is missing or damaged. If the store is a directory, check that it is mounted".to_owned(),
+    };
     format!(
         "the marker flotilla.json of {place} {state}. If that is the right store and it has all objects, run `flotillactl store \
          take` to write the marker again. If it has lost them, see docs/disaster-recovery.md"

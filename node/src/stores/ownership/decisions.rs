@@ -17,12 +17,16 @@ use crate::{
             lineage::{self, Lineage},
             read::{self, Archive},
         },
-        marker::{Marker, Role},
+        marker::{Marker, Role, Unchecked},
         monitor::{Found, look, place_of},
+        roles::marker_of,
     },
 };
 use anyhow::{Context, bail, ensure};
-use flotilla_proto::{admin::Refused, wire::metadata as wire};
+use flotilla_proto::{
+    admin::Refused,
+    wire::{cluster::store_state::Sharing, metadata as wire},
+};
 use futures_util::{TryStreamExt as _, future::try_join_all};
 use std::{collections::BTreeSet, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -109,6 +113,13 @@ impl Ownership {
         let position =
             position.context("cannot read the blob store; if only its marker is missing, restart this node")?;
         let is_former = |marker: &Marker| marker.role.is_copy() || marker.role.generation < store.generation;
+        let replaced = position.marker.as_ref().filter(|marker| {
+            marker.names_owner_of(store) && !marker.role.is_copy() && marker.role.generation < store.generation
+        });
+        if let (Standing::Unmarked, Some(marker)) = (position.standing, replaced) {
+            return self.reinstate(raft, store, marker).await;
+        }
+
         match (position.standing, position.advice(blobs, store)) {
             (Standing::WrongStore, Some(advice)) => bail!(Refused(advice)),
             // The cluster may run on the store that has replaced this one.
@@ -139,6 +150,56 @@ impl Ownership {
         Ok(format!(
             "The blob store belongs to this cluster again, and its nodes serve within seconds. Run `flotillactl verify` then.{}",
             kept.collect::<String>()
+        ))
+    }
+
+    /// Makes a store that this cluster has replaced the first one again. `found` is its marker.
+    async fn reinstate(&self, raft: &RaftStore, store: &wire::Store, found: &Marker) -> anyhow::Result<String> {
+        let blobs = self.blobs();
+        let name = blobs.describe();
+        if let Some(obstacle) = self.replacement_in_use(raft).await {
+            bail!(Refused(format!(
+                "{name} is not the first store of this cluster, and {obstacle}. Nothing was changed"
+            )));
+        }
+
+        // It lacks whatever was pushed to its replacement, so the leader must look for all objects. The new generation also keeps
+        // the replacement from ever counting as the first store again.
+        let role = Role { generation: store.generation + 1, unchecked: Some(Unchecked::Loss), ..found.role.clone() };
+        Marker { role, ..found.clone().of_kind(self.0.kind) }.write(blobs).await?;
+        warn!("an operator has made {name} the first store again");
+        self.0.stores.refresh_roles().await;
+
+        Ok(format!(
+            "{name} is the store of this cluster again, and its images return within about a minute. `flotillactl broken` then \
+             lists those that were pushed while it was away, and must be pushed again."
+        ))
+    }
+
+    /// Reason to believe that the store which has replaced this node's store is still in use.
+    ///
+    /// The markers cannot tell a share that has returned from the old store after a switch. And silence proves nothing, so the
+    /// second store and every member must show that they are not, or do not have, the replacement.
+    async fn replacement_in_use(&self, raft: &RaftStore) -> Option<String> {
+        if let Some(pair) = self.0.stores.pair() {
+            let is_copy = marker_of(&*pair.secondary).await.is_some_and(|marker| marker.role.is_copy());
+            if !is_copy {
+                let second = pair.secondary.describe();
+                return Some(format!(
+                    "{second} may be. If that one is lost, run `flotillactl store switch --accept-loss`"
+                ));
+            }
+        }
+
+        raft.hear_all_members().await;
+        let Some(members) = raft.members() else { return Some("this node is still starting".to_owned()) };
+        let lacks_first_store = |id: &u64| {
+            let state = members.answers.get(id).and_then(|(_, answer)| answer.store);
+            state.is_some_and(|state| state.sharing() == Sharing::Apart)
+        };
+        let other = members.others().find(|id| !lacks_first_store(id))?;
+        Some(format!(
+            "node {other} may still use the one that has replaced it. To go back to this store, all nodes must run and see it"
         ))
     }
 

@@ -23,7 +23,7 @@ use anyhow::{anyhow, bail, ensure};
 use flotilla_proto::{admin::Refused, metadata::OLD_TREE, wire::metadata as wire};
 use std::{path::Path, time::Duration};
 use tokio::time::Instant;
-use tracing::{info, warn};
+use tracing::warn;
 use uuid::Uuid;
 
 /// Time between two checks of a marker that another node is about to write.
@@ -187,7 +187,10 @@ impl Ownership {
                     again_later(metadata.change(create).await)?;
                 }
                 Step::Write(marker) => {
-                    info!("writing the marker flotilla.json of {place}");
+                    warn!(
+                        "creating a new registry in {place}. If you expected an existing one, stop this node, and check that \
+                         its volumes are mounted"
+                    );
                     let write = async {
                         if let Some(old) = found.as_ref().filter(|_| new_store) {
                             lineage::note_replaced(blobs, &(&marker).into(), &old.into()).await?;

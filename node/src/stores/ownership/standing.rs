@@ -175,7 +175,7 @@ pub(super) fn wrong_owner(place: &str, found: &Marker, ours: &Marker) -> String 
 /// Advice for a node whose store is empty, although cluster `ours` has written a marker.
 pub(super) fn no_marker(place: &str, ours: &str) -> String {
     format!(
-        "{place} has no marker flotilla.json, but cluster {ours} has written one: every node must see the same bucket or shared \
-         directory. If the store is lost for good, `flotillactl store replace --accept-loss` continues with this empty one"
+        "{place} has no marker flotilla.json, but cluster {ours} has written one. If it is a directory, check that it is \
+         mounted. Every node must see the same bucket or shared directory. Only if the store is lost for good, `flotillactl store replace --accept-loss` continues with this empty one"
     )
 }

@@ -19,7 +19,7 @@ use crate::{
 };
 use anyhow::{bail, ensure};
 use std::time::Duration;
-use tracing::info;
+use tracing::{info, warn};
 
 /// Time after which a running cluster has certainly extended the archive of its copy.
 pub(crate) const SILENCE: Duration = IDLE.saturating_add(Duration::from_secs(15));
@@ -94,6 +94,12 @@ impl SecondaryStore {
             None => ensure_unused(second, self.raft.view()?).await?,
         }
         let marker = Marker { role: Role { copy: Some(id), ..ours.role.clone() }, ..ours };
+        if found.is_none() && self.copy_record()?.is_some() {
+            warn!(
+                "{name} does not have the copy of this cluster, so all blobs are copied again. If it is a directory, check that \
+                 it is mounted"
+            );
+        }
         marker.write(second).await?;
         info!("{name} is the second store of this cluster");
         Ok(Claimed {

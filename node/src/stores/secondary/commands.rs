@@ -161,7 +161,8 @@ impl SecondaryStore {
             ""
         };
         let message = format!(
-            "{name} is the store of this cluster now. `flotillactl broken` lists the images that must be pushed again.{repairs}"
+            "{name} is the store of this cluster now. `flotillactl broken` lists the images that must be pushed again.{repairs} \
+             If the old store returns, `flotillactl store take` goes back to it."
         );
         Ok(change(generation, message))
     }

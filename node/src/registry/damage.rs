@@ -83,12 +83,13 @@ impl Inner {
         Ok(())
     }
 
-    /// True if either store delivers the object intact.
+    /// True if a pull would get the object intact. Like a pull, this falls back to the second store if the first one fails.
     async fn is_readable(&self, segment: &wire::Segment) -> Result<bool, Error> {
         let key = key(segment)?;
         match find_damage(&*self.blobs, &key, segment, 0).await {
             Ok(damage) => Ok(damage.is_none()),
-            // A push must not depend on the second store, so the word of the first one is enough. Only that one is asked here.
+            // The error may be that of the second store, on which no push must depend. So it is enough that the object is missing
+            // from the first store, which is the only one that `length` asks.
             Err(_) if matches!(self.blobs.length(&key).await, Ok(None)) => Ok(false),
             Err(error) => Err(Error::NotStored(error)),
         }

@@ -38,7 +38,7 @@ pub(crate) enum Damage {
 }
 
 /// Classifies the `error` of a read of `objects`, which are given with their lengths. Returns the error itself unless one of
-/// them is certainly damaged.
+/// them is damaged. Before acting on [`Damage::Missing`], check the marker: a wrong store lacks every object.
 ///
 /// A read fault looks the same for a bad disk block and for an outage. So the objects are read again, and count as unreadable
 /// only if the store works both before and after that second failure.

@@ -40,6 +40,11 @@ pub(crate) enum Newest {
     Conflict(String),
 }
 
+/// Tells an error of the first store from one of the second.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct FirstStoreFailed(read::Error);
+
 /// Compares `first`, an archive in the first store, with the second store. Only a failure of the first store is an error: an
 /// outage of the second one must not block a start.
 pub(crate) async fn newest(first: &Archive, stores: &Stores) -> Result<Newest, read::Error> {
@@ -49,10 +54,14 @@ pub(crate) async fn newest(first: &Archive, stores: &Stores) -> Result<Newest, r
 
     let owner = Place::from(&marker);
     let compared = timeout(SECOND_STORE_TIMEOUT, compare(first, first_end, &pair.secondary, &owner)).await;
-    Ok(compared.context("it does not answer").flatten().unwrap_or_else(|error| {
-        warn!("cannot look for newer metadata in {}: {error:#}", pair.secondary.describe());
-        Newest::First
-    }))
+    match compared.context("it does not answer").flatten().map_err(anyhow::Error::downcast) {
+        Ok(newest) => Ok(newest),
+        Err(Ok(FirstStoreFailed(error))) => Err(error),
+        Err(Err(error)) => {
+            warn!("cannot look for newer metadata in {}: {error:#}", pair.secondary.describe());
+            Ok(Newest::First)
+        }
+    }
 }
 
 /// `owner` is the cluster in the marker of the second `store`.
@@ -87,10 +96,12 @@ async fn compare(first: &Archive, first_end: u64, store: &Arc<dyn BlobStore>, ow
 
 /// The index of an entry, shortly before `last`, that differs between the archives. Entries that one of them no longer has are
 /// no evidence.
-async fn find_difference(first: &Archive, second: &Archive, last: u64) -> Result<Option<u64>, read::Error> {
+async fn find_difference(first: &Archive, second: &Archive, last: u64) -> anyhow::Result<Option<u64>> {
     let after = last.saturating_sub(COMPARED);
-    let (in_first, in_second) =
-        tokio::try_join!(entries_between(first, after, last), entries_between(second, after, last))?;
+    let (in_first, in_second) = tokio::join!(entries_between(first, after, last), entries_between(second, after, last));
+    let in_first = in_first.map_err(FirstStoreFailed)?;
+    let in_second = in_second?;
+
     let position = in_first.iter().zip(&in_second).position(|(one, other)| one != other);
     Ok(position.map(|position| after + 1 + position as u64))
 }

@@ -21,7 +21,7 @@ use crate::{
             read::{Archive, Moment},
             restore::{CHECK_ACCESS, HOLD, Loaded, Source, Successor, is_damage},
         },
-        marker::{Kind, Marker},
+        marker::{Kind, Marker, Unchecked},
     },
 };
 use anyhow::Context as _;
@@ -156,8 +156,9 @@ impl Claim {
         }
         if let Some(conflict) = conflict.filter(|_| !self.ownership.seen().is_chosen) {
             return Ok(Outcome::Refused(format!(
-                "this node has no metadata, and {conflict}. To continue with the second store, stop this node and run `flotilla \
-                 restore --second CONFIG`. To give up its changes, run `flotillactl store take` on the node at {}",
+                "this node has no metadata, and {conflict}. If those changes are not needed, for example because a staging \
+                 cluster made them, run `flotillactl store take` on the node at {}. To continue with them, stop this node and \
+                 run `flotilla restore --second CONFIG`",
                 self.me.address
             )));
         }
@@ -297,7 +298,10 @@ impl Claim {
             seen.obstacle = Some("this node is restoring the metadata from the blob store".to_owned());
             seen.is_chosen
         };
-        let successor = Successor::announce(blobs, source, &loaded, Some(owner), self.ownership.0.kind).await?;
+        // With `store take`, the operator has chosen between conflicting histories.
+        let mut previous = owner.clone();
+        previous.role.unchecked.take_if(|cause| *cause == Unchecked::Conflict && is_chosen);
+        let successor = Successor::announce(blobs, source, &loaded, Some(&previous), self.ownership.0.kind).await?;
         let marker = successor.marker();
         let restore = async {
             let loaded = source.advance(loaded).await?;

@@ -4,7 +4,7 @@
 //! of the log names. These are read, because a store can keep the name of an object without its data. A listing then covers all
 //! older ones. The healer copies damaged objects back from the secondary, or marks their blobs as suspect.
 //!
-//! Nothing is remembered across a crash: the next leader compares again.
+//! This also runs without a secondary. Nothing is remembered across a crash: the next leader compares again.
 
 use super::{SecondaryStore, copier::named_objects, repair::Results};
 use crate::{
@@ -57,8 +57,8 @@ impl Signs {
         self.damage > before.damage || has_new_suspects
     }
 
-    /// The new term, if nothing but an election has happened.
-    fn mere_election_since(self, before: Self) -> Option<u64> {
+    /// The term in which this node leads, if there has been neither an outage nor damage.
+    fn trusted_term(self, before: Self) -> Option<u64> {
         self.term.filter(|_| self.outages == before.outages && !self.shows_damage_since(before))
     }
 
@@ -82,7 +82,7 @@ struct Recent {
     /// Those that may be lost, newest first.
     at_risk: Vec<Segment>,
     /// The keys of those that were written after the only reason for doubt, an election.
-    too_new: HashSet<String>,
+    trusted: HashSet<String>,
 }
 
 pub(crate) struct FindLosses {
@@ -113,7 +113,7 @@ impl FindLosses {
     async fn compare(&self, signs: Signs) -> anyhow::Result<u64> {
         let node = &*self.node;
         node.raft.catch_up().await?;
-        let recent = self.recent_objects(signs.mere_election_since(self.handled)).await?;
+        let recent = self.recent_objects(signs.trusted_term(self.handled)).await?;
         let mut results = Results::default();
 
         let mut marked = self.read_recent(&recent.at_risk, Depth::LastByte, &mut results).await?;
@@ -124,7 +124,7 @@ impl FindLosses {
         let mut comparison = Comparison::new(&node.raft.view()?)?;
         while let Some(page) = comparison.page(node.raft.view()?, &*node.stores.primary()).await? {
             let missing = page.missing.iter().map(|object| &object.segment);
-            let at_risk = missing.filter(|segment| !recent.too_new.contains(&segment.key));
+            let at_risk = missing.filter(|segment| !recent.trusted.contains(&segment.key));
             self.heal(at_risk.map(key_of).collect::<anyhow::Result<_>>()?, &mut results).await;
             node.healer.record_if_many(&mut results.losses).await?;
             comparison.pass(page);
@@ -148,10 +148,10 @@ impl FindLosses {
 
             let view = raft.view()?;
             for entry in entries {
-                let is_too_new = entry.log_id.is_some_and(|id| Some(id.term) == trusted_term);
+                let is_trusted = entry.log_id.is_some_and(|id| Some(id.term) == trusted_term);
                 for command in read::operations(&entry).into_iter().filter_map(|operation| operation.command?.kind) {
                     for segment in named_objects(command, &view)? {
-                        newest_first.push_front((segment.key, is_too_new));
+                        newest_first.push_front((segment.key, is_trusted));
                     }
                 }
             }
@@ -159,9 +159,9 @@ impl FindLosses {
         }
 
         let mut recent = Recent::default();
-        for (key, is_too_new) in newest_first {
-            if is_too_new {
-                recent.too_new.insert(key);
+        for (key, is_trusted) in newest_first {
+            if is_trusted {
+                recent.trusted.insert(key);
             } else if let Some(object) = self.node.healer.live_object(&key)? {
                 recent.at_risk.push(object.segment);
             }
@@ -223,7 +223,8 @@ impl Worker for FindLosses {
             return Ok(Report::default());
         }
 
-        let signs = self.signs()?;
+        let mut signs = self.signs()?;
+        let repairs_before = node.stores.repairs().get();
         let mut marked = 0;
         if signs.calls_for_comparison(self.handled) {
             let Some(result) = stop.run_until_cancelled(self.compare(signs)).await else {
@@ -238,7 +239,8 @@ impl Worker for FindLosses {
             }
         }
 
-        // The damage that this comparison has found calls for one more. It ends when one finds nothing new.
+        // Its own repairs must not start the next comparison: in a store that denies all reads, that would never end.
+        signs.damage += node.stores.repairs().get() - repairs_before;
         self.handled = signs;
         node.is_repairing.store(false, Ordering::Relaxed);
         Ok(Report { done: marked, more: false })
@@ -275,8 +277,8 @@ mod tests {
 
     #[test]
     fn objects_of_the_new_term_are_trusted_only_without_other_signs() {
-        assert_eq!(LEADER.mere_election_since(FOLLOWER), Some(3));
-        assert_eq!(Signs { outages: 1, ..LEADER }.mere_election_since(FOLLOWER), None);
-        assert_eq!(Signs { damage: 1, ..LEADER }.mere_election_since(FOLLOWER), None);
+        assert_eq!(LEADER.trusted_term(FOLLOWER), Some(3));
+        assert_eq!(Signs { outages: 1, ..LEADER }.trusted_term(FOLLOWER), None);
+        assert_eq!(Signs { damage: 1, ..LEADER }.trusted_term(FOLLOWER), None);
     }
 }

@@ -45,6 +45,7 @@ const RESTART_LIMIT: Duration = Duration::from_secs(20);
 const FIXED_SEEDS: &[(u64, &[&str])] = &[
     (4, &["has_second_store: true", "RollBackMachines"]),
     (14, &["has_second_store: false", "RollBackStore(First)"]),
+    (23, &["has_second_store: false", "Delete", "RollBackStore(First)"]),
     (26, &["has_second_store: true", "LoseAllDisks", "RollBackStore(First)"]),
     (39, &["nodes: 3, has_second_store: true", "RollBackMachines"]),
     (102, &["All, Vanishes", "LoseDisk(Leader)"]),

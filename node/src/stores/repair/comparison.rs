@@ -4,6 +4,7 @@ use super::transfer::key_of;
 use crate::{
     blobstore::{BlobStore, Error, Key},
     metadata::{View, query::LiveObject},
+    stores::integrity::diagnose,
 };
 use anyhow::Context as _;
 use flotilla_proto::metadata::OLD_TREE;
@@ -152,15 +153,17 @@ pub(crate) async fn sample_refusal(view: View, store: &dyn BlobStore) -> anyhow:
     drop(view);
 
     for sample in samples {
-        match store.read(&key_of(&sample.segment)?, 0..1).await {
-            Ok(_) | Err(Error::NotFound { .. }) => {}
+        let key = key_of(&sample.segment)?;
+        match store.read(&key, 0..1).await {
+            Ok(_) => {}
             Err(Error::Refused { context, .. }) => {
                 let name = store.describe();
                 return Ok(Some(format!(
                     "{name} refuses to read a blob; check its storage class and the permissions: {context}"
                 )));
             }
-            Err(error) => return Err(error.into()),
+            // Damage is no refusal, and a later push may already have replaced this object. Only an outage is an error.
+            Err(error) => _ = diagnose(store, &[(key, sample.segment.length)], error).await?,
         }
     }
     Ok(None)

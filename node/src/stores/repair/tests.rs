@@ -180,6 +180,16 @@ async fn a_push_fails_if_it_cannot_tell_whether_the_stored_bytes_are_intact() {
     assert_eq!(world.blob(), before);
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_sample_fails_a_drill_only_in_an_outage() {
+    let world = World::with(Object::Unreadable, Object::Intact).await;
+    let view = world.metadata.view().unwrap();
+    assert_eq!(sample_refusal(view.clone(), &world.primary).await.unwrap(), None);
+
+    world.primary.break_all_reads(true);
+    sample_refusal(view, &world.primary).await.unwrap_err();
+}
+
 #[tokio::test]
 async fn listings_show_what_neither_store_has_and_a_sample_what_one_refuses() {
     for in_secondary in [Object::Intact, Object::Missing, Object::Refused] {

@@ -18,7 +18,7 @@ use std::{collections::BTreeMap, future::ready, sync::Arc};
 
 type Fault = Box<dyn Fn(&Asked) -> Option<Reply> + Send>;
 
-/// What happens to one object. An unreadable one is still listed and answers HEAD, and a new write of its key cures it.
+/// Damage to one object. An unreadable one is still listed and answers HEAD, and a new write of its key cures it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Damage {
     Vanishes,

@@ -10,7 +10,7 @@ const OBJECTS_MAX: usize = 10_000;
 /// Number of concurrent copies that open uploads may use. The rest is reserved for committed blobs.
 const UPLOAD_COPIES: usize = COPIES / 2;
 
-/// Why an object is copied. The order of the values is the order of the copies.
+/// The reason to copy an object. The order of the values is the order of the copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Need {
     /// It is part of a blob from the log entry `index` on, so the archive must stop before that entry until it has arrived.

@@ -57,7 +57,7 @@ struct Transfers<'a> {
     running: FuturesUnordered<BoxFuture<'a, (Wanted, Outcome)>>,
 }
 
-/// What to do about a blob that collection has deleted before it was copied.
+/// The reaction to a blob that collection has deleted before it was copied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnDeletedBlob {
     /// The archive will begin with a later snapshot, which does not have the blob.

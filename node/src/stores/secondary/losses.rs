@@ -68,7 +68,7 @@ impl Signs {
     }
 }
 
-/// How much of a recent object is read.
+/// The part of a recent object that is read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Depth {
     /// Its last byte, which was written last. This is cheap enough for every election.

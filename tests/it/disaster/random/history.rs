@@ -128,7 +128,7 @@ impl Accident {
     }
 }
 
-/// What the steps so far have done, as far as it limits the next one.
+/// The effects of the steps so far that limit the next one.
 pub(super) struct Model {
     topology: Topology,
     /// The images that were pushed and not deleted.

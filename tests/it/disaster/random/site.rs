@@ -21,7 +21,7 @@ const REQUEST_LIMIT: Duration = Duration::from_secs(15);
 const SHORT_DELAYS: &str =
     "unsafedelays: true, grace: 12s, promise: 8s, deletedelay: 4s, sweepdelay: 4s, breaker: 'off'";
 
-/// What a client may expect of an image.
+/// A client's expectation of an image.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expectation {
     /// Its push was acknowledged, and all stores have had it.

@@ -18,8 +18,8 @@ use tempfile::TempDir;
 const ADMIN_TOKEN: &str = "flotilla-tests";
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Most tests need speed rather than durability.
-const UNSYNCED: &str = "db_engine = \"sqlite\"\nmetadata_fsync = false\ndata_fsync = false";
+/// Most tests need speed rather than durability. With SQLite, concurrent uploads can fail with "database is locked".
+const UNSYNCED: &str = "db_engine = \"lmdb\"\nmetadata_fsync = false\ndata_fsync = false";
 
 /// A running Garage.
 pub struct Garage {

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -224,6 +224,8 @@ pub mod command {
         MergeBlob(super::MergeBlob),
         #[prost(message, tag = "125")]
         RecordPastPulls(super::RecordPastPulls),
+        #[prost(message, tag = "126")]
+        RestoreWithinQuotas(super::RestoreWithinQuotas),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -896,6 +898,34 @@ pub struct UndeleteRepository {
     pub repository: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub new_name: ::prost::alloc::string::String,
+}
+/// Applies `restore` if each quota has room for it. Otherwise the outcome is `Forbidden`. Needs feature level 7.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreWithinQuotas {
+    #[prost(message, repeated, tag = "1")]
+    pub needs: ::prost::alloc::vec::Vec<QuotaNeed>,
+    #[prost(oneof = "restore_within_quotas::Restore", tags = "2, 3")]
+    pub restore: ::core::option::Option<restore_within_quotas::Restore>,
+}
+/// Nested message and enum types in `RestoreWithinQuotas`.
+pub mod restore_within_quotas {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Restore {
+        #[prost(message, tag = "2")]
+        UndoRun(super::UndoRun),
+        #[prost(message, tag = "3")]
+        UndeleteRepository(super::UndeleteRepository),
+    }
+}
+/// The bytes that a command adds to the usage of a namespace, as its proposer has counted them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaNeed {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub limit: u64,
+    #[prost(uint64, tag = "3")]
+    pub needed: u64,
 }
 /// Changes the report of a source by at most 1,000 references. The count is 0 if `version` is not that of its record, or 0 for a
 /// new one. Without `by`, an operator forgets the source: its record goes with its last reference.

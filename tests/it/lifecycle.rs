@@ -204,9 +204,9 @@ async fn three_rolling_restarts_and_an_upgrade_behind_haproxy_lose_no_request() 
     for number in order {
         replace(&mut cluster, number, next.clone()).await;
     }
-    until_dry_run_says(&cluster, last, "all nodes support level 7").await;
+    until_dry_run_says(&cluster, last, "all nodes support level 8").await;
     let (code, said) = upgrade(&cluster, last, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 7"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("uses feature level 8"), "{code:?}: {said}");
 
     let rate = load.end().await;
     if let Some(undisturbed) = undisturbed {
@@ -220,7 +220,7 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     let next = next_version();
     let mut cluster = Cluster::builder().start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "first").await.unwrap();
-    until_dry_run_says(&cluster, 0, "uses feature level 6, the newest of its nodes").await;
+    until_dry_run_says(&cluster, 0, "uses feature level 7, the newest of its nodes").await;
 
     replace(&mut cluster, 0, next.clone()).await;
     replace(&mut cluster, 1, next.clone()).await;
@@ -232,12 +232,12 @@ async fn a_new_version_can_be_taken_back_until_the_cluster_is_upgraded() {
     assert!(code == Some(1) && said.contains("update it"), "{code:?}: {said}");
 
     replace(&mut cluster, 2, next.clone()).await;
-    until_dry_run_says(&cluster, 2, "all nodes support level 7").await;
+    until_dry_run_says(&cluster, 2, "all nodes support level 8").await;
     replace(&mut cluster, 1, server()).await;
     replace(&mut cluster, 1, next.clone()).await;
-    until_dry_run_says(&cluster, 1, "all nodes support level 7").await;
+    until_dry_run_says(&cluster, 1, "all nodes support level 8").await;
     let (code, said) = upgrade(&cluster, 1, &[]).await;
-    assert!(code == Some(0) && said.contains("uses feature level 7"), "{code:?}: {said}");
+    assert!(code == Some(0) && said.contains("uses feature level 8"), "{code:?}: {said}");
 
     // From now on, the old version refuses to start. The attempt must not lose any data.
     cluster.nodes[1].stop().await.unwrap();
@@ -258,7 +258,7 @@ async fn with_autoupgrade_the_last_new_node_upgrades_the_cluster() {
     let builder = Cluster::builder().nodes(1).cluster_section("  autoupgrade: true\n");
     let mut cluster = builder.start().await.unwrap();
     replace(&mut cluster, 0, next).await;
-    until_dry_run_says(&cluster, 0, "uses feature level 7").await;
+    until_dry_run_says(&cluster, 0, "uses feature level 8").await;
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use flotilla_proto::{
     },
     browse::Time,
     oci::Reference,
-    wire::metadata as wire,
+    wire::metadata::{self as wire, restore_within_quotas::Restore},
 };
 use std::collections::BTreeMap;
 use tracing::info;
@@ -95,17 +95,16 @@ impl Desk {
         }
         let folder = format!("{}/", record.namespace);
         drop(view);
-        if self.user().is_some() {
-            let view = self.registry().metadata().view()?;
-            let growth =
-                tokio::task::spawn_blocking(move || view.growth_by_undo(run)).await.context("the query failed")??;
-            self.ensure_room(&self.registry().metadata().view()?, &folder, &growth)?;
-        }
 
         let mut after = Bytes::new();
         loop {
-            let step = self.change(wire::UndoRun { run, after }).await;
-            after = step.context("the run is not undone completely; repeat the command")?.next;
+            let needs = self.needs_of_undo(run, &folder).await?;
+            let is_first_step = after.is_empty();
+            after = match self.change_within_quotas(needs, wire::UndoRun { run, after }, Restore::UndoRun).await {
+                Ok(undone) => undone.next,
+                Err(error) if is_first_step && error.is::<Refused>() => return Err(error),
+                Err(error) => return Err(error.context("the run is not undone completely; repeat the command")),
+            };
             if after.is_empty() {
                 break;
             }
@@ -121,23 +120,15 @@ impl Desk {
         Ok(Undone { tags: record.restored, untagged: record.restored_untagged, left, goes_on })
     }
 
-    /// Fails if a caller without a role would exceed a quota by restoring these bytes in these repositories. All are within `path`.
-    pub(super) fn ensure_room(&self, view: &View, path: &str, growth: &[(String, u64)]) -> Result<()> {
-        let rules = self.registry().rules(view, path)?;
-        let mut added_by_path: BTreeMap<&str, u64> = BTreeMap::new();
-        for (repository, bytes) in growth {
-            for above in paths(repository) {
-                *added_by_path.entry(above).or_default() += bytes;
-            }
+    /// The room that this caller needs for all that is left of a run in the trash.
+    async fn needs_of_undo(&self, run: u64, folder: &str) -> Result<Vec<wire::QuotaNeed>> {
+        if self.user().is_none() {
+            return Ok(Vec::new());
         }
-
-        for (name, added) in added_by_path {
-            let Some(limit) = rules.quota(name) else { continue };
-            if self.user().is_some() && added > 0 && view.usage(name)?.bytes.saturating_add(added) > limit {
-                bail!(Refused(format!("the quota of {name} has no room for this: delete images, or ask an operator")));
-            }
-        }
-        Ok(())
+        let view = self.registry().metadata().view()?;
+        let growth =
+            tokio::task::spawn_blocking(move || view.growth_by_undo(run)).await.context("the query failed")??;
+        self.quota_needs(folder, &growth)
     }
 
     /// Usage of a namespace, or of all if `path` is empty.

@@ -22,6 +22,7 @@ mod nodes;
 mod overview;
 mod ownership;
 mod policy;
+mod quotas;
 mod rehearsal;
 mod replication;
 mod repositories;

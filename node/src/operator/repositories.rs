@@ -17,7 +17,7 @@ use flotilla_proto::{
     metadata::changes::UndeleteRepositoryOutcome,
     oci::{Digest, ImageName, Selector},
     trust::ImageState,
-    wire::metadata as wire,
+    wire::metadata::{self as wire, restore_within_quotas::Restore},
 };
 use tracing::info;
 
@@ -85,6 +85,7 @@ impl Desk {
         let unknown =
             || Refused(format!("the trash has no repository {name}; `flotillactl repository trash` shows all"));
         let deleted = self.deleted_repositories(Some(&name)).await?.into_iter().next().ok_or_else(unknown)?;
+        let mut needs = Vec::new();
         if self.user().is_some() {
             // Another name has other rules.
             ensure!(
@@ -94,13 +95,13 @@ impl Desk {
             let grant = self.permit::<Delete>(new_name.clone())?;
             self.registry().check_write(&grant).map_err(refusal)?;
             ensure!(grant.has_all_tags(), Refused(format!("this needs the right to delete all tags of {name}")));
-            self.ensure_room(&self.registry().metadata().view()?, &name, &[(name.clone(), deleted.size)])?;
+            needs = self.quota_needs(&name, &[(name.clone(), deleted.size)])?;
         }
         if self.registry().check_local(&new_name).is_err() {
             bail!(Refused(format!("{new_name} belongs to an upstream: choose a name of proxy.local with --as")));
         }
-        match self.change(wire::UndeleteRepository { repository: name.clone(), new_name: new_name.to_string() }).await?
-        {
+        let undelete = wire::UndeleteRepository { repository: name.clone(), new_name: new_name.to_string() };
+        match self.change_within_quotas(needs, undelete, Restore::UndeleteRepository).await? {
             UndeleteRepositoryOutcome::RepositoryUnknown(_) => bail!(unknown()),
             UndeleteRepositoryOutcome::Done(wire::Done { count: 0 }) => bail!(Refused(format!(
                 "the name {new_name} is in use: choose another one with --as, and copy the images back with `flotillactl copy`"

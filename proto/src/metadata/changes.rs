@@ -2,8 +2,8 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, COPIED_TIMES_LEVEL, CRC_LEVEL, EVENTS_LEVEL,
-    KEEPING_LEVEL, LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL, SITES_LEVEL,
-    STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
+    KEEPING_LEVEL, LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL,
+    RESTORE_QUOTAS_LEVEL, SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
 
@@ -202,6 +202,7 @@ changes! {
     RemoveImages(REMOVAL_LEVEL, Later, AnyNode) => Done;
     TrashRepository(REMOVAL_LEVEL, Awaited, AnyNode) => TrashRepositoryOutcome { Done, RepositoryUnknown };
     UndeleteRepository(REMOVAL_LEVEL, Awaited, AnyNode) => UndeleteRepositoryOutcome { Done, RepositoryUnknown };
+    RestoreWithinQuotas(RESTORE_QUOTAS_LEVEL, Awaited, AnyNode) => RestoreOutcome { RunUndone, Done, RepositoryUnknown, Forbidden };
     ReportRunning(REMOVAL_LEVEL, Awaited, AnyNode) => Done;
     Adopt(ADOPTION_LEVEL, Later, AnyNode) => AdoptOutcome { Adopted, Unsupported };
     SteerAdoption(ADOPTION_LEVEL, Later, AnyNode) => Done;

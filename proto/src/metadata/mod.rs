@@ -35,7 +35,7 @@ pub const HOUR_MS: u64 = 60 * 60 * 1_000;
 
 /// Highest feature level that this version supports. `flotillactl cluster upgrade` raises the cluster to it when all nodes support
 /// it. Each level needs a sentence in [`IMPROVEMENTS`].
-pub const FEATURE_LEVEL: u32 = 6;
+pub const FEATURE_LEVEL: u32 = 7;
 
 /// [`FEATURE_LEVEL`], or one more in the made-up next version of the tests. A node compares levels with this value.
 #[doc(hidden)]
@@ -87,6 +87,7 @@ pub const IMPROVEMENTS: &[&str] = &[
      namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota; retention can count \
      images; clients get their tokens at /v2/token; keyless signers can name their source; the registry and its namespaces \
      can have a contact; the usage of each day and the last versions of the policy are recorded",
+    "an owner's undo or undelete cannot exceed a quota together with a concurrent push",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -176,6 +177,8 @@ pub const USAGE_DAYS: u64 = 90;
 pub const POLICY_VERSIONS: u64 = 20;
 /// Feature level from which challenges name the token service below `/v2/`.
 pub const V2_TOKEN_LEVEL: u32 = 6;
+/// Feature level from which `RestoreWithinQuotas` may be proposed.
+pub const RESTORE_QUOTAS_LEVEL: u32 = 7;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

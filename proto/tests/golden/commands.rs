@@ -303,6 +303,10 @@ fn commands() -> Vec<(&'static str, Command)> {
         Command::MergeBlob(wire::MergeBlob {
             commit: Some(wire::CommitBlob { session_id: id(1), digest: digest(4), ..Default::default() }),
         }),
+        Command::RestoreWithinQuotas(wire::RestoreWithinQuotas {
+            needs: vec![wire::QuotaNeed { namespace: "team".to_owned(), limit: 9, needed: 4 }],
+            restore: Some(wire::restore_within_quotas::Restore::UndoRun(wire::UndoRun { run: 2, after: bytes(1, 3) })),
+        }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -314,6 +318,7 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::RecordChunk(_) => "record_chunk",
             Command::CommitBlob(_) => "commit_blob",
             Command::MergeBlob(_) => "merge_blob",
+            Command::RestoreWithinQuotas(_) => "restore_within_quotas",
             Command::CancelSession(_) => "cancel_session",
             Command::ExpireSessions(_) => "expire_sessions",
             Command::DiscardObject(_) => "discard_object",

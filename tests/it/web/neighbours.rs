@@ -70,6 +70,26 @@ async fn an_undo_needs_room_for_what_it_restores() {
 }
 
 #[tokio::test]
+async fn concurrent_undeletes_do_not_get_the_same_room() {
+    let site = site_with_owners(&[]).await;
+    let names = Vec::from_iter((0..8).map(|number| format!("payments/app{number}")));
+    let mut size = 0;
+    for name in &names {
+        site.image(name, "v1", "amd64", 30_000).await;
+        size = site.own("GetNamespace", json!({})).await["used"].as_u64().unwrap();
+        site.cluster.nodes[0].ask(&["repository", "delete", name]).await;
+    }
+    let room_for_one = format!("quotas: [{{namespace: payments, bytes: {}}}]", size * 3 / 2);
+    site.own("ApplyNamespace", json!({"text": room_for_one, "replaces": 0})).await;
+
+    let undelete = |name| site.operate("bob", "UndeleteRepository", json!({"name": name}));
+    let answers = futures_util::future::join_all(names.iter().map(undelete)).await;
+    let mut statuses = Vec::from_iter(answers.iter().map(|answer| answer.status.as_u16()));
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409, 409, 409, 409, 409, 409]);
+}
+
+#[tokio::test]
 async fn answers_about_access_show_an_owner_no_names_of_other_teams() {
     let site = Site::of(1).await;
     let node = &site.cluster.nodes[0];

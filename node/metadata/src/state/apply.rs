@@ -193,6 +193,7 @@ impl Machine<'_> {
             Command::RemoveImages(command) => self.remove_due_images(command),
             Command::TrashRepository(command) => self.trash_repository(command),
             Command::UndeleteRepository(command) => self.undelete_repository(command),
+            Command::RestoreWithinQuotas(command) => self.restore_within_quotas(command),
             Command::ReportRunning(command) => self.report_running(command),
             Command::Adopt(command) => self.adopt(command),
             Command::SteerAdoption(command) => self.steer_adoption(command),

@@ -1,13 +1,13 @@
 //! Immutable tags and quotas. The proposer looks up what the policy allows, and writes that into the command as its guard. Apply
 //! decides with it, and refuses a guard that was made for another version of the policy, or of the namespace's document.
 
-use super::apply::Machine;
+use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::replaced::is_set_aside;
 use super::tables::TablesError;
 use crate::{Command, Outcome};
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
-use wire::forbidden::Reason;
+use wire::{forbidden::Reason, restore_within_quotas::Restore};
 
 pub(super) const OUTDATED: Outcome = Outcome::Forbidden(wire::Forbidden { reason: None });
 
@@ -71,6 +71,21 @@ impl Machine<'_> {
             return Ok(None);
         }
         self.check_room(guard, repository, &command.blobs, &command.children, self.freed_by(repository, command)?)
+    }
+
+    pub(super) fn restore_within_quotas(&mut self, command: &wire::RestoreWithinQuotas) -> Applied {
+        for wire::QuotaNeed { namespace, limit, needed } in command.needs.iter().cloned() {
+            let used = self.usage(&namespace)?.bytes;
+            if used.saturating_add(needed) > limit {
+                return Ok(forbidden(Reason::Quota(wire::QuotaExceeded { namespace, limit, used, needed })));
+            }
+        }
+
+        match &command.restore {
+            Some(Restore::UndoRun(command)) => self.undo_run(command),
+            Some(Restore::UndeleteRepository(command)) => self.undelete_repository(command),
+            None => Ok(UNSUPPORTED),
+        }
     }
 
     /// The refusal, if a manifest with these references does not fit. One that adds no more than `freed` bytes always fits.

@@ -375,6 +375,7 @@ impl Model {
             | Command::UndeleteRepository(_)
             | Command::ReportRunning(_)
             | Command::UndoRun(_)
+            | Command::RestoreWithinQuotas(_)
             | Command::Adopt(_)
             | Command::SteerAdoption(_)
             | Command::HearScanner(_)

@@ -1,0 +1,78 @@
+//! Keeps an undo or an undelete within the quotas. Operators may exceed a quota, so their requests come with no needs.
+
+use super::Desk;
+use crate::metadata::{Command, Outcome, state::paths};
+use anyhow::{Result, bail};
+use flotilla_proto::{
+    admin::Refused,
+    metadata::changes::{Change, Guarded, Row},
+    wire::metadata::{self as wire, forbidden::Reason, restore_within_quotas::Restore},
+};
+use std::{collections::BTreeMap, marker::PhantomData};
+
+/// A `RestoreWithinQuotas` around the command `C`, with the outcomes of that command.
+struct WithinQuotas<C>(wire::RestoreWithinQuotas, PhantomData<C>);
+
+impl<C: Change> Change for WithinQuotas<C> {
+    const ROW: Row = wire::RestoreWithinQuotas::ROW;
+    type Outcome = Result<C::Outcome, wire::Forbidden>;
+
+    fn into_command(self) -> Command {
+        self.0.into_command()
+    }
+
+    fn outcome(outcome: Outcome) -> Result<Self::Outcome, Outcome> {
+        Guarded::<C>::outcome(outcome)
+    }
+}
+
+impl Desk {
+    /// The room that each quota needs if these repositories grow by these bytes. All of them are within `path`.
+    pub(super) fn quota_needs(&self, path: &str, growth: &[(String, u64)]) -> Result<Vec<wire::QuotaNeed>> {
+        let mut added_by_path: BTreeMap<&str, u64> = BTreeMap::new();
+        for (repository, bytes) in growth.iter().filter(|(_, bytes)| *bytes > 0) {
+            for above in paths(repository) {
+                *added_by_path.entry(above).or_default() += bytes;
+            }
+        }
+
+        let rules = self.registry().rules(&self.registry().metadata().view()?, path)?;
+        let need = |(namespace, needed): (&str, u64)| {
+            Some(wire::QuotaNeed { namespace: namespace.to_owned(), limit: rules.quota(namespace)?, needed })
+        };
+        Ok(added_by_path.into_iter().filter_map(need).collect())
+    }
+
+    /// Proposes `change`, unless a quota lacks the room that it `needs`. `as_restore` is the variant for this command.
+    pub(super) async fn change_within_quotas<C: Change>(
+        &self,
+        needs: Vec<wire::QuotaNeed>,
+        change: C,
+        as_restore: fn(C) -> Restore,
+    ) -> Result<C::Outcome> {
+        let view = self.registry().metadata().view()?;
+        let can_check_in_log = WithinQuotas::<C>::ROW.is_known_at(view.cluster()?.feature_level);
+        for need in &needs {
+            if view.usage(&need.namespace)?.bytes.saturating_add(need.needed) > need.limit {
+                bail!(no_room(&need.namespace));
+            }
+        }
+        drop(view);
+
+        if needs.is_empty() || !can_check_in_log {
+            return Ok(self.change(change).await?);
+        }
+
+        // A push may take the room before this command is applied.
+        let command = wire::RestoreWithinQuotas { needs, restore: Some(as_restore(change)) };
+        match self.change(WithinQuotas::<C>(command, PhantomData)).await? {
+            Ok(outcome) => Ok(outcome),
+            Err(wire::Forbidden { reason: Some(Reason::Quota(exceeded)) }) => bail!(no_room(&exceeded.namespace)),
+            Err(forbidden) => bail!("unexpected refusal: {forbidden:?}"),
+        }
+    }
+}
+
+fn no_room(namespace: &str) -> Refused {
+    Refused(format!("the quota of {namespace} has no room for this: delete images, or ask an operator"))
+}

@@ -127,7 +127,9 @@ impl MetadataStore for Gate {
     }
 
     fn is_agreed(&self) -> bool {
-        self.outage.raft.is_agreed() && self.degraded().is_none() && !self.outage.has_other_store()
+        // Nobody has confirmed the entries that this node has added to its views without a leader.
+        let has_own_state = self.outage.newest.read().is_none() && self.degraded().is_none();
+        has_own_state && self.outage.raft.is_agreed() && !self.outage.has_other_store()
     }
 
     fn view(&self) -> Result<View, Error> {

@@ -5,7 +5,10 @@ use crate::{
     blobstore::BlobStore,
     metadata::{View, overlay::Overlay, state::keys::Table},
     raft::{Members, RaftStore},
-    stores::archive::{format::Place, read::Archive},
+    stores::{
+        archive::{format::Place, read::Archive},
+        roles::StoreId,
+    },
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::wire::{
@@ -14,7 +17,7 @@ use flotilla_proto::wire::{
 };
 use futures_util::StreamExt as _;
 use prost::Message as _;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{task::spawn_blocking, time::timeout};
 
 /// Largest size of the changes in memory, in bytes.
@@ -29,8 +32,8 @@ const SECRET: &[Table] = &[Table::TokenKey, Table::Acme];
 pub(super) struct Newest {
     /// Index of the last entry.
     pub(super) index: u64,
-    /// True once the archive of the secondary store is known to have the same history.
-    pub(super) matches_secondary: bool,
+    /// The stores whose archives are known to have the same history.
+    pub(super) matching_stores: BTreeSet<StoreId>,
     /// `None` after an entry has failed.
     overlay: Option<Arc<Overlay>>,
 }
@@ -39,7 +42,7 @@ impl Newest {
     /// The state that Raft has applied.
     pub(super) fn of(raft: &RaftStore) -> anyhow::Result<Self> {
         let (index, view) = raft.indexed_view()?;
-        Ok(Self { index, matches_secondary: false, overlay: Some(Arc::new(Overlay::new(view))) })
+        Ok(Self { index, matching_stores: BTreeSet::new(), overlay: Some(Arc::new(Overlay::new(view))) })
     }
 
     /// `None` if an entry could not be applied.
@@ -122,7 +125,7 @@ mod tests {
     fn empty() -> Newest {
         Newest {
             index: 0,
-            matches_secondary: false,
+            matching_stores: BTreeSet::new(),
             overlay: Some(Arc::new(Overlay::new(View::new(Arc::new(MemoryTables::new()))))),
         }
     }

@@ -243,14 +243,14 @@ impl Search<'_> {
             return Ok(());
         }
 
-        // The start of a node only compares its log with the primary.
-        if !self.is_primary(id) && !newest.matches_secondary {
+        // The start of a node has compared its log with one store at most, and the roles may have changed since.
+        if !newest.matching_stores.contains(&id) {
             if let Some(archive) = testimony(store, self.place.clone()).await?
                 && let Finding::Diverged(index) = self.outage.raft.compare_with(&archive).await?
             {
-                bail!("the second store has another history than this node, from entry {index} or earlier");
+                bail!("{} has another history than this node, from entry {index} or earlier", store.describe());
             }
-            newest.matches_secondary = true;
+            newest.matching_stores.insert(id);
         }
         newest.add_archive(store, self.place).await
     }

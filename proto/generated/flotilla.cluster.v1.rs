@@ -334,6 +334,9 @@ pub struct CompareResponse {
     /// True if a client has pushed or pulled at this node in the last seconds.
     #[prost(bool, tag = "30")]
     pub has_clients: bool,
+    /// Only the leader sends them.
+    #[prost(message, repeated, tag = "31")]
+    pub drills: ::prost::alloc::vec::Vec<LastDrill>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {
@@ -361,6 +364,18 @@ pub struct Problem {
     pub text: ::prost::alloc::string::String,
     #[prost(string, tag = "4")]
     pub next_step: ::prost::alloc::string::String,
+    /// Their names in JSON.
+    #[prost(string, repeated, tag = "5")]
+    pub remedies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LastDrill {
+    #[prost(bool, tag = "1")]
+    pub is_second_store: bool,
+    #[prost(uint64, tag = "2")]
+    pub wall: u64,
+    #[prost(bool, tag = "3")]
+    pub has_passed: bool,
 }
 /// A leader asks this to confirm a read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -13,7 +13,7 @@ use crate::{
     stores::{
         archive::{
             format::Place,
-            lineage::{self, Parent},
+            lineage::{self, Continuation, Parent},
             restore::CHECK_ACCESS,
         },
         marker::{Kind, Marker, Role, Unchecked},
@@ -181,6 +181,10 @@ pub(crate) async fn accept_loss(
     // The old cluster may have archived more until now.
     if !choices.ignore_archive {
         catch_up(&mut survivor, stores).await?;
+        if let Some(parent) = old_place(&survivor) {
+            let continuation = Continuation { parent, index: survivor.found.index };
+            continuation.record(blobs, &Place::from(&ours)).await.context(NO_STORE)?;
+        }
     }
     let Found { node_id, term, index, has_access, .. } = survivor.found;
     let access = if has_access {

@@ -1,7 +1,9 @@
 //! `flotilla restore`: makes a new cluster of one node from the archived metadata in the blob store.
 
 mod access;
+mod choice;
 mod copy;
+mod record;
 mod whole;
 
 use super::{
@@ -17,19 +19,22 @@ use crate::{
         archive::{
             drill::{self, Drill, drill},
             format::Place,
-            history::{self, Newest},
-            lineage::Lineage,
+            history::load_from_either,
+            last_drill::Verdict,
+            lineage::{Continuation, Lineage},
             read::{Archive, Moment, Point},
-            restore::{HOLD, Source, Successor},
+            restore::{HOLD, Source, Successor, is_unrestorable},
         },
         marker::{Marker, Role, Unchecked},
         ownership::{self, NOTICE, call::Caller},
         repair::comparison::sample_refusal,
+        roles::Stores,
         secondary::ensure_unused,
     },
 };
 use access::Later;
 use anyhow::{Context, ensure};
+use choice::{History, choose_history};
 use flotilla_client::{progress::Done, words};
 use flotilla_proto::{admin::Verification, time};
 use std::{fmt::Write as _, sync::Arc};
@@ -53,6 +58,13 @@ pub struct Wanted {
     pub at: Option<String>,
 }
 
+impl Wanted {
+    /// True for the last moment of the cluster that owns the store.
+    fn is_latest(&self) -> bool {
+        self.at.is_none() && self.cluster.is_none()
+    }
+}
+
 /// Obstacles that a restore may remove.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Allowed {
@@ -70,6 +82,8 @@ pub struct Options {
     pub second: bool,
     /// Restore a moment although some of its images lack blobs.
     pub accept_loss: bool,
+    /// Write the result of a drill of the last moment to the store, so that the cluster shows it in its status.
+    pub record: bool,
 }
 
 /// Restores the metadata in the empty data directory of `config`, which becomes the only member of a new cluster. This cluster owns
@@ -93,12 +107,15 @@ pub async fn restore_with(
     options: Options,
 ) -> anyhow::Result<String> {
     let mut vacant = Vacant::open(config, allowed.set_aside)?;
-    let is_second_newer = !options.second && is_second_store_newer(config, wanted).await?;
+    let history = if options.second { History::Chosen } else { choose_history(config, wanted).await? };
+    let is_second_newer = history == History::InSecondStore;
     let options = Options { second: options.second || is_second_newer, ..options };
     let (archived_in, archive_owner, source) = open(config, wanted, options).await?;
     let blobs = if options.second { pair_for_restore(config).await?.primary } else { archived_in.clone() };
     let owner = if options.second { read_marker(&*blobs).await.context(NO_TARGET)? } else { archive_owner.clone() };
-    if let Some(other) = owner.as_ref().filter(|owner| archive_owner.as_ref().is_none_or(|it| !it.is_related(owner))) {
+    if let Some(other) = owner.as_ref().filter(|owner| archive_owner.as_ref().is_none_or(|it| !it.is_related(owner)))
+        && !copy::have_common_history(&*blobs, &*archived_in).await?
+    {
         anyhow::bail!("{} belongs to cluster {}: set `storage` to an empty store", blobs.describe(), other.cluster_id);
     }
     let advice = "a restore would end it. To try the restore, add --drill. To replace that cluster, stop all its nodes first, or \
@@ -115,7 +132,11 @@ pub async fn restore_with(
             ownership::ensure_silent(&*blobs, owners, &Caller::new("`flotilla restore`"), false, advice).await?;
         }
     }
-    let loaded = source.load(vacant.dir()).await?;
+    let stores = match history {
+        History::InFirstStore => stores_without_metadata(config).await?,
+        History::InSecondStore | History::Chosen => Stores::single(archived_in.clone()),
+    };
+    let (source, loaded) = load_from_either(source, &stores, vacant.dir()).await?;
     let view = loaded.state.view()?;
     let ensure_whole = async |damage: &Damage, changes: &str| {
         ensure!(
@@ -149,6 +170,10 @@ pub async fn restore_with(
         true => None,
         false => Some(Unchecked::Loss),
     };
+    if history == History::InFirstStore && owner.as_ref().is_some_and(Marker::has_conflict) {
+        // The second store cannot be read now, so the conflict is still open.
+        role.unchecked = Some(Unchecked::Conflict);
+    }
     let later = match &wanted.at {
         Some(_) => Some(Later::read(config, &archived_in, archive_owner.as_ref(), &source).await),
         None => None,
@@ -162,6 +187,10 @@ pub async fn restore_with(
         tokio::time::sleep(NOTICE - SETTLE).await;
         settle(&*blobs, &ours, owner.as_ref().unwrap_or(&ours)).await?;
         let loaded = source.advance(loaded).await?;
+        if history == History::InFirstStore && !source.was_chosen() {
+            let continuation = Continuation { parent: source.archive.place.clone(), index: loaded.reached.index };
+            continuation.record(&*blobs, &Place::from(&ours)).await?;
+        }
         let (reached, mut notes) = (loaded.reached, loaded.notes.clone());
         notes.extend(refusal);
         if let Some(later) = later {
@@ -188,6 +217,9 @@ pub async fn restore_with(
         notes.push(
             "the second store had later changes than the first, so the metadata was restored from there".to_owned(),
         );
+    } else if options.second {
+        // After a switch, that is not the store in `backup.store`.
+        notes.push(format!("the metadata is that of the second store, {}", archived_in.describe()));
     }
     let access = access::describe(config, &state.view()?)?;
     vacant.fill(state).await?;
@@ -203,30 +235,6 @@ pub async fn restore_with(
         lines("warning: ", &notes),
         damage.describe(),
     ))
-}
-
-/// True if the last moment is wanted, and only the second store has it. Fails if the stores have different histories.
-async fn is_second_store_newer(config: &Config, wanted: &Wanted) -> anyhow::Result<bool> {
-    if wanted.at.is_some() || wanted.cluster.is_some() || config.second_store.is_none() {
-        return Ok(false);
-    }
-    let stores = stores_without_metadata(config).await?;
-    let owner = Marker::read(&**stores.current()).await?;
-    let Some(owner) = owner.filter(|owner| !owner.role.is_copy()) else { return Ok(false) };
-    let first = Archive::open(stores.current(), Place::from(&owner)).await?;
-
-    match history::newest(&first, &stores).await? {
-        Newest::Second { archive, has_changes: true } => {
-            // Entries after a hole in the first store must not be dropped silently. A restore from there reports the hole.
-            let (first_end, second_end) = tokio::try_join!(first.end(), archive.end())?;
-            Ok(second_end.map(|end| end.index) >= first_end.map(|end| end.index))
-        }
-        Newest::First | Newest::Second { has_changes: false, .. } => Ok(false),
-        Newest::Conflict(conflict) => anyhow::bail!(
-            "{conflict}. Add --second to restore the second store, or --cluster {} to restore the first. Nothing was changed",
-            owner.cluster_id
-        ),
-    }
 }
 
 /// Lists the moments that can be restored.
@@ -306,6 +314,33 @@ pub async fn rehearse(config: &Config, wanted: &Wanted, hash: bool) -> anyhow::R
 /// # Errors
 /// As [`rehearse`].
 pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options: Options) -> anyhow::Result<Drilled> {
+    let (result, verdict) = match run_drill(config, wanted, hash, options).await {
+        Ok((drilled, verdict)) => (Ok(drilled), verdict),
+        Err(error) => {
+            // Other errors, like a full temporary directory, say nothing about the store.
+            let verdict = is_unrestorable(&error).then_some(Verdict { has_passed: false, has_hashed: false });
+            (Err(error), verdict)
+        }
+    };
+    let verdict = verdict.filter(|_| options.record && wanted.is_latest());
+    let Some(verdict) = verdict else { return result };
+
+    let recorded = record::record_drill(config, options, verdict).await;
+    let mut drilled = result?;
+    // A drill also works with credentials that can only read.
+    if let Err(error) = recorded {
+        drilled.page.insert_str(0, &format!("note: `flotillactl status` will not show this result: {error:#}\n"));
+    }
+    Ok(drilled)
+}
+
+/// Also returns the result to record, if there is one.
+async fn run_drill(
+    config: &Config,
+    wanted: &Wanted,
+    hash: bool,
+    options: Options,
+) -> anyhow::Result<(Drilled, Option<Verdict>)> {
     let (store, owner, source) = open(config, wanted, options).await?;
     let drilled = drill(&source, store.clone(), hash).await?;
     if let Some(error) = &drilled.found.error {
@@ -321,7 +356,7 @@ pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options
     let Verification { differences, differences_all, suspects, blobs, bytes, .. } = found;
     notes.extend(refusal);
     let age = clock::wall_ms().saturating_sub(reached.wall_ms) / 1_000;
-    if wanted.at.is_none() && wanted.cluster.is_none() && age > OUTDATED_SECONDS {
+    if wanted.is_latest() && age > OUTDATED_SECONDS {
         notes.push("the archive is outdated: if the cluster runs, the log of its leader has the reason".to_owned());
     }
     if let Some(owner) = owner.filter(|_| options.second && wanted.cluster.is_none()) {
@@ -337,7 +372,12 @@ pub async fn rehearse_with(config: &Config, wanted: &Wanted, hash: bool, options
         hex::encode(sha256),
         words::size(bytes),
     );
-    Ok(Drilled { page, is_complete: differences_all == 0 && suspects == 0 && notes.is_empty() })
+
+    // The cluster reports its suspect blobs itself, and may have repaired them since the end of the archive.
+    let has_new_findings = differences_all > 0 || !notes.is_empty();
+    let is_complete = !has_new_findings && suspects == 0;
+    let verdict = (is_complete || has_new_findings).then_some(Verdict { has_passed: is_complete, has_hashed: hash });
+    Ok((Drilled { page, is_complete }, verdict))
 }
 
 /// The store to read from.

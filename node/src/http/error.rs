@@ -296,9 +296,9 @@ fn outage(error: &Error) -> Option<&'static str> {
         Error::Registry(registry::Error::Metadata(metadata::Error::NoQuorum(_))) => {
             Some("this request needs the leader of the registry, and none answers; try again later")
         }
-        Error::Registry(registry::Error::Metadata(metadata::Error::HeldBack)) => {
-            Some("the registry takes no writes until this node has reached its storage; try again later")
-        }
+        Error::Registry(registry::Error::Metadata(metadata::Error::HeldBack)) => Some(
+            "the registry takes no writes until this node has reached its storage; try again later, or ask an operator",
+        ),
         _ => None,
     }
 }

@@ -1,7 +1,14 @@
 //! Registers the problems of the node's parts, and counts all problems of the status for the metrics.
 
 use super::{Node, open::Opened};
-use crate::{auth::robots::Robots, lifecycle::Readiness, operator::Reporter, problems::kinds, trust};
+use crate::{
+    auth::robots::Robots,
+    lifecycle::Readiness,
+    operator::Reporter,
+    problems::{Finding, kinds},
+    trust,
+};
+use flotilla_proto::admin::Remedy;
 use prometheus_client::{
     metrics::{family::Family, gauge::Gauge},
     registry::Registry,
@@ -37,7 +44,7 @@ impl Node {
         let admission = self.admission.clone();
         problems.register(kinds::LOAD, move || admission.problems());
         let refusal = self.store_refusal.clone();
-        problems.register(kinds::STORE, move || refusal.lock().clone());
+        problems.register(kinds::STORE, move || Some(Finding::new(refusal.lock().clone()?, [Remedy::FixFirstStore])));
         let ownership = self.ownership.clone();
         problems.register(kinds::STORE, move || ownership.problems());
         let monitors = opened.monitors.clone();

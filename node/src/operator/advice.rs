@@ -6,7 +6,7 @@
 
 use crate::{
     clock,
-    problems::kinds,
+    problems::{Finding, kinds},
     raft::{CLOCK_TOLERANCE_MS, RaftStore, SLOW},
 };
 use flotilla_proto::admin::{Member, Problem, Status};
@@ -19,7 +19,7 @@ const CERTIFICATE_SECONDS_MIN: u64 = 30 * 24 * 3_600;
 /// `reports` are the problems of single nodes. `dead_after` is `cluster.deadafter`, and `disk_free` is `health.diskfree`.
 pub(super) fn problems(
     status: &Status,
-    obstacle: Option<String>,
+    obstacle: Option<Finding>,
     mut reports: Vec<Problem>,
     dead_after: Option<Duration>,
     disk_free: u64,
@@ -28,7 +28,7 @@ pub(super) fn problems(
     // Advice about the members needs a majority.
     let has_leader = obstacle.is_none();
     if let Some(obstacle) = &obstacle {
-        reports.retain(|report| !report.text.ends_with(obstacle));
+        reports.retain(|report| !report.text.ends_with(&obstacle.text));
     }
     let mut problems: Vec<Problem> = kinds::NODE.each(obstacle).collect();
     problems.extend(kinds::EXPIRED.each(certificates(status, 0..now)));
@@ -36,6 +36,7 @@ pub(super) fn problems(
         problems.extend(kinds::MEMBERS.each(silent_voters(status, dead_after)));
     }
     problems.extend(merged(status, reports));
+    problems.extend(kinds::DRILL.each(failed_drills(status)));
     problems.extend(kinds::CLOCK.each(wrong_clocks(status)));
     if has_leader {
         problems.extend(kinds::MEMBERS.each(silent_learners(status).chain(missing_voter(status))));
@@ -102,6 +103,16 @@ fn merged(status: &Status, mut reports: Vec<Problem>) -> Vec<Problem> {
         problem.text = format!("{}: {}", names.join(", "), problem.text);
     }
     problems
+}
+
+fn failed_drills(status: &Status) -> impl Iterator<Item = String> {
+    status.drills.iter().filter(|drill| !drill.has_passed).map(|drill| {
+        let store = if drill.is_second_store { "second" } else { "first" };
+        format!(
+            "the last drill of the {store} store failed, at {}: a restore may lose images",
+            clock::rfc3339(drill.wall)
+        )
+    })
 }
 
 fn wrong_clocks(status: &Status) -> impl Iterator<Item = String> {
@@ -235,7 +246,10 @@ mod tests {
             Some(report)
         };
         let reports = status.members.iter().filter_map(report).collect();
-        problems(status, obstacle, reports, dead_after, 15).into_iter().next().map(|problem| problem.text)
+        problems(status, obstacle.map(Finding::from), reports, dead_after, 15)
+            .into_iter()
+            .next()
+            .map(|problem| problem.text)
     }
 
     /// Problem of the healthy cluster after `change`.

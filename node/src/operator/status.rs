@@ -11,7 +11,7 @@ use crate::{
     registry::{running::silent_sources, sites::is_paused_for_lost_home},
 };
 use flotilla_proto::{
-    admin::{Member, Problem, Severity, StateHash, Status},
+    admin::{LastDrill, Member, Problem, Severity, StateHash, Status},
     wire::{cluster::CompareResponse, metadata::GcMode},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -84,6 +84,7 @@ fn assemble(
     let settings = raft.nodes.iter().filter_map(|node| settings_of(store, node, answers.get(&node.id)?));
     let differences = settings::compare(&settings.collect::<Vec<_>>());
     forget_former_leaders(&mut answers);
+    let drills = last_drills(&answers);
     let members = raft.nodes.into_iter().map(|node| {
         let answer = answers.remove(&node.id);
         member(store.measured(node.id), node, answer, committed)
@@ -113,6 +114,7 @@ fn assemble(
         feature_level,
         notes: Vec::new(),
         problems: Vec::new(),
+        drills,
     };
     let rules = store.view().and_then(|view| keeping::Latest::default().of(&view)).unwrap_or_default();
     let retention = rules.obstacle(&cluster).map(str::to_owned);
@@ -130,7 +132,7 @@ fn assemble(
         let count = cluster.suspects;
         format!("{count} blobs are missing or damaged: `flotillactl broken` lists their images; push these again")
     });
-    status.problems = advice::problems(&status, store.obstacle(), reports, store.dead_after(), disk_free);
+    status.problems = advice::problems(&status, store.obstacle_with_remedies(), reports, store.dead_after(), disk_free);
     status.problems.extend(differences.problems);
     status.problems.extend(kinds::BLOBS.each(suspects));
     status
@@ -159,6 +161,20 @@ fn forget_former_leaders(answers: &mut BTreeMap<u64, (Duration, CompareResponse)
     }
 }
 
+/// The results that the leader has read from the stores.
+fn last_drills(answers: &BTreeMap<u64, (Duration, CompareResponse)>) -> Vec<LastDrill> {
+    let leaders = answers.values().map(|(_, answer)| answer).filter(|answer| answer.role == "leader");
+    let mut drills = Vec::new();
+    for reported in leaders.flat_map(|answer| &answer.drills) {
+        let mut drill = LastDrill::default();
+        drill.is_second_store = reported.is_second_store;
+        drill.wall = reported.wall;
+        drill.has_passed = reported.has_passed;
+        drills.push(drill);
+    }
+    drills
+}
+
 /// The settings of a member, unless it is silent or has an older version.
 fn settings_of(
     store: &RaftStore,
@@ -179,7 +195,10 @@ fn reported(node: u64, answer: &CompareResponse) -> Vec<Problem> {
     let mut problems = Vec::new();
     for problem in &answer.problems {
         let severity = if problem.is_critical { Severity::Critical } else { Severity::Warning };
-        problems.push(Problem::new(&problem.source, severity, problem.text.clone(), &problem.next_step));
+        let mut reported = Problem::new(&problem.source, severity, problem.text.clone(), &problem.next_step);
+        let remedies = problem.remedies.iter().map(|name| serde_json::from_value(name.as_str().into()));
+        reported.remedies = remedies.filter_map(Result::ok).collect();
+        problems.push(reported);
     }
     if problems.is_empty() && !answer.problem.is_empty() {
         // An older version.

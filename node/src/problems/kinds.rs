@@ -1,12 +1,17 @@
 //! All kinds of problems. Their sources are the labels of the metric `flotilla_problems`.
 
 use super::Kind;
-use flotilla_proto::admin::Severity;
+use flotilla_proto::admin::{Remedy, Severity};
 
-/// Declares a constant for each row of source, severity and next step, and the list of all.
+/// Declares a constant for each row of source, severity, next step and usual remedies, and the list of all.
 macro_rules! kinds {
-    ($($name:ident = $source:literal, $severity:ident, $next_step:literal;)+) => {
-        $(pub(crate) const $name: Kind = Kind { source: $source, severity: Severity::$severity, next_step: $next_step };)+
+    ($($name:ident = $source:literal, $severity:ident, $next_step:literal $(, $remedy:ident)*;)+) => {
+        $(pub(crate) const $name: Kind = Kind {
+            source: $source,
+            severity: Severity::$severity,
+            next_step: $next_step,
+            remedies: &[$(Remedy::$remedy),*],
+        };)+
         pub(crate) const ALL: &[Kind] = &[$($name),+];
     };
 }
@@ -15,24 +20,25 @@ kinds! {
     NODE = "node", Critical, "look up the message in docs/runbooks/README.md";
     HEALTH = "health", Critical, "read /debug/health on the ops address of the node";
     STORE = "store", Critical, "check the store, and the node's section `storage`; see docs/storage.md (or docs/disaster-recovery.md if it is lost)";
-    ARCHIVE = "archive", Critical, "delete no data directory, and run flotillactl backup status; see docs/backup.md";
-    HISTORY = "history", Critical, "follow docs/damage.md";
+    ARCHIVE = "archive", Critical, "delete no data directory, and run flotillactl backup status; see docs/backup.md", FixFirstStore;
+    DRILL = "archive", Critical, "run flotillactl verify --hash, and then repeat the drill; see docs/backup.md", VerifyAndDrill;
+    HISTORY = "history", Critical, "follow docs/damage.md", Decide, ConfirmLoss;
     CONFLICT = "history", Critical, "choose one history; see \"Two histories\" in docs/disaster-recovery.md";
-    BLOBS = "blobs", Critical, "run flotillactl broken; see docs/monitoring.md";
+    BLOBS = "blobs", Critical, "run flotillactl broken; see docs/monitoring.md", PushBrokenImages;
     EXPIRED = "certificates", Critical, "follow docs/runbooks/certificates.md";
     LOGINS = "logins", Critical, "run flotillactl access test; see docs/people.md";
     AUDIT = "audit", Critical, "check the disk or the reader of the audit log; see docs/audit.md";
     AUTHENTICATION = "settings", Critical, "compare the output of flotilla config check on the nodes; see docs/members.md";
     SETTINGS = "settings", Warning, "compare the output of flotilla config check on the nodes; see docs/members.md";
     MISSPELT = "settings", Warning, "correct the configuration file and restart the node, or remove the key; see docs/config.md";
-    SECOND_STORE = "copy", Warning, "run flotillactl store status; see docs/second-store.md";
+    SECOND_STORE = "copy", Warning, "run flotillactl store status; see docs/second-store.md", FixSecondStore;
     HAZARD = "store", Warning, "correct the lifecycle rules or the storage class of the bucket; see docs/storage.md";
     CACHE = "cache", Warning, "add the names to proxy.local, or run flotillactl repository delete; see docs/pull-through.md";
     EXPIRING = "certificates", Warning, "follow docs/runbooks/certificates.md";
     LETS_ENCRYPT = "letsencrypt", Warning, "check the DNS names and port 443; see docs/lets-encrypt.md";
-    MEMBERS = "members", Warning, "if a machine is lost, follow docs/runbooks/replace-node.md";
+    MEMBERS = "members", Warning, "if a machine is lost, follow docs/runbooks/replace-node.md", StartNodes;
     CLOCK = "clock", Warning, "check the time service (NTP) of the machine";
-    DISK = "disk", Warning, "follow docs/runbooks/full-disk.md";
+    DISK = "disk", Warning, "follow docs/runbooks/full-disk.md", FreeDiskSpace;
     UPGRADE = "upgrade", Warning, "follow docs/runbooks/upgrade.md";
     FILES = "files", Warning, "correct the file; the node reloads it by itself";
     WORKLOADS = "workloads", Warning, "check that the node reaches the issuer; see docs/workloads.md";
@@ -44,7 +50,7 @@ kinds! {
     REPLICATION = "replication", Warning, "run flotillactl replication status; see docs/replication.md";
     WEBHOOKS = "webhooks", Warning, "check the receiver; see docs/events.md";
     SCANNER = "scanner", Warning, "start a scanner; see docs/trust.md";
-    COLLECTION = "collection", Warning, "run flotillactl gc status; see docs/gc.md";
+    COLLECTION = "collection", Warning, "run flotillactl gc status; see docs/gc.md", Decide, ResumeGc;
     RUNNING = "running", Warning, "start its reporter, or run flotillactl running forget; see docs/running.md";
     TRASH = "trash", Warning, "restore it if it is needed, and correct the rule; see docs/retention.md";
     ADOPTION = "adoption", Warning, "run flotillactl adopt status; see docs/migrate-from-registry2.md";

@@ -1,14 +1,14 @@
 //! The list of a node's problems. Features register a function that finds theirs, and the supervisor records the results of
 //! workers (`workers`). Nodes send their lists to each other, and `operator::status` merges them.
 //!
-//! This module does not know the features. `kinds` has the severity and the next step of each kind of problem.
+//! This module does not know the features. `kinds` has the severity, the next step and the usual remedies of each kind of problem.
 
 pub(crate) mod kinds;
 mod workers;
 
 pub(crate) use workers::Record;
 
-use flotilla_proto::admin::{Problem, Severity, Workers};
+use flotilla_proto::admin::{Problem, Remedy, Severity, Workers};
 use parking_lot::Mutex;
 use std::sync::Arc;
 
@@ -23,17 +23,41 @@ pub(crate) struct Kind {
     pub(crate) source: &'static str,
     pub(crate) severity: Severity,
     next_step: &'static str,
+    /// For a finding that has none of its own.
+    remedies: &'static [Remedy],
+}
+
+/// The text of a problem, and the remedies that depend on its cause.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    pub(crate) text: String,
+    pub(crate) remedies: Vec<Remedy>,
+}
+
+impl Finding {
+    pub(crate) fn new(text: String, remedies: impl Into<Vec<Remedy>>) -> Self {
+        Self { text, remedies: remedies.into() }
+    }
+}
+
+impl From<String> for Finding {
+    fn from(text: String) -> Self {
+        Self::new(text, [])
+    }
 }
 
 impl Kind {
     /// A problem of this kind.
-    pub(crate) fn problem(self, text: String) -> Problem {
-        Problem::new(self.source, self.severity, shortened(text), self.next_step)
+    pub(crate) fn problem(self, finding: impl Into<Finding>) -> Problem {
+        let Finding { text, remedies } = finding.into();
+        let mut problem = Problem::new(self.source, self.severity, shortened(text), self.next_step);
+        problem.remedies = if remedies.is_empty() { self.remedies.to_vec() } else { remedies };
+        problem
     }
 
-    /// One problem of this kind for each text.
-    pub(crate) fn each(self, texts: impl IntoIterator<Item = String>) -> impl Iterator<Item = Problem> {
-        texts.into_iter().take(FOUND_MAX).map(move |text| self.problem(text))
+    /// One problem of this kind for each finding.
+    pub(crate) fn each(self, findings: impl IntoIterator<Item: Into<Finding>>) -> impl Iterator<Item = Problem> {
+        findings.into_iter().take(FOUND_MAX).map(move |finding| self.problem(finding))
     }
 }
 
@@ -69,10 +93,10 @@ impl Problems {
         self.workers.lock().retain(|(group, _)| *group != self.group);
     }
 
-    /// Adds a function that returns the texts of the current problems. It is called several times a second, and must not wait.
+    /// Adds a function that returns the current problems. It is called several times a second, and must not wait.
     pub(crate) fn register<T>(&self, kind: Kind, find: impl Fn() -> T + Send + Sync + 'static)
     where
-        T: IntoIterator<Item = String>,
+        T: IntoIterator<Item: Into<Finding>>,
     {
         self.finders.lock().push((self.group, Arc::new(move || kind.each(find()).collect())));
     }
@@ -117,7 +141,7 @@ mod tests {
     fn all_problems_are_listed_with_the_critical_ones_first() {
         let problems = Problems::default();
         problems.register(kinds::REPLICATION, || ["rule a".to_owned(), "rule b".to_owned()]);
-        problems.register(kinds::FILES, || None);
+        problems.register(kinds::FILES, || None::<String>);
         problems.register(kinds::STORE, || Some("away".to_owned()));
         let texts: Vec<_> = problems.list().into_iter().map(|problem| problem.text).collect();
         assert_eq!(texts, ["away", "rule a", "rule b"]);

@@ -90,6 +90,9 @@ pub(crate) enum Command {
         /// Also read all blobs and compare them with their digests
         #[arg(long, requires = "drill")]
         hash: bool,
+        /// Do not write the result to the store, from where `flotillactl status` shows it
+        #[arg(long, requires = "drill")]
+        no_record: bool,
         /// Read from the second store (backup.store); a restore copies the blobs from there to the store in `storage`
         #[arg(long)]
         second: bool,

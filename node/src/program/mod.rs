@@ -62,8 +62,20 @@ pub fn main(commit: &str) -> ExitCode {
                 ))
             })
         }
-        Command::Restore { at, cluster, list, drill, hash, second, accept_loss, set_aside, force, config } => {
-            let options = command::Options { second, accept_loss };
+        Command::Restore {
+            at,
+            cluster,
+            list,
+            drill,
+            hash,
+            no_record,
+            second,
+            accept_loss,
+            set_aside,
+            force,
+            config,
+        } => {
+            let options = command::Options { second, accept_loss, record: !no_record };
             let allowed = command::Allowed { force, set_aside };
             let wanted = command::Wanted { at, cluster };
             match drill {

@@ -15,7 +15,7 @@ use super::{
         compare::{Agreement, LATELY},
         opened::{Opened, Soundness},
         propose::Proposer,
-        witness::Witness,
+        witness::{IF_DIVERGED, IF_REPLACED, Witness},
     },
     slot::Slot,
     storage::{identity::IdentityFile, state_machine::files},
@@ -25,7 +25,7 @@ use crate::{
     admission::Admission,
     clock::millis,
     config,
-    problems::{Problems, kinds},
+    problems::{Finding, Problems, kinds},
 };
 use flotilla_proto::{
     admin,
@@ -66,6 +66,8 @@ const CLIENT_SECONDS: u64 = 10;
 pub struct Wait {
     /// Cause and next step.
     pub reason: String,
+    /// Empty if the wait ends by itself, or if the monitor of the store knows them.
+    pub remedies: Vec<admin::Remedy>,
     /// True if the node starts as soon as enough others do.
     pub is_for_others: bool,
     /// Knowledge about the disk, which decides if the node may serve pulls meanwhile.
@@ -75,7 +77,12 @@ pub struct Wait {
 impl Wait {
     /// A wait that the start of other nodes does not end.
     pub fn because(reason: String) -> Self {
-        Self { reason, is_for_others: false, soundness: Soundness::Doubted }
+        Self { reason, remedies: Vec::new(), is_for_others: false, soundness: Soundness::Doubted }
+    }
+
+    /// The same, if an operator can end it.
+    pub fn with_remedies(reason: String, remedies: impl Into<Vec<admin::Remedy>>) -> Self {
+        Self { remedies: remedies.into(), ..Self::because(reason) }
     }
 }
 
@@ -127,6 +134,8 @@ pub struct Host {
     pub store_state: Slot<(Instant, wire::StoreState)>,
     /// Id in the marker of this node's second store; 0 if it is unknown.
     pub(crate) second_store: AtomicU64,
+    /// The last drill of each store, while this node leads.
+    pub(crate) drills: Slot<Vec<wire::LastDrill>>,
     /// In seconds after `started`.
     pub(crate) has_clients_until: AtomicU64,
     /// Latest answers of the other members, until `parts` is set.
@@ -196,8 +205,17 @@ impl Host {
 
     /// Reason why this node must not change or confirm anything, if there is one.
     pub fn fence(&self) -> Option<String> {
-        let fence = self.fence.get().or_else(|| self.conflict.get()).map(Arc::unwrap_or_clone);
-        fence.or_else(|| self.parts()?.replica.agreement.dispute())
+        self.fence_with_remedies().map(|fence| fence.text)
+    }
+
+    pub(crate) fn fence_with_remedies(&self) -> Option<Finding> {
+        if let Some(reason) = self.fence.get() {
+            return Some(Finding::new(Arc::unwrap_or_clone(reason), IF_REPLACED));
+        }
+        if let Some(reason) = self.conflict.get() {
+            return Some(Finding::new(Arc::unwrap_or_clone(reason), IF_DIVERGED));
+        }
+        Some(Finding::new(self.parts()?.replica.agreement.dispute()?, [admin::Remedy::StartNodes]))
     }
 
     pub(crate) fn note_client(&self) {
@@ -209,9 +227,12 @@ impl Host {
     }
 
     /// Reason why this node has not started Raft, if it waits for the blob store, for an operator or for other voters.
-    pub fn obstacle(&self) -> Option<String> {
-        let waits = self.wait.get().map(|wait| wait.reason.clone());
-        waits.or_else(|| self.sources.origin.as_ref()?.obstacle().filter(|_| self.parts().is_none()))
+    pub(crate) fn obstacle(&self) -> Option<Finding> {
+        if let Some(wait) = self.wait.get() {
+            return Some(Finding::new(wait.reason.clone(), wait.remedies.clone()));
+        }
+        let origin = self.sources.origin.as_ref().filter(|_| self.parts().is_none())?;
+        Some(Finding::new(origin.obstacle()?, origin.remedies()))
     }
 
     /// All problems of this node.

@@ -62,6 +62,7 @@ pub use net::{
     tls::check as check_tls,
 };
 pub use options::Options;
+pub(crate) use replica::archive::has_awaited;
 pub use replica::archive::{Archived, StateCopy};
 pub(crate) use replica::opened::Soundness;
 pub use status::{Node, Status};

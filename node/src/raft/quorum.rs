@@ -1,6 +1,7 @@
 //! Questions about a membership. During a change of the voters, a quorum needs a majority of the old and of the new ones.
 
 use super::types::{Membership, StoredMembership};
+use flotilla_proto::admin::Remedy;
 use flotilla_proto::metadata::NODE_ID_BASE;
 use std::collections::BTreeSet;
 
@@ -18,6 +19,9 @@ pub fn has_majority(voters: &BTreeSet<u64>, counts: impl Fn(u64) -> bool) -> boo
 pub fn has_quorum(members: &Membership, counts: impl Fn(u64) -> bool) -> bool {
     members.get_joint_config().iter().all(|voters| has_majority(voters, &counts))
 }
+
+/// The remedies for [`no_majority`].
+pub const WITHOUT_MAJORITY: [Remedy; 2] = [Remedy::StartNodes, Remedy::Recover];
 
 /// Names the voters that are missing for a majority. `None` if a majority `answers`.
 pub fn no_majority(membership: &Membership, answers: impl Fn(u64) -> bool) -> Option<String> {

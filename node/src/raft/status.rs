@@ -149,6 +149,7 @@ pub async fn answer(
         second_store: host.second_store.load(Ordering::Relaxed),
         zone: host.cluster.as_ref().map(|cluster| cluster.zone.clone()).unwrap_or_default(),
         has_clients: host.has_clients(),
+        drills: host.drills.get().map(|drills| drills.to_vec()).unwrap_or_default(),
         is_held: host.is_held(),
         wall: clock::wall_ms(),
         sync_ms: millis(log.sync_time()),
@@ -163,6 +164,8 @@ fn settings(host: &Host, theirs: u64) -> wire::Settings {
     wire::Settings { uptime_ms: millis(host.started.elapsed()), keys }
 }
 
-fn problem_to_wire(Problem { source, severity, text, next_step, .. }: Problem) -> wire::Problem {
-    wire::Problem { source, is_critical: severity == Severity::Critical, text, next_step }
+fn problem_to_wire(Problem { source, severity, text, next_step, remedies, .. }: Problem) -> wire::Problem {
+    let name = |remedy| Some(serde_json::to_value(remedy).ok()?.as_str()?.to_owned());
+    let remedies = remedies.into_iter().filter_map(name).collect();
+    wire::Problem { source, is_critical: severity == Severity::Critical, text, next_step, remedies }
 }

@@ -112,6 +112,15 @@ impl Marker {
         self.names_owner_of(store) && !self.role.is_copy() && self.role.generation >= store.generation
     }
 
+    pub(crate) fn has_conflict(&self) -> bool {
+        self.role.unchecked == Some(Unchecked::Conflict)
+    }
+
+    /// True if the cluster with the record `store` was recovered from a state before this store became the first one.
+    pub(crate) fn shows_missed_switch(&self, store: &wire::Store) -> bool {
+        self.is_earlier(store) && !self.role.is_copy() && self.role.generation > store.generation
+    }
+
     /// True if both are of one registry, though perhaps from before and after a restore.
     pub(crate) fn is_related(&self, other: &Self) -> bool {
         let has_same_name = !self.role.registry.is_empty() && self.role.registry == other.role.registry;

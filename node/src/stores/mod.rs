@@ -18,7 +18,7 @@
 //! 3. A blob is lost only if no store has it. A store that refuses or hangs has lost nothing.
 //! 4. Only one cluster changes a store. Silence is no proof that its owner has stopped.
 //!
-//! `tests/it/disaster/table` checks the first two for every combination of failures.
+//! `tests/it/disaster/random` checks the first three with random combinations of failures.
 //!
 //! # Parts
 //!

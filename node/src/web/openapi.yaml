@@ -829,6 +829,7 @@ components:
         text: {type: string}
         next_step: {type: string}
         nodes: {type: array, items: {type: integer}, description: 'Ids of the nodes that report it about themselves.'}
+        remedies: {type: array, items: {type: string}, description: 'Ways to solve it, best first; see OpRemedy.'}
     ReplicationItem:
       description: Something that is not as at the source.
       type: object

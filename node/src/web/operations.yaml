@@ -1413,6 +1413,25 @@ components:
       - immutable
       - reason
       type: object
+    OpLastDrill:
+      description: The result of the last `flotilla restore --drill` of one store.
+      properties:
+        has_passed:
+          description: True if it restored the metadata, and found nothing missing.
+          type: boolean
+        is_second_store:
+          description: True for the second store, false for the first.
+          type: boolean
+        wall:
+          description: Time at which it ended, in Unix milliseconds.
+          format: uint64
+          minimum: 0
+          type: integer
+      required:
+      - is_second_store
+      - wall
+      - has_passed
+      type: object
     OpLayer:
       properties:
         description:
@@ -2208,6 +2227,14 @@ components:
             minimum: 0
             type: integer
           type: array
+        remedies:
+          default: []
+          description: |-
+            Ways to solve it, best first. Use a later one only if the earlier ones are impossible: it may give up data. Empty if the
+            problem ends by itself, or if only `next_step` describes the solution.
+          items:
+            $ref: '#/components/schemas/OpRemedy'
+          type: array
         severity:
           $ref: '#/components/schemas/OpSeverity'
           description: Its urgency.
@@ -2353,6 +2380,66 @@ components:
       - is_former
       - expired
       type: object
+    OpRemedy:
+      description: An action that solves a problem. Commands run on a node in `nodes`, or else on the node that has shown the problem.
+      oneOf:
+      - const: decide
+        description: A person has to choose among the remedies that follow, because each can give up data. A script must stop here.
+        type: string
+      - const: start-nodes
+        description: Start the nodes that are down.
+        type: string
+      - const: free-disk-space
+        description: Free up space on the disk of the data directory.
+        type: string
+      - const: fix-first-store
+        description: 'Make the first store work again: start or mount it, free up space, or correct its permissions.'
+        type: string
+      - const: fix-second-store
+        description: The same for the second store.
+        type: string
+      - const: push-broken-images
+        description: Push the images that `flotillactl broken` lists.
+        type: string
+      - const: verify-and-drill
+        description: Run `flotillactl verify --hash`, and then repeat the drill.
+        type: string
+      - const: resume-gc
+        description: Check why garbage collection is paused, and run `flotillactl gc resume`.
+        type: string
+      - const: switch-store
+        description: Run `flotillactl store switch --accept-loss`.
+        type: string
+      - const: replace-store
+        description: Run `flotillactl store replace --accept-loss`.
+        type: string
+      - const: take-store
+        description: Run `flotillactl store take`.
+        type: string
+      - const: yield-store
+        description: Run `flotillactl store yield`.
+        type: string
+      - const: repair-disk
+        description: Stop the node, and run `flotilla repair --accept-loss`.
+        type: string
+      - const: recover
+        description: Stop all nodes, and run `flotilla recover --accept-loss` on the one with the latest log entry.
+        type: string
+      - const: keep-disks
+        description: The same with `--ignore-archive`.
+        type: string
+      - const: restore-second-store
+        description: Stop all nodes, and run `flotilla restore --second --set-aside`.
+        type: string
+      - const: restore-in-place
+        description: Stop all nodes, put the surviving store in `storage`, remove `backup.store`, and run `flotilla restore`.
+        type: string
+      - const: confirm-loss
+        description: Push the latest images again, and remove the folder `damaged` from the data directory.
+        type: string
+      - const: unknown
+        description: A remedy of a later version.
+        type: string
     OpRemoval:
       description: A tag or an untagged image that goes.
       properties:
@@ -3199,6 +3286,11 @@ components:
         disk_id:
           description: ID of the data directory.
           type: string
+        drills:
+          description: The last drill of each store that has had one. Only known while the cluster has a leader.
+          items:
+            $ref: '#/components/schemas/OpLastDrill'
+          type: array
         feature_level:
           default: 0
           description: Feature level of the cluster; 0 if it is unknown.

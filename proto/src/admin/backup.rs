@@ -39,6 +39,19 @@ pub struct Moment {
     pub wall: u64,
 }
 
+/// The result of the last `flotilla restore --drill` of one store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct LastDrill {
+    /// True for the second store, false for the first.
+    pub is_second_store: bool,
+    /// Time at which it ended, in Unix milliseconds.
+    pub wall: u64,
+    /// True if it restored the metadata, and found nothing missing.
+    pub has_passed: bool,
+}
+
 /// Result of a decision about the blob store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -32,10 +32,10 @@ mod verification;
 mod why;
 
 pub use audit::AuditMark;
-pub use backup::{Backup, Decided, Moment, Span};
+pub use backup::{Backup, Decided, LastDrill, Moment, Span};
 pub use events::{Actor, Change, Event, Events, Gap};
 pub use garbage_collection::{Collect, Collected, Collection, Delays, Queue};
-pub use problems::{Problem, Severity, Worker, Workers};
+pub use problems::{Problem, Remedy, Severity, Worker, Workers};
 pub use proxy::{CacheStatus, Purged, UpstreamStatus};
 pub use status::{Member, Seats, StateHash, Status};
 pub use upgrade::Upgrade;

@@ -1,4 +1,4 @@
-use super::Problem;
+use super::{LastDrill, Problem};
 use serde::{Deserialize, Serialize};
 
 /// State of a node and its cluster.
@@ -59,6 +59,9 @@ pub struct Status {
     /// All problems of the cluster and its nodes, the most important first. Versions up to 0.2.0 do not send them.
     #[serde(default)]
     pub problems: Vec<Problem>,
+    /// The last drill of each store that has had one. Only known while the cluster has a leader.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drills: Vec<LastDrill>,
 }
 
 /// A member of the cluster.

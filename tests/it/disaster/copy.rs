@@ -60,7 +60,11 @@ async fn a_cluster_that_was_restored_from_a_copy_of_the_first_store_leaves_the_s
     let (code, page) = original.nodes[0].command("restore", &drill).await;
     assert!(code == 1 && page.contains("but the first store belongs to cluster"), "{page}");
 
+    // Nor can the original tell this from a rollback to before a restore.
     original.restart(0).await.unwrap();
+    says(&original.nodes[0], "status", "run `flotillactl store take`").await;
+    original.nodes[0].ask(&["store", "take"]).await;
+    original.nodes[0].wait_healthy().await;
     push(&original.client(), "v2", 1_002).await;
     copied(&original.nodes[0]).await;
     push(&staging.client(), "trial", 1_003).await;

@@ -77,6 +77,20 @@ async fn an_unreadable_backup_does_not_block_a_start_and_is_replaced() {
     wait_for("a drill", LIMIT, || async { (node.command("restore", &["--drill"]).await.0 == 0).then_some(()) }).await;
 }
 
+/// Returns a function that brings these folders back to their present content.
+fn snapshot_of(folders: Vec<PathBuf>) -> impl FnOnce() {
+    for folder in &folders {
+        let copy = Command::new("cp").arg("-a").arg(folder).arg(folder.with_extension("snapshot")).status();
+        assert!(copy.unwrap().success());
+    }
+    move || {
+        for folder in &folders {
+            fs::remove_dir_all(folder).unwrap();
+            fs::rename(folder.with_extension("snapshot"), folder).unwrap();
+        }
+    }
+}
+
 /// A machine with its metadata and its first store, which was restored from a snapshot. Only the second store has the tag `new`.
 struct RolledBack {
     cluster: Cluster,
@@ -85,6 +99,11 @@ struct RolledBack {
 
 impl RolledBack {
     async fn new(sections: &str) -> Self {
+        Self::after(sections, async |_| {}).await
+    }
+
+    /// `event` happens to the stopped node after the snapshot.
+    async fn after(sections: &str, event: impl AsyncFnOnce(&mut Cluster)) -> Self {
         let second = Bucket::start().await;
         let mut cluster = Cluster::builder().nodes(1).sections(sections).prepare().unwrap();
         let first = folder(&cluster, "first");
@@ -93,34 +112,32 @@ impl RolledBack {
         copied(&cluster.nodes[0]).await;
 
         cluster.nodes[0].stop().await.unwrap();
-        let folders = [first, cluster.nodes[0].data.clone()];
-        for folder in &folders {
-            let copy = Command::new("cp").arg("-a").arg(folder).arg(folder.with_extension("snapshot")).status();
-            assert!(copy.unwrap().success());
-        }
+        let roll_back = snapshot_of(vec![first, cluster.nodes[0].data.clone()]);
 
+        event(&mut cluster).await;
         cluster.restart(0).await.unwrap();
+        cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
         push(&cluster.client(), "new", 1_001).await;
         copied(&cluster.nodes[0]).await;
         cluster.nodes[0].kill();
-        for folder in &folders {
-            fs::remove_dir_all(folder).unwrap();
-            fs::rename(folder.with_extension("snapshot"), folder).unwrap();
-        }
+        roll_back();
         Self { cluster, second }
     }
 
-    /// Starts the node without its second store, and pushes the tag `other`. Then the store returns.
     async fn with_conflict() -> Self {
-        let mut site = Self::new("").await;
-        site.second.way.set(Line::Cut);
-        site.cluster.restart(0).await.unwrap();
-        push(&site.cluster.client(), "other", 1_002).await;
-        site.second.way.set(Line::FAST);
+        Self::new("").await.start_other_history().await
+    }
 
-        says(&site.cluster.nodes[0], "status", "the second store has changes that this cluster lacks").await;
-        site.assert_serves_only_pulls().await;
-        site
+    /// Starts the node without its second store, and pushes the tag `other`. Then the store returns.
+    async fn start_other_history(mut self) -> Self {
+        self.second.way.set(Line::Cut);
+        self.cluster.restart(0).await.unwrap();
+        push(&self.cluster.client(), "other", 1_002).await;
+        self.second.way.set(Line::FAST);
+
+        says(&self.cluster.nodes[0], "status", "the second store has changes that this cluster lacks").await;
+        self.assert_serves_only_pulls().await;
+        self
     }
 
     async fn assert_serves_only_pulls(&self) {
@@ -172,6 +189,8 @@ async fn the_restore_command_takes_the_newer_backup() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_conflict_lasts_until_the_operator_keeps_the_disk() {
     let mut site = RolledBack::with_conflict().await;
+    let (code, page) = ctl(&site.cluster.nodes[0], "store take").await;
+    assert!(code == 1 && page.contains("--ignore-archive"), "{page}");
 
     site.second.way.set(Line::Cut);
     site.cluster.nodes[0].start().unwrap();
@@ -195,4 +214,94 @@ async fn a_conflict_ends_when_the_operator_restores_the_second_store() {
     let (code, page) = site.run("restore", &["--second", "--set-aside", "--force"]).await;
     assert_eq!(code, 0, "{page}");
     site.assert_continues_with(&["old", "new"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_without_the_second_store_is_a_conflict_until_the_operator_takes_it() {
+    let mut site = RolledBack::new("backup: {sync: true}\n").await;
+    site.cluster.wipe(0).unwrap();
+    let site = site.start_other_history().await;
+
+    let node = &site.cluster.nodes[0];
+    node.ask(&["store", "take"]).await;
+    wait_until_healthy(node).await;
+    push(&node.client(), "after", 1_003).await;
+    assert_served(&site.cluster, &["old", "other", "after"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rollback_to_before_a_restore_is_a_conflict() {
+    let site = RolledBack::after("backup: {sync: true}\n", async |cluster| cluster.wipe(0).unwrap()).await;
+    let mut site = site.start_other_history().await;
+
+    let (code, page) = site.run("restore", &["--second", "--set-aside", "--force"]).await;
+    assert_eq!(code, 0, "{page}");
+    site.assert_continues_with(&["old", "new"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_does_not_hide_that_the_histories_had_diverged() {
+    let mut site = RolledBack::new("backup: {sync: true}\n").await;
+    site.second.way.set(Line::Cut);
+    site.cluster.restart(0).await.unwrap();
+
+    // The log of the first store grows beyond the end of the second.
+    for length in 2_000..2_005 {
+        push(&site.cluster.client(), "longer", length).await;
+    }
+    site.cluster.nodes[0].kill();
+    site.cluster.wipe(0).unwrap();
+    site.start_other_history().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn taking_the_store_does_not_answer_a_conflict_that_was_not_shown() {
+    let restore = async |cluster: &mut Cluster| {
+        let (code, page) = cluster.nodes[0].command("restore", &["--second", "--set-aside", "--force"]).await;
+        assert_eq!(code, 0, "{page}");
+    };
+    let mut site = RolledBack::after("", restore).await;
+
+    // With its old disk, the node notices the later cluster by itself.
+    site.cluster.restart(0).await.unwrap();
+    says(&site.cluster.nodes[0], "status", "the second store has changes that this cluster lacks").await;
+
+    // Without peers, an empty node first asks whether the old cluster has stopped.
+    site.cluster.nodes[0].kill();
+    site.cluster.wipe(0).unwrap();
+    edit(&site.cluster.nodes[0], |config| config["cluster"]["peers"] = json!([]));
+    site.cluster.nodes[0].start().unwrap();
+    let node = &site.cluster.nodes[0];
+    says(node, "status", "If that cluster has stopped for good").await;
+    node.ask(&["store", "take"]).await;
+    says(node, "status", "which has replaced cluster").await;
+}
+
+/// Applied to the state of one history, the entries of another one can turn a layer into garbage.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_do_not_mix_histories_after_a_rollback_to_before_a_switch() {
+    let second = Bucket::start().await;
+    let mut cluster = Cluster::builder().prepare().unwrap();
+    let first = folder(&cluster, "first");
+    start_with(&mut cluster, &directory(&first), Some(&second.driver())).await;
+    cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+    let roll_back = snapshot_of(cluster.nodes.iter().map(|node| node.data.clone()).chain([first.clone()]).collect());
+
+    start_with(&mut cluster, &directory(&first), Some(&second.driver())).await;
+    for length in 1_000..1_010 {
+        push(&cluster.client(), &format!("v{length}"), length).await;
+    }
+    cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
+    cluster.nodes[0].ask(&["store", "switch"]).await;
+    cluster.nodes.iter_mut().for_each(Node::kill);
+
+    roll_back();
+    second.way.set(Line::Cut);
+    start_with(&mut cluster, &directory(&first), Some(&second.driver())).await;
+    let follower = &cluster.nodes[(cluster.leader().await + 1) % 3];
+    second.way.set(Line::FAST);
+
+    follower.wait_log("has another history than this node").await;
+    assert!((1_000..1_010).all(|length| second.has_object_of(length)));
 }

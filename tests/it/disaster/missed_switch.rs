@@ -32,6 +32,8 @@ async fn site_with_two_histories() -> Site {
     second.way.set(Line::FAST);
     let status = says(survivor, "status", "has missed that switch").await;
     assert!(status.contains("To give them up, run `flotillactl store take`"), "{status}");
+    let upload = survivor.client().send(http::Method::POST, "/v2/team/app/blobs/uploads/").await.unwrap();
+    assert_eq!(upload.status, 503);
     site
 }
 

@@ -92,6 +92,11 @@ fn status(status: &Status, broken_images: &[String]) -> anyhow::Result<()> {
         count(status.sessions, "open upload"),
         status.version
     ))?;
+    for drill in &status.drills {
+        let store = if drill.is_second_store { "second" } else { "first" };
+        let result = if drill.has_passed { "passed" } else { "failed" };
+        line(&format!("last drill of the {store} store: {result} at {}", flotilla_proto::time::rfc3339(drill.wall)))?;
+    }
     let me = status.members.iter().find(|member| Some(member.id) == status.node_id);
     if let Some(expiry) = me.and_then(|member| member.certificate_expiry) {
         line(&format!("certificate: {}", expires(expiry)))?;

@@ -3,7 +3,14 @@
 use crate::{
     blobstore::BlobStore,
     clock,
-    stores::{archive::read::Archive, marker::Marker, secondary::SILENCE},
+    stores::{
+        archive::{
+            SILENCE,
+            lineage::Lineage,
+            read::{self, Archive},
+        },
+        marker::Marker,
+    },
 };
 use anyhow::ensure;
 use flotilla_client::progress::{Done, Progress};
@@ -33,6 +40,17 @@ pub(super) async fn ensure_abandoned(
         ensure!(is_same, "cluster {} runs and copies to {}: {advice}", marker.cluster_id, copy.describe());
     }
     Ok(())
+}
+
+/// True if the first store has an archive of a cluster in the second, or has continued one. Both then belong to one registry. Their
+/// markers do not always show that: the first store may have been restored while the second was down.
+pub(super) async fn have_common_history(first: &dyn BlobStore, second: &dyn BlobStore) -> anyhow::Result<bool> {
+    let in_first = Lineage::read(first).await?;
+    let in_second = read::places(second).await?;
+
+    // An archive expires before the link to it does.
+    let mut known = in_first.places().flat_map(|place| in_first.ancestors(place).chain([place]));
+    Ok(known.any(|place| in_second.contains(place)))
 }
 
 /// A warning if the cluster in the marker `copy` is not the owner of the `first` store.

@@ -24,6 +24,7 @@ use crate::{
     },
 };
 use async_trait::async_trait;
+use flotilla_proto::admin::Remedy;
 use flotilla_proto::{
     metadata::supported_level,
     wire::{
@@ -55,6 +56,11 @@ pub trait Origin: Debug + Send + Sync {
     /// Reason why [`Origin::restore`] waits, if it does.
     fn obstacle(&self) -> Option<String> {
         None
+    }
+
+    /// The ways to remove that obstacle, best first.
+    fn remedies(&self) -> Vec<Remedy> {
+        Vec::new()
     }
 }
 

@@ -11,6 +11,7 @@ use crate::raft::{
     types::{Entry, LogId, Vote, entry_from_wire, log_id_from_wire},
 };
 use async_trait::async_trait;
+use flotilla_proto::admin::Remedy;
 use flotilla_proto::wire::{
     cluster::{self as wire, entry::Payload},
     metadata::{self as meta, command::Kind},
@@ -36,6 +37,11 @@ pub trait Witness: Debug + Send + Sync {
     async fn ensure_alone(&self, store: &meta::Store) -> Result<(), String>;
 }
 
+/// The remedies for a node whose store belongs to a later cluster.
+pub const IF_REPLACED: [Remedy; 3] = [Remedy::Decide, Remedy::YieldStore, Remedy::TakeStore];
+/// The remedies for disks that the archive cannot continue.
+pub const IF_DIVERGED: [Remedy; 3] = [Remedy::Decide, Remedy::YieldStore, Remedy::KeepDisks];
+
 /// Reason why a node must not start Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Objection {
@@ -43,6 +49,8 @@ pub enum Objection {
     Away(String),
     /// It may pass, or an operator may decide. The node waits.
     Wait(String),
+    /// Another cluster has replaced this one. The node waits for an operator.
+    Replaced(String),
     /// The configuration is wrong. The node ends.
     Fail(String),
 }

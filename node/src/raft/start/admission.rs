@@ -24,12 +24,12 @@ use crate::raft::{
         old_disk::first_vote,
         opened::{Opened, Soundness},
         step::{Log, Role, Step, step},
-        witness::{self, Failure, Finding, Objection, Testimony, Unread},
+        witness::{self, Failure, Finding, IF_DIVERGED, IF_REPLACED, Objection, Testimony, Unread},
     },
     storage::state_machine::files,
     types::{log_id_from_wire, vote_from_wire},
 };
-use flotilla_proto::metadata::supported_level;
+use flotilla_proto::{admin::Remedy, metadata::supported_level};
 use futures_util::future::join_all;
 use openraft::{RaftLogReader as _, storage::RaftLogStorage as _};
 use std::{
@@ -154,7 +154,7 @@ impl Check<'_> {
             }
             opened.is_checked.store(true, Ordering::Relaxed);
         }
-        Ok(self.agreement.dispute().map(Wait::because))
+        Ok(self.agreement.dispute().map(|reason| Wait::with_remedies(reason, [Remedy::StartNodes])))
     }
 
     /// Address of this node in the membership, if it has another one now.
@@ -186,7 +186,10 @@ impl Check<'_> {
                          then keeps its data in the folder `damaged`, and joins them again"
                     )
                 };
-                return Ok(Some(Wait::because(right.map_or_else(|| diverged(index), outvoted))));
+                return Ok(Some(match right {
+                    Some(right) => Wait::with_remedies(outvoted(right), [Remedy::StartNodes]),
+                    None => Wait::with_remedies(diverged(index), IF_DIVERGED),
+                }));
             }
             Consulted::IsAhead(archive, after) => (archive, after),
         };
@@ -212,6 +215,7 @@ impl Check<'_> {
                     )
                 };
                 Ok(Some(Wait {
+                    remedies: if lacking.is_some() { quorum::WITHOUT_MAJORITY.into() } else { Vec::new() },
                     reason: lacking.unwrap_or_else(behind),
                     is_for_others: true,
                     soundness: Soundness::Sound,
@@ -258,6 +262,7 @@ impl Check<'_> {
             let reason = "comparing the metadata with the blob store; nothing can be pushed until the store answers";
             self.host.wait.store(Some(Arc::new(Wait {
                 reason: reason.to_owned(),
+                remedies: Vec::new(),
                 is_for_others: true,
                 soundness: Soundness::Unchecked,
             })));
@@ -269,6 +274,9 @@ impl Check<'_> {
             let archive = match witness.consult(store).await {
                 Ok(archive) => archive,
                 Err(Objection::Wait(reason)) => return Ok(Consulted::Objects(Wait::because(reason))),
+                Err(Objection::Replaced(reason)) => {
+                    return Ok(Consulted::Objects(Wait::with_remedies(reason, IF_REPLACED)));
+                }
                 Err(Objection::Away(reason)) => return Ok(Consulted::Objects(store_is_away(reason))),
                 Err(Objection::Fail(reason)) => return Err(Error::WrongStore(reason)),
             };
@@ -369,10 +377,13 @@ fn obstacle(failure: Failure) -> Result<Wait, Error> {
     match failure {
         Failure::Local(error) => Err(error),
         Failure::Archive(Unread::Away(reason)) => Ok(store_is_away(reason)),
-        Failure::Archive(Unread::Lacks { reason, .. }) => Ok(Wait::because(format!(
-            "the disks are older than the archive, and cannot be completed from it ({reason}): run `flotillactl store yield` on \
-             every node to restore the archive; see docs/store-ownership.md"
-        ))),
+        Failure::Archive(Unread::Lacks { reason, .. }) => {
+            let reason = format!(
+                "the disks are older than the archive, and cannot be completed from it ({reason}): run `flotillactl store yield` \
+                 on every node to restore the archive; see docs/store-ownership.md"
+            );
+            Ok(Wait::with_remedies(reason, IF_DIVERGED))
+        }
     }
 }
 

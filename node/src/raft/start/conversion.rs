@@ -112,7 +112,7 @@ async fn objection(host: &Host, old: &Old) -> Result<Option<String>, Error> {
                  folder `backup` out of the blob store"
                     .to_owned()
             })),
-            Err(Objection::Wait(reason) | Objection::Away(reason)) => Ok(Some(reason)),
+            Err(Objection::Wait(reason) | Objection::Away(reason) | Objection::Replaced(reason)) => Ok(Some(reason)),
             Err(Objection::Fail(reason)) => Err(Error::WrongStore(reason)),
         }
 }

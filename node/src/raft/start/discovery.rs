@@ -31,7 +31,7 @@ pub fn describe(host: &Host) -> wire::DiscoverResponse {
         initialized: replica.is_some_and(|replica| !is_empty(replica)),
         leader: replica.and_then(|replica| replica.live_leader()),
         cluster_name: host.cluster_name().to_owned(),
-        obstacle: host.obstacle().unwrap_or_default(),
+        obstacle: host.obstacle().map(|obstacle| obstacle.text).unwrap_or_default(),
         waiting_voter: member.map(|member| member.node_id).filter(|_| waits_for_others),
         data_format: identity.format,
         unconverted: host.unconverted.get().map(|unconverted| *unconverted),

@@ -147,6 +147,7 @@ impl RaftStore {
             rewriting: Default::default(),
             store_state: Default::default(),
             second_store: Default::default(),
+            drills: Default::default(),
             has_clients_until: Default::default(),
             early_agreement: Default::default(),
             opened: Default::default(),
@@ -238,6 +239,11 @@ impl RaftStore {
     /// Adds a function that finds a problem of this node. The other nodes show it in their status.
     pub fn report_problems(&self, problem: Problem) {
         self.host.problems.register(kinds::NODE, problem);
+    }
+
+    /// Sets the results of drills that this node passes on to the others.
+    pub(crate) fn report_drills(&self, drills: Vec<flotilla_proto::wire::cluster::LastDrill>) {
+        self.host.drills.store(Some(Arc::new(drills)));
     }
 
     /// The list in which the parts of this node register their problems.

@@ -3,16 +3,17 @@
 use super::RaftStore;
 use crate::{
     clock::{self, millis},
+    problems::Finding,
     raft::{
         measures::SLOW,
         members::wanted_voters,
-        quorum::no_majority,
+        quorum::{WITHOUT_MAJORITY, no_majority},
         replica::{Replica, compare},
         status,
         types::Membership,
     },
 };
-use flotilla_proto::wire::cluster as wire;
+use flotilla_proto::{admin::Remedy, wire::cluster as wire};
 use openraft::async_runtime::watch::WatchReceiver as _;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -52,11 +53,16 @@ impl RaftStore {
 
     /// Reason why this node cannot read or write, and what to do about it. `None` if it follows a leader.
     pub fn obstacle(&self) -> Option<String> {
+        self.obstacle_with_remedies().map(|obstacle| obstacle.text)
+    }
+
+    pub(crate) fn obstacle_with_remedies(&self) -> Option<Finding> {
         if let Some(damage) = self.damage() {
-            return Some(format!("{damage}; no other node has a leader: see docs/damage.md"));
+            let text = format!("{damage}; no other node has a leader: see docs/damage.md");
+            return Some(Finding::new(text, [Remedy::StartNodes, Remedy::RepairDisk]));
         }
-        if let Some(reason) = self.host.obstacle().or_else(|| self.fence()) {
-            return Some(reason);
+        if let Some(obstacle) = self.host.obstacle().or_else(|| self.host.fence_with_remedies()) {
+            return Some(obstacle);
         }
         if let Some(parts) = self.host.parts()
             && let Some(leader) = parts.replica.live_leader()
@@ -65,24 +71,37 @@ impl RaftStore {
             if parts.barrier.fresh_age().is_some_and(|age| age >= Self::SILENT) {
                 let members = parts.replica.raft.server_metrics().borrow_watched().membership_config.clone();
                 let missing = no_majority(members.membership(), |id| id == leader || answers(&parts.replica, id));
-                if missing.is_some() {
-                    return missing;
+                if let Some(missing) = missing {
+                    return Some(Finding::new(missing, WITHOUT_MAJORITY));
                 }
             }
             let text = || format!("this node is catching up with the leader, node {leader}: wait for it");
-            return is_catching_up(&parts.replica, leader).then(text);
+            return is_catching_up(&parts.replica, leader).then(|| text().into());
         }
         if self.host.peers.certificate_expiry().is_some_and(|expiry| expiry <= clock::wall_ms() / 1_000) {
-            return Some("the certificate of this node has expired, and other nodes refuse it: renew it".to_owned());
+            return Some(
+                "the certificate of this node has expired, and other nodes refuse it: renew it".to_owned().into(),
+            );
         }
         let reason = self.wait_without_leader();
         // Without the details: they change with each attempt, and each new reason is logged.
-        Some(match self.host.peers.has_tls_failures() {
+        let text = match self.host.peers.has_tls_failures() {
             true => {
                 format!("TLS handshakes on the cluster port fail: see the log, and check the certificates; {reason}")
             }
             false => reason,
-        })
+        };
+        Some(Finding::new(text, self.remedies_without_leader()))
+    }
+
+    fn remedies_without_leader(&self) -> &'static [Remedy] {
+        let Some(parts) = self.host.parts() else {
+            return if self.host.silent_peers.get().is_some() { &[Remedy::StartNodes] } else { &[] };
+        };
+        let members = parts.replica.raft.server_metrics().borrow_watched().membership_config.clone();
+        let has_members = members.nodes().next().is_some();
+        let lacks_majority = no_majority(members.membership(), |id| answers(&parts.replica, id)).is_some();
+        if has_members && lacks_majority { &WITHOUT_MAJORITY } else { &[] }
     }
 
     /// Reason why a node without a leader waits.

@@ -8,9 +8,9 @@
 //! - `snapshot/<index>-<term>-<mono>-<time>-<random>/<number>-<part|last>-<sha256>-<random>`: a part of the state after entry
 //!   `index`. The snapshot only counts if its part `last` exists, which is written after all others.
 //!
-//! Small objects under `parent/` and `replaced/` link archives (`lineage`); `call/` and `answer/` are those of `ownership::call`,
-//! and `leader/` and `proof/` those of `outage`. In a second store, `unneeded/<mono>-<sha256>-<random>` lists objects that may be
-//! deleted later (`secondary::expiry`).
+//! Small objects under `parent/`, `continues/` and `replaced/` link archives (`lineage`); `call/` and `answer/` are those of
+//! `ownership::call`, `leader/` and `proof/` those of `outage`, and `drill/` those of `last_drill`. In a second store,
+//! `unneeded/<mono>-<sha256>-<random>` lists objects that may be deleted later (`secondary::expiry`).
 //!
 //! The content of the others is a line with the version, then protobuf messages, each preceded by its length: `cluster.Entry` as in
 //! the log, `cluster.SnapshotChunk` as sent to other nodes, or `metadata.DeletesDone`. Secrets are overwritten with zeros.

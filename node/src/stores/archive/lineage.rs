@@ -49,6 +49,44 @@ fn prefix(child: &Place) -> String {
     format!("{}parent/", child.prefix())
 }
 
+/// The claim of a restored or recovered cluster to have the whole history of its parent. The second store may have been down at
+/// that time, and disprove it later (`history`). There is none if an operator has chosen a moment or a history, or
+/// if an earlier release has made the cluster. Unlike the link to the [`Parent`], it is written when the last entry is known.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Continuation {
+    pub(crate) parent: Place,
+    /// The last entry of the parent that the cluster has.
+    pub(crate) index: u64,
+}
+
+impl Continuation {
+    pub(crate) async fn of(store: &dyn BlobStore, child: &Place) -> anyhow::Result<Option<Self>> {
+        let prefix = Self::prefix(child);
+        let page = store.list(&prefix, None).await.context("cannot list the archive")?;
+        // A recovery that was repeated may have written several. They sort by index.
+        Ok(page.objects.last().and_then(|link| Self::parse(link.key.strip_prefix(&prefix)?)))
+    }
+
+    pub(crate) async fn record(&self, store: &dyn BlobStore, child: &Place) -> anyhow::Result<()> {
+        let Self { parent: Place { cluster_id, incarnation }, index } = self;
+        // No key may be written twice.
+        let random: u32 = rand::random();
+        let key =
+            Key::archived(&format!("{}{cluster_id}/{incarnation}/{index:020}-{random:08x}", Self::prefix(child)))?;
+        write::object(store, key, vec![Bytes::from_static(b"\n")]).await
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let (link, _random) = name.rsplit_once('-')?;
+        let Parent { place, last } = Parent::parse(link)?;
+        Some(Self { parent: place, index: last? })
+    }
+
+    fn prefix(child: &Place) -> String {
+        format!("{}continues/", child.prefix())
+    }
+}
+
 /// Records that the cluster at `new` has taken the store from the one at `old`.
 pub(crate) async fn note_replaced(store: &dyn BlobStore, new: &Place, old: &Place) -> anyhow::Result<()> {
     if replaced_by(store, new).await?.contains(old) {

@@ -3,7 +3,8 @@
 //!
 //! [`mod@format`] defines the objects, `write` writes them, and [`read`] finds and checks them. The `archiver` keeps
 //! the archive of a store up to date. `history` chooses between the archives of two stores, `restore` has the steps of
-//! a restore, and `lineage` links the archives of a registry. Read `format` next.
+//! a restore, and `lineage` links the archives of a registry. `drill` rehearses a restore, `last_drill` tells the cluster its
+//! result, and `check` finds and repairs damage for `verify`. Read `format` next.
 //!
 //! The archive has committed log entries and snapshots of the state, without secrets. In the secondary store, an entry
 //! is archived only after its objects were copied (`secondary::copier`). So every archived moment has its blobs.
@@ -13,6 +14,7 @@ pub(crate) mod drill;
 mod expiry;
 pub mod format;
 pub(crate) mod history;
+pub(crate) mod last_drill;
 pub(crate) mod lineage;
 pub(crate) mod log;
 mod metrics;
@@ -25,18 +27,20 @@ mod tests;
 pub(crate) mod write;
 
 pub use archiver::Archiver;
-pub(crate) use archiver::{Destination, Held, IDLE, Lag, OtherHistory};
+pub(crate) use archiver::{Destination, Held, Lag};
 pub use metrics::Metrics;
 pub use status::status;
 
 use crate::{
     blobstore::BlobStore, config::Config, problems::kinds, raft::RaftStore, stores::roles::Stores, workers::Supervisor,
 };
-use archiver::Snapshots;
+use archiver::{IDLE, Snapshots};
 use expiry::Expiry;
 use std::{sync::Arc, time::Duration};
 use tokio::task::JoinSet;
 
+/// Time after which a running cluster has certainly extended its archive.
+pub(crate) const SILENCE: Duration = IDLE.saturating_add(Duration::from_secs(15));
 /// Time between two checks if a snapshot is due.
 const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits of the time between two searches for old parts.

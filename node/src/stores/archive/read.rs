@@ -82,6 +82,13 @@ pub struct Point {
     pub wall_ms: u64,
 }
 
+impl Point {
+    /// True if the cluster whose archive ends here may still run.
+    pub(crate) fn is_recent(self) -> bool {
+        clock::wall_ms().saturating_sub(self.wall_ms) < clock::millis(super::SILENCE)
+    }
+}
+
 impl fmt::Display for Point {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "index {} ({})", self.index, clock::rfc3339(self.wall_ms))
@@ -123,7 +130,7 @@ pub struct Span {
 /// Archive of one incarnation of a cluster.
 #[derive(Clone)]
 pub struct Archive {
-    store: Arc<dyn BlobStore>,
+    pub(super) store: Arc<dyn BlobStore>,
     /// Cluster and incarnation.
     pub place: Place,
     /// Complete snapshots, oldest first.

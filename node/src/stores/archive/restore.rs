@@ -140,18 +140,26 @@ impl Source {
         self.end.last.is_some()
     }
 
+    /// True for the last moment of an archive, unless a second one is read, too.
+    pub(super) fn is_end_of_one_archive(&self) -> bool {
+        self.end.moment == Moment::Newest && !self.was_chosen() && self.in_first_store.is_none()
+    }
+
     /// Restores the metadata in the data directory `dir`, which stays empty otherwise.
     pub async fn load(&self, dir: &Path) -> anyhow::Result<Loaded> {
-        let mut notes = Vec::new();
+        let mut damage = Vec::new();
         for snapshot in self.archive.snapshots.iter().rev().filter(|snapshot| self.end.includes(snapshot.point())) {
             match load(dir, snapshot, &self.progress).await {
-                Ok(state) => return self.advance(Loaded { state, reached: snapshot.point(), notes }).await,
-                Err(error) if is_damage(&error) => notes.push(format!("{error:#}; using the snapshot before it")),
+                Ok(state) => {
+                    let notes = damage.iter().map(|damage| format!("{damage}; using the snapshot before it")).collect();
+                    return self.advance(Loaded { state, reached: snapshot.point(), notes }).await;
+                }
+                Err(error) if is_damage(&error) => damage.push(format!("{error:#}")),
                 Err(error) => return Err(error),
             }
         }
-        let (prefix, notes) = (self.archive.place.prefix(), notes.join("; "));
-        Err(raft::Error::Unrecoverable(format!("no snapshot in {prefix} can be used: {notes}")).into())
+        let prefix = self.archive.place.prefix();
+        Err(raft::Error::Unrecoverable(format!("no snapshot in {prefix} can be used: {}", damage.join("; "))).into())
     }
 
     /// Applies the log entries after `loaded`, up to the moment to restore.
@@ -207,6 +215,12 @@ fn last_good(reached: Point) -> String {
 pub(crate) fn is_damage(error: &anyhow::Error) -> bool {
     let is_missing = error.downcast_ref::<read::Error>().is_some_and(|error| !matches!(error, read::Error::Store(_)));
     is_missing || matches!(error.downcast_ref(), Some(raft::Error::Damaged { .. }))
+}
+
+/// True if [`Source::load`] has failed because of damage.
+pub(crate) fn is_unrestorable(error: &anyhow::Error) -> bool {
+    let has_no_usable_snapshot = matches!(error.downcast_ref(), Some(raft::Error::Unrecoverable(_)));
+    has_no_usable_snapshot || is_damage(error)
 }
 
 /// Writes a snapshot to the data directory `dir`.

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 use anyhow::anyhow;
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{admin::Remedy, wire::metadata as wire};
 use futures_util::future::{join, join_all};
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 use tokio::{
@@ -52,6 +52,8 @@ pub(crate) struct Report {
     /// From the last check that could, so it outlasts failures. For the secondary, [`Found::Ours`] means a copy of this cluster.
     pub(crate) found: Option<Streak<Found>>,
     pub(crate) marker: Option<Marker>,
+    /// True if any check since the start of this node has found [`Found::Ours`].
+    pub(crate) was_ours: bool,
     /// A message for operators, while the store is not fit for its role.
     pub(crate) trouble: Option<Streak<String>>,
     /// Only the leader looks for these.
@@ -115,6 +117,29 @@ impl Monitors {
     /// The trouble of the primary, once a second check has confirmed it.
     pub(crate) fn primary_problem(&self) -> Option<String> {
         self.report(self.stores.primary_id()).trouble_after(INTERVAL_URGENT)
+    }
+
+    /// The remedies for [`Monitors::primary_problem`].
+    pub(crate) fn primary_remedies(&self) -> Vec<Remedy> {
+        let report = self.report(self.stores.primary_id());
+        let mut remedies = vec![Remedy::FixFirstStore];
+        if self.stores.pair().is_some() {
+            remedies.push(Remedy::SwitchStore);
+        }
+
+        match report.found() {
+            _ if report.failure.is_some() => {}
+            Some(Found::Missing) => remedies.push(Remedy::ReplaceStore),
+            // It was the first store before a switch or a replacement.
+            Some(Found::Earlier) if self.stores.is_outdated() => remedies.push(Remedy::TakeStore),
+            Some(Found::Earlier) if self.stores.roles().has_missed_switch => {
+                remedies = vec![Remedy::Decide, Remedy::TakeStore]
+            }
+            // The store works, but has the marker of an earlier cluster.
+            Some(Found::Earlier) => remedies = vec![Remedy::TakeStore],
+            Some(Found::Ours | Found::Foreign) | None => {}
+        }
+        remedies
     }
 
     /// Waits until the report about the primary meets a condition.
@@ -257,6 +282,7 @@ impl Monitors {
                     report.found =
                         Some(Streak::extend(report.found.take().filter(|before| before.latest == found), found));
                     report.marker = marker;
+                    report.was_ours |= found == Found::Ours;
                 }
                 Err(error) => report.failure = Some(format!("{error:#}")),
             }

@@ -67,11 +67,11 @@ impl Gate {
         let needs_blobs = matches!(command, Command::PutManifest(_) | Command::MountBlob(_));
         loop {
             let is_writable = outage.is_writable.load(Ordering::Relaxed);
-            let unchecked = outage.stores.roles().primary.unchecked;
-            if unchecked == Some(Unchecked::Conflict) {
+            let roles = outage.stores.roles();
+            if roles.has_two_histories() {
                 return Err(Error::HeldBack);
             }
-            let awaits_check = needs_blobs && unchecked == Some(Unchecked::Loss);
+            let awaits_check = needs_blobs && roles.primary.unchecked == Some(Unchecked::Loss);
             if is_writable && !awaits_check && (outage.is_proven() || !needs_proof && !outage.has_other_store()) {
                 return Ok(());
             }

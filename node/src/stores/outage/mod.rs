@@ -26,14 +26,14 @@ use crate::{
     blobstore::{self, BlobStore},
     config::Config,
     metadata::{MetadataStore as _, View},
-    problems::kinds,
+    problems::{Finding, kinds},
     raft::{FRESH, RaftStore, Soundness},
     stores::{
         monitor::{Monitors, place_of},
         roles::Stores,
     },
 };
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{admin::Remedy, wire::metadata as wire};
 use futures_util::future::join_all;
 use parking_lot::{Mutex, RwLock};
 use std::{
@@ -116,7 +116,8 @@ impl Outage {
     /// Runs while the node does, and never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let weak = Arc::downgrade(&self);
-        self.raft.problems().register(kinds::STORE, move || weak.upgrade()?.store_problem());
+        let rejects_writes = move || Some(Finding::new(weak.upgrade()?.store_problem()?, [Remedy::FixFirstStore]));
+        self.raft.problems().register(kinds::STORE, rejects_writes);
         let record = self.raft.wait_for_store_record().await;
         let store = Store { blobs: self.stores.primary(), record };
         let place = place_of(&store.record);

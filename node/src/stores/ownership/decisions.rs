@@ -3,6 +3,7 @@
 use super::{
     Ownership,
     call::{ANSWER_WAIT_LONG, Caller, Line},
+    origin::IF_STORES_CONFLICT,
     rules::{Standing, may_replace},
     standing::Position,
 };
@@ -10,12 +11,16 @@ use crate::{
     blobstore::BlobStore,
     lifecycle::Lifecycle,
     metadata::MetadataStore as _,
-    raft::{RaftStore, offline::Aside},
+    raft::{
+        RaftStore,
+        offline::{Aside, Origin as _},
+    },
     stores::{
         archive::{
             format::Place,
+            history,
             lineage::{self, Lineage},
-            read::{self, Archive},
+            read::{self, Archive, Point},
         },
         marker::{Marker, Role, Unchecked},
         monitor::{Found, look, place_of},
@@ -89,15 +94,17 @@ impl Ownership {
             let state = raft.obstacle().unwrap_or_else(|| "it is starting".to_owned());
             bail!(Refused(format!("this node does not wait for a decision about the blob store: {state}")));
         }
+        let shows_conflict = self.remedies() == IF_STORES_CONFLICT;
         let blobs = self.blobs();
         let Some(owner) = Marker::read(blobs).await?.filter(|marker| !marker.role.is_copy()) else {
-            bail!(Refused(self.seen().obstacle.clone().unwrap_or_default()));
+            bail!(Refused(self.obstacle().unwrap_or_default()));
         };
         let owner = Place::from(&owner);
         let successor = Lineage::read(blobs).await?.successor(blobs, &owner).await?;
         let id = successor.as_ref().unwrap_or(&owner).cluster_id.clone();
         self.ensure_stopped(successor.into_iter().chain([owner]).collect()).await?;
         self.seen().is_chosen = true;
+        self.seen().has_given_up_second_store = shows_conflict;
         self.0.decided.notify_one();
         warn!("an operator lets this node take the blob store from cluster {id}");
         Ok(format!(
@@ -125,6 +132,9 @@ impl Ownership {
             // The cluster may run on the store that has replaced this one.
             (_, Some(advice)) if position.marker.as_ref().is_some_and(is_former) => bail!(Refused(advice)),
             (_, Some(_)) => {}
+            (_, None) if position.marker.as_ref().is_some_and(Marker::has_conflict) => {
+                return self.give_up_second_history(store).await;
+            }
             (_, None) => {
                 let rest = raft.obstacle().map(|obstacle| format!(" But {obstacle}.")).unwrap_or_default();
                 return Ok(format!("The blob store already belongs to this cluster.{rest}"));
@@ -151,6 +161,46 @@ impl Ownership {
             "The blob store belongs to this cluster again, and its nodes serve within seconds. Run `flotillactl verify` then.{}",
             kept.collect::<String>()
         ))
+    }
+
+    /// Resolves a conflict with the second store in favour of this cluster (`secondary::conflict`).
+    async fn give_up_second_history(&self, store: &wire::Store) -> anyhow::Result<String> {
+        let blobs = self.blobs();
+        if let Some(pair) = self.0.stores.pair()
+            && let Some(other) = Marker::read(&*pair.secondary).await.context("cannot read the second store")?
+        {
+            // Otherwise two histories would have to be archived under the same names.
+            let ours = Archive::open(&pair.primary, place_of(store)).await?;
+            let can_continue =
+                !other.names_owner_of(store) && history::covers_second_store(&ours, &pair.secondary).await?;
+            let needs_new_cluster = "the second store has another history under the ID of this cluster. To give it up, stop all \
+                                     nodes and run `flotilla recover --accept-loss --ignore-archive CONFIG`. Nothing was changed";
+            ensure!(can_continue, Refused(needs_new_cluster.to_owned()));
+
+            // A later generation means that an operator has restored that cluster from the second store.
+            let newest = Archive::open(&pair.secondary, Place::from(&other)).await?.newest().await?;
+            let is_live_successor = other.role.generation > store.generation && newest.is_some_and(Point::is_recent);
+            let may_still_run = format!(
+                "cluster {} was restored from the second store, and has lately copied to it. If it runs, stop this cluster. If it \
+                 has stopped, try again in two minutes. Nothing was changed",
+                other.cluster_id
+            );
+            ensure!(!is_live_successor, Refused(may_still_run));
+
+            lineage::note_replaced(blobs, &place_of(store), &Place::from(&other)).await?;
+        }
+
+        let marker = Marker::read(blobs).await?.filter(|marker| marker.is_of(store));
+        let mut marker = marker.context("another cluster has taken the blob store in the meantime")?;
+        // A conflict has taken the place of any other reason for a check.
+        marker.role.unchecked = Some(Unchecked::Loss);
+        marker.write(blobs).await?;
+        warn!("an operator has given up the history in the second store");
+
+        self.0.stores.refresh_roles().await;
+        Ok("This cluster continues without the changes that only the second store has, and takes pushes again once the leader has \
+            checked the first store. Push those images again."
+            .to_owned())
     }
 
     /// Makes a store that this cluster has replaced the first one again. `found` is its marker.

@@ -23,6 +23,7 @@ pub(crate) use watch::NOTICE;
 use crate::{
     blobstore::BlobStore,
     config::Config,
+    problems::Finding,
     raft::offline::Aside,
     stores::{marker::Kind, monitor::Monitors, roles::Stores},
 };
@@ -58,8 +59,10 @@ struct Inner {
 struct Seen {
     /// True if an operator has told this node, which has no metadata, to take the store.
     is_chosen: bool,
+    /// True if the operator has done so after seeing that the second store has another history.
+    has_given_up_second_store: bool,
     /// Reason why this node does not restore the metadata.
-    obstacle: Option<String>,
+    obstacle: Option<Finding>,
     watched: watch::Watched,
 }
 

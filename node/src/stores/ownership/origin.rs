@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     blobstore::Key,
+    problems::Finding,
     raft::{
         self,
         offline::{self, Restored},
@@ -17,7 +18,7 @@ use crate::{
         archive::{
             format::Place,
             history::{self, Newest},
-            lineage::Lineage,
+            lineage::{Continuation, Lineage},
             read::{Archive, Moment},
             restore::{CHECK_ACCESS, HOLD, Loaded, Source, Successor, is_damage},
         },
@@ -26,6 +27,7 @@ use crate::{
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
+use flotilla_proto::admin::Remedy;
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -43,6 +45,8 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_secs(5);
 /// Time without an answer after which a node without a volume that has answered before counts as stopped. It may only restart.
 pub(crate) const SILENCE: Duration = Duration::from_secs(20);
+
+pub(super) const IF_STORES_CONFLICT: [Remedy; 3] = [Remedy::Decide, Remedy::RestoreSecondStore, Remedy::TakeStore];
 
 #[async_trait]
 impl offline::Origin for Ownership {
@@ -62,7 +66,11 @@ impl offline::Origin for Ownership {
     }
 
     fn obstacle(&self) -> Option<String> {
-        self.seen().obstacle.clone()
+        self.seen().obstacle.as_ref().map(|obstacle| obstacle.text.clone())
+    }
+
+    fn remedies(&self) -> Vec<Remedy> {
+        self.seen().obstacle.as_ref().map(|obstacle| obstacle.remedies.clone()).unwrap_or_default()
     }
 }
 
@@ -92,7 +100,7 @@ enum Outcome {
     /// The store has no archived metadata.
     Nothing,
     /// This node waits, for this reason.
-    Refused(String),
+    Refused(Finding),
 }
 
 impl Claim {
@@ -108,11 +116,13 @@ impl Claim {
                     self.answered = self.answered.map(|_| Instant::now());
                     let pause = retry;
                     retry = (retry * 2).min(RETRY_MAX);
-                    (format!("cannot restore the metadata from the blob store, will retry: {error:#}"), pause)
+                    let text = format!("cannot restore the metadata from the blob store, will retry: {error:#}");
+                    let in_place = self.ownership.0.stores.pair().map(|_| Remedy::RestoreInPlace);
+                    (Finding::new(text, Vec::from_iter([Remedy::FixFirstStore].into_iter().chain(in_place))), pause)
                 }
             };
             if self.ownership.seen().obstacle.replace(obstacle.clone()).is_none_or(|before| before != obstacle) {
-                warn!("{obstacle}");
+                warn!("{}", obstacle.text);
             }
             _ = timeout(pause, self.ownership.0.decided.notified()).await;
         }
@@ -124,12 +134,13 @@ impl Claim {
         let Some(owner) = Marker::read(&*blobs).await? else { return self.without_marker().await };
         if owner.role.is_copy() {
             // Its cluster answers no calls there.
-            return Ok(Outcome::Refused(format!(
+            let text = format!(
                 "this node has no metadata, and {} is the second store of cluster {}: set `storage` to its first store. If that is \
                  lost, stop this node and run `flotilla restore CONFIG`",
                 blobs.describe(),
                 owner.cluster_id
-            )));
+            );
+            return Ok(Outcome::Refused(Finding::new(text, [Remedy::FixFirstStore, Remedy::RestoreInPlace])));
         }
         let marked = Place::from(&owner);
         let line = Line { store: &*blobs, place: marked.clone() };
@@ -146,7 +157,7 @@ impl Claim {
         let (source, conflict) = self.find_source(&place).await?;
         let refused = |claim: &Self| {
             let refusal = may_restore(claim.facts(&owner, heard, is_outdated)).err()?;
-            Some(Outcome::Refused(claim.advice(refusal, &owner, &place)))
+            Some(Outcome::Refused(Finding::new(claim.advice(refusal, &owner, &place), remedies(refusal))))
         };
         let Some(source) = source else {
             return Ok(refused(self).filter(|_| heard == Heard::Now).unwrap_or(Outcome::Nothing));
@@ -154,15 +165,16 @@ impl Claim {
         if let Some(refused) = refused(self) {
             return Ok(refused);
         }
-        if let Some(conflict) = conflict.filter(|_| !self.ownership.seen().is_chosen) {
-            return Ok(Outcome::Refused(format!(
+        if let Some(conflict) = conflict.as_ref().filter(|_| !self.ownership.seen().has_given_up_second_store) {
+            let text = format!(
                 "this node has no metadata, and {conflict}. If those changes are not needed, for example because a staging \
                  cluster made them, run `flotillactl store take` on the node at {}. To continue with them, stop this node and \
                  run `flotilla restore --second CONFIG`",
                 self.me.address
-            )));
+            );
+            return Ok(Outcome::Refused(Finding::new(text, IF_STORES_CONFLICT)));
         }
-        let loaded = source.load(&self.dir).await?;
+        let (source, loaded) = history::load_from_either(source, &self.ownership.0.stores, &self.dir).await?;
         let (voters, count) = loaded.state.members()?;
         self.members = Some((place.clone(), Members { voters, count }));
         if let Some(refused) = refused(self) {
@@ -170,7 +182,7 @@ impl Claim {
         }
         anyhow::ensure!(!line.was_answered().await?, "cluster {} still runs", owner.cluster_id);
         info!("this node has no metadata: restoring that of cluster {} from {}", place.cluster_id, blobs.describe());
-        self.take(&owner, &source, loaded).await.map(Outcome::Restored)
+        self.take(&owner, &source, loaded, conflict.is_some()).await.map(Outcome::Restored)
     }
 
     /// The newest history of the cluster at `place` in either store, and a description of their conflict if there is one.
@@ -196,17 +208,21 @@ impl Claim {
         if let Some(pair) = self.ownership.0.stores.pair()
             && let Some(other) = Marker::read(&*pair.secondary).await.context("backup.store")?
         {
-            let advice = match other.role.is_copy() {
-                true => "to restore it, stop this node and run `flotilla restore --second CONFIG`",
-                false => "to continue it, make that store the one in `storage`",
+            let (advice, remedy) = match other.role.is_copy() {
+                true => (
+                    "to restore it, stop this node and run `flotilla restore --second CONFIG`",
+                    Remedy::RestoreSecondStore,
+                ),
+                false => ("to continue it, make that store the one in `storage`", Remedy::RestoreInPlace),
             };
-            return Ok(Outcome::Refused(format!(
+            let text = format!(
                 "this node has no metadata, and {} is empty, but {} has cluster {}: {advice}. To begin an empty registry, correct \
                  backup.store",
                 blobs.describe(),
                 pair.secondary.describe(),
                 other.cluster_id
-            )));
+            );
+            return Ok(Outcome::Refused(Finding::new(text, [Remedy::FixFirstStore, remedy])));
         }
         if blobs.list(Key::ARCHIVE, None).await?.objects.is_empty() {
             return Ok(Outcome::Nothing);
@@ -289,22 +305,32 @@ impl Claim {
         format!("this node has no metadata, and {cause}")
     }
 
-    /// Makes a new cluster of `loaded`, and the owner of the store.
-    async fn take(&self, owner: &Marker, source: &Source, loaded: Loaded) -> anyhow::Result<Restored> {
+    /// Makes a new cluster of `loaded`, and the owner of the store. `ends_conflict` is true if an operator has chosen this
+    /// history over that of the second store.
+    async fn take(
+        &self,
+        owner: &Marker,
+        source: &Source,
+        loaded: Loaded,
+        ends_conflict: bool,
+    ) -> anyhow::Result<Restored> {
         let blobs = self.ownership.blobs();
         loaded.notes.iter().for_each(|note| warn!("{note}"));
         let is_chosen = {
             let mut seen = self.ownership.seen();
-            seen.obstacle = Some("this node is restoring the metadata from the blob store".to_owned());
+            seen.obstacle = Some("this node is restoring the metadata from the blob store".to_owned().into());
             seen.is_chosen
         };
-        // With `store take`, the operator has chosen between conflicting histories.
         let mut previous = owner.clone();
-        previous.role.unchecked.take_if(|cause| *cause == Unchecked::Conflict && is_chosen);
+        previous.role.unchecked.take_if(|cause| *cause == Unchecked::Conflict && ends_conflict);
         let successor = Successor::announce(blobs, source, &loaded, Some(&previous), self.ownership.0.kind).await?;
         let marker = successor.marker();
         let restore = async {
             let loaded = source.advance(loaded).await?;
+            if !ends_conflict && !source.was_chosen() {
+                let continuation = Continuation { parent: source.archive.place.clone(), index: loaded.reached.index };
+                continuation.record(blobs, &Place::from(&marker)).await?;
+            }
             let (reached, hold) = (loaded.reached, (is_chosen || source.was_chosen()).then_some(HOLD));
             let restored = successor.take(blobs, loaded, self.me.clone(), hold).await?;
             info!("restored the metadata up to {reached}; the registry continues as cluster {}", marker.cluster_id);
@@ -315,6 +341,13 @@ impl Claim {
             Ok(restored)
         };
         while_answering(blobs, &marker, restore).await
+    }
+}
+
+fn remedies(refusal: Refusal) -> &'static [Remedy] {
+    match refusal {
+        Refusal::Outdated | Refusal::Twin | Refusal::HasVolumes => &[Remedy::Decide, Remedy::TakeStore],
+        Refusal::ReadOnly | Refusal::Answers | Refusal::MayRestart => &[],
     }
 }
 

@@ -50,6 +50,7 @@ impl Witness for Ownership {
             }
             (Standing::WrongStore, Some(advice)) if position.marker.is_none() => Err(Objection::Wait(advice)),
             (Standing::WrongStore, Some(advice)) => Err(Objection::Fail(advice)),
+            (Standing::Displaced | Standing::Outdated, Some(advice)) => Err(Objection::Replaced(advice)),
             (_, Some(advice)) => Err(Objection::Wait(advice)),
             (_, None) if self.0.has_archive => newest_testimony(&self.0.stores, place_of(store)).await.map_err(away),
             (_, None) => Ok(None),

@@ -3,6 +3,7 @@
 use super::{Ownership, call::Line, rules::steps_back, standing::displaced};
 use crate::{
     lifecycle::Lifecycle,
+    problems::Finding,
     raft::{ClusterState, RaftStore, offline::Aside},
     stores::{
         archive::lineage::Lineage,
@@ -10,7 +11,7 @@ use crate::{
         monitor::{Found, INTERVAL_URGENT, Report, place_of},
     },
 };
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{admin::Remedy, wire::metadata as wire};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
@@ -32,15 +33,18 @@ pub(super) struct Watched {
 impl Ownership {
     /// The first of the current problems.
     pub fn problem(&self) -> Option<String> {
-        self.problems().into_iter().next()
+        self.problems().into_iter().next().map(|problem| problem.text)
     }
 
     /// Problem of the store or its marker, and the process that asks for the store.
-    pub(crate) fn problems(&self) -> Vec<String> {
-        let trouble = self.0.monitors.primary_problem();
+    pub(crate) fn problems(&self) -> Vec<Finding> {
+        let monitors = &self.0.monitors;
+        let trouble = monitors.primary_problem().map(|text| Finding::new(text, monitors.primary_remedies()));
         let Watched { caller, unanswered } = &self.seen().watched;
         let caller = caller.as_ref().filter(|(_, at)| at.elapsed() < CALLED);
-        trouble.or_else(|| unanswered.clone()).into_iter().chain(caller.map(|(who, _)| asks(who))).collect()
+
+        let unanswered = unanswered.clone().map(|text| Finding::new(text, [Remedy::FixFirstStore]));
+        trouble.or(unanswered).into_iter().chain(caller.map(|(who, _)| asks(who).into())).collect()
     }
 
     /// Runs the monitors of the stores, and acts on their reports. Never returns. `fence` gets a reason when another cluster owns

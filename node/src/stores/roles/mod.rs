@@ -15,7 +15,7 @@ use crate::{
     blobstore::{self, BlobStore},
     config::Config,
     lifecycle::Lifecycle,
-    stores::marker::{Marker, Role},
+    stores::marker::{Marker, Role, Unchecked},
 };
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -81,6 +81,15 @@ pub(crate) struct Roles {
     pub(crate) primary: Role,
     /// True if the cluster has a primary store that this node lacks.
     pub(crate) is_outdated: bool,
+    /// True if the primary has the history of an earlier cluster that has switched to it, and this cluster lacks those changes.
+    pub(crate) has_missed_switch: bool,
+}
+
+impl Roles {
+    /// True until an operator has chosen one of two histories.
+    pub(crate) fn has_two_histories(&self) -> bool {
+        self.has_missed_switch || self.primary.unchecked == Some(Unchecked::Conflict)
+    }
 }
 
 /// Both stores, in the roles that they had at one moment.
@@ -251,9 +260,10 @@ impl Stores {
     pub(crate) fn follow(&self, pair: &Pair, primary: Option<&Marker>, secondary: Option<&Marker>) -> bool {
         let seen_generation = self.generation();
         let promotion = rules::promotion(secondary, primary, self.0.record.lock().as_ref(), seen_generation);
+        let has_missed_switch = secondary.is_some_and(|marker| self.finds_missed_switch(marker));
         let has_swapped = self.0.roles.send_if_modified(|roles| {
             let Some(role) = promotion.filter(|_| roles.swaps == pair.swaps) else { return false };
-            *roles = Roles { swaps: pair.swaps + 1, primary: role, is_outdated: false };
+            *roles = Roles { swaps: pair.swaps + 1, primary: role, is_outdated: false, has_missed_switch };
             true
         });
 
@@ -287,7 +297,12 @@ impl Stores {
     /// Remembers the marker of the store that was the primary after this number of `swaps`.
     fn note_primary(&self, swaps: u64, marker: Option<&Marker>) {
         let Some(marker) = marker else { return };
-        let found = Roles { swaps, primary: marker.role.clone(), is_outdated: self.finds_outdated(marker) };
+        let found = Roles {
+            swaps,
+            primary: marker.role.clone(),
+            is_outdated: self.finds_outdated(marker),
+            has_missed_switch: self.finds_missed_switch(marker),
+        };
         self.0.roles.send_if_modified(|roles| {
             let is_news = roles.swaps == swaps && *roles != found;
             if is_news {
@@ -295,6 +310,10 @@ impl Stores {
             }
             is_news
         });
+    }
+
+    fn finds_missed_switch(&self, marker: &Marker) -> bool {
+        self.0.record.lock().as_ref().is_some_and(|record| marker.shows_missed_switch(record))
     }
 
     fn finds_outdated(&self, marker: &Marker) -> bool {

@@ -3,12 +3,11 @@
 use super::SecondaryStore;
 use crate::{
     blobstore::BlobStore,
-    clock::{self, millis},
     metadata::{MetadataStore as _, View},
     stores::{
         archive::{
-            IDLE,
             format::Place,
+            history::{OtherHistory, find_abandoned},
             lineage::{self, Lineage, Parent},
             read::{self, Archive},
         },
@@ -18,11 +17,8 @@ use crate::{
     },
 };
 use anyhow::{bail, ensure};
-use std::time::Duration;
 use tracing::{info, warn};
 
-/// Time after which a running cluster has certainly extended the archive of its copy.
-pub(crate) const SILENCE: Duration = IDLE.saturating_add(Duration::from_secs(15));
 /// Time by which that archive may be ahead of the one in the first store when a cluster fails.
 const AHEAD_MAX_MS: u64 = 3_000;
 
@@ -89,7 +85,7 @@ impl SecondaryStore {
         };
         ensure_ours(&*self.raft, &*pair.primary).await?;
         match &found {
-            Some(found) if *found != ours => link_archives(pair, found, &ours).await?,
+            Some(found) if *found != ours => link_archives(pair, found, &ours, self.has_held_copy()).await?,
             Some(_) => {}
             None => ensure_unused(second, self.raft.view()?).await?,
         }
@@ -107,10 +103,16 @@ impl SecondaryStore {
             was_primary: standing == Some(Standing::Former),
         })
     }
+
+    /// True if this node has seen the copy of its cluster since it started. Its disk has not gone back in time since, so another
+    /// owner has taken the store from a running cluster, and is no successor.
+    fn has_held_copy(&self) -> bool {
+        self.stores.secondary_id().is_some_and(|id| self.monitors.report(id).was_ours)
+    }
 }
 
 /// Links this cluster's archive in the second store to that of the cluster in `found`. Fails if that one has the better right.
-async fn link_archives(pair: &Pair, found: &Marker, ours: &Marker) -> anyhow::Result<()> {
+async fn link_archives(pair: &Pair, found: &Marker, ours: &Marker, has_held_copy: bool) -> anyhow::Result<()> {
     let second = &*pair.secondary;
     let new = Place::from(ours);
     let old = Place::from(found);
@@ -125,6 +127,15 @@ async fn link_archives(pair: &Pair, found: &Marker, ours: &Marker) -> anyhow::Re
     if found.role.is_copy() && found.role.generation >= ours.role.generation && !is_original {
         ensure_stopped(pair, &old).await?;
     }
+
+    // The changes in a former first store were given up with the command that replaced it.
+    if found.role.is_copy()
+        && !has_held_copy
+        && let Some(conflict) = find_abandoned(&pair.primary, &new, &pair.secondary, &old).await?
+    {
+        bail!(OtherHistory(conflict));
+    }
+
     if is_original || lineage.after(&new).contains(&old) {
         ensure!(
             found.role.generation <= ours.role.generation
@@ -147,9 +158,8 @@ async fn ensure_stopped(pair: &Pair, owner: &Place) -> anyhow::Result<()> {
     let newest =
         async |store| anyhow::Ok(Archive::open(store, owner.clone()).await?.newest().await?.unwrap_or_default());
     let in_second = newest(&pair.secondary).await?;
-    let is_recent = clock::wall_ms().saturating_sub(in_second.wall_ms) < millis(SILENCE);
     ensure!(
-        !is_recent || in_second.wall_ms <= newest(&pair.primary).await?.wall_ms + AHEAD_MAX_MS,
+        !in_second.is_recent() || in_second.wall_ms <= newest(&pair.primary).await?.wall_ms + AHEAD_MAX_MS,
         "{} belongs to cluster {}, which has lately copied to it. If that one runs, give this cluster another backup.store. If it has \
          stopped, the copy continues within two minutes",
         pair.secondary.describe(),

@@ -2,8 +2,8 @@
 //!
 //! The leader `claim`s the store, and runs a `session` on it: the `copier` brings the objects of new log entries, and
 //! an archiver follows it. `upkeep` compares all objects, and `expiry` deletes late. `repair` and `losses` work in the
-//! other direction, and `conflict` handles a store with another history. `commands` has the requests of
-//! operators, and `status` what they see. Read `session` next.
+//! other direction, and `conflict` handles a store with another history. `commands` and `verify` have the
+//! requests of operators, and `status` and `drills` what they see. Read `session` next.
 //!
 //! A switch is one write of a marker (`roles::rules`). The new generation then goes through the log, which makes all
 //! nodes read the markers. Uploads that began earlier may still write to the old store. Pulls find such objects there,
@@ -15,6 +15,7 @@ mod claim;
 mod commands;
 mod conflict;
 mod copier;
+mod drills;
 mod expiry;
 mod losses;
 mod metrics;
@@ -25,7 +26,7 @@ mod status;
 mod tests;
 mod upkeep;
 
-pub(crate) use claim::{SILENCE, ensure_unused};
+pub(crate) use claim::ensure_unused;
 pub(crate) use losses::FindLosses;
 pub(crate) use repair::RepairObjects;
 
@@ -34,7 +35,7 @@ use crate::{
     metadata::MetadataStore,
     raft::RaftStore,
     stores::{
-        archive::{Archiver, OtherHistory, format::Place},
+        archive::{Archiver, format::Place, history::OtherHistory},
         marker::{Kind, ensure_ours},
         monitor::{Monitors, place_of},
         outage::Outage,
@@ -173,7 +174,9 @@ impl SecondaryStore {
                 _ = new_primary => {}
                 never = self.keep_copying(primary_archiver.as_deref()) => match never {},
                 never = self.keep_checking() => match never {},
+                never = self.keep_reading_drills() => match never {},
             }
+            self.raft.report_drills(Vec::new());
             *self.leads_since.lock() = None;
             self.tasks.all().for_each(Task::stand_by);
         }
@@ -196,7 +199,7 @@ impl SecondaryStore {
         // The other history must stay as it is, for the operator to choose it.
         ensure!(!self.has_conflict(), "it has another history than this cluster");
         let session = match Session::begin(self, pair, settings).await {
-            Err(error) if error.is::<OtherHistory>() => return self.record_conflict().await.and(Err(error)),
+            Err(error) if error.is::<OtherHistory>() => return self.record_conflict(&error).await.and(Err(error)),
             session => session?,
         };
 

@@ -1,6 +1,6 @@
 //! The state of the copy for operators: `flotillactl store status`, the problems, and the lag.
 
-use super::{NEEDS_LEVEL, SecondaryStore, conflict::CONFLICT};
+use super::{NEEDS_LEVEL, SecondaryStore};
 use crate::{
     clock::millis,
     metadata::MetadataStore as _,
@@ -44,9 +44,7 @@ impl SecondaryStore {
         self.raft.problems().register(kinds::STORE, move || weak.upgrade()?.primary_check().map(str::to_owned));
 
         let weak = Arc::downgrade(self);
-        self.raft
-            .problems()
-            .register(kinds::CONFLICT, move || weak.upgrade()?.has_conflict().then(|| CONFLICT.to_owned()));
+        self.raft.problems().register(kinds::CONFLICT, move || weak.upgrade()?.conflict_problem());
     }
 
     /// Describes the search for lost objects that this node runs in the primary.
@@ -60,6 +58,11 @@ impl SecondaryStore {
     }
 
     fn problems(&self) -> Vec<String> {
+        // That has a problem of its own, which no repair of the second store solves.
+        if self.has_conflict() {
+            return Vec::new();
+        }
+
         // A store that is away fails several tasks, and one message is enough.
         let failure = self.tasks.all().find_map(|task| task.problem_after(FAILING_MAX));
         let Some(id) = self.stores.secondary_id() else { return Vec::from_iter(failure) };

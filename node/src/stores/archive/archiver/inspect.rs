@@ -8,7 +8,8 @@ use crate::{
     metadata::MetadataStore as _,
     stores::archive::{
         format::{LogName, Object},
-        log::index,
+        history::OtherHistory,
+        log::{LogReader, index},
         progress::{OBJECT_COST, Progress},
         read::{self, Archive, Ranges, Snapshot},
         restore::is_damage,
@@ -21,11 +22,6 @@ use tracing::{error, warn};
 
 /// Number of objects of other writers that are compared with the log in one inspection.
 const COMPARED_MAX: usize = 8;
-
-/// Error for a secondary whose archive does not match the log.
-#[derive(Debug, thiserror::Error)]
-#[error("the archive in the second store has a log entry {0} that this cluster lacks")]
-pub(crate) struct OtherHistory(u64);
 
 /// The objects with log entries, by their last entry.
 #[derive(Default)]
@@ -197,16 +193,20 @@ impl Archiver {
         if applied < index { Err(self.diverged(applied + 1)) } else { Ok(()) }
     }
 
-    /// The committed entry with this index, unless it was purged.
+    /// The committed entry with this index, unless it was purged. For the secondary, the archive of the primary may still have it.
     pub(super) async fn own_entry(&self, wanted: u64) -> anyhow::Result<Option<Entry>> {
-        let entries = self.raft.committed_after(wanted.saturating_sub(1)).await?;
+        let mut log = LogReader::new(self.raft.clone(), self.place.clone(), self.destination.log_fallback());
+        let entries = log.after(wanted.saturating_sub(1)).await?;
         Ok(entries.into_iter().next().filter(|entry| index(entry) == wanted))
     }
 
     /// The error for an archive with another history from `index` on. For the primary, this closes the fence.
     fn diverged(&self, index: u64) -> anyhow::Error {
         if !self.destination.is_primary() {
-            return OtherHistory(index).into();
+            return OtherHistory(format!(
+                "the archive in the second store has a log entry {index} that this cluster lacks"
+            ))
+            .into();
         }
 
         self.raft.set_diverged(index);

@@ -11,7 +11,6 @@ mod snapshots;
 
 pub(crate) use destination::Destination;
 pub(crate) use entries::IDLE;
-pub(crate) use inspect::OtherHistory;
 pub(super) use snapshots::Snapshots;
 
 use super::{format::Place, log, metrics::Metrics, progress::Progress};

@@ -8,10 +8,15 @@ use crate::{
         storage::log,
         tests::cluster::{config_of, open_session, soon, start, until, write},
     },
-    stores::archive::{
-        Archiver, Metrics,
-        expiry::Expiry,
-        read::{Archive, Point, operations},
+    stores::{
+        archive::{
+            Archiver, Destination, Metrics,
+            expiry::Expiry,
+            history::OtherHistory,
+            read::{Archive, Point, operations},
+        },
+        marker::{Claim, Marker},
+        task::Task,
     },
     workers::Worker as _,
 };
@@ -152,6 +157,36 @@ async fn a_snapshot_follows_the_hole_if_the_log_was_purged_before_it_was_archive
     assert!(next.progress().is_some_and(|progress| progress.reach().is_some()));
     assert_eq!((world.archive().await.spans().await.unwrap().len(), next.metrics.holes.get()), (2, 1));
     next.close().await;
+    world.raft.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_history_in_the_second_store_is_found_after_the_log_was_purged() {
+    let log = log::Config { keep_entries: 100, ..log::Config::default() };
+    let world = World::with(Options { log, checkpoint_every: Duration::from_millis(100), ..Options::default() }).await;
+    let _tasks = world.run();
+    until("a look at the archive", || world.archiver.progress()).await;
+    let fork = world.archiver.write_snapshot(None, &CancellationToken::new()).await.unwrap().unwrap().index;
+
+    let second = Memory::new();
+    put_snapshot(&second, fork).await;
+    put_log(&second, fork + 1, fork + 3, 1).await;
+
+    for id in 0..5 {
+        write(&world.raft, id).await;
+    }
+    world.archiver.close().await;
+    for id in 5..250 {
+        write(&world.raft, id).await;
+    }
+    until("the log is purged", || (world.raft.status().purged_index > fork + 10).then_some(())).await;
+
+    let claim = Claim::new(Arc::new(second), Marker::from(meta::Store::default()), 1);
+    let copied = tokio::sync::watch::channel(0).1;
+    let destination = Destination::Secondary { claim, copied, primary: world.store.clone() };
+    let task = Task::new(&world.raft, "copy", "cannot copy");
+    let copy = Archiver::for_destination(world.raft.clone(), destination, Duration::ZERO, Metrics::default(), task);
+    assert!(copy.unwrap().find_end().await.unwrap_err().is::<OtherHistory>());
     world.raft.shutdown().await;
 }
 

@@ -87,6 +87,8 @@ impl Progress {
             }
             "blobs" => self.set("looking for blobs", Done::Items(seen.blobs, seen.blobs_all, "blob")),
             "store" => self.set("listing the store", Done::Items(seen.keys, 0, "object")),
+            "backups" => self.set("reading the metadata backups", Done::Unknown),
+            "copy" => self.set("checking the second store", Done::Unknown),
             _ => self.set("checking the metadata", Done::Unknown),
         }
     }

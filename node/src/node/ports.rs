@@ -51,7 +51,12 @@ impl Node {
             let settings = server::Settings::default();
             services.spawn(server::serve_with_header_case(listener, Lifecycle::new(), settings, case, serve));
         }
-        let verifier = Verifier::new(self.outage.content(), self.blobs.clone(), self.lifecycle.clone());
+        let verifier = Verifier::with_backups(
+            self.outage.content(),
+            self.blobs.clone(),
+            Some(self.secondary.clone()),
+            self.lifecycle.clone(),
+        );
         let operators = Operators::new(
             self.reporter(),
             self.ownership.clone(),

@@ -22,7 +22,7 @@ pub struct Verification {
     pub running: bool,
     /// True if the blobs are read and compared with their digests.
     pub hash: bool,
-    /// Current phase: `metadata`, `blobs`, `store`, or `done`.
+    /// Current phase: `metadata`, `blobs`, `store`, `backups`, `copy`, or `done`.
     pub phase: String,
     /// Number of blobs checked so far.
     pub blobs: u64,

@@ -12,6 +12,7 @@ mod overlaps;
 mod random;
 mod restores;
 mod table;
+mod verify;
 
 use crate::clients::check_tag;
 use bucket::Bucket;

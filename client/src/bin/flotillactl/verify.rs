@@ -17,7 +17,7 @@ pub(crate) const DIFFERS: u8 = 1;
 /// Exit code if the verification could not be completed.
 pub(crate) const UNDONE: u8 = 2;
 
-/// Check the metadata for consistency, and compare it with the store
+/// Check the metadata, both stores and their metadata backups, and repair what can be repaired
 ///
 /// Exits with 0 if there are no differences, 1 if there are some, and 2 if the verification could not be completed.
 #[derive(Args)]

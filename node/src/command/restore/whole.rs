@@ -94,9 +94,7 @@ impl Damage {
         if self.blobs.is_empty() {
             return Ok(String::new());
         }
-        let mut text = "If the first store is intact, delete these objects in the second one. The leader copies them again within a \
-                        day, or after its next start:\n"
-            .to_owned();
+        let mut text = "If the first store is intact, `flotillactl verify --hash` repairs these objects:\n".to_owned();
         for digest in self.blobs.iter().take(NAMED_MAX) {
             let Some(blob) = view.blob_anywhere(digest)? else { continue };
             let segments = view.segments(&blob.segment_list, blob.segments)?;

@@ -10,6 +10,7 @@
 //! is archived only after its objects were copied (`secondary::copier`). So every archived moment has its blobs.
 
 mod archiver;
+pub(crate) mod check;
 pub(crate) mod drill;
 mod expiry;
 pub mod format;

@@ -25,6 +25,7 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod verify;
 
 pub(crate) use claim::ensure_unused;
 pub(crate) use losses::FindLosses;
@@ -78,6 +79,8 @@ pub(crate) struct SecondaryStore {
     outage: Arc<Outage>,
     healer: Healer,
     settings: Option<config::SecondStore>,
+    /// False if the first store has no archive (`backup.enabled`).
+    has_archive: bool,
     kind: Kind,
     data_dir: PathBuf,
     metrics: Metrics,
@@ -146,6 +149,7 @@ impl SecondaryStore {
             outage,
             metrics,
             settings: config.second_store.clone(),
+            has_archive: config.backup.is_some(),
             kind: kind_of(config),
             data_dir: config.data_dir.clone(),
             leads_since: Mutex::default(),

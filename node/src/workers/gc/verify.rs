@@ -1,6 +1,10 @@
 //! Verifies the invariants S1 to S5 of a running cluster and its store, while requests and workers continue. Metadata is read
 //! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
-//! reported.
+//! reported. The archives and the blobs in the second store are checked last, through [`Backups`].
+
+mod backups;
+
+pub(crate) use backups::Backups;
 
 use super::reading::{Pass, Step};
 use crate::{
@@ -52,6 +56,7 @@ pub struct Verifier {
 struct Run {
     metadata: Arc<dyn MetadataStore>,
     store: Arc<dyn BlobStore>,
+    backups: Option<Arc<dyn Backups>>,
     seen: Mutex<Verification>,
     /// True if no cluster uses the metadata. The store may then have further objects.
     is_copy: bool,
@@ -62,10 +67,17 @@ struct Run {
 impl Verifier {
     /// Verifier for this metadata and store.
     pub fn new(metadata: Arc<dyn MetadataStore>, store: Arc<dyn BlobStore>, lifecycle: Lifecycle) -> Self {
-        Self {
-            run: Arc::new(Run { metadata, store, seen: Mutex::default(), is_copy: false, lost: Mutex::default() }),
-            lifecycle,
-        }
+        Self::with_backups(metadata, store, None, lifecycle)
+    }
+
+    pub(crate) fn with_backups(
+        metadata: Arc<dyn MetadataStore>,
+        store: Arc<dyn BlobStore>,
+        backups: Option<Arc<dyn Backups>>,
+        lifecycle: Lifecycle,
+    ) -> Self {
+        let run = Run { metadata, store, backups, seen: Mutex::default(), is_copy: false, lost: Mutex::default() };
+        Self { run: Arc::new(run), lifecycle }
     }
 
     /// The blob store.
@@ -125,7 +137,7 @@ pub(crate) async fn find_lost_blobs(
     progress: &Progress,
 ) -> (Verification, BTreeSet<Digest>) {
     let seen = Mutex::new(Verification { hash, ..Verification::default() });
-    let run = Run { metadata, store, seen, is_copy: true, lost: Mutex::default() };
+    let run = Run { metadata, store, backups: None, seen, is_copy: true, lost: Mutex::default() };
     let rate = hash.then(|| Rate::new(None));
     let stop = CancellationToken::new();
     let show = async {
@@ -221,6 +233,9 @@ impl Run {
             self.seen().phase = "store".to_owned();
             self.store().await?;
         }
+        if let Some(backups) = &self.backups {
+            self.check_backups(&**backups, rate).await?;
+        }
         anyhow::ensure!(unreadable.is_empty(), "some blobs could not be checked: {}", unreadable.join("; "));
         Ok(())
     }
@@ -299,16 +314,26 @@ impl Run {
             self.seen().suspects += 1;
             return Ok(None);
         }
+        self.blob_in(&self.store, digest, blob, rate).await
+    }
+
+    async fn blob_in(
+        &self,
+        store: &Arc<dyn BlobStore>,
+        digest: &Digest,
+        blob: &Blob,
+        rate: Option<&Rate>,
+    ) -> anyhow::Result<Option<String>> {
         let view = self.metadata.view()?;
         let segments = view.segments(&blob.segment_list, blob.segments)?;
-        let mut pass = Pass::new(self.store.clone(), &view, (digest, blob), &segments)?;
+        let mut pass = Pass::new(store.clone(), &view, (digest, blob), &segments)?;
         drop(view);
         if segments.len() != blob.segments as usize {
             return Ok(Some(format!("S1: {digest} has lost its segment list")));
         }
         for segment in segments {
             let key: Key = segment.key.parse().with_context(|| format!("invalid key {} of {digest}", segment.key))?;
-            match self.store.length(&key).await.with_context(|| format!("cannot get the length of {key}"))? {
+            match store.length(&key).await.with_context(|| format!("cannot get the length of {key}"))? {
                 None => return Ok(Some(format!("S1: {digest}: object {key} is missing"))),
                 Some(length) if length != segment.length => {
                     return Ok(Some(format!("S1: {digest}: object {key} has {length} bytes, not {}", segment.length)));

@@ -11,7 +11,6 @@ mod moves;
 mod overlaps;
 mod random;
 mod restores;
-mod table;
 mod verify;
 
 use crate::clients::check_tag;

@@ -5,12 +5,15 @@ use super::{
     policy::{LAST_MAX, Policy},
     users::RECORDING,
 };
-use flotilla_tests::{wait::PATIENCE, wait_for};
+use flotilla_proto::metadata::OLD_TREE;
+use flotilla_tests::{bucket::Store, wait::PATIENCE, wait_for};
 use rand::Rng;
-use std::time::Duration;
+use std::{cmp::Reverse, fs, path::PathBuf, time::Duration};
 
 /// Time for which clients work with two nodes.
 const DOWNTIME: Duration = Duration::from_secs(2);
+/// Number of objects that the first store loses with the leader.
+const LOST_OBJECTS: usize = 20;
 
 #[derive(Clone, Copy, Debug)]
 pub enum Incident {
@@ -49,15 +52,40 @@ impl Story {
         self.apply(Policy { last, team_quota_gib: self.policy.team_quota_gib + 1, ..self.policy }).await.unwrap();
     }
 
+    /// The power cut that ends the leader also costs the first store its newest objects.
     async fn kill_leader(&mut self) {
+        let newest = self.newest_copied_objects().await;
         let leader = self.site.cluster.leader().await;
         self.site.cluster.nodes[leader].kill();
+        for path in newest {
+            // Garbage collection may have been faster.
+            _ = fs::remove_file(path);
+        }
+
         self.site.killed = Some(leader);
         self.site.cluster.leader().await;
         self.site.cluster.wait_ready().await;
         self.play_for(DOWNTIME).await;
         self.site.cluster.restart(leader).await.unwrap();
         self.site.killed = None;
+    }
+
+    /// Some files of the first store that the second one has, too.
+    async fn newest_copied_objects(&self) -> Vec<PathBuf> {
+        let stores = self.site.read("store status").await;
+        let [first, second] = [&stores["first"], &stores["second"]["location"]].map(|description| {
+            let description = description.as_str().unwrap();
+            PathBuf::from(&description[description.find('/').unwrap()..])
+        });
+
+        let objects = Store::Directory(first.clone());
+        let objects = wait_for("a listing", PATIENCE, || async { objects.objects().await.ok() }).await;
+        let copied = objects.keys().filter(|key| !key.starts_with(OLD_TREE) && second.join(key).exists());
+        let mut paths = Vec::from_iter(copied.map(|key| first.join(key)));
+        paths.sort_by_cached_key(|path| Reverse(path.metadata().and_then(|file| file.modified()).ok()));
+        paths.truncate(LOST_OBJECTS);
+        assert!(!paths.is_empty());
+        paths
     }
 
     /// All nodes are killed and lose their disks. New ones restore the archive.

@@ -289,7 +289,7 @@ stage_timing() {
     timed="test(::deadlines::) | test(::measurements::) | test(/^hostile::/) $(timed_modules)"
 
     # A small sample of the failure table, because its rows run concurrently and would slow each other down.
-    left_out="not ($timed)" FLOTILLA_TIMING=1 FLOTILLA_TABLE_ROWS=3 with_dist run_tests --test=it --profile timing
+    left_out="not ($timed)" FLOTILLA_TIMING=1 with_dist run_tests --test=it --profile timing
 }
 
 stage_compare() { with_dist bash benches/compare.sh --check; }

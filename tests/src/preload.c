@@ -6,9 +6,11 @@
 #include <fcntl.h>
 #include <pthread.h>
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
+#include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -28,8 +30,34 @@ static void step(void) {
 }
 
 int unlinkat(int dir, const char *path, int flags) { step(); return REAL(unlinkat)(dir, path, flags); }
-int fsync(int file) { step(); delay(); return REAL(fsync)(file); }
-int fdatasync(int file) { step(); delay(); return REAL(fdatasync)(file); }
+
+// True for a file below the folder FAIL_IN, while the file that the variable `flag_name` names exists. Then sets errno.
+static int fails(int file, const char *flag_name, int error) {
+    const char *folder = getenv("FAIL_IN");
+    const char *flag = getenv(flag_name);
+    if (!folder || !flag || access(flag, F_OK) != 0) return 0;
+
+    char link[32];
+    char path[1024] = {0};
+    snprintf(link, sizeof link, "/proc/self/fd/%d", file);
+    if (readlink(link, path, sizeof path - 1) < 0) return 0;
+    if (strncmp(path, folder, strlen(folder)) != 0 || path[strlen(folder)] != '/') return 0;
+
+    errno = error;
+    return 1;
+}
+
+int fsync(int file) { step(); delay(); return fails(file, "FAIL_SYNCS", EIO) ? -1 : REAL(fsync)(file); }
+int fdatasync(int file) { step(); delay(); return fails(file, "FAIL_SYNCS", EIO) ? -1 : REAL(fdatasync)(file); }
+
+// These use the system call, because signal handlers write, and must not call dlsym.
+ssize_t write(int file, const void *bytes, size_t length) {
+    return fails(file, "FAIL_WRITES", ENOSPC) ? -1 : syscall(SYS_write, file, bytes, length);
+}
+
+ssize_t pwrite64(int file, const void *bytes, size_t length, off64_t offset) {
+    return fails(file, "FAIL_WRITES", ENOSPC) ? -1 : syscall(SYS_pwrite64, file, bytes, length, offset);
+}
 
 // Below the folder NFS_ROOT, a name that was missing stays so for 30 s, unless this process creates it.
 enum { NAMES = 256 };

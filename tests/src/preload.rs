@@ -1,4 +1,4 @@
-//! Slow disks, crashes, and the memory of NFS for missing names, by a library that replaces functions of the C library (`preload.c`).
+//! Slow, full and failing disks, crashes, and the memory of NFS for missing names, by a library that replaces functions of the C library (`preload.c`).
 
 use crate::cluster::Node;
 use anyhow::{Result, ensure};
@@ -24,6 +24,14 @@ impl Preload {
     /// Makes each sync of a node that was not started yet take 400 ms, while the file `flag` exists.
     pub fn slow_sync(&self, node: &mut Node, flag: &Path) {
         self.set(node, "SLOW_SYNC", flag);
+    }
+
+    /// Makes a node that was not started yet fail in its data directory: each write with `ENOSPC` while the file `is_full` exists,
+    /// and each sync with `EIO` while `syncs_fail` does.
+    pub fn failing_disk(&self, node: &mut Node, is_full: &Path, syncs_fail: &Path) {
+        self.set(node, "FAIL_IN", &node.data.clone());
+        self.set(node, "FAIL_WRITES", is_full);
+        self.set(node, "FAIL_SYNCS", syncs_fail);
     }
 
     /// Lets a node that was not started yet remember for 30 s that a name below `root` was missing.

@@ -2,7 +2,7 @@
 
 use super::{
     client::layer_bytes,
-    history::{Accident, Copies, Outage, Store, Victim},
+    history::{Accident, Copies, DiskFault, Loss, Outage, Share, Store, Victim},
     site::{Expectation, Site, Snapshot, status_of},
 };
 use flotilla_tests::{cluster::Node, http::Client, relay::Line};
@@ -10,6 +10,7 @@ use http::Method;
 use rustix::process::Signal;
 use std::{
     fs,
+    io::Write as _,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -24,8 +25,8 @@ impl Site {
             replace_folder(&disk_snapshot(node), &node.data);
         }
         self.snapshot = Some(Snapshot {
-            first: self.first.snapshot(),
-            second: self.second.snapshot(),
+            first: self.bucket(Store::First).snapshot(),
+            second: self.bucket(Store::Second).snapshot(),
             images: self.images.clone(),
         });
         self.signal_nodes(Signal::CONT);
@@ -33,7 +34,8 @@ impl Site {
 
     pub(super) async fn suffer(&mut self, accident: Accident) {
         // So the oracle knows what the stores hold. Pushes between two accidents exercise the lag.
-        if self.accidents.is_empty() {
+        let is_within_lag = std::mem::take(&mut self.is_within_lag);
+        if self.accidents.is_empty() && !is_within_lag {
             self.wait_for_backups().await;
         }
         self.accidents.push(accident);
@@ -45,7 +47,26 @@ impl Site {
                 let number = self.crash(victim).await;
                 self.cluster.wipe(number).unwrap();
             }
-            Accident::LoseAllDisks => {
+            Accident::GarbleDisk(victim) => {
+                let number = self.crash(victim).await;
+                ["state", "log"].into_iter().for_each(|folder| garble(&self.cluster.nodes[number].data.join(folder)));
+            }
+            Accident::FailDisks(share, fault) => {
+                for number in self.nodes_of(share).await {
+                    fs::write(fault_flag(&self.cluster.nodes[number], fault), "").unwrap();
+                }
+                // Whether it succeeds or not, this makes all nodes write.
+                self.takes_pushes().await;
+            }
+            Accident::RollBackDisk(victim) => {
+                let number = self.crash(victim).await;
+                roll_back_disk(&self.cluster.nodes[number]);
+            }
+            Accident::RollBackAllDisks => {
+                self.crash_all().await;
+                self.cluster.nodes.iter().for_each(roll_back_disk);
+            }
+            Accident::LoseAllDisks | Accident::LoseMachines(Share::All) => {
                 self.crash_all().await;
                 (0..self.topology.nodes).for_each(|number| self.cluster.wipe(number).unwrap());
             }
@@ -53,9 +74,7 @@ impl Site {
             Accident::RollBackMachines => {
                 self.crash_all().await;
                 self.roll_back(Store::First);
-                for node in &self.cluster.nodes {
-                    replace_folder(&node.data, &disk_snapshot(node));
-                }
+                self.cluster.nodes.iter().for_each(roll_back_disk);
             }
             Accident::DamageLayer(layer, copies, damage) => {
                 for store in self.stores().iter().filter(|store| [Copies::All, Copies::In(**store)].contains(&copies)) {
@@ -69,22 +88,71 @@ impl Site {
                     self.bucket(store).damage(&name, damage);
                 }
             }
-            Accident::Outage(store, Outage::Refuses) => self.bucket(store).refuse("AccessDenied", |_| true),
-            Accident::Outage(store, Outage::Hangs) => self.bucket(store).way.set(Line::Silent),
+            Accident::Outage(store, outage) => self.begin_outage(store, outage).await,
+            Accident::LoseMachines(share) => {
+                self.lost_machines = self.nodes_of(share).await.into_iter().collect();
+                for number in &self.lost_machines {
+                    self.cluster.nodes[*number].kill();
+                    self.cluster.wipe(*number).unwrap();
+                }
+            }
+            Accident::LoseStore(store, loss) => self.lose_store(store, loss).await,
         }
 
         self.forget_lost_images();
     }
 
-    pub(super) fn end_outages(&self) {
-        for bucket in [&self.first, &self.second] {
-            bucket.set_fault(|_| None);
-            bucket.way.set(Line::FAST);
+    async fn begin_outage(&mut self, store: Store, outage: Outage) {
+        let bucket = self.bucket(store);
+        match outage {
+            Outage::Refuses => bucket.refuse("AccessDenied", |_| true),
+            Outage::Hangs => bucket.way.set(Line::Silent),
+            Outage::Full => {
+                bucket.refuse("QuotaExceeded", |asked| [Method::PUT, Method::POST].contains(asked.method()));
+                // An idle cluster hardly writes, so it would not notice for a minute.
+                self.takes_pushes().await;
+            }
         }
     }
 
+    async fn lose_store(&mut self, store: Store, loss: Loss) {
+        match loss {
+            Loss::Refuses => self.begin_outage(store, Outage::Refuses).await,
+            Loss::Hangs => self.begin_outage(store, Outage::Hangs).await,
+            Loss::Emptied => _ = self.bucket(store).content.remove(|_| true),
+        }
+
+        // Without a whole store, the operator can only wait for one that is down.
+        let is_other_whole = self.topology.has_second_store && self.loss_of(store.other()).is_none();
+        if is_other_whole {
+            self.lost_store = Some(store);
+        } else {
+            self.lost_store = self.stores().iter().copied().find(|store| self.loss_of(*store) == Some(Loss::Emptied));
+        }
+    }
+
+    pub(super) fn loss_of(&self, store: Store) -> Option<Loss> {
+        self.accidents.iter().find_map(|accident| match accident {
+            Accident::LoseStore(lost, loss) if *lost == store => Some(*loss),
+            _ => None,
+        })
+    }
+
+    /// Repairs the disks, and all stores but a lost one.
+    pub(super) fn end_outages(&self) {
+        for store in self.stores().iter().filter(|store| self.lost_store != Some(**store)) {
+            self.bucket(*store).set_fault(|_| None);
+            self.bucket(*store).way.set(Line::FAST);
+        }
+
+        let flags = self.cluster.nodes.iter().flat_map(|node| DiskFault::ALL.map(|fault| fault_flag(node, fault)));
+        flags.filter(|flag| flag.exists()).for_each(|flag| fs::remove_file(flag).unwrap());
+    }
+
+    /// True if pulls may fail because something is down.
     pub(super) fn has_outage(&self) -> bool {
-        self.accidents.iter().any(|accident| matches!(accident, Accident::Outage(..)))
+        let takes_down = |accident: &Accident| matches!(accident, Accident::Outage(..) | Accident::FailDisks(..));
+        self.accidents.iter().any(takes_down)
     }
 
     /// An image stays promised while some copy of its metadata has certainly survived. If only its blobs are lost, the cluster
@@ -94,16 +162,25 @@ impl Site {
             return;
         }
 
-        let is_first_store_current = !self.accidents.iter().any(|accident| accident.is_rollback());
+        let is_rolled_back = self.accidents.iter().any(|accident| accident.rolls_back_a_store());
+        let is_emptied = |store: Store| self.loss_of(store) == Some(Loss::Emptied);
+        let has_current_backup = (!is_rolled_back && !is_emptied(Store::First))
+            || (self.topology.has_second_store && !is_emptied(Store::Second));
+        let has_disk = self.accidents.contains(&Accident::LoseMachines(Share::TwoOfThree));
+        let has_last_changes = self.topology.has_sync_backup && !is_rolled_back && self.loss_of(Store::First).is_none();
+
+        self.withdraw_promises(|expectation, is_in_snapshot| match expectation {
+            Expectation::BackedUp => !(has_current_backup || has_disk || is_in_snapshot),
+            Expectation::Acknowledged | Expectation::Optional => !has_last_changes,
+        });
+    }
+
+    /// Makes the images optional for which `is_lost` returns true. It also learns if the snapshot has the image.
+    pub(super) fn withdraw_promises(&mut self, is_lost: impl Fn(Expectation, bool) -> bool) {
         for (image, expectation) in &mut self.images {
             let is_in_snapshot =
                 self.snapshot.as_ref().is_some_and(|it| it.images.get(image) == Some(&Expectation::BackedUp));
-            let survives = match expectation {
-                Expectation::BackedUp => is_first_store_current || self.topology.has_second_store || is_in_snapshot,
-                Expectation::Acknowledged => is_first_store_current && self.topology.has_sync_backup,
-                Expectation::Optional => false,
-            };
-            if !survives {
+            if is_lost(*expectation, is_in_snapshot) {
                 *expectation = Expectation::Optional;
             }
         }
@@ -112,13 +189,13 @@ impl Site {
     fn roll_back(&self, store: Store) {
         let snapshot = self.snapshot.as_ref().unwrap();
         match store {
-            Store::First => self.first.roll_back(&snapshot.first),
-            Store::Second => self.second.roll_back(&snapshot.second),
+            Store::First => self.bucket(store).roll_back(&snapshot.first),
+            Store::Second => self.bucket(store).roll_back(&snapshot.second),
         }
     }
 
-    /// Returns the number of the node. Without a leader, any node will do.
-    async fn crash(&mut self, victim: Victim) -> usize {
+    /// The numbers of some nodes, beginning with the leader. Without a leader, any node will do.
+    async fn nodes_of(&self, share: Share) -> Vec<usize> {
         let mut leader = 0;
         for (number, node) in self.cluster.nodes.iter().enumerate() {
             if status_of(node).await.is_ok_and(|status| status.role == "leader") {
@@ -126,7 +203,14 @@ impl Site {
             }
         }
 
-        let number = if victim == Victim::Leader { leader } else { (leader + 1) % self.topology.nodes };
+        let nodes = self.topology.nodes;
+        (0..share.of(nodes)).map(|offset| (leader + offset) % nodes).collect()
+    }
+
+    /// Returns the number of the node.
+    async fn crash(&mut self, victim: Victim) -> usize {
+        let nodes = self.nodes_of(Share::All).await;
+        let number = if victim == Victim::Leader { nodes[0] } else { nodes[1] };
         self.cluster.nodes[number].kill();
         number
     }
@@ -145,6 +229,24 @@ impl Site {
     fn signal_nodes(&mut self, signal: Signal) {
         self.cluster.nodes.iter_mut().for_each(|node| node.process().signal(signal));
     }
+}
+
+/// The file that switches on a fault of a node's disk.
+pub(super) fn fault_flag(node: &Node, fault: DiskFault) -> PathBuf {
+    node.data.with_extension(format!("{fault:?}"))
+}
+
+fn garble(folder: &Path) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_file() {
+            fs::File::options().write(true).open(path).unwrap().write_all(&[0x5a; 512]).unwrap();
+        }
+    }
+}
+
+fn roll_back_disk(node: &Node) {
+    replace_folder(&node.data, &disk_snapshot(node));
 }
 
 fn disk_snapshot(node: &Node) -> PathBuf {

@@ -1,6 +1,11 @@
 //! Makes a history from a seed. It proposes random steps, and keeps those that the [`Model`] allows.
 
-use super::history::{Accident, BackupObject, Copies, History, Image, Model, Outage, Step, Store, Topology, Victim};
+use super::{
+    history::{
+        Accident, BackupObject, Copies, DiskFault, History, Image, Loss, Outage, Share, Step, Store, Topology, Victim,
+    },
+    model::Model,
+};
 use crate::disaster::bucket::Damage;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 
@@ -8,14 +13,18 @@ use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 const LAYERS: u8 = 4;
 const REPOSITORIES: u8 = 4;
 
+const SHARES: [Share; 3] = [Share::OneOfThree, Share::TwoOfThree, Share::All];
+const LOSSES: [Loss; 3] = [Loss::Refuses, Loss::Hangs, Loss::Emptied];
+
 pub(super) fn history(seed: u64) -> History {
     let mut rng = StdRng::seed_from_u64(seed);
-    let nodes = if rng.random_bool(0.6) { 1 } else { 3 };
+    let nodes = if rng.random_bool(0.5) { 1 } else { 3 };
     let mut topology = Topology {
         nodes,
         has_second_store: rng.random_bool(0.7),
         has_sync_backup: rng.random_bool(0.5),
         has_short_delays: true,
+        prefers_disks: rng.random_bool(0.5),
     };
 
     let mut generator = Generator { rng, model: Model::new(topology), steps: Vec::new() };
@@ -36,9 +45,24 @@ struct Generator {
 }
 
 impl Generator {
-    /// Adds some normal work, some accidents with more work between them, and the recovery.
+    /// Adds some normal work, some accidents, and the recovery.
     fn add_incident(&mut self) {
         self.add_work();
+        if self.rng.random_bool(0.15) {
+            self.offer(Step::Switch);
+        }
+
+        match self.rng.random_range(0..10) {
+            0..3 => self.add_disaster(),
+            3 => self.add_rollback_without_second_store(),
+            _ => self.add_mixed_accidents(),
+        }
+        while !self.offer(Step::Recover) {
+            self.add_accident();
+        }
+    }
+
+    fn add_mixed_accidents(&mut self) {
         if self.rng.random_bool(0.6) {
             self.offer(Step::Snapshot);
             self.add_work();
@@ -53,10 +77,46 @@ impl Generator {
                 self.add_push();
             }
         }
+    }
 
-        while !self.offer(Step::Recover) {
+    /// Any number of machines, and any of the stores, are lost at once.
+    fn add_disaster(&mut self) {
+        let image = self.new_image();
+        self.offer(Step::PushWithinLag(image));
+
+        if self.rng.random_bool(0.75) {
+            let share = self.pick(&SHARES);
+            self.offer(Step::Accident(Accident::LoseMachines(share)));
+        }
+        for (store, probability) in [(Store::First, 0.7), (Store::Second, 0.4)] {
+            if self.rng.random_bool(probability) {
+                let loss = self.pick(&LOSSES);
+                self.offer(Step::Accident(Accident::LoseStore(store, loss)));
+            }
+        }
+    }
+
+    /// The nodes start while the only store with the newest history is down. Single accidents would rarely add up to this.
+    fn add_rollback_without_second_store(&mut self) {
+        self.offer(Step::Snapshot);
+        self.add_work();
+
+        let rollback: &[Accident] = match self.rng.random_bool(0.5) {
+            true => &[Accident::RollBackMachines],
+            false => &[Accident::LoseAllDisks, Accident::RollBackStore(Store::First)],
+        };
+        let outage = Accident::Outage(Store::Second, self.pick(&[Outage::Refuses, Outage::Hangs]));
+        for accident in rollback.iter().chain([&outage]) {
+            self.offer(Step::Accident(*accident));
+        }
+
+        self.offer(Step::Restart);
+        if self.rng.random_bool(0.7) {
+            self.add_push();
+        }
+        if self.rng.random_bool(0.3) {
+            self.offer(Step::Accident(Accident::LoseAllDisks));
             self.offer(Step::Restart);
-            self.add_accident();
         }
     }
 
@@ -73,13 +133,18 @@ impl Generator {
     }
 
     fn add_push(&mut self) {
+        let image = self.new_image();
+        self.offer(Step::Push(image));
+    }
+
+    fn new_image(&mut self) -> Image {
         // The most interesting layer to push is one that was just damaged.
         let layer = match self.model.accidents.last() {
             Some(Accident::DamageLayer(layer, ..)) => *layer,
             _ => self.rng.random_range(0..LAYERS),
         };
         let repository = self.rng.random_range(0..REPOSITORIES);
-        self.offer(Step::Push(Image { tag: self.steps.len() as u8, repository, layer }));
+        Image { tag: self.steps.len() as u8, repository, layer }
     }
 
     /// Adds nothing if the model allows none of many proposals.
@@ -99,7 +164,9 @@ impl Generator {
         let unreadable = self.pick(&[Damage::ReadFails, Damage::ReadBreaksOff]);
         let damage = self.pick(&[Damage::Vanishes, unreadable]);
         let object = self.pick(&[BackupObject::NewestLog, BackupObject::NewestSnapshot]);
-        let outage = self.pick(&[Outage::Refuses, Outage::Hangs]);
+        let outage = self.pick(&[Outage::Refuses, Outage::Hangs, Outage::Full]);
+        let share = self.pick(&SHARES);
+        let fault = self.pick(&DiskFault::ALL);
         let layer = self.rng.random_range(0..LAYERS);
 
         // Accidents that the model often rejects have more weight.
@@ -107,13 +174,17 @@ impl Generator {
             (Accident::Crash(victim), 2),
             (Accident::CrashAll, 4),
             (Accident::LoseDisk(victim), 2),
-            (Accident::LoseAllDisks, 4),
+            (Accident::GarbleDisk(victim), 2),
+            (Accident::FailDisks(share, fault), 6),
+            (Accident::LoseAllDisks, 5),
+            (Accident::RollBackDisk(victim), 4),
+            (Accident::RollBackAllDisks, 4),
             (Accident::RollBackStore(store), 10),
             (Accident::RollBackMachines, 4),
             (Accident::DamageLayer(layer, copies, damage), 10),
             (Accident::DamageBackup(store, object, Damage::Vanishes), 2),
-            (Accident::DamageBackup(store, object, unreadable), 16),
-            (Accident::Outage(store, outage), 2),
+            (Accident::DamageBackup(store, object, unreadable), 6),
+            (Accident::Outage(store, outage), 4),
         ];
         weighted.choose_weighted(&mut self.rng, |(_, weight)| *weight).unwrap().0
     }
@@ -129,5 +200,41 @@ impl Generator {
             self.steps.push(step);
         }
         is_allowed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    /// The accidents of a disaster that follows the steps of `past`.
+    fn disaster_after(past: &[Step], seed: u64) -> Vec<Accident> {
+        let topology = Topology {
+            nodes: 3,
+            has_second_store: true,
+            has_sync_backup: false,
+            has_short_delays: false,
+            prefers_disks: false,
+        };
+        let mut generator =
+            Generator { rng: StdRng::seed_from_u64(seed), model: Model::new(topology), steps: Vec::new() };
+        assert!(past.iter().all(|step| generator.offer(*step)));
+
+        generator.add_disaster();
+        generator.model.accidents
+    }
+
+    #[test]
+    fn every_combination_of_lost_machines_and_stores_is_generated() {
+        let fresh = [];
+        let switched = [Step::Switch];
+        let restored = [Step::Accident(Accident::LoseAllDisks), Step::Recover];
+
+        for past in [&fresh[..], &switched, &restored] {
+            let seen = BTreeSet::from_iter((0..2_000).map(|seed| format!("{:?}", disaster_after(past, seed))));
+            // The machines, and each store, may also be left alone.
+            assert_eq!(seen.len(), (SHARES.len() + 1) * (LOSSES.len() + 1).pow(2), "after {past:?}");
+        }
     }
 }

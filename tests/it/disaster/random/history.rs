@@ -1,4 +1,4 @@
-//! A history as plain data, and the rules that say which histories the operator can recover from.
+//! A history as plain data.
 
 use crate::disaster::bucket::Damage;
 use std::fmt;
@@ -18,16 +18,22 @@ pub(super) struct Topology {
     pub(super) has_sync_backup: bool,
     /// Garbage collection takes seconds. The backup window is as short, so snapshots of the metadata are frequent.
     pub(super) has_short_delays: bool,
+    /// The operator's choice if histories conflict: the disks, or else the second store.
+    pub(super) prefers_disks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Push(Image),
+    /// A push that the next accident follows at once, so that the backups may lack it.
+    PushWithinLag(Image),
     Delete(Image),
     /// Deletes an image, and waits until garbage collection has reached the first store.
     DeleteAndCollect(Image),
     /// Takes a snapshot of all disks and stores, for a rollback before the next [`Step::Recover`].
     Snapshot,
+    /// A planned `store switch`.
+    Switch,
     Accident(Accident),
     /// Starts the stopped nodes, while outages continue.
     Restart,
@@ -48,13 +54,45 @@ pub(super) enum Accident {
     Crash(Victim),
     CrashAll,
     LoseDisk(Victim),
+    /// Overwrites the start of each file in the data directory.
+    GarbleDisk(Victim),
+    /// Lasts until the recovery.
+    FailDisks(Share, DiskFault),
     LoseAllDisks,
+    RollBackDisk(Victim),
+    RollBackAllDisks,
     RollBackStore(Store),
     /// All disks and the first store go back to the snapshot.
     RollBackMachines,
     DamageLayer(u8, Copies, Damage),
     DamageBackup(Store, BackupObject, Damage),
+    /// Lasts until the recovery.
     Outage(Store, Outage),
+    /// They are gone with their disks. Unless all are, they are only replaced when the rest takes pushes again.
+    LoseMachines(Share),
+    /// If the other store is whole, this one only returns when the cluster takes pushes without it.
+    LoseStore(Store, Loss),
+}
+
+/// Some of the nodes, beginning with the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Share {
+    OneOfThree,
+    TwoOfThree,
+    All,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DiskFault {
+    Full,
+    SyncsFail,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Loss {
+    Refuses,
+    Hangs,
+    Emptied,
 }
 
 /// One node of three.
@@ -86,13 +124,7 @@ pub(super) enum BackupObject {
 pub(super) enum Outage {
     Refuses,
     Hangs,
-}
-
-impl History {
-    pub(super) fn is_valid(&self) -> bool {
-        let mut model = Model::new(self.topology);
-        self.steps.iter().all(|step| model.try_step(*step))
-    }
+    Full,
 }
 
 impl fmt::Display for History {
@@ -102,167 +134,56 @@ impl fmt::Display for History {
     }
 }
 
+impl Store {
+    pub(super) fn other(self) -> Self {
+        match self {
+            Self::First => Self::Second,
+            Self::Second => Self::First,
+        }
+    }
+}
+
+impl DiskFault {
+    pub(super) const ALL: [Self; 2] = [Self::Full, Self::SyncsFail];
+}
+
+impl Share {
+    pub(super) fn of(self, nodes: usize) -> usize {
+        match self {
+            Self::OneOfThree => 1,
+            Self::TwoOfThree => 2,
+            Self::All => nodes,
+        }
+    }
+}
+
 impl Accident {
-    /// True if no disk has the newest metadata afterwards.
+    /// True if no disk may have the newest metadata afterwards.
     pub(super) fn loses_metadata(self) -> bool {
-        matches!(self, Self::LoseAllDisks | Self::RollBackMachines)
+        matches!(
+            self,
+            Self::LoseAllDisks
+                | Self::RollBackAllDisks
+                | Self::RollBackMachines
+                | Self::LoseMachines(Share::TwoOfThree | Share::All)
+        )
     }
 
-    pub(super) fn is_rollback(self) -> bool {
+    pub(super) fn rolls_back_a_store(self) -> bool {
         matches!(self, Self::RollBackStore(_) | Self::RollBackMachines)
     }
 
-    /// True if it leaves no trace, so that the operator may have to run `verify --hash`.
+    /// True if the operator cannot simply bring back what has failed.
+    pub(super) fn is_disaster(self) -> bool {
+        matches!(self, Self::LoseMachines(_) | Self::LoseStore(..))
+    }
+
+    /// True if it may leave no trace, so that the operator has to run `verify --hash`.
     pub(super) fn needs_verify(self) -> bool {
-        matches!(self, Self::DamageLayer(_, Copies::In(Store::First) | Copies::All, _))
-    }
-
-    fn needs_second_store(self) -> bool {
-        matches!(
-            self,
-            Self::RollBackStore(Store::Second)
-                | Self::DamageLayer(_, Copies::In(Store::Second) | Copies::All, _)
-                | Self::DamageBackup(Store::Second, ..)
-                | Self::Outage(Store::Second, _)
-        )
-    }
-}
-
-/// The effects of the steps so far that limit the next one.
-pub(super) struct Model {
-    topology: Topology,
-    /// The images that were pushed and not deleted.
-    pub(super) images: Vec<Image>,
-    /// The accidents since the last recovery.
-    pub(super) accidents: Vec<Accident>,
-    has_snapshot: bool,
-    stopped_nodes: usize,
-    /// True if there is damage that only the comparison by a new leader finds.
-    needs_new_leader: bool,
-}
-
-impl Model {
-    pub(super) fn new(topology: Topology) -> Self {
-        Self {
-            topology,
-            images: Vec::new(),
-            accidents: Vec::new(),
-            has_snapshot: false,
-            stopped_nodes: 0,
-            needs_new_leader: false,
+        match self {
+            Self::DamageLayer(..) => true,
+            Self::DamageBackup(_, _, damage) => damage != Damage::Vanishes,
+            _ => false,
         }
-    }
-
-    /// Takes the step if it is allowed, and returns whether it was.
-    pub(super) fn try_step(&mut self, step: Step) -> bool {
-        let is_allowed = self.allows(step);
-        if is_allowed {
-            self.apply(step);
-        }
-        is_allowed
-    }
-
-    fn allows(&self, step: Step) -> bool {
-        let is_calm = self.accidents.is_empty();
-        match step {
-            Step::Push(_) => !self.is_down(),
-            Step::Delete(image) | Step::DeleteAndCollect(image) => {
-                is_calm && self.topology.has_short_delays && self.images.contains(&image)
-            }
-            Step::Snapshot => is_calm && !self.has_snapshot,
-            Step::Accident(accident) => self.allows_accident(accident),
-            // Without one of its stores, a cluster that has lost metadata could start a conflicting history.
-            Step::Restart => self.stopped_nodes > 0 && !self.has_had(Accident::loses_metadata),
-            Step::Recover => !is_calm && !self.needs_new_leader,
-        }
-    }
-
-    fn allows_accident(&self, accident: Accident) -> bool {
-        let is_possible = (self.topology.has_second_store || !accident.needs_second_store())
-            && (self.has_snapshot || !accident.is_rollback())
-            && !self.accidents.contains(&accident);
-
-        // `verify` would do the work that the cluster must do by itself after a rollback.
-        let hides_rollback = (accident.needs_verify() && self.has_had(Accident::is_rollback))
-            || (accident.is_rollback() && self.has_had(Accident::needs_verify));
-        if !is_possible || hides_rollback {
-            return false;
-        }
-
-        if self.has_had(Accident::loses_metadata) {
-            return accident == Accident::RollBackStore(Store::First) && !self.has_had(Accident::is_rollback);
-        }
-
-        let can_lose_a_node = self.topology.nodes > 1 && self.stopped_nodes == 0;
-        match accident {
-            Accident::Crash(_) => can_lose_a_node,
-            Accident::CrashAll => !self.is_down(),
-            Accident::LoseDisk(_) => can_lose_a_node && !self.has_had(|other| matches!(other, Accident::LoseDisk(_))),
-            Accident::LoseAllDisks => {
-                // Any other single node waits for `store take`.
-                let restores_itself = self.topology.nodes > 1 || self.topology.has_sync_backup;
-                restores_itself && self.are_backups_intact()
-            }
-            Accident::RollBackMachines => self.are_backups_intact(),
-            Accident::RollBackStore(_) | Accident::Outage(..) => true,
-            Accident::DamageLayer(layer, copies, damage) => {
-                // Nothing reads the blobs in the second store yet. They are only listed.
-                let is_detectable = copies != Copies::In(Store::Second) || damage == Damage::Vanishes;
-                is_detectable && self.images.iter().any(|image| image.layer == layer)
-            }
-            Accident::DamageBackup(_, object, damage) => {
-                // Likewise, only the last log object of a backup is ever read, and only by a start.
-                damage == Damage::Vanishes || (object == BackupObject::NewestLog && self.is_down())
-            }
-        }
-    }
-
-    fn apply(&mut self, step: Step) {
-        match step {
-            Step::Push(image) => self.images.push(image),
-            Step::Delete(image) | Step::DeleteAndCollect(image) => self.images.retain(|other| *other != image),
-            Step::Snapshot => self.has_snapshot = true,
-            Step::Accident(accident) => self.apply_accident(accident),
-            Step::Restart => self.stopped_nodes = 0,
-            Step::Recover => *self = Self { images: std::mem::take(&mut self.images), ..Self::new(self.topology) },
-        }
-    }
-
-    fn apply_accident(&mut self, accident: Accident) {
-        self.accidents.push(accident);
-        match accident {
-            Accident::Crash(victim) | Accident::LoseDisk(victim) => {
-                self.stopped_nodes = 1;
-                self.needs_new_leader &= victim != Victim::Leader;
-            }
-            Accident::CrashAll | Accident::LoseAllDisks | Accident::RollBackMachines => {
-                self.stopped_nodes = self.topology.nodes;
-                self.needs_new_leader = false;
-            }
-            Accident::DamageLayer(_, Copies::In(Store::Second), _) => self.needs_new_leader = !self.is_down(),
-            Accident::DamageLayer(..)
-            | Accident::DamageBackup(..)
-            | Accident::RollBackStore(_)
-            | Accident::Outage(..) => {}
-        }
-    }
-
-    fn is_down(&self) -> bool {
-        self.stopped_nodes == self.topology.nodes
-    }
-
-    /// A restore from a backup with a gap needs a person who chooses the restore point. A hanging store can get a gap from a
-    /// write that arrives late.
-    fn are_backups_intact(&self) -> bool {
-        !self.has_had(|accident| {
-            matches!(
-                accident,
-                Accident::RollBackStore(_) | Accident::DamageBackup(..) | Accident::Outage(_, Outage::Hangs)
-            )
-        })
-    }
-
-    fn has_had(&self, is_meant: impl Fn(Accident) -> bool) -> bool {
-        self.accidents.iter().copied().any(is_meant)
     }
 }

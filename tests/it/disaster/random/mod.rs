@@ -1,23 +1,22 @@
-//! Random histories of pushes, deletes and accidents on real nodes and mock buckets, checked against three promises:
+//! Random histories of pushes, deletes and accidents on real nodes and mock buckets, checked against these promises:
 //!
 //! 1. After detection has settled, `healthy` means that each acknowledged image can be pulled, and that the drill of each store
 //!    passes.
 //! 2. Following the advice of `status` leads back to `healthy`.
 //! 3. What a surviving copy holds is served, or reported as lost.
+//! 4. After a disaster, one node and one whole store still serve pulls.
 //!
-//! The operator only starts nodes, pushes the images that `broken` lists, and resumes garbage collection. After damage to a single
-//! layer, it also runs `verify --hash`. `status` has no machine-readable advice for anything else, so `history::Model` rejects
-//! histories that need `store switch`, `store take`, `recover` or `restore`: a lost store, a lost quorum, or conflicting
-//! histories. The `table` covers lost stores and quorums. The model also rejects damage that nothing looks for, such as an
-//! unreadable blob in the second store alone.
+//! The `operator` carries out the remedies in `status`. After damage to a single object, it also runs `verify --hash`.
 //!
-//! To add an accident, give it a variant and a rule in `history`, a weight in `generate`, and an effect in `accidents`.
+//! To add an accident, give it a variant in `history`, a rule in `model`, a weight in `generate`, and an effect in `accidents`.
 //! `docs/testing.md` describes the variables that choose seeds.
 
 mod accidents;
 mod client;
+mod deadlines;
 mod generate;
 mod history;
+mod model;
 mod operator;
 mod oracle;
 mod shrink;
@@ -28,7 +27,7 @@ use crate::churn::number;
 use client::Pushed;
 use flotilla_tests::wait_for;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use history::{Accident, History, Step};
+use history::{Accident, History, Loss, Step};
 use oracle::{Promise, Violation};
 use site::Site;
 use std::{
@@ -43,14 +42,18 @@ const RESTART_LIMIT: Duration = Duration::from_secs(20);
 
 /// The seeds that CI runs, each with the accidents for which it was chosen.
 const FIXED_SEEDS: &[(u64, &[&str])] = &[
-    (4, &["has_second_store: true", "RollBackMachines"]),
-    (14, &["has_second_store: false", "RollBackStore(First)"]),
-    (23, &["has_second_store: false", "Delete", "RollBackStore(First)"]),
-    (26, &["has_second_store: true", "LoseAllDisks", "RollBackStore(First)"]),
-    (39, &["nodes: 3, has_second_store: true", "RollBackMachines"]),
-    (102, &["All, Vanishes", "LoseDisk(Leader)"]),
-    (177, &["In(First), ReadFails", "Outage(First, Refuses)"]),
-    (182, &["CrashAll", "First, NewestLog, ReadFails"]),
+    (4, &["Second, NewestSnapshot, ReadFails", "Second, NewestLog, ReadFails"]),
+    (17, &["LoseAllDisks", "RollBackStore(First)", "Outage(Second, Hangs)", "Restart"]),
+    (18, &["Switch", "LoseMachines(All)", "LoseStore(First, Emptied)"]),
+    (30, &["FailDisks(OneOfThree, SyncsFail)", "RollBackAllDisks"]),
+    (35, &["has_second_store: true", "LoseAllDisks", "RollBackStore(First)"]),
+    (40, &["has_second_store: true", "LoseMachines(All)", "LoseStore(First, Hangs)"]),
+    (104, &["has_second_store: false", "DeleteAndCollect", "RollBackStore(First)"]),
+    (105, &["Switch", "LoseMachines(OneOfThree)", "LoseStore(First, Hangs)"]),
+    (123, &["has_second_store: true", "All, ReadFails"]),
+    (176, &["has_second_store: true", "RollBackMachines"]),
+    (178, &["has_second_store: true", "LoseMachines(TwoOfThree)", "LoseStore(First, Hangs)"]),
+    (194, &["GarbleDisk", "Outage(First, Refuses)"]),
 ];
 
 struct Failure {
@@ -64,14 +67,11 @@ struct Failure {
 async fn run(history: &History) -> Result<(), Failure> {
     let mut steps_begun = 0;
     let play = async {
-        let mut site = Site::start(history.topology).await;
+        let mut site = Site::start(history).await;
         for step in &history.steps {
             steps_begun += 1;
             if let Err(violation) = take_step(&mut site, *step).await {
-                return Err(Violation {
-                    evidence: format!("{}\n{}", violation.evidence, site.log_tails()),
-                    ..violation
-                });
+                return Err(violation.with(&site.log_tails()));
             }
         }
         Ok(())
@@ -96,12 +96,18 @@ async fn take_step(site: &mut Site, step: Step) -> Result<(), Violation> {
                 oracle::check_upload_is_served(site, image).await?;
             }
         }
+        Step::PushWithinLag(image) => {
+            site.wait_for_backups().await;
+            site.push(image).await.unwrap();
+            site.is_within_lag = true;
+        }
         Step::Delete(image) => _ = site.delete(image).await,
         Step::DeleteAndCollect(image) => site.delete_and_collect(image).await,
         Step::Snapshot => site.take_snapshot().await,
+        Step::Switch => site.switch().await,
         Step::Accident(accident) => {
             site.suffer(accident).await;
-            if matches!(accident, Accident::Outage(..)) {
+            if matches!(accident, Accident::Outage(..) | Accident::LoseStore(_, Loss::Refuses | Loss::Hangs)) {
                 oracle::check_outage_is_reported(site).await?;
             }
         }
@@ -112,9 +118,11 @@ async fn take_step(site: &mut Site, step: Step) -> Result<(), Violation> {
             let _may_stay_unready = tokio::time::timeout(RESTART_LIMIT, is_ready).await;
         }
         Step::Recover => {
+            oracle::check_pulls_survive_disaster(site).await?;
             site.end_outages();
             oracle::check_recovery(site).await?;
             site.accidents.clear();
+            site.snapshot = None;
         }
     }
     Ok(())

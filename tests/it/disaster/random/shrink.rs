@@ -38,6 +38,7 @@ fn reductions(history: &History) -> Vec<History> {
         Topology { has_second_store: false, ..*topology },
         Topology { has_sync_backup: false, ..*topology },
         Topology { has_short_delays: false, ..*topology },
+        Topology { prefers_disks: false, ..*topology },
     ];
     candidates.extend(simpler_topologies.map(|topology| History { topology, steps: steps.clone() }));
 
@@ -71,7 +72,13 @@ mod tests {
         assert_eq!(shrunk.steps, [Step::Snapshot, CULPRIT, Step::Recover]);
         assert_eq!(
             shrunk.topology,
-            Topology { nodes: 1, has_second_store: false, has_sync_backup: false, has_short_delays: false }
+            Topology {
+                nodes: 1,
+                has_second_store: false,
+                has_sync_backup: false,
+                has_short_delays: false,
+                prefers_disks: false
+            }
         );
     }
 

@@ -1,8 +1,9 @@
 //! The nodes and buckets of one history, and the record of what its clients were promised.
 
 use super::{
+    accidents::fault_flag,
     client::{self, Pulled, Pushed},
-    history::{Accident, BackupObject, Image, Store, Topology},
+    history::{Accident, BackupObject, DiskFault, History, Image, Step, Store, Topology},
 };
 use crate::disaster::{Bucket, LIMIT, bucket, start_with};
 use anyhow::{Context as _, Result, ensure};
@@ -10,10 +11,16 @@ use bytes::Bytes;
 use flotilla_proto::admin::Status;
 use flotilla_tests::{
     cluster::{Cluster, Node},
-    http::Client,
+    http::{Client, digest_of, full},
+    preload::Preload,
     wait_for,
 };
-use std::{collections::BTreeMap, future::ready, time::Duration};
+use serde_json::Value;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    future::ready,
+    time::Duration,
+};
 
 /// Limit of a request that may never get an answer because of an accident.
 const REQUEST_LIMIT: Duration = Duration::from_secs(15);
@@ -47,22 +54,43 @@ pub(super) struct Snapshot {
     pub(super) images: Expectations,
 }
 
+/// A bucket, and its section of the configuration.
+struct Mount {
+    bucket: Bucket,
+    driver: Value,
+}
+
+impl Mount {
+    async fn start(root: &str) -> Self {
+        let bucket = Bucket::start().await;
+        Self { driver: bucket.driver_with_root(root), bucket }
+    }
+}
+
 pub(super) struct Site {
     pub(super) topology: Topology,
     pub(super) cluster: Cluster,
-    pub(super) first: Bucket,
-    /// Stays empty if the topology has no second store.
-    pub(super) second: Bucket,
+    /// The stores in their present roles. The second stays empty if the topology has none.
+    first: Mount,
+    second: Mount,
     pub(super) images: Expectations,
     /// The accidents since the last recovery.
     pub(super) accidents: Vec<Accident>,
     pub(super) snapshot: Option<Snapshot>,
+    /// The numbers of the nodes that cannot be started until their machines are replaced.
+    pub(super) lost_machines: BTreeSet<usize>,
+    /// The store that the operator cannot bring back.
+    pub(super) lost_store: Option<Store>,
+    /// True if the next accident must not wait for the backups.
+    pub(super) is_within_lag: bool,
     /// The position that all backups were last seen to have reached.
     backed_up: LogPosition,
 }
 
 impl Site {
-    pub(super) async fn start(topology: Topology) -> Self {
+    pub(super) async fn start(history: &History) -> Self {
+        let topology = history.topology;
+
         // The slow scrub stands for a large registry, in which it takes hours. Without a cache, each pull needs a store.
         let delays = if topology.has_short_delays { SHORT_DELAYS } else { "" };
         let sections = format!(
@@ -71,10 +99,17 @@ impl Site {
         );
         let mut cluster = Cluster::builder().nodes(topology.nodes).redirects().sections(&sections).prepare().unwrap();
 
-        let first = Bucket::start().await;
-        let second = Bucket::start().await;
-        let second_driver = topology.has_second_store.then(|| second.driver_with_root("/b"));
-        start_with(&mut cluster, &first.driver_with_root("/a"), second_driver.as_ref()).await;
+        if history.steps.iter().any(|step| matches!(step, Step::Accident(Accident::FailDisks(..)))) {
+            let preload = Preload::build(cluster.dir()).unwrap();
+            for node in &mut cluster.nodes {
+                let [is_full, syncs_fail] = DiskFault::ALL.map(|fault| fault_flag(node, fault));
+                preload.failing_disk(node, &is_full, &syncs_fail);
+            }
+        }
+
+        let first = Mount::start("/a").await;
+        let second = Mount::start("/b").await;
+        start_with(&mut cluster, &first.driver, topology.has_second_store.then_some(&second.driver)).await;
         if topology.has_second_store {
             cluster.nodes[0].ask(&["store", "status", "--wait"]).await;
         }
@@ -88,6 +123,9 @@ impl Site {
             images: Expectations::new(),
             accidents: Vec::new(),
             snapshot: None,
+            lost_machines: BTreeSet::new(),
+            lost_store: None,
+            is_within_lag: false,
             backed_up: LogPosition::default(),
         }
     }
@@ -96,11 +134,32 @@ impl Site {
         if self.topology.has_second_store { &[Store::First, Store::Second] } else { &[Store::First] }
     }
 
-    pub(super) fn bucket(&self, store: Store) -> &Bucket {
+    fn mount(&self, store: Store) -> &Mount {
         match store {
             Store::First => &self.first,
             Store::Second => &self.second,
         }
+    }
+
+    pub(super) fn bucket(&self, store: Store) -> &Bucket {
+        &self.mount(store).bucket
+    }
+
+    pub(super) fn driver(&self, store: Store) -> &Value {
+        &self.mount(store).driver
+    }
+
+    /// Notes that the cluster has made the second store the first one.
+    pub(super) fn swap_stores(&mut self) {
+        std::mem::swap(&mut self.first, &mut self.second);
+        self.lost_store = self.lost_store.map(Store::other);
+    }
+
+    pub(super) async fn switch(&mut self) {
+        self.node().ask(&["store", "status", "--wait"]).await;
+        self.node().ask(&["store", "switch"]).await;
+        self.swap_stores();
+        self.node().wait_healthy().await;
     }
 
     /// The node that clients and the operator use: the first one that runs, if any does.
@@ -115,8 +174,8 @@ impl Site {
     }
 
     pub(super) fn start_stopped_nodes(&mut self) {
-        for node in &mut self.cluster.nodes {
-            if !node.is_running() {
+        for (number, node) in self.cluster.nodes.iter_mut().enumerate() {
+            if !node.is_running() && !self.lost_machines.contains(&number) {
                 node.start().unwrap();
             }
         }
@@ -134,7 +193,7 @@ impl Site {
     }
 
     pub(super) async fn pull(&self, address: &str, image: Image) -> Result<Pulled> {
-        let bucket = impatient_client(&self.first.way.listen);
+        let bucket = impatient_client(&self.first.bucket.way.listen);
         client::pull(&impatient_client(address), &bucket, image).await.with_context(|| format!("pull of {image:?}"))
     }
 
@@ -166,6 +225,12 @@ impl Site {
     pub(super) fn objects_with(&self, store: Store, content: &Bytes) -> Vec<String> {
         let objects = self.bucket(store).content.contents();
         objects.into_iter().filter(|(_, found)| found == content).map(|(name, _)| name).collect()
+    }
+
+    /// True if a node has stored a new blob.
+    pub(super) async fn takes_pushes(&mut self) -> bool {
+        let content = Bytes::from(format!("probe {}", rand::random::<u64>()));
+        self.writer().push_blob("team/other", &digest_of(&content), full(content)).await.is_ok()
     }
 
     /// Returns the current end of the log, and makes sure that the backups will reach it.

@@ -248,6 +248,11 @@ impl Site {
         for store in self.stores() {
             let newest = [BackupObject::NewestLog, BackupObject::NewestSnapshot]
                 .map(|object| self.find_in_backup(*store, &position.cluster_id, object).map_or(0, |(index, _)| index));
+            // A new cluster archives its log before its first snapshot, but nothing can be restored until then.
+            let has_snapshot =
+                self.find_in_backup(*store, &position.cluster_id, BackupObject::NewestSnapshot).is_some();
+            ensure!(has_snapshot, "the backup in {store:?} has no snapshot");
+
             let has_reached = newest.iter().any(|index| *index >= position.index);
             ensure!(has_reached, "the backup in {store:?} ends at {newest:?}, before index {}", position.index);
         }

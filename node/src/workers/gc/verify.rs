@@ -1,6 +1,6 @@
 //! Verifies the invariants S1 to S5 of a running cluster and its store, while requests and workers continue. Metadata is read
 //! from consistent views. Every difference between the metadata and the store is checked again, after a barrier, before it is
-//! reported. The archives and the blobs in the second store are checked last, through [`Backups`].
+//! reported. The archives and the blobs in the second store are checked last, in `backups`.
 
 mod backups;
 

@@ -94,6 +94,12 @@ impl Admission {
         self.pool(Resource::Memory).capacity()
     }
 
+    /// True if at most half of `limits.memory` would be in use with this many more bytes.
+    pub(crate) fn has_spare_memory(&self, bytes: u64) -> bool {
+        let memory = self.pool(Resource::Memory);
+        memory.used() + bytes <= memory.capacity() / 2
+    }
+
     fn pool(&self, resource: Resource) -> &Arc<Pool> {
         &self.pools[resource as usize]
     }

@@ -168,12 +168,15 @@ impl Pass {
 
     /// Memory with which the current request is faster, but that it can do without. `None` once half of the budget is used.
     pub(crate) fn take_spare(bytes: u64) -> Option<Charge> {
-        let pass = Self::current()?;
-        let memory = pass.pool(Resource::Memory);
-        if memory.used() + bytes > memory.capacity() / 2 {
+        Self::current()?.try_take_spare(bytes)
+    }
+
+    /// The same for this request.
+    pub(crate) fn try_take_spare(&self, bytes: u64) -> Option<Charge> {
+        if !self.admission.has_spare_memory(bytes) {
             return None;
         }
-        memory.try_take(pass.caller(), pass.class, bytes)
+        self.pool(Resource::Memory).try_take(self.caller(), self.class, bytes)
     }
 
     /// True if the current request must read files in pieces of [`SMALL_PIECE`](super::SMALL_PIECE).

@@ -127,7 +127,7 @@ impl Node {
             limits,
             headers,
             http1_only: !self.config.http.http2,
-            tls: tls.map(|tls| tls.with_memory(self.admission.memory())),
+            tls: tls.map(|tls| tls.with_admission(self.admission.clone())),
         };
         let public = public.listen()?;
         // Scripts for registry:2 wait for these words.

@@ -75,7 +75,7 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
         limits: front.limits,
         headers: config.http.headers.clone(),
         http1_only: !config.http.http2,
-        tls: tls.map(|tls| tls.acceptor.with_memory(admission.memory())),
+        tls: tls.map(|tls| tls.acceptor.with_admission(admission.clone())),
     };
     info!("listening on {public}{}", if settings.tls.is_some() { ", tls" } else { "" });
     let handle = move |request| front.clone().handle(request);

@@ -10,10 +10,11 @@ pub use crate::files::tls::Metrics;
 
 use super::{
     transport::{Stream, Transport},
-    windows::Windows,
+    windows::Window,
 };
 use crate::{
     acme::{self, Challenges, Served},
+    admission::Admission,
     config::HttpTls,
     files::{self, tls::Settings},
 };
@@ -67,7 +68,7 @@ impl Reloader {
 
     /// Acceptor for a listener. It uses reloaded files, too.
     pub fn acceptor(&self) -> Acceptor {
-        Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None, windows: Windows::new(0) }
+        Acceptor { current: self.subscribe(), failures: Arc::default(), challenges: None, admission: None }
     }
 }
 
@@ -77,7 +78,7 @@ pub struct Acceptor {
     current: watch::Receiver<Arc<Settings<TlsAcceptor>>>,
     failures: Arc<Failures>,
     challenges: Option<Challenges>,
-    windows: Windows,
+    admission: Option<Arc<Admission>>,
 }
 
 impl Acceptor {
@@ -86,9 +87,9 @@ impl Acceptor {
         Self { challenges: Some(challenges), ..self }
     }
 
-    /// Lets distant clients of HTTP/2 send further ahead, as far as this value of `limits.memory` allows.
-    pub(crate) fn with_memory(self, bytes: u64) -> Self {
-        Self { windows: Windows::new(bytes), ..self }
+    /// Lets distant clients of HTTP/2 send further ahead, as far as the memory of `admission` allows.
+    pub(crate) fn with_admission(self, admission: Arc<Admission>) -> Self {
+        Self { admission: Some(admission), ..self }
     }
 
     /// Performs a handshake. `None` if it was for a challenge, which ends with it.
@@ -135,8 +136,8 @@ pub(crate) async fn open(stream: TcpStream, acceptor: Option<&Acceptor>) -> Open
                 session.set_buffer_limit(Some(WRITE_BYTES_MAX));
                 let is_http2 = session.alpn_protocol() == Some(b"h2");
                 let mut wire = Transport::new(Stream::Tls(Box::new(stream)));
-                if is_http2 {
-                    wire.window = acceptor.windows.choose(began.elapsed());
+                if is_http2 && let Some(admission) = &acceptor.admission {
+                    wire.window = Window::choose(admission, began.elapsed());
                 }
                 Opened::Transport(wire)
             }

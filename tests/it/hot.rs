@@ -8,6 +8,7 @@ use flotilla_tests::{
     cluster::{Cluster, Node, Storage},
     faulty_s3::{Fault, FaultyS3, Rates},
     http::{Client, Noise, digest_of, empty},
+    wait::cached_blocks,
     wait_for,
 };
 use futures_util::{StreamExt as _, stream};
@@ -104,7 +105,7 @@ async fn copies_outlast_a_crash_and_damaged_ones_cause_no_wrong_byte() {
         let node = &cluster.nodes[0];
         wait_for("a file for each block", LIMIT, || async {
             pull(&client, &blob).await;
-            (files(node).len() == 21).then_some(())
+            (files(node).len() == 21 && cached_blocks(&node.data).len() == 21).then_some(())
         })
         .await;
         files(node).iter().for_each(|path| harms[number](&fs::File::options().write(true).open(path).unwrap(), path));

@@ -4,6 +4,7 @@ use std::{
     cell::RefCell,
     collections::VecDeque,
     fmt::Arguments,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -90,6 +91,25 @@ where
 /// The limit is exact when the test runs alone: in CI if its module is named `deadlines`, and otherwise in `tests/run.sh deep`.
 pub fn in_time(limit: Duration) -> Duration {
     if is_timed() { limit } else { limit + PATIENCE / 2 }
+}
+
+/// The files in the blob cache of a data directory that are written completely. A node writes them in the background.
+pub fn cached_blocks(data: &Path) -> Vec<PathBuf> {
+    // A name ends with the length of its block, and checksums follow the block.
+    let is_complete = |path: &Path| {
+        let block_bytes: u64 = path.to_str()?.rsplit('-').next()?.parse().ok()?;
+        Some(path.metadata().ok()?.len() > block_bytes)
+    };
+    let entries = std::fs::read_dir(data.join("blobcache")).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).filter(|path| is_complete(path) == Some(true)).collect()
+}
+
+/// Waits until [`cached_blocks`] finds exactly `count` files, and returns them.
+pub async fn wait_for_cached_blocks(data: &Path, count: usize) -> Vec<PathBuf> {
+    wait_for(&format!("{count} files in the blob cache"), PATIENCE, || async {
+        Some(cached_blocks(data)).filter(|files| files.len() == count)
+    })
+    .await
 }
 
 #[cfg(test)]

@@ -51,6 +51,14 @@ impl Pieces {
         let wanted = usize::try_from(wanted).unwrap_or(size).min(size);
         Piece { memory, wanted, filled: 0, home: self.clone() }
     }
+
+    /// A copy of as many of the first `bytes` as fit into a piece.
+    pub(crate) fn copy(&self, bytes: &[u8]) -> Bytes {
+        let mut piece = self.piece(bytes.len() as u64);
+        piece.filled = piece.wanted;
+        piece.memory[SKEW..][..piece.filled].copy_from_slice(&bytes[..piece.filled]);
+        piece.into_bytes()
+    }
 }
 
 impl Piece {

@@ -102,8 +102,8 @@ async fn wrong_peers_and_damaged_copies_cause_no_wrong_byte() {
     node.wait_log("a block does not match its checksum").await;
     assert_eq!([stateless.fetched("peer").await, stateless.fetched("member").await], [0, 24 * MIB]);
 
-    for copy in fs::read_dir(node.data.join("blobcache")).unwrap() {
-        fs::File::options().write(true).open(copy.unwrap().path()).unwrap().write_all_at(b"wrong", MIB / 2).unwrap();
+    for copy in wait_for_cached_blocks(&node.data, 24).await {
+        fs::File::options().write(true).open(copy).unwrap().write_all_at(b"wrong", MIB / 2).unwrap();
     }
     pull(node, &blob).await;
     assert_eq!(stateless.fetched("member").await, 48 * MIB);

@@ -16,7 +16,7 @@ use flotilla_tests::{
     http::{Client, Noise, Response, digest_of, empty, full, path_of, with_digest},
     login::Login,
     stateless::Stateless,
-    wait::PATIENCE,
+    wait::{PATIENCE, wait_for_cached_blocks},
     wait_for,
 };
 use futures_util::future::join_all;
@@ -242,7 +242,7 @@ async fn dev_puts_stateless_nodes_before_its_members() {
     }
 
     for node in ["stateless-1", "stateless-2"] {
-        assert_eq!(std::fs::read_dir(data.join(node).join("cache/blobcache")).unwrap().count(), 1);
+        wait_for_cached_blocks(&data.join(node).join("cache"), 1).await;
     }
     dev.stop().await.unwrap();
 }

@@ -43,8 +43,9 @@ impl Id {
 pub(super) enum Content {
     /// A whole small object.
     Small(Bytes),
-    File(CacheFile),
-    /// The disk had no room, so the bytes stay in memory until their readers have sent them.
+    /// Incomplete as long as the block has [`Block::unwritten`] bytes.
+    File(Arc<CacheFile>),
+    /// The disk had no room or was too slow, so the bytes stay in memory until their readers have sent them.
     Passing(Bytes),
 }
 
@@ -71,13 +72,14 @@ pub(super) struct Block {
     pub(super) id: Id,
     pub(super) length: u64,
     content: SetOnce<Result<Content, Failure>>,
+    unwritten: Mutex<Option<Arc<Vec<u8>>>>,
     index: Arc<Index>,
 }
 
 impl Block {
     /// A block without content. The caller adds it to the index.
     pub(super) fn new(id: Id, length: u64, index: &Arc<Index>) -> Arc<Self> {
-        Arc::new(Self { id, length, content: SetOnce::new(), index: index.clone() })
+        Arc::new(Self { id, length, content: SetOnce::new(), unwritten: Mutex::default(), index: index.clone() })
     }
 
     pub(super) fn settle(&self, result: Result<Content, Failure>) {
@@ -91,6 +93,15 @@ impl Block {
 
     pub(super) async fn wait(&self) -> &Result<Content, Failure> {
         self.content.wait().await
+    }
+
+    /// Its bytes, while they are being written to its file.
+    pub(super) fn unwritten(&self) -> Option<Arc<Vec<u8>>> {
+        self.unwritten.lock().clone()
+    }
+
+    pub(super) fn set_unwritten(&self, bytes: Option<Arc<Vec<u8>>>) {
+        *self.unwritten.lock() = bytes;
     }
 
     /// True if new readers find this block.

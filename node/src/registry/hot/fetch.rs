@@ -4,7 +4,6 @@
 use super::{
     Hot, SMALL_MAX,
     block::{Block, Content, Failure, Id},
-    file,
     folder::{CacheFile, Need},
     source::Source,
 };
@@ -46,17 +45,6 @@ impl Room {
         }
         hot.folder.reserve(id, length, need).map(Self::File).or_else(|| Pass::take_spare(length).map(Self::Passing))
     }
-
-    /// Takes the bytes out of `buffer`.
-    pub(super) async fn fill(self, buffer: &mut Vec<u8>) -> Result<Content, Failure> {
-        let content = match self {
-            Self::Small => Content::Small(pieces::copy_for_sending(buffer)),
-            Self::Passing(charge) => Content::Passing(charge.attach(pieces::copy_for_sending(buffer))),
-            Self::File(file) => return file::write(file, buffer).await,
-        };
-        buffer.clear();
-        Ok(content)
-    }
 }
 
 pub(super) struct Fetch {
@@ -70,6 +58,8 @@ pub(super) struct Fetch {
     /// One of these covers its memory. With neither, it waits for a turn.
     turn: Option<OwnedSemaphorePermit>,
     charge: Option<Charge>,
+    /// The request that has started it. It is charged for the blocks that a slow disk leaves in memory.
+    pass: Weak<Pass>,
 }
 
 impl Fetch {
@@ -86,6 +76,7 @@ impl Fetch {
             rooms: Vec::new(),
             turn,
             charge,
+            pass: Pass::current().as_ref().map_or_else(Weak::new, Arc::downgrade),
         })
     }
 
@@ -118,7 +109,8 @@ impl Fetch {
         }
         self.check_wanted()?;
         let (mut check, mut rest) = Check::new(&self.segment, self.range.clone());
-        let damaged = || source.report_damage(&self.segment).map(|()| Err(Failure::Other));
+        let segment = self.segment.clone();
+        let damaged = || source.report_damage(&segment).map(|()| Err(Failure::Other));
         let mut stream = source.read(&self.segment, rest.clone()).await?;
         let mut buffer = Vec::new();
         let mut frame = Bytes::new();
@@ -141,14 +133,46 @@ impl Fetch {
                 let id = Id::of(&self.segment, rest.start / BLOCK);
                 room = self.hot.folder.reserve(id, length as u64, Need::Now).map_or(room, Room::File);
             }
-            let content = room.fill(&mut buffer).await?;
             rest.start += length as u64;
-            if let Some(block) = self.blocks.pop_front().and_then(|block| block.upgrade()) {
-                self.hot.settle(&block, Ok(content));
-            }
+            self.deliver(room, &mut buffer).await?;
         }
         // The connection is only used again if its body was read to the end.
         drop(stream.next().await);
+        Ok(())
+    }
+
+    /// Hands the next block to its readers, and empties `buffer`.
+    async fn deliver(&mut self, room: Room, buffer: &mut Vec<u8>) -> Result<(), Failure> {
+        if let Some(block) = self.blocks.front().and_then(Weak::upgrade) {
+            match room {
+                Room::Small => self.hot.settle(&block, Ok(Content::Small(pieces::copy_for_sending(buffer)))),
+                Room::Passing(charge) => self.pass_on(&block, charge, buffer),
+                Room::File(file) => self.write_or_pass_on(block, file, buffer).await?,
+            }
+        }
+
+        self.blocks.pop_front();
+        buffer.clear();
+        Ok(())
+    }
+
+    /// Keeps a block in memory, only until its readers have sent it.
+    fn pass_on(&self, block: &Arc<Block>, charge: Charge, bytes: &[u8]) {
+        self.hot.settle(block, Ok(Content::Passing(charge.attach(pieces::copy_for_sending(bytes)))));
+    }
+
+    /// Leaves the block out of the cache if the disk lags. Only without memory for that does it wait for the disk.
+    async fn write_or_pass_on(&self, block: Arc<Block>, file: CacheFile, buffer: &mut Vec<u8>) -> Result<(), Failure> {
+        let slot = if let Some(slot) = self.hot.writes.slot_unless_lagging().await {
+            slot
+        } else if let Some(charge) = self.pass.upgrade().and_then(|pass| pass.try_take_spare(block.length)) {
+            self.pass_on(&block, charge, buffer);
+            return Ok(());
+        } else {
+            self.hot.writes.slot().await.ok_or(Failure::Other)?
+        };
+
+        self.hot.write_behind(block, file, std::mem::take(buffer), move |_| drop(slot));
         Ok(())
     }
 

@@ -3,10 +3,7 @@
 //!
 //! Files are never synced. One that a crash has torn fails its checksums.
 
-use super::{
-    block::{Content, Failure},
-    folder::{CacheFile, Name},
-};
+use super::folder::{CacheFile, Name};
 use crate::{
     admission::SMALL_PIECE,
     blobstore::pieces::{Piece, Pieces},
@@ -33,17 +30,9 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     spawn_blocking(work).await.map_err(io::Error::other).flatten()
 }
 
-/// Writes a block, and empties its buffer for the next one.
-pub(super) async fn write(file: CacheFile, buffer: &mut Vec<u8>) -> Result<Content, Failure> {
-    let bytes = std::mem::take(buffer);
-    let written = blocking(move || {
-        file.create(|mut out| out.write_all(&bytes).and_then(|()| out.write_all(&sums(file.name, &bytes))))?;
-        Ok((file, bytes))
-    });
-    let (file, bytes) = written.await.map_err(|_| Failure::Other)?;
-    *buffer = bytes;
-    buffer.clear();
-    Ok(Content::File(file))
+/// Writes the file of a block. Blocks.
+pub(super) fn write(file: &CacheFile, bytes: &[u8]) -> io::Result<()> {
+    file.create(|mut out| out.write_all(bytes).and_then(|()| out.write_all(&sums(file.name, bytes))))
 }
 
 /// A file that is being read. What the kernel has in memory is read without another thread.

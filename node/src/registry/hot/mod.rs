@@ -16,6 +16,7 @@ mod source;
 mod space;
 #[cfg(test)]
 mod tests;
+mod write_behind;
 
 pub(super) use push::Copier;
 pub(crate) use reader::Reader;
@@ -38,6 +39,7 @@ use prometheus_client::{
 use ranking::Ranking;
 use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
+use write_behind::WriteQueue;
 
 /// Objects of up to this size stay in memory.
 const SMALL_MAX: u64 = PIECE as u64;
@@ -78,6 +80,7 @@ pub struct Hot {
     pieces: Pieces,
     /// A permit for each fetch that no client is charged for.
     fetches: Arc<Semaphore>,
+    writes: WriteQueue,
     /// A permit for each block of a push that is in memory.
     pushed_blocks: Arc<Semaphore>,
     /// Their buffers, while these are empty. The allocator would hold more than that for each thread.
@@ -108,7 +111,7 @@ impl Hot {
         let mut disk = Ranking::new(folder.capacity());
         for file in files {
             let block = Block::new(file.name.id, file.name.length, &index);
-            block.settle(Ok(Content::File(file)));
+            block.settle(Ok(Content::File(Arc::new(file))));
             index.lock().insert(block.id, Arc::downgrade(&block));
             disk.restore(block.id, block.length + OVERHEAD, block);
         }
@@ -120,6 +123,7 @@ impl Hot {
             folder,
             pieces: Pieces::default(),
             fetches: Arc::new(Semaphore::new(fetch::TURNS)),
+            writes: WriteQueue::new(),
             pushed_blocks: Arc::new(Semaphore::new(push::BLOCKS_MAX)),
             push_buffers: Mutex::default(),
             metrics,

@@ -3,12 +3,11 @@
 
 use super::{
     Hot, SMALL_MAX,
-    block::{Block, Id},
-    fetch::Room,
+    block::{Block, Content, Id},
     folder::Need,
 };
 use crate::{
-    blobstore::Key,
+    blobstore::{Key, pieces},
     registry::{
         Settings,
         blocks::{self, BLOCK},
@@ -73,22 +72,31 @@ impl Copier {
     }
 
     fn keep_block(&mut self) {
-        let Some((mut buffer, permit)) = self.block.take() else { return };
-        let hot = self.hot.clone();
+        let Some((buffer, permit)) = self.block.take() else { return };
         let id = Id::of_new(self.key.as_str(), (self.length - 1) / BLOCK);
         let length = buffer.len() as u64;
-        let room = if self.length <= SMALL_MAX {
-            hot.fits_in_memory(length).then_some(Room::Small)
-        } else {
-            hot.folder.reserve(id, length, Need::Later).map(Room::File)
-        };
-        let Some(room) = room else { return };
-        let block = Block::new(id, length, &hot.index);
-        hot.index.lock().insert(id, Arc::downgrade(&block));
-        self.hot.lifecycle.spawn(async move {
-            hot.settle(&block, room.fill(&mut buffer).await);
+
+        let hot = self.hot.clone();
+        let release = move |mut buffer: Vec<u8>| {
+            buffer.clear();
             hot.push_buffers.lock().push(buffer);
             drop(permit);
-        });
+        };
+
+        let is_small = self.length <= SMALL_MAX;
+        if is_small && self.hot.fits_in_memory(length) {
+            let content = Content::Small(pieces::copy_for_sending(&buffer));
+            self.hot.settle(&self.list_block(id, length), Ok(content));
+            release(buffer);
+        } else if !is_small && let Some(file) = self.hot.folder.reserve(id, length, Need::Later) {
+            self.hot.write_behind(self.list_block(id, length), file, buffer, release);
+        }
+    }
+
+    /// A new block that readers can find.
+    fn list_block(&self, id: Id, length: u64) -> Arc<Block> {
+        let block = Block::new(id, length, &self.hot.index);
+        self.hot.index.lock().insert(id, Arc::downgrade(&block));
+        block
     }
 }

@@ -209,6 +209,11 @@ impl Wanted {
                 Ok(bytes.slice(start as usize..end.min(start + Pieces::size() as u64) as usize))
             }
             Some(Ok(Content::File(copy))) => {
+                // With a slice in place of a copy, a slow client would keep the whole block in memory after its write.
+                if let Some(bytes) = self.block.unwritten() {
+                    return Ok(pieces.copy(&bytes[start as usize..end as usize]));
+                }
+
                 let file = match &mut self.file {
                     Some(file) => file,
                     closed => closed.insert(OpenFile::open(copy, pieces).await?),

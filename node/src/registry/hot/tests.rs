@@ -153,6 +153,8 @@ impl Node {
 
     async fn wait_until_idle(&self) {
         drop(tokio::time::timeout(LIMIT, self.hot.fetches.acquire_many(fetch::TURNS as u32)).await.unwrap());
+        let all_slots = self.hot.writes.slots.acquire_many(write_behind::BLOCKS_MAX as u32);
+        drop(tokio::time::timeout(LIMIT, all_slots).await.unwrap());
     }
 }
 
@@ -238,6 +240,7 @@ async fn a_full_cache_keeps_blocks_for_which_it_had_no_room_when_they_were_reque
         let pass = Pass::new(&Admission::new(None, 512 * BLOCK, 0), Class::Pull, 0);
         assert!(pass.scope(node.read(blob, blob.whole())).await);
         assert_eq!(node.fetched(), blocks * BLOCK);
+        node.wait_until_idle().await;
     }
 }
 
@@ -260,6 +263,7 @@ async fn a_file_cannot_pass_for_another_block_after_a_restart() {
     let mut node = Node::new(64);
     let blob = node.blob(&[2 * BLOCK]).await;
     assert!(node.read(&blob, blob.whole()).await);
+    node.wait_until_idle().await;
     let folder = node.data.path().join("blobcache");
     let files: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     for target in [&files[1], &folder.join("17"), &folder.join("notes.txt")] {
@@ -269,4 +273,39 @@ async fn a_file_cannot_pass_for_another_block_after_a_restart() {
     assert!(!folder.join("17").exists() && folder.join("notes.txt").exists());
     assert!(!node.read(&blob, blob.whole()).await);
     assert!(node.read(&blob, blob.whole()).await);
+}
+
+#[test]
+fn a_first_pull_does_not_wait_for_a_disk_that_hangs() {
+    // Files are written by the runtime's blocking pool, whose only thread this test occupies.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let node = Node::new(128);
+        let queued_blocks = write_behind::BLOCKS_MAX as u64;
+        let blob = node.blob(&[(queued_blocks + 5) * BLOCK]).await;
+        let (resume_disk, hang) = std::sync::mpsc::sync_channel::<()>(0);
+        tokio::task::spawn_blocking(move || hang.recv());
+
+        let pass = Pass::new(&Admission::new(Some(512 * BLOCK), 0, 0), Class::Pull, 0);
+        let pull = pass.scope(node.read(&blob, blob.whole()));
+        assert!(tokio::time::timeout(LIMIT, pull).await.unwrap());
+        assert_eq!(node.fetched(), blob.whole().end);
+
+        drop(resume_disk);
+        node.wait_until_idle().await;
+        assert!(node.read(&blob, blob.whole()).await);
+        assert_eq!(node.fetched(), 5 * BLOCK, "only the blocks beyond the queue were left out");
+    });
+}
+
+#[tokio::test]
+async fn a_block_whose_file_cannot_be_written_is_forgotten() {
+    let node = Node::new(64);
+    fs::write(node.data.path().join("blobcache"), "not a folder").unwrap();
+    let blob = node.blob(&[BLOCK]).await;
+    assert!(node.reader(&blob, blob.whole()).wait().await.unwrap());
+
+    node.wait_until_idle().await;
+    assert!(!node.hot.has(&blob.segments[0]));
+    assert_eq!(node.hot.disk.lock().bytes(), 0);
 }

@@ -1,15 +1,30 @@
-//! Recovers a file from a failed `fsync`.
+//! Prepares a file in the page cache before it is opened: loads it, or recovers it from a failed `fsync`.
 //!
 //! Linux reports a failed write only once, and keeps its pages in the cache, marked as clean. A restarted process reads them as if
 //! they were durable, and no later sync writes them. The hole shows only after the next reboot, when acknowledged data follows it.
 
 use rustix::fs::{Advice, fadvise};
-use std::{fs::File, io, num::NonZeroU64, os::unix::fs::FileExt as _, path::Path};
+use std::{
+    fs::File,
+    io::{self, BufReader},
+    num::NonZeroU64,
+    os::unix::fs::FileExt as _,
+    path::Path,
+};
 
 /// Bytes that are compared at a time. The kernel evicts only whole folios, so this is a multiple of their largest size.
 const CHUNK: usize = 4 << 20;
 /// Unit in which differences are rewritten.
 const BLOCK: usize = 4096;
+
+/// Reads the file sequentially. On a network disk, that is many times faster than a request for each page.
+pub(super) fn preload(path: &Path) -> io::Result<()> {
+    let file = File::open(path)?;
+
+    // The reader of the file reports an unreadable part, if that holds anything of value.
+    _ = io::copy(&mut BufReader::with_capacity(CHUNK, file), &mut io::sink());
+    Ok(())
+}
 
 /// Makes everything that can be read from the file durable: compares the cache with the disk, and rewrites the blocks that differ.
 ///

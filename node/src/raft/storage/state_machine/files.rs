@@ -64,7 +64,10 @@ pub(in crate::raft) fn open(dir: &Path, cluster_id: &str, cache_bytes_max: usize
     if let Some(name) = current {
         let path = dir.join(name);
         // The last process may have ended with a failed sync. The file can be large, so a clean stop saves this check.
-        if !is_synced {
+        // Both calls leave the file in the page cache, where `Database::open` reads its pages in random order.
+        if is_synced {
+            page_cache::preload(&path)?;
+        } else {
             page_cache::persist(&path)?;
         }
         return Database::open(&path, cluster_id, cache_bytes_max);

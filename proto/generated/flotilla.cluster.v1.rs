@@ -337,6 +337,9 @@ pub struct CompareResponse {
     /// Only the leader sends them.
     #[prost(message, repeated, tag = "31")]
     pub drills: ::prost::alloc::vec::Vec<LastDrill>,
+    /// True if changes pile up behind a slow checkpoint, so that background work should pause.
+    #[prost(bool, tag = "32")]
+    pub is_backlogged: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Settings {

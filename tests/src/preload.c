@@ -31,9 +31,9 @@ static void step(void) {
 
 int unlinkat(int dir, const char *path, int flags) { step(); return REAL(unlinkat)(dir, path, flags); }
 
-// True for a file below the folder FAIL_IN, while the file that the variable `flag_name` names exists. Then sets errno.
-static int fails(int file, const char *flag_name, int error) {
-    const char *folder = getenv("FAIL_IN");
+// True for a file below the folder that the variable `folder_name` names, while the file that `flag_name` names exists.
+static int is_affected(int file, const char *folder_name, const char *flag_name) {
+    const char *folder = getenv(folder_name);
     const char *flag = getenv(flag_name);
     if (!folder || !flag || access(flag, F_OK) != 0) return 0;
 
@@ -41,14 +41,26 @@ static int fails(int file, const char *flag_name, int error) {
     char path[1024] = {0};
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     if (readlink(link, path, sizeof path - 1) < 0) return 0;
-    if (strncmp(path, folder, strlen(folder)) != 0 || path[strlen(folder)] != '/') return 0;
+    return strncmp(path, folder, strlen(folder)) == 0 && path[strlen(folder)] == '/';
+}
 
+// True for a file below the folder FAIL_IN, while the file that the variable `flag_name` names exists. Then sets errno.
+static int fails(int file, const char *flag_name, int error) {
+    if (!is_affected(file, "FAIL_IN", flag_name)) return 0;
     errno = error;
     return 1;
 }
 
-int fsync(int file) { step(); delay(); return fails(file, "FAIL_SYNCS", EIO) ? -1 : REAL(fsync)(file); }
-int fdatasync(int file) { step(); delay(); return fails(file, "FAIL_SYNCS", EIO) ? -1 : REAL(fdatasync)(file); }
+// Returns true if the sync must fail. Below the folder HOLD_SYNCS_IN, it waits while the file HOLD_SYNCS exists.
+static int begin_sync(int file) {
+    step();
+    delay();
+    while (is_affected(file, "HOLD_SYNCS_IN", "HOLD_SYNCS")) usleep(10000);
+    return fails(file, "FAIL_SYNCS", EIO);
+}
+
+int fsync(int file) { return begin_sync(file) ? -1 : REAL(fsync)(file); }
+int fdatasync(int file) { return begin_sync(file) ? -1 : REAL(fdatasync)(file); }
 
 // These use the system call, because signal handlers write, and must not call dlsym.
 ssize_t write(int file, const void *bytes, size_t length) {

@@ -26,6 +26,12 @@ impl Preload {
         self.set(node, "SLOW_SYNC", flag);
     }
 
+    /// Makes each sync of the metadata database of a node that was not started yet wait, while the file `flag` exists.
+    pub fn hold_state_syncs(&self, node: &mut Node, flag: &Path) {
+        self.set(node, "HOLD_SYNCS_IN", &node.data.join("state"));
+        self.set(node, "HOLD_SYNCS", flag);
+    }
+
     /// Makes a node that was not started yet fail in its data directory: each write with `ENOSPC` while the file `is_full` exists,
     /// and each sync with `EIO` while `syncs_fail` does.
     pub fn failing_disk(&self, node: &mut Node, is_full: &Path, syncs_fail: &Path) {

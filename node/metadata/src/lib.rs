@@ -16,6 +16,8 @@ mod by_namespace;
 #[doc(hidden)]
 pub mod clock;
 pub mod inspect;
+#[doc(hidden)]
+pub mod layers;
 pub mod local;
 #[doc(hidden)]
 pub mod overlay;
@@ -134,6 +136,12 @@ pub trait MetadataStore: Send + Sync + 'static {
     /// True if a client has pushed or pulled in the last seconds, at this node or at one that it compares itself with. Clients
     /// wait while a change is applied, so background work then makes only small ones.
     fn has_active_clients(&self) -> bool {
+        false
+    }
+
+    /// True while a live member applies changes faster than it can write them to its database. Background work then pauses, so
+    /// that the member's remaining memory is left for the changes of clients.
+    fn is_backlogged(&self) -> bool {
         false
     }
 

@@ -2,31 +2,29 @@
 
 use super::{
     View,
+    layers::{Layer, Layered, Visit},
     state::{
         self,
         tables::{Pair, Tables, TablesError, TablesMut},
     },
 };
 use flotilla_proto::wire::metadata as wire;
-use std::{collections::BTreeMap, ops::Bound};
+use std::ops::Range;
 
-/// Memory that a changed record takes besides its key and value, in bytes.
-const RECORD_BYTES: usize = 100;
+/// Largest number of records that are read from the view at a time.
+const PAGE_MAX: usize = 64;
 
 /// Changes on top of a view.
 #[derive(Clone)]
 pub struct Overlay {
-    base: View,
-    /// `None` for a deleted record.
-    changes: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
-    bytes: usize,
+    records: Layered<View>,
     /// Tables whose changes are dropped.
     frozen: Vec<u8>,
 }
 
 impl Overlay {
     pub fn new(base: View) -> Self {
-        Self { base, changes: BTreeMap::new(), bytes: 0, frozen: Vec::new() }
+        Self { records: Layered::new(base), frozen: Vec::new() }
     }
 
     /// Applies the entry with this index, but leaves the tables `frozen` as they are. After an error, the overlay is unusable.
@@ -37,60 +35,56 @@ impl Overlay {
 
     /// Memory of the changes in bytes.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.records.changes().bytes()
     }
 
-    fn set(&mut self, key: &[u8], value: Option<Vec<u8>>) -> Result<(), TablesError> {
-        if key.first().is_some_and(|table| self.frozen.contains(table)) {
-            return Ok(());
+    fn is_frozen(&self, key: &[u8]) -> bool {
+        key.first().is_some_and(|table| self.frozen.contains(table))
+    }
+}
+
+impl Layer for View {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
+        self.tables().get(key)
+    }
+
+    fn visit(&self, range: Range<&[u8]>, visit: &mut Visit<'_>) -> Result<bool, TablesError> {
+        // Most scans end after a record or two, so the pages start small.
+        let mut limit: usize = 2;
+        let mut start = range.start.to_vec();
+        loop {
+            let page = self.tables().scan(&start, range.end, limit)?;
+            if !page.iter().all(|(key, value)| visit(key, value)) {
+                return Ok(false);
+            }
+
+            let Some((last, _)) = page.last().filter(|_| page.len() == limit) else { return Ok(true) };
+            start = state::keys::after(last.clone());
+            limit = PAGE_MAX.min(2 * limit);
         }
-        let size = |value: &Option<Vec<u8>>| RECORD_BYTES + key.len() + value.as_ref().map_or(0, Vec::len);
-        self.bytes -= self.changes.remove(key).as_ref().map_or(0, size);
-        // A record that has come and gone leaves nothing that scans would have to pass.
-        if value.is_some() || self.base.tables().get(key)?.is_some() {
-            self.bytes += size(&value);
-            self.changes.insert(key.to_vec(), value);
-        }
-        Ok(())
     }
 }
 
 impl Tables for Overlay {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
-        match self.changes.get(key) {
-            Some(changed) => Ok(changed.clone()),
-            None => self.base.tables().get(key),
-        }
+        self.records.get(key)
     }
 
     fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
-        let mut found = Vec::new();
-        let mut start = start.to_vec();
-        while found.len() < limit && start.as_slice() < end {
-            let mut page = self.base.tables().scan(&start, end, limit)?;
-            let page_end = match page.last() {
-                Some((last, _)) if page.len() == limit => state::keys::after(last.clone()),
-                _ => end.to_vec(),
-            };
-            page.retain(|(key, _)| !self.changes.contains_key(key));
-            let changes = self.changes.range::<[u8], _>((Bound::Included(&*start), Bound::Excluded(&*page_end)));
-            page.extend(changes.filter_map(|(key, value)| value.clone().map(|value| (key.clone(), value))).take(limit));
-            page.sort();
-            found.extend(page);
-            start = page_end;
-        }
-        found.truncate(limit);
-        Ok(found)
+        self.records.scan(start..end, limit)
     }
 }
 
 impl TablesMut for Overlay {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
-        self.set(key, Some(value.to_vec()))
+        if !self.is_frozen(key) {
+            self.records.put(key, value.to_vec());
+        }
+        Ok(())
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), TablesError> {
-        self.set(key, None)
+        if self.is_frozen(key) { Ok(()) } else { self.records.delete(key) }
     }
 }
 

@@ -1,7 +1,11 @@
 //! Metrics of Raft: `flotilla_raft_*`.
 
 use prometheus_client::{
-    metrics::{counter::Counter, gauge::Gauge, histogram::Histogram},
+    metrics::{
+        counter::Counter,
+        gauge::Gauge,
+        histogram::{Histogram, exponential_buckets},
+    },
     registry::Registry,
 };
 
@@ -41,6 +45,21 @@ pub struct Metrics {
     pub barrier_rounds: Counter,
     /// Time a reader waits for its barrier.
     pub barrier_seconds: Histogram,
+    /// Memory of the changes that wait for a checkpoint, in bytes.
+    pub overlay_bytes: Gauge,
+    /// 1 while this node's backlog pauses background work.
+    pub backlogged: Gauge,
+    /// Finished checkpoints.
+    pub checkpoints: CheckpointMetrics,
+}
+
+/// Metrics of the checkpoints of the state. Clones share their values.
+#[derive(Clone)]
+pub struct CheckpointMetrics {
+    /// Duration of a checkpoint.
+    pub seconds: Histogram,
+    /// Size of the overlay that it has written.
+    pub bytes: Histogram,
 }
 
 impl Metrics {
@@ -64,6 +83,12 @@ impl Metrics {
             batch_operations: Histogram::new([1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0]),
             barrier_rounds: Counter::default(),
             barrier_seconds: Histogram::new([0.0001, 0.0003, 0.001, 0.003, 0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0]),
+            overlay_bytes: Gauge::default(),
+            backlogged: Gauge::default(),
+            checkpoints: CheckpointMetrics {
+                seconds: Histogram::new([0.01, 0.03, 0.1, 0.3, 1.0, 3.0, 10.0, 30.0, 100.0, 300.0]),
+                bytes: Histogram::new(exponential_buckets(4096.0, 4.0, 8)),
+            },
         };
         let raft = registry.sub_registry_with_prefix("flotilla_raft");
         raft.register("is_leader", "1 on the leader", metrics.is_leader.clone());
@@ -83,6 +108,10 @@ impl Metrics {
         raft.register("batch_operations", "Changes in one log entry", metrics.batch_operations.clone());
         raft.register("barrier_rounds", "Read-index rounds", metrics.barrier_rounds.clone());
         raft.register("barrier_seconds", "Time that a read waits for its barrier", metrics.barrier_seconds.clone());
+        raft.register("overlay_bytes", "Memory of changes that wait for a checkpoint", metrics.overlay_bytes.clone());
+        raft.register("backlogged", "1 while slow checkpoints pause background work", metrics.backlogged.clone());
+        raft.register("checkpoint_seconds", "Duration of a checkpoint", metrics.checkpoints.seconds.clone());
+        raft.register("checkpoint_bytes", "Size of the changes in a checkpoint", metrics.checkpoints.bytes.clone());
         metrics
     }
 }

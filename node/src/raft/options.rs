@@ -27,7 +27,7 @@ pub struct Options {
     pub lag_max: u64,
     /// Settings of the log.
     pub log: log::Config,
-    /// Longest time until applied entries are durable in the state.
+    /// Time from the end of one checkpoint of the state to the start of the next.
     pub checkpoint_every: Duration,
     /// Size of the state's page cache, in bytes.
     pub state_cache_bytes_max: usize,

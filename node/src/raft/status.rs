@@ -112,7 +112,7 @@ pub async fn answer(
 ) -> io::Result<wire::CompareResponse> {
     let (mut log, parts) = (opened.log.clone(), host.parts());
     let (vote, committed) = (log.read_vote().await?, Committed::of(opened).await?);
-    let position = opened.state.position()?;
+    let position = opened.state.position();
     let (disk_free, disk_size) = parts.map(|parts| parts.replica.disk.space()).unwrap_or_default();
     let role = parts.map(|parts| parts.replica.raft.server_metrics().borrow_watched().state);
     let works = parts.is_some_and(|parts| parts.replica.is_fit());
@@ -137,7 +137,7 @@ pub async fn answer(
         disk_size,
         role: role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
         certificate_expiry: parts.and_then(|parts| parts.replica.peers.certificate_expiry()).unwrap_or_default(),
-        is_spent: parts.is_some_and(|parts| parts.replica.disk.is_spent()),
+        is_spent: parts.is_some_and(|parts| parts.replica.is_disk_spent()),
         fingerprint: committed.fingerprint,
         has_same_entry: committed.has(request.fingerprint),
         last_log: log.get_log_state().await?.last_log_id.as_ref().map(log_id_to_wire),
@@ -149,6 +149,7 @@ pub async fn answer(
         second_store: host.second_store.load(Ordering::Relaxed),
         zone: host.cluster.as_ref().map(|cluster| cluster.zone.clone()).unwrap_or_default(),
         has_clients: host.has_clients(),
+        is_backlogged: opened.state.is_backlogged(),
         drills: host.drills.get().map(|drills| drills.to_vec()).unwrap_or_default(),
         is_held: host.is_held(),
         wall: clock::wall_ms(),

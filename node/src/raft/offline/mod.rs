@@ -55,7 +55,7 @@ pub fn change<T>(
         return Err(Error::Raft("the node is not the only member of its cluster".to_owned()));
     }
     let applied = position.applied.ok_or_else(founded)?;
-    let txn = database.begin_write(false).map_err(failed)?;
+    let txn = database.begin_write().map_err(failed)?;
     let changed = WriteTables::new(&txn).and_then(|mut tables| change(&mut tables, applied)).map_err(failed)?;
     txn.commit().map_err(|error| failed(io_error(error)))?;
     Ok(changed)

@@ -153,7 +153,7 @@ impl Restored {
         make_dir(&folder).map_err(failed)?;
         let received = receive(&folder, chunks);
         let (staged, options) = received.map_err(|error| Error::of_store("the archived snapshot", error.into()))?;
-        let (state, _) = staged.install().map_err(failed)?;
+        let state = staged.install().map_err(failed)?;
         Ok(Self { folder, cluster_id: options.cluster_id, state: Arc::new(state), skip: options.skip })
     }
 
@@ -229,7 +229,7 @@ impl Restored {
 
     fn change_tables(&self, write: impl FnOnce(&mut dyn TablesMut) -> Result<(), TablesError>) -> Result<(), Error> {
         let change = || {
-            let txn = self.state.begin_write(false)?;
+            let txn = self.state.begin_write()?;
             write(&mut WriteTables::new(&txn)?).map_err(io::Error::other)?;
             txn.commit().map_err(io_error)
         };
@@ -247,7 +247,7 @@ impl Restored {
         let cluster_id = store.cluster_id.clone();
         let change = || {
             convert::convert(&self.state, &[], self.skip, store, (FIRST_NODE, me))?;
-            let txn = self.state.begin_write(false)?;
+            let txn = self.state.begin_write()?;
             change_cluster(&mut WriteTables::new(&txn)?, finish).map_err(io::Error::other)?;
             txn.commit().map_err(io_error)
         };

@@ -378,7 +378,7 @@ fn judge_entries(host: &Host, replica: &Replica, mut request: AppendRequest) -> 
     }
     let fence = host.fence.get().map(Arc::unwrap_or_clone);
     let is_fenced = fence.is_some();
-    if let Some(reason) = fence.or_else(|| replica.disk.is_spent().then(|| "the disk is full".to_owned())) {
+    if let Some(reason) = fence.or_else(|| replica.is_disk_spent().then(|| "the disk is full".to_owned())) {
         // A new leader serves no reads before its own entry is committed. To get there, it sends entries that this node has
         // already, and then the changes that earlier leaders have left open.
         let (leader, last) = (request.vote.leader_id, replica.raft.metrics().borrow_watched().last_log_index);

@@ -170,10 +170,7 @@ pub async fn watch(replica: &Replica, opened: &Opened) -> Option<Failure> {
         agreement.note(&heard);
 
         // Read after the answers have arrived: nodes that were ahead of this one then still have the marks that it has now.
-        let history = match replica.state.position() {
-            Ok(position) => position.history,
-            Err(error) => return failed(error.to_string()),
-        };
+        let history = replica.state.position().history;
         match agreement.weigh(&replica.me, &membership, &history, &heard) {
             Some(true) => *agreement.at.lock() = Some(Instant::now()),
             Some(false) => {

@@ -115,6 +115,7 @@ impl Replica {
         let disk = Disk::watch(&opened.dir, options.threads);
         let disk = disk.map_err(|error| Error::Io("cannot monitor the disk", error))?;
         let Opened { me, log, state, .. } = opened;
+        state.report_to(metrics.checkpoints.clone());
         let config = options.raft(&me.cluster_name).map_err(|error| Error::Raft(error.to_string()))?;
         let (confirmations, ballots) = (Arc::<Confirmations>::default(), Arc::<Ballots>::default());
         let network = Network {
@@ -194,6 +195,11 @@ impl Replica {
     /// True if this node can lead: its disk responds and has free space.
     pub fn is_fit(&self) -> bool {
         self.stalled() < STALLED_MAX && !self.disk.is_full()
+    }
+
+    /// True if this node has no disk space for further entries from the leader.
+    pub fn is_disk_spent(&self) -> bool {
+        self.disk.is_spent(self.state.overlay_bytes())
     }
 
     /// On the leader: true if a new entry would not be committed, because it needs a voter that has no disk space for it.

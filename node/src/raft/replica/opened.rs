@@ -93,7 +93,7 @@ impl Opened {
         if state.feature_level().map_err(failed)? > supported_level() {
             return Err(Error::Newer(dir.join("state").display().to_string()));
         }
-        let position = state.position().map_err(failed)?;
+        let position = state.position();
         let (has, ends) = (position.applied, log.get_log_state().await.map_err(failed)?.last_log_id);
         // Only for a single voter: otherwise the other nodes know what is missing (`compare`), and a state that was installed
         // from a snapshot is ahead of the log.

@@ -50,11 +50,14 @@ pub(crate) async fn tick(replica: Arc<Replica>) {
     }
 }
 
-/// Waits until a read finds damage in the state, or the log is gone. Returns the reason to stop.
+/// Waits until a read finds damage in the state, a checkpoint fails, or the log is gone. Returns the reason to stop.
 pub(crate) async fn damage(replica: &Replica) -> String {
     loop {
         if let Some(damage) = replica.state.damage() {
             return format!("the state is damaged: {damage}");
+        }
+        if let Some(failure) = replica.state.failure() {
+            return failure.to_owned();
         }
         if replica.disk.has_lost_log() {
             return "the log was deleted or moved while this node was running; see docs/damage.md".to_owned();
@@ -124,6 +127,8 @@ pub(crate) async fn observe(replica: Arc<Replica>) {
         replica.metrics.applied_index.set(figure(replica.state.applied_index()));
         replica.metrics.lag.set(figure(replica.unapplied()));
         replica.metrics.log_bytes.set(figure(replica.log.disk_bytes()));
+        replica.metrics.overlay_bytes.set(figure(replica.state.overlay_bytes()));
+        replica.metrics.backlogged.set(i64::from(replica.state.is_backlogged()));
         tokio::select! {
             _ = timer.tick() => {}
             changed = server.changed() => if changed.is_err() { return },

@@ -4,6 +4,7 @@ use super::discovery::{POLL_SLOW, ask, ask_to_join, is_empty};
 use crate::raft::{
     error,
     host::Host,
+    quorum::was_removed,
     replica::{Replica, compare},
     types::NodeInfo,
 };
@@ -50,7 +51,7 @@ pub async fn seek(host: Arc<Host>) {
 fn silent(host: &Host) -> Option<BTreeMap<u64, NodeInfo>> {
     let opened = host.opened.get()?;
     let mut silent = match host.parts() {
-        Some(_) => compare::others(&opened.me, &opened.state.position().ok()?.membership),
+        Some(_) => compare::others(&opened.me, &opened.state.position().membership),
         None => compare::others(&opened.me, &opened.membership),
     };
     if let Some(agreement) = host.parts().map(|parts| &parts.replica.agreement) {
@@ -68,8 +69,10 @@ pub async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
         if listed.is_some_and(|info| info.address == me.address) {
             return;
         }
-        // A node that has joined and waits for the log knows no members. If it was removed, only the leader can tell it.
-        let waits = is_empty(&replica) && host.identity.get().member.is_some();
+        // A node that has joined and waits for the log knows no members, or only those of a snapshot from before its join. If it
+        // was removed, only the leader can tell it.
+        let is_before_join = is_empty(&replica) || listed.is_none() && !was_removed(&members, node_id);
+        let waits = is_before_join && host.identity.get().member.is_some();
         if listed.is_some() || waits {
             let leader = replica.leader().map(|(_, info)| info.address);
             let peers = host.listed_peers().await;

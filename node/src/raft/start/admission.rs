@@ -132,7 +132,7 @@ impl Check<'_> {
             return Err(Error::Newer("the cluster".to_owned()));
         }
         let (opened, dir) = (self.opened, self.opened.dir.join("state"));
-        let history = opened.state.position().map_err(unreadable)?.history;
+        let history = opened.state.position().history;
         if self.agreement.weigh(&opened.me, &opened.membership, &history, heard) == Some(false) {
             files::mark_diverged(&dir).map_err(|error| Error::Unusable(dir.clone(), error))?;
         }
@@ -281,7 +281,7 @@ impl Check<'_> {
                 Err(Objection::Fail(reason)) => return Err(Error::WrongStore(reason)),
             };
             let Some(archive) = archive else { return Ok(Consulted::Agrees) };
-            let applied = opened.state.position().map_err(unreadable)?.applied;
+            let applied = opened.state.position().applied;
             let consulted = match witness::examine(&opened.log, applied, &archive).await {
                 Ok(Finding::Current) => Consulted::Agrees,
                 Ok(Finding::Behind(after)) => Consulted::IsAhead(Arc::new(archive), after),

@@ -103,9 +103,11 @@ pub struct Disk {
     dir: PathBuf,
     looks: Arc<Progress>,
     room: AtomicU8,
-    /// True if the space reserved for the log or for the state is almost used up.
-    spent: AtomicBool,
-    /// Bytes that were accepted since then.
+    /// True if the space reserved for the log is almost used up.
+    is_log_spent: AtomicBool,
+    /// Bytes of new pages for which the state's file has reserved space.
+    state_room: AtomicU64,
+    /// Bytes that were accepted although the disk was spent.
     overdrawn: AtomicU64,
     /// Free space and size in bytes; 0 if they are unknown.
     free: AtomicU64,
@@ -123,7 +125,8 @@ impl Disk {
             dir: dir.to_owned(),
             looks: Arc::default(),
             room: AtomicU8::new(Room::Enough as u8),
-            spent: AtomicBool::new(false),
+            is_log_spent: AtomicBool::new(false),
+            state_room: AtomicU64::new(u64::MAX),
             overdrawn: AtomicU64::new(0),
             free: AtomicU64::new(0),
             size: AtomicU64::new(0),
@@ -148,9 +151,12 @@ impl Disk {
         self.room.load(Ordering::Relaxed) == Room::Full as u8
     }
 
-    /// True if there is no space for entries from the leader either. This node then falls behind.
-    pub fn is_spent(&self) -> bool {
-        self.is_full() && self.spent.load(Ordering::Relaxed)
+    /// True if there is no space for entries from the leader either. This node then falls behind. `overlay_bytes` are the changes
+    /// that the next checkpoints must still write.
+    pub fn is_spent(&self, overlay_bytes: u64) -> bool {
+        // Pages are at least half full.
+        let is_state_spent = 2 * overlay_bytes >= self.state_room.load(Ordering::Relaxed);
+        self.is_full() && (self.is_log_spent.load(Ordering::Relaxed) || is_state_spent)
     }
 
     /// True if a spent disk can still take an entry of this size in bytes, which then counts as taken.
@@ -190,7 +196,10 @@ impl Disk {
             tracing::debug!(%error, "the data directory cannot be written to");
         }
         match (reserve_log(&self.dir.join("log")), reserve_state(&self.dir.join("state"))) {
-            (Ok(reserved), Ok(can_grow)) => self.spent.store(reserved < SPENT || !can_grow, Ordering::Relaxed),
+            (Ok(log_room), Ok(state_room)) => {
+                self.is_log_spent.store(log_room < SPENT, Ordering::Relaxed);
+                self.state_room.store(state_room, Ordering::Relaxed);
+            }
             (Err(error), _) | (_, Err(error)) => tracing::debug!(%error, "the reserved disk space cannot be checked"),
         }
         let Ok(stat) = rustix::fs::statvfs(&self.dir) else { return };
@@ -248,8 +257,8 @@ fn reserve_log(dir: &Path) -> io::Result<u64> {
     Ok(allocated(&file)?.saturating_sub(file.metadata()?.len()))
 }
 
-/// Reserves space for the state file in `dir`. Returns true if it can grow once more.
-fn reserve_state(dir: &Path) -> io::Result<bool> {
+/// Reserves space for the state file in `dir`. Returns the bytes of new pages that fit.
+fn reserve_state(dir: &Path) -> io::Result<u64> {
     StateFile::new(File::options().write(true).open(files::current(dir)?)?).reserve_growth()
 }
 
@@ -281,6 +290,21 @@ mod tests {
         );
         disk.look();
         assert!(disk.overdraw(OVERDRAFT));
+    }
+
+    #[test]
+    fn a_full_disk_takes_only_the_changes_for_which_the_state_has_reserved_space() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("state")).unwrap();
+        fs::write(dir.path().join("state/CURRENT"), "state.redb").unwrap();
+        fs::write(dir.path().join("state/state.redb"), [0; 4096]).unwrap();
+        let disk = Disk::watch(dir.path(), Threads::Caller).unwrap();
+        disk.state_room.store(reserve_state(&dir.path().join("state")).unwrap(), Ordering::Relaxed);
+        assert!(!disk.is_spent(RESERVE));
+
+        disk.room.store(Room::Full as u8, Ordering::Relaxed);
+        assert!(!disk.is_spent(RESERVE / 8));
+        assert!(disk.is_spent(RESERVE / 2));
     }
 
     #[test]

@@ -1,7 +1,10 @@
 //! A hash over everything that was applied, in order. Nodes that applied the same entries have the same hash. After each tick,
 //! the current hash is stored as a mark, and nodes compare their marks (`compare`).
 
-use crate::raft::types::{LogId, Malformed};
+use crate::{
+    metadata::state::tables::{Pair, Tables, TablesError, TablesMut},
+    raft::types::{LogId, Malformed},
+};
 use bytes::Bytes;
 use flotilla_proto::wire::cluster as wire;
 use sha2::{Digest as _, Sha256};
@@ -65,6 +68,54 @@ impl History {
         let hash = |bytes: &Bytes| Hash::try_from(bytes.as_ref()).map_err(|_| Malformed("hash of the history"));
         let marks = history.marks.iter().map(|mark| Ok(Mark { index: mark.index, hash: hash(&mark.hash)? }));
         Ok(Self { hash: hash(&history.hash)?, marks: marks.collect::<Result<_, Malformed>>()? })
+    }
+}
+
+/// Tables that hash all changes made through them, in their order.
+pub(super) struct HashedChanges<'a> {
+    tables: &'a mut dyn TablesMut,
+    hash: Sha256,
+}
+
+impl<'a> HashedChanges<'a> {
+    pub(super) fn new(tables: &'a mut dyn TablesMut) -> Self {
+        Self { tables, hash: Sha256::new() }
+    }
+
+    /// The hash over all changes, and over `also`.
+    pub(super) fn finish(self, also: &[u8]) -> Hash {
+        self.hash.chain_update(also).finalize().into()
+    }
+
+    /// `kind` tells a removal from an empty value, and the lengths separate key and value.
+    fn add(&mut self, kind: u8, key: &[u8], value: &[u8]) {
+        self.hash.update([kind]);
+        for part in [key, value] {
+            self.hash.update((part.len() as u64).to_be_bytes());
+            self.hash.update(part);
+        }
+    }
+}
+
+impl Tables for HashedChanges<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
+        self.tables.get(key)
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
+        self.tables.scan(start, end, limit)
+    }
+}
+
+impl TablesMut for HashedChanges<'_> {
+    fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
+        self.add(b'+', key, value);
+        self.tables.put(key, value)
+    }
+
+    fn delete(&mut self, key: &[u8]) -> Result<(), TablesError> {
+        self.add(b'-', key, &[]);
+        self.tables.delete(key)
     }
 }
 

@@ -1,5 +1,6 @@
 //! The data directory: the log, the state with its snapshots, and the identity.
 
+mod applied;
 pub(super) mod dir;
 pub(super) mod disk;
 pub(super) mod history;

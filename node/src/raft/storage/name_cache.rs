@@ -20,10 +20,7 @@ use quick_cache::{Weighter, unsync::Cache};
 use std::{
     collections::{BTreeSet, VecDeque},
     ops::Range,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
 };
 
 /// Number of keys that each search reads from the file. Most end within them, and need no buffer.
@@ -38,17 +35,15 @@ const REPOSITORY_ID_BYTES: usize = 16;
 /// Takes the next key, and returns false to end the search.
 type Visit<'a> = dyn FnMut(&[u8]) -> bool + 'a;
 
-/// A number of changes of names since the file was opened. A view of this version has all of them, and perhaps some later ones.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// The number of changes of names that a view contains, since the cache was created.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Version(u64);
 
-/// The cache of one state file.
+/// The cache of one state. Installing a snapshot replaces it.
 pub(super) struct NameCache {
     /// By the end of their range, which all pages of a list or of a folder in it share.
     lists: Mutex<Cache<Vec<u8>, CachedList, ListBytes>>,
     journal: Mutex<Journal>,
-    /// The version of new views.
-    committed: AtomicU64,
 }
 
 #[derive(Clone)]
@@ -90,31 +85,18 @@ pub(super) fn list_prefix(key: &[u8]) -> Option<&[u8]> {
 impl NameCache {
     pub(super) fn new() -> Self {
         let lists = Mutex::new(Cache::with_weighter(BYTES_MAX, ListBytes));
-        Self { lists, journal: Mutex::default(), committed: AtomicU64::new(0) }
+        Self { lists, journal: Mutex::default() }
     }
 
-    /// The version of a view that is opened after this call.
-    pub(super) fn version(&self) -> Version {
-        Version(self.committed.load(Ordering::Acquire))
-    }
-
-    /// Runs the `commit` of a transaction that has added or removed these keys. They are in the journal before any view can have
-    /// them, and count for the version only when all new views do.
-    pub(super) fn commit<E>(&self, changed: Vec<Vec<u8>>, commit: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+    /// Records that a key is added or removed, before any view has this change. Returns the version of the views that have it.
+    pub(super) fn record(&self, key: &[u8]) -> Version {
         let mut journal = self.journal.lock();
-        for key in changed {
-            if journal.keys.len() == JOURNAL_MAX {
-                journal.keys.pop_front();
-                journal.dropped += 1;
-            }
-            journal.keys.push_back(key);
+        if journal.keys.len() == JOURNAL_MAX {
+            journal.keys.pop_front();
+            journal.dropped += 1;
         }
-        let count = journal.dropped + journal.keys.len() as u64;
-        drop(journal);
-
-        commit()?;
-        self.committed.store(count, Ordering::Release);
-        Ok(())
+        journal.keys.push_back(key.to_vec());
+        Version(journal.dropped + journal.keys.len() as u64)
     }
 
     /// The keys in a range that may differ between views from this version on; `None` if that is no longer known.

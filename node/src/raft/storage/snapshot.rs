@@ -9,7 +9,11 @@ mod send;
 pub use receive::{Staged, Staging};
 pub use send::{Chunks, SnapshotView};
 
-use crate::raft::types::{Malformed, TypeConfig};
+use crate::{
+    metadata::layers::{ALL_KEYS, Layer},
+    raft::types::{Malformed, TypeConfig},
+};
+use flotilla_proto::oci::{Algorithm, Hasher};
 use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf};
 use std::io;
 
@@ -73,6 +77,23 @@ fn push_pair(raw: &mut Vec<u8>, key: &[u8], value: &[u8]) -> io::Result<()> {
         raw.extend_from_slice(part);
     }
     Ok(())
+}
+
+/// SHA-256 over all pairs of a state, whose values have their checksums.
+pub(super) fn hash_pairs(state: &dyn Layer) -> io::Result<[u8; 32]> {
+    let mut digest = Hasher::new(Algorithm::Sha256);
+    let mut raw: Vec<u8> = Vec::new();
+    let mut result: io::Result<()> = Ok(());
+    let mut add = |key: &[u8], value: &[u8]| {
+        raw.clear();
+        result = push_pair(&mut raw, key, value);
+        digest.update(&raw);
+        result.is_ok()
+    };
+    state.visit(ALL_KEYS, &mut add).map_err(|error| io::Error::other(error.0))?;
+
+    result?;
+    Ok(digest.finish().raw().try_into().expect("SHA-256 has 32 bytes"))
 }
 
 /// Removes one length-prefixed part from the start of `raw`.

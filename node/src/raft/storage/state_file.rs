@@ -29,11 +29,15 @@ impl StateFile {
         Self { file, length: AtomicU64::new(u64::MAX), free_min: ROOMY }
     }
 
-    /// Reserves disk space for the next doubling, if the disk has plenty of it. Returns true if this space is reserved.
-    pub(crate) fn reserve_growth(&self) -> io::Result<bool> {
+    /// Reserves disk space for the next doubling, if the disk has plenty of it. Returns the bytes of new pages for which space is
+    /// reserved; 0 if the file cannot double.
+    pub(crate) fn reserve_growth(&self) -> io::Result<u64> {
         let length = self.file.metadata()?.len();
         self.reserve(2 * length + RESERVE, length + ROOMY)?;
-        Ok(allocated(&self.file)? >= 2 * length)
+
+        // The file only doubles when it is full, so it never has more than twice the size of its pages.
+        let half = allocated(&self.file)? / 2;
+        Ok(half.checked_sub(length).map_or(0, |beyond_length| beyond_length.max(length)))
     }
 
     /// Allocates the first `length` bytes, unless fewer than `keep` bytes would stay free. An allocation that does not fit would

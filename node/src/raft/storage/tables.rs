@@ -1,14 +1,12 @@
 //! The metadata and Raft's own records in one redb file. Each value ends with the CRC-32 of its key and value, so that corruption
 //! of the disk is detected when the value is read.
 
-use super::{
-    history::{Hash, History},
-    name_cache::{NameCache, Search, Version, list_prefix},
-    snapshot::SnapshotMeta,
-    state_file::StateFile,
-};
+use super::{history::History, snapshot::SnapshotMeta, state_file::StateFile};
 use crate::{
-    metadata::state::tables::{Pair, Tables, TablesError, TablesMut},
+    metadata::{
+        layers::{Changes, Layer, Visit},
+        state::tables::{Pair, Tables, TablesError, TablesMut},
+    },
     raft::{
         error::OtherFormat,
         types::{
@@ -23,24 +21,17 @@ use redb::{
     ReadOnlyTable, ReadTransaction, ReadableDatabase as _, ReadableTable, ReadableTableMetadata as _, Table,
     TableDefinition, WriteTransaction,
 };
-use sha2::{Digest as _, Sha256};
 use std::{
-    collections::BTreeSet,
     fs::File,
     io,
+    ops::Range,
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
-    time::{Duration, Instant},
 };
-
-/// Number of keys after which a scan lets requests run that wait for its core. The kernel would do so only after milliseconds.
-const KEYS_PER_TURN: usize = 128;
-/// Time after which a scan no longer does this, so that it also ends on a busy machine.
-const YIELDING_MAX: Duration = Duration::from_millis(200);
 
 /// Version of the file's layout. Files of other versions are refused.
 pub(crate) const FORMAT: u32 = 2;
@@ -63,7 +54,7 @@ pub(crate) struct Database {
     doomed: AtomicBool,
     /// First damage found by a read.
     damage: OnceLock<String>,
-    pub(super) names: NameCache,
+    has_rejected_reads: AtomicBool,
 }
 
 /// Appends the checksum to a value.
@@ -96,7 +87,7 @@ impl Database {
             path,
             redb::Builder::new().set_cache_size(cache_bytes_max).create_with_backend(StateFile::new(file)),
         )?;
-        let txn = database.begin_write(false)?;
+        let txn = database.begin_write()?;
         txn.open_table(METADATA).map_err(io_error)?;
         let mut raft = txn.open_table(RAFT).map_err(io_error)?;
         raft.insert(FORMAT_KEY, FORMAT.to_be_bytes().as_slice()).map_err(io_error)?;
@@ -128,14 +119,33 @@ impl Database {
         Ok(database)
     }
 
-    fn at(path: &Path, redb: Result<redb::Database, redb::DatabaseError>) -> io::Result<Self> {
+    pub(super) fn at(path: &Path, redb: Result<redb::Database, redb::DatabaseError>) -> io::Result<Self> {
         let (redb, path) = (redb.map_err(io_error)?, path.to_owned());
-        Ok(Self { redb, path, doomed: AtomicBool::new(false), damage: OnceLock::new(), names: NameCache::new() })
+        Ok(Self {
+            redb,
+            path,
+            doomed: AtomicBool::new(false),
+            damage: OnceLock::new(),
+            has_rejected_reads: AtomicBool::new(false),
+        })
     }
 
     /// First damage found while reading the file, if any.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.get().map(String::as_str)
+    }
+
+    /// True if a read has failed only because redb rejects all access after a failed write.
+    pub(super) fn has_rejected_reads(&self) -> bool {
+        self.has_rejected_reads.load(Ordering::Relaxed)
+    }
+
+    /// Records why a read has failed. The node stops because of it.
+    pub(super) fn note_failure<T>(&self, read: Result<T, TablesError>) -> Result<T, TablesError> {
+        read.inspect_err(|error| match error.0.downcast_ref() {
+            Some(redb::StorageError::PreviousIo) => self.has_rejected_reads.store(true, Ordering::Relaxed),
+            _ => _ = self.damage.set(error.0.to_string()),
+        })
     }
 
     /// Keeps the file, which was renamed to `path`, also if it was doomed before.
@@ -148,15 +158,10 @@ impl Database {
         self.doomed.store(true, Ordering::Relaxed);
     }
 
-    /// Begins a write transaction. A volatile one is visible at once, but a crash may undo it. Any other one is durable, together
-    /// with all earlier ones.
-    pub(crate) fn begin_write(&self, volatile: bool) -> io::Result<WriteTransaction> {
+    /// Begins a write transaction, whose commit is durable.
+    pub(crate) fn begin_write(&self) -> io::Result<WriteTransaction> {
         let mut txn = self.redb.begin_write().map_err(io_error)?;
-        if volatile {
-            txn.set_durability(redb::Durability::None).map_err(io_error)?;
-        } else {
-            txn.set_quick_repair(true);
-        }
+        txn.set_quick_repair(true);
         Ok(txn)
     }
 
@@ -241,31 +246,17 @@ fn get_sealed(raft: &impl ReadableTable<&'static str, &'static [u8]>, key: &str)
     sealed.map(|sealed| unseal(key.as_bytes(), sealed.value()).map(<[u8]>::to_vec)).transpose()
 }
 
-/// Read access to one consistent state.
+/// Read access to one commit of the file. As a [`Layer`], it has the values as stored, with their checksums.
 pub(crate) struct ReadTables {
     table: ReadOnlyTable<&'static [u8], &'static [u8]>,
     // Dropped after the table, because this closes the file and may delete it.
-    database: Arc<Database>,
-    /// `None` if searches do not use the name cache.
-    names_version: Option<Version>,
+    pub(super) database: Arc<Database>,
 }
 
 impl ReadTables {
     /// Opens the tables in `txn`, a read transaction of `database`.
     pub(crate) fn new(database: Arc<Database>, txn: &ReadTransaction) -> io::Result<Self> {
-        Ok(Self { table: txn.open_table(METADATA).map_err(io_error)?, database, names_version: None })
-    }
-
-    /// Opens the current state, with fast searches. All later changes of `database` must go through [`NameCache::commit`].
-    pub(super) fn searchable(database: Arc<Database>) -> io::Result<Self> {
-        let names_version = Some(database.names.version());
-        let txn = database.begin_read()?;
-        Ok(Self { names_version, ..Self::new(database, &txn)? })
-    }
-
-    /// Records the first damage. The node stops because of it.
-    fn note<T>(&self, result: Result<T, TablesError>) -> Result<T, TablesError> {
-        result.inspect_err(|error| _ = self.database.damage.set(error.0.to_string()))
+        Ok(Self { table: txn.open_table(METADATA).map_err(io_error)?, database })
     }
 
     pub(crate) fn live_bytes(&self) -> io::Result<u64> {
@@ -279,64 +270,44 @@ impl ReadTables {
     }
 }
 
-impl Tables for ReadTables {
+impl Layer for ReadTables {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
-        self.note(get(&self.table, key))
+        Ok(self.table.get(key).map_err(tables_error)?.map(|sealed| sealed.value().to_vec()))
     }
 
-    fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
-        self.note(scan(&self.table, start, end, limit))
-    }
+    fn visit(&self, range: Range<&[u8]>, visit: &mut Visit<'_>) -> Result<bool, TablesError> {
+        if range.is_empty() {
+            return Ok(true);
+        }
 
-    fn keys(&self, start: &[u8], end: &[u8], visit: &mut dyn FnMut(&[u8]) -> bool) -> Result<(), TablesError> {
-        let began = Instant::now();
-        for (number, pair) in self.note(self.table.range(start.min(end)..end).map_err(tables_error))?.enumerate() {
-            if (number + 1) % KEYS_PER_TURN == 0 && began.elapsed() < YIELDING_MAX {
-                std::thread::yield_now();
-            }
-            if !visit(self.note(pair.map_err(tables_error))?.0.value()) {
-                break;
+        for pair in self.table.range(range).map_err(tables_error)? {
+            let (key, sealed) = pair.map_err(tables_error)?;
+            if !visit(key.value(), sealed.value()) {
+                return Ok(false);
             }
         }
-        Ok(())
-    }
-
-    fn search_keys(
-        &self,
-        start: &[u8],
-        end: &[u8],
-        text: &str,
-        visit: &mut dyn FnMut(&[u8]) -> bool,
-    ) -> Result<(), TablesError> {
-        match self.names_version {
-            Some(version) => Search { cache: &self.database.names, view: self, version, text }.run(start, end, visit),
-            None => self.keys(start, end, visit),
-        }
+        Ok(true)
     }
 }
 
-/// Write access to the state. Counts and hashes all changes.
+impl Tables for ReadTables {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, TablesError> {
+        self.database.note_failure(get(&self.table, key))
+    }
+
+    fn scan(&self, start: &[u8], end: &[u8], limit: usize) -> Result<Vec<Pair>, TablesError> {
+        self.database.note_failure(scan(&self.table, start, end, limit))
+    }
+}
+
+/// Write access to the file.
 pub(crate) struct WriteTables<'txn> {
     table: Table<'txn, &'static [u8], &'static [u8]>,
-    /// Total size of the written keys and values and of the removed keys, in bytes.
-    pub(crate) changed_bytes: u64,
-    changes: Sha256,
-    /// Collects the changed keys, if it is set.
-    pub(crate) changed_keys: Option<BTreeSet<Vec<u8>>>,
-    /// Collects the added and removed keys for the [`NameCache`], if it is set.
-    pub(super) changed_names: Option<Vec<Vec<u8>>>,
 }
 
 impl<'txn> WriteTables<'txn> {
     pub(crate) fn new(txn: &'txn WriteTransaction) -> io::Result<Self> {
-        let table = txn.open_table(METADATA).map_err(io_error)?;
-        Ok(Self { table, changed_bytes: 0, changes: Sha256::new(), changed_keys: None, changed_names: None })
-    }
-
-    /// Hash over all changes since the last call, and over `also`.
-    pub(crate) fn take_changes(&mut self, also: &[u8]) -> Hash {
-        self.changes.update(also);
-        self.changes.finalize_reset().into()
+        Ok(Self { table: txn.open_table(METADATA).map_err(io_error)? })
     }
 
     /// Writes a pair as stored by another node. Fails if its checksum does not match.
@@ -345,25 +316,22 @@ impl<'txn> WriteTables<'txn> {
         self.table.insert(key, sealed).map(drop).map_err(io_error)
     }
 
-    fn note_name(&mut self, key: &[u8]) {
-        if let Some(names) = &mut self.changed_names
-            && list_prefix(key).is_some()
-        {
-            names.push(key.to_vec());
+    /// Applies an overlay, whose values have their checksums. Returns the bytes by which records were removed or shortened.
+    pub(super) fn apply(&mut self, overlay: &Changes) -> io::Result<u64> {
+        let mut removed_bytes: usize = 0;
+        for range in overlay.deleted() {
+            let remove = |key: &[u8], sealed: &[u8]| {
+                removed_bytes += key.len() + sealed.len();
+                false
+            };
+            self.table.retain_in(range, remove).map_err(io_error)?;
         }
-    }
 
-    /// Counts and hashes a change. `kind` tells a removal from an empty value, and the lengths separate key and value.
-    fn changed(&mut self, kind: u8, key: &[u8], value: &[u8]) {
-        self.changed_bytes += (key.len() + value.len()) as u64;
-        if let Some(keys) = &mut self.changed_keys {
-            keys.insert(key.to_vec());
+        for (key, sealed) in overlay.written() {
+            let old = self.table.insert(key, sealed).map_err(io_error)?;
+            removed_bytes += old.map_or(0, |old| old.value().len().saturating_sub(sealed.len()));
         }
-        self.changes.update([kind]);
-        for part in [key, value] {
-            self.changes.update((part.len() as u64).to_be_bytes());
-            self.changes.update(part);
-        }
+        Ok(removed_bytes as u64)
     }
 }
 
@@ -379,17 +347,10 @@ impl Tables for WriteTables<'_> {
 
 impl TablesMut for WriteTables<'_> {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
-        self.changed(b'+', key, value);
-        let is_new = self.table.insert(key, seal(key, value).as_slice()).map_err(tables_error)?.is_none();
-        if is_new {
-            self.note_name(key);
-        }
-        Ok(())
+        self.table.insert(key, seal(key, value).as_slice()).map(drop).map_err(tables_error)
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), TablesError> {
-        self.changed(b'-', key, &[]);
-        self.note_name(key);
         self.table.remove(key).map(drop).map_err(tables_error)
     }
 }
@@ -417,7 +378,7 @@ fn scan(
     Ok(pairs)
 }
 
-fn tables_error(error: impl std::error::Error + Send + Sync + 'static) -> TablesError {
+pub(super) fn tables_error(error: impl std::error::Error + Send + Sync + 'static) -> TablesError {
     TablesError(Box::new(error))
 }
 

@@ -45,7 +45,7 @@ impl RaftStore {
     /// Compares the log of this node with an archive. Also works before Raft has started.
     pub(crate) async fn compare_with(&self, archive: &Testimony) -> anyhow::Result<Finding> {
         let opened = self.host.opened.get().ok_or_else(not_yet)?;
-        let applied = opened.state.position()?.applied;
+        let applied = opened.state.position().applied;
         match witness::examine(&opened.log, applied, archive).await {
             Ok(finding) => Ok(finding),
             Err(Failure::Archive(Unread::Away(reason) | Unread::Lacks { reason, .. })) => anyhow::bail!(reason),

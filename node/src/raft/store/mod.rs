@@ -340,14 +340,11 @@ impl RaftStore {
             let stopping = self.host.stopping.clone();
             let state_dir = self.host.dir.join("state");
             let stop = self.host.runtime.spawn(async move {
-                if let Err(error) = state.checkpoint().await {
-                    tracing::warn!(%error, "the last checkpoint failed; the next start replays the missing entries");
-                }
                 stopping.cancel();
                 // The result only reports if openraft's task could be joined.
                 let _ = raft.shutdown().await;
                 if let Err(error) = state.shutdown().await.and_then(|()| files::mark_synced(&state_dir)) {
-                    tracing::debug!(%error, "the state machine did not stop cleanly");
+                    tracing::warn!(%error, "the last checkpoint failed; the next start replays the missing entries");
                 }
             });
             if tokio::time::timeout(STOP_TIMEOUT, stop).await.is_err() {
@@ -422,6 +419,11 @@ impl MetadataStore for RaftStore {
 
     fn has_active_clients(&self) -> bool {
         self.host.has_clients() || self.host.parts().is_some_and(|parts| parts.replica.agreement.others_have_clients())
+    }
+
+    fn is_backlogged(&self) -> bool {
+        let Some(Parts { replica, .. }) = self.host.parts() else { return false };
+        replica.state.is_backlogged() || replica.agreement.others_are_backlogged()
     }
 
     fn is_agreed(&self) -> bool {

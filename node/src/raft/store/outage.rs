@@ -81,10 +81,8 @@ impl RaftStore {
         let agreement = self.agreement();
         let others = compare::others(&opened.me, &opened.membership);
         let heard = compare::ask_all(&opened, &self.host.peers, agreement, &others).await;
-        if let Ok(position) = opened.state.position() {
-            agreement.weigh(&opened.me, &opened.membership, &position.history, &heard);
-            agreement.note(&heard);
-        }
+        agreement.weigh(&opened.me, &opened.membership, &opened.state.position().history, &heard);
+        agreement.note(&heard);
     }
 
     /// `None` until the metadata is open. While there is a leader, see [`RaftStore::hear_all_members`].
@@ -123,8 +121,7 @@ impl RaftStore {
 
     /// A view of the state, with the index of its last entry.
     pub(crate) fn indexed_view(&self) -> Result<(u64, View), metadata::Error> {
-        let view = self.host.opened.get().ok_or_else(not_yet)?.state.indexed_view();
-        view.map_err(|error| metadata::Error::Storage(Arc::new(error)))
+        Ok(self.host.opened.get().ok_or_else(not_yet)?.state.indexed_view())
     }
 
     /// About 1 MiB of the committed entries after an index, from the log of a member, which may be this node. If they were purged,

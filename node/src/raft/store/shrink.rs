@@ -17,16 +17,32 @@ use tracing::info;
 const FILE_BYTES_MIN: u64 = 32 << 20;
 /// A file is mostly free if it is this many times as large as its records. Pages are partly filled, and a file grows by doubling.
 const WASTE_FACTOR: u64 = 4;
-/// Time between two measurements, for each MiB of the file. A measurement reads all of it.
+/// Shortest time between two measurements, for each MiB of the file. A measurement reads all of it.
 const PAUSE_MS_PER_MIB: u64 = 500;
 
 pub(crate) struct Shrink {
     raft: Arc<RaftStore>,
     measured: Instant,
+    last_measurement: Option<Measurement>,
     /// Size of the records, while the file waits for its turn.
     live_bytes: Option<u64>,
     /// The factor from which a rewrite is worth it. It is higher after one that has left much free space.
     waste_factor: u64,
+}
+
+struct Measurement {
+    size: Size,
+    live_bytes: u64,
+}
+
+impl Measurement {
+    /// True if so much has been removed since, or the file has grown so much, that it may be mostly free at its `present` size.
+    fn is_outdated(&self, present: Size, waste_factor: u64) -> bool {
+        let removed_bytes = present.removed_bytes - self.size.removed_bytes;
+        let has_changed = removed_bytes > 0 || present.file_bytes != self.size.file_bytes;
+        let live_bytes_min = self.live_bytes.saturating_sub(removed_bytes);
+        has_changed && live_bytes_min * waste_factor <= present.file_bytes
+    }
 }
 
 impl Shrink {
@@ -34,7 +50,7 @@ impl Shrink {
     pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
     pub(crate) fn new(raft: Arc<RaftStore>) -> Self {
-        Self { raft, measured: Instant::now(), waste_factor: WASTE_FACTOR, live_bytes: None }
+        Self { raft, measured: Instant::now(), last_measurement: None, waste_factor: WASTE_FACTOR, live_bytes: None }
     }
 }
 
@@ -46,14 +62,19 @@ impl Worker for Shrink {
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let Some(state) = self.raft.state() else { return Ok(Report::default()) };
-        let Size { file_bytes, room_bytes } = state.size().await?;
-        if file_bytes >= FILE_BYTES_MIN
-            && self.measured.elapsed() >= Duration::from_millis((file_bytes >> 20) * PAUSE_MS_PER_MIB)
-        {
+        let present = state.size().await?;
+        let Size { file_bytes, room_bytes, .. } = present;
+
+        let has_paused = self.measured.elapsed() >= Duration::from_millis((file_bytes >> 20) * PAUSE_MS_PER_MIB);
+        let is_outdated =
+            self.last_measurement.as_ref().is_none_or(|last| last.is_outdated(present, self.waste_factor));
+        if file_bytes >= FILE_BYTES_MIN && has_paused && is_outdated {
             self.measured = Instant::now();
             let live_bytes = stop.run_until_cancelled(state.live_bytes()).await.transpose()?;
+            self.last_measurement = live_bytes.map(|live_bytes| Measurement { size: present, live_bytes });
             self.live_bytes = live_bytes.filter(|live| live * self.waste_factor <= file_bytes);
         }
+
         let Some(live_bytes) = self.live_bytes.filter(|live| live * WASTE_FACTOR <= room_bytes) else {
             return Ok(Report::default());
         };
@@ -75,5 +96,25 @@ impl Worker for Shrink {
             size(live_bytes)
         );
         Ok(Report { done: 1, more: false })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_file_is_measured_again_only_if_it_may_have_become_mostly_free() {
+        let size = |file_bytes, removed_bytes| Size { file_bytes, room_bytes: 0, removed_bytes };
+        let half_full = Measurement { size: size(100, 7), live_bytes: 50 };
+        for (present, expected) in
+            [(size(100, 7), false), (size(100, 31), false), (size(100, 32), true), (size(200, 7), true)]
+        {
+            assert_eq!(half_full.is_outdated(present, WASTE_FACTOR), expected);
+        }
+
+        // Such a file stays if the disk has no room for its copy.
+        let mostly_free = Measurement { size: size(100, 7), live_bytes: 10 };
+        assert!(!mostly_free.is_outdated(size(100, 7), WASTE_FACTOR));
     }
 }

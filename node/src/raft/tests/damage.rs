@@ -104,7 +104,7 @@ async fn a_node_with_another_history_than_the_majority_stops_and_joins_anew() {
         let before = crate::raft::storage::tables::Position::load(&database.begin_read().unwrap()).unwrap();
         let mut after = before.clone();
         after.history.add(before.applied.unwrap(), [7; 32]);
-        let txn = database.begin_write(false).unwrap();
+        let txn = database.begin_write().unwrap();
         after.save(&txn, &before).unwrap();
         txn.commit().unwrap();
     }

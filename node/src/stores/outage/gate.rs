@@ -126,6 +126,10 @@ impl MetadataStore for Gate {
         self.outage.raft.has_active_clients()
     }
 
+    fn is_backlogged(&self) -> bool {
+        self.outage.raft.is_backlogged()
+    }
+
     fn is_agreed(&self) -> bool {
         // Nobody has confirmed the entries that this node has added to its views without a leader.
         let has_own_state = self.outage.newest.read().is_none() && self.degraded().is_none();

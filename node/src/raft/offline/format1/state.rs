@@ -74,7 +74,7 @@ impl State {
         let new = files::open(dir, cluster_id, CACHE_BYTES_MAX)?;
         let Some(old) = &self.redb else { return Ok(new) };
         let old = old.begin_read().map_err(io_error)?.open_table(METADATA).map_err(io_error)?;
-        let txn = new.begin_write(false)?;
+        let txn = new.begin_write()?;
         let mut tables = WriteTables::new(&txn)?;
         for pair in old.range(..).map_err(io_error)? {
             let (key, value) = pair.map_err(io_error)?;

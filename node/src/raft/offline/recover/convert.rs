@@ -33,7 +33,7 @@ pub(in crate::raft) fn replay(
     skip: Option<u64>,
 ) -> io::Result<(redb::WriteTransaction, Position)> {
     let mut position = Position::load(&state.begin_read()?)?;
-    let txn = state.begin_write(false)?;
+    let txn = state.begin_write()?;
     let mut tables = WriteTables::new(&txn)?;
     for entry in entries {
         let next = next_index(position.applied);

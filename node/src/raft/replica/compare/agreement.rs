@@ -186,6 +186,11 @@ impl Agreement {
         self.heard.lock().values().any(|(at, answer)| answer.has_clients && at.elapsed() < LATELY)
     }
 
+    /// True if another node has recently said that its checkpoints fall behind.
+    pub(in crate::raft) fn others_are_backlogged(&self) -> bool {
+        self.heard.lock().values().any(|(at, answer)| answer.is_backlogged && at.elapsed() < LATELY)
+    }
+
     /// True if any other node is known to be able to lead.
     pub fn any_could_lead(&self) -> bool {
         self.lately().values().any(|answer| answer.is_fit)

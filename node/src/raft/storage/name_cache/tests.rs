@@ -17,23 +17,21 @@ fn a_search_finds_exactly_the_names_of_its_view() {
     let random = &mut StdRng::seed_from_u64(1);
     let cache = NameCache::new();
     let mut state = MemoryTables::new();
+    let mut version = Version::default();
     let mut views = Vec::new();
 
     for round in 0..40 {
         // The first changes of every ten rounds overflow the journal.
         let count = if round % 10 == 0 { 12_000 } else { 200 };
         let changed: Vec<_> = (0..count).map(|number| random_key(random, u8::from(number % 3 > 0))).collect();
-        let commit = || {
-            views.push((cache.version(), state.clone()));
-            for key in &changed {
-                if state.remove(key).is_none() {
-                    state.insert(key.clone(), Vec::new());
-                }
+        views.push((version, state.clone()));
+        for key in changed {
+            version = cache.record(&key);
+            if state.remove(&key).is_none() {
+                state.insert(key, Vec::new());
             }
-            views.push((cache.version(), state.clone()));
-            Ok::<(), ()>(())
-        };
-        cache.commit(changed.clone(), commit).unwrap();
+        }
+        views.push((version, state.clone()));
         views.drain(..views.len().saturating_sub(6));
 
         for text in ["7", "12", "5rC", "c1", "r", "absent", "ü"] {

@@ -1,17 +1,17 @@
 use super::{Error, FORMAT, FRAME_BYTES_LIMIT, Snapshot, SnapshotData, SnapshotView, take_part};
-use crate::metadata::state::tables::{Tables as _, TablesMut as _};
+use crate::metadata::layers::Changes;
 use crate::raft::{
     storage::{
         dir::if_exists,
         history::History,
         state_machine::{Options, files},
-        tables::{Database, Position, ReadTables, WriteTables, io_error},
+        tables::{Database, Position, WriteTables, io_error},
     },
     types::{Malformed, Vote, log_id_from_wire, stored_membership_from_wire},
 };
 use flotilla_proto::oci::{Algorithm, Hasher};
 use flotilla_proto::wire::cluster::{SnapshotFooter, SnapshotFrame, SnapshotHeader, snapshot_chunk::Part};
-use std::{collections::BTreeSet, io, sync::Arc};
+use std::{io, sync::Arc};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
@@ -50,7 +50,7 @@ impl Staging {
         if_exists(std::fs::remove_file(&path))?;
         let database = Database::create(&path, &options.cluster_id, options.cache_bytes_max)?;
         database.doom();
-        let txn = database.begin_write(false)?;
+        let txn = database.begin_write()?;
         let staged = Staged { database, position, switch: files::Switch::new(&options.dir), _turn: turn };
         Ok(Self { txn, staged, last_key: Vec::new(), sum: Hasher::new(Algorithm::Sha256), pairs: 0 })
     }
@@ -118,21 +118,13 @@ pub struct Staged {
 }
 
 impl Staged {
-    /// Durably makes it equal to `present`, which is at `position` and differs only in `keys`.
-    pub(in crate::raft) fn catch_up(
-        &mut self,
-        present: &Arc<Database>,
-        position: &Position,
-        keys: BTreeSet<Vec<u8>>,
-    ) -> io::Result<()> {
-        let source = ReadTables::new(present.clone(), &present.begin_read()?)?;
-        let txn = self.database.begin_write(false)?;
+    /// Durably applies the `overlays` that lead from its position to `position`.
+    pub(in crate::raft) fn catch_up(&mut self, overlays: &[Changes], position: &Position) -> io::Result<()> {
+        let txn = self.database.begin_write()?;
         let mut tables = WriteTables::new(&txn)?;
-        let copy = |key: Vec<u8>| match source.get(&key)? {
-            Some(value) => tables.put(&key, &value),
-            None => tables.delete(&key),
-        };
-        keys.into_iter().try_for_each(copy).map_err(io::Error::other)?;
+        for overlay in overlays {
+            tables.apply(overlay)?;
+        }
         drop(tables);
         position.save(&txn, &self.position)?;
         txn.commit().map_err(io_error)?;
@@ -145,10 +137,10 @@ impl Staged {
     }
 
     /// Makes it the current state file of its directory. This needs no disk space.
-    pub(in crate::raft) fn install(mut self) -> io::Result<(Database, Position)> {
+    pub(in crate::raft) fn install(mut self) -> io::Result<Database> {
         let path = self.switch.finish(&self.database.path, self.position.applied)?;
         self.database.keep_at(path);
-        Ok((self.database, self.position))
+        Ok(self.database)
     }
 }
 

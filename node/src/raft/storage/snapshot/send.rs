@@ -1,4 +1,4 @@
-use super::{FORMAT, FRAME_BYTES_MAX, push_pair, secrets};
+use super::{FORMAT, FRAME_BYTES_MAX, hash_pairs, push_pair, secrets};
 use crate::{
     metadata::state::{
         keys::{Table, key},
@@ -19,8 +19,9 @@ use std::{io, sync::Arc};
 
 /// One consistent state with its metadata, read in the same transaction. It keeps old pages from being reused, so hold it for one
 /// transfer only.
+#[derive(Clone)]
 pub struct SnapshotView {
-    tables: ReadTables,
+    pub(in crate::raft::storage) tables: Arc<ReadTables>,
     pub(in crate::raft) position: Position,
     cluster_id: String,
 }
@@ -29,7 +30,11 @@ impl SnapshotView {
     pub(in crate::raft) fn open(database: Arc<Database>, cluster_id: &str) -> io::Result<Self> {
         let txn = database.begin_read()?;
         let position = Position::load(&txn)?;
-        Ok(Self { tables: ReadTables::new(database, &txn)?, position, cluster_id: cluster_id.to_owned() })
+        Ok(Self { tables: Arc::new(ReadTables::new(database, &txn)?), position, cluster_id: cluster_id.to_owned() })
+    }
+
+    pub(in crate::raft::storage) fn database(&self) -> &Arc<Database> {
+        &self.tables.database
     }
 
     /// Size of all pairs with their overhead, but without the free space in their pages.
@@ -39,14 +44,7 @@ impl SnapshotView {
 
     /// SHA-256 over all pairs in key order, each as u32 key length, key, u32 value length, value (big-endian).
     pub fn hash(&self) -> io::Result<[u8; 32]> {
-        let (mut digest, mut raw) = (Hasher::new(Algorithm::Sha256), Vec::new());
-        for pair in self.tables.iter()? {
-            let (key, value) = pair.map_err(io_error)?;
-            raw.clear();
-            push_pair(&mut raw, key.value(), value.value())?;
-            digest.update(&raw);
-        }
-        Ok(digest.finish().raw().try_into().expect("SHA-256 has 32 bytes"))
+        hash_pairs(&self.tables)
     }
 
     /// Messages for a peer: header, frames, footer. `vote` is the sender's vote. Each step reads from disk and compresses.
@@ -71,7 +69,7 @@ impl SnapshotView {
 
     /// The cluster's record in this state.
     pub(in crate::raft) fn cluster(&self) -> io::Result<meta::Cluster> {
-        let cluster = records::get(&self.tables, &key(Table::Cluster, &[])).map_err(io::Error::other)?;
+        let cluster = records::get(&*self.tables, &key(Table::Cluster, &[])).map_err(io::Error::other)?;
         Ok(cluster.unwrap_or_default())
     }
 }

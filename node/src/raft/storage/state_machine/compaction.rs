@@ -5,13 +5,15 @@ mod tests;
 
 use super::{StateHandle, StateMachine};
 use crate::raft::{storage::log::LogStore, types::TypeConfig};
-use openraft::{RaftMetrics, async_runtime::watch::WatchReceiver as _};
+use openraft::{RaftMetrics, async_runtime::watch::WatchReceiver as _, metrics::WaitError};
 use std::time::Duration;
 
 /// Number of entries that a new node applies about as fast as it installs a small snapshot.
 const REPLAYED_MAX: u64 = 1_000;
 /// Longest wait for the purge before a join.
 const PURGE_MAX: Duration = Duration::from_secs(1);
+/// Time after which openraft is asked again for a snapshot.
+const TRIGGER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After each checkpoint, reports it to openraft as a snapshot and purges the log up to it, except for the entries to keep. Ends
 /// when openraft or the state machine has stopped. Cancel safe: a later checkpoint makes up for a missed purge.
@@ -52,9 +54,17 @@ pub(in crate::raft) async fn prepare_join(raft: &openraft::Raft<TypeConfig, Stat
 
 /// Lets openraft purge the log up to `target`, which the durable state must contain. `None` if openraft has stopped.
 async fn purge(raft: &openraft::Raft<TypeConfig, StateMachine>, target: u64) -> Option<()> {
-    raft.trigger().snapshot().await.ok()?;
     let included =
         |metrics: &RaftMetrics<TypeConfig>| metrics.snapshot.is_some_and(|snapshot| snapshot.index >= target);
-    raft.wait(None).metrics(included, "the durable state as a snapshot").await.ok()?;
+
+    // openraft ignores the trigger while it builds a snapshot, which may be that of an earlier checkpoint.
+    loop {
+        raft.trigger().snapshot().await.ok()?;
+        match raft.wait(Some(TRIGGER_INTERVAL)).metrics(included, "the durable state as a snapshot").await {
+            Ok(_) => break,
+            Err(WaitError::Timeout(..)) => {}
+            Err(WaitError::ShuttingDown) => return None,
+        }
+    }
     raft.trigger().purge_log(target).await.ok()
 }

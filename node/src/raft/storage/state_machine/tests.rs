@@ -1,3 +1,7 @@
+mod checkpoints;
+mod faults;
+mod overlays;
+
 use super::*;
 use crate::{
     metadata::state::TablesMut as _,
@@ -100,7 +104,7 @@ fn crash(from: &Path) -> TempDir {
 /// Creates a state with `pairs` pairs and a membership, as of entry `index`.
 async fn state_with(dir: &Path, index: u64, pairs: u32) {
     let database = files::open(&dir.join("state"), "cluster", 1 << 20).unwrap();
-    let txn = database.begin_write(false).unwrap();
+    let txn = database.begin_write().unwrap();
     let mut tables = WriteTables::new(&txn).unwrap();
     for number in 0..pairs {
         let value = vec![u8::try_from(number % 7).unwrap(); 100 + (number as usize * 37) % 3000];
@@ -211,6 +215,12 @@ async fn a_snapshot_is_always_durable() {
     let (mut machine, handle) = open(dir.path());
     assert!(machine.get_current_snapshot().await.unwrap().is_none());
     apply(&mut machine, [members(0), tick(1)]).await.unwrap();
+    assert!(machine.get_current_snapshot().await.unwrap().is_none());
+
+    handle.checkpoint().await.unwrap();
+    apply(&mut machine, [tick(2)]).await.unwrap();
+    let mut builder = machine.try_create_snapshot_builder(false).await.unwrap();
+    assert_eq!(builder.build_snapshot().await.unwrap().meta.last_log_id, Some(log_id(1)));
     let current = machine.get_current_snapshot().await.unwrap().unwrap();
     assert_eq!(current.meta.last_log_id, Some(log_id(1)));
     assert_eq!(*handle.durable().borrow(), Some(log_id(1)));
@@ -222,10 +232,14 @@ async fn a_snapshot_is_always_durable() {
 #[tokio::test]
 async fn many_changes_force_a_checkpoint() {
     let dir = TempDir::new().unwrap();
-    let options = Options { checkpoint_bytes: 0, ..Options::new(dir.path(), "cluster") };
+    let options = Options {
+        checkpoint_bytes: 0,
+        checkpoint_every: Duration::from_secs(3600),
+        ..Options::new(dir.path(), "cluster")
+    };
     let (mut machine, handle) = StateMachine::open(options).unwrap();
     apply(&mut machine, [tick(0)]).await.unwrap();
-    assert_eq!(*handle.durable().borrow(), Some(log_id(0)));
+    handle.durable().wait_for(|durable| *durable == Some(log_id(0))).await.unwrap();
 }
 
 #[tokio::test]
@@ -254,44 +268,6 @@ fn pushes(index: u64, names: impl IntoIterator<Item = String>) -> Entry {
         commands::command::Kind::PutManifest(put)
     };
     entry(index, names.into_iter().map(put))
-}
-
-#[tokio::test]
-async fn a_checkpoint_follows_each_writeback() {
-    let dir = TempDir::new().unwrap();
-    let options = Options::new(dir.path().join("state"), "cluster");
-    let (mut machine, handle) =
-        StateMachine::open(Options { checkpoint_every: Duration::from_millis(5), ..options }).unwrap();
-
-    for index in 0..2 {
-        apply(&mut machine, [pushes(index, (0..1_000).map(|number| format!("r{index}-{number}")))]).await.unwrap();
-        handle.durable().wait_for(|durable| *durable == Some(log_id(index))).await.unwrap();
-    }
-
-    let crashed = crash(dir.path());
-    assert_eq!(open(crashed.path()).1.view().unwrap().cluster().unwrap().repositories, 2_000);
-}
-
-#[tokio::test(start_paused = true)]
-async fn only_a_large_checkpoint_has_a_writeback_and_fails_with_it() {
-    let dir = TempDir::new().unwrap();
-    let options =
-        Options { threads: crate::raft::threads::Threads::Caller, ..Options::new(dir.path().join("state"), "cluster") };
-    let two_checkpoints = options.checkpoint_every * 2;
-    let (mut machine, handle) = StateMachine::open(options).unwrap();
-
-    // The database keeps its open file. Only a writeback opens the path again, and /dev/null cannot be synced.
-    let path = handle.shared.database().path.clone();
-    std::fs::remove_file(&path).unwrap();
-    std::os::unix::fs::symlink("/dev/null", &path).unwrap();
-
-    apply(&mut machine, [tick(0)]).await.unwrap();
-    handle.durable().wait_for(|durable| *durable == Some(log_id(0))).await.unwrap();
-
-    apply(&mut machine, [pushes(1, (0..1_000).map(|number| format!("r{number}")))]).await.unwrap();
-    tokio::time::sleep(two_checkpoints).await;
-    assert_eq!(*handle.durable().borrow(), Some(log_id(0)));
-    assert!(apply(&mut machine, [tick(2)]).await.is_err());
 }
 
 #[tokio::test]
@@ -492,21 +468,18 @@ async fn a_rewrite_keeps_the_changes_beside_it_and_survives_a_crash_at_each_step
         handle.checkpoint().await.unwrap();
         let image = crash(dir.path());
         let (machine, after) = open(image.path());
-        assert_eq!(
-            (after.hash().await.unwrap(), after.position().unwrap()),
-            (handle.hash().await.unwrap(), handle.position().unwrap())
-        );
+        assert_eq!((after.hash().await.unwrap(), after.position()), (handle.hash().await.unwrap(), handle.position()));
         assert_eq!(fs::read_dir(image.path().join("state")).unwrap().count(), 2);
         close(machine, after).await;
     };
-    let view = handle.ask(Task::BeginRewrite).await.unwrap();
+    let view = handle.request(Request::BeginRewrite).await.unwrap();
     apply(&mut machine, [tick(6)]).await.unwrap();
     let copy = view.copy(&handle.shared.options, &handle.shared.staging).map(Box::new);
     survives().await;
     apply(&mut machine, [members(7), tick(8)]).await.unwrap();
-    let before = (handle.hash().await.unwrap(), handle.position().unwrap());
-    handle.ask(|answer| Task::FinishRewrite(copy, answer)).await.unwrap();
-    assert_eq!((handle.hash().await.unwrap(), handle.position().unwrap()), before);
+    let before = (handle.hash().await.unwrap(), handle.position());
+    handle.request(|answer| Request::FinishRewrite(copy, answer)).await.unwrap();
+    assert_eq!((handle.hash().await.unwrap(), handle.position()), before);
     assert!(handle.shared.database().path.ends_with("state.1-1-8.redb"));
     survives().await;
     drop(view);
@@ -531,7 +504,7 @@ async fn a_disk_that_fills_up_beside_a_new_state_file_leaves_the_old_one_in_use(
         crate::raft::storage::dir::if_exists(fs::remove_file(&next)).unwrap();
         std::os::unix::fs::symlink("/dev/full", next).unwrap();
     };
-    let view = handle.ask(Task::BeginRewrite).await.unwrap();
+    let view = handle.request(Request::BeginRewrite).await.unwrap();
     let copy = || view.copy(&handle.shared.options, &handle.shared.staging).map(Box::new);
 
     // A received snapshot takes the same steps. It must fail before openraft installs it.
@@ -541,7 +514,7 @@ async fn a_disk_that_fills_up_beside_a_new_state_file_leaves_the_old_one_in_use(
     let complete = copy().unwrap();
     apply(&mut machine, [tick(6)]).await.unwrap();
     fill_disk();
-    let error = handle.ask(|answer| Task::FinishRewrite(Ok(complete), answer)).await.unwrap_err();
+    let error = handle.request(|answer| Request::FinishRewrite(Ok(complete), answer)).await.unwrap_err();
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     apply(&mut machine, [tick(7)]).await.unwrap();
     assert_eq!(state_files(dir.path()), ["CURRENT", "state.0-0-0.redb"]);

@@ -9,6 +9,7 @@ mod alerts;
 mod audit;
 mod auth_docs;
 mod backup;
+mod checkpoints;
 mod churn;
 mod ci;
 mod client_matrix;

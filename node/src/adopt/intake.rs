@@ -9,7 +9,7 @@ use crate::{
     metadata::View,
     registry::{Registry, new_id, put_command},
     stores::marker::ensure_ours,
-    workers::{Report, Worker},
+    workers::{Report, Worker, gc::backlog_cleared},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;
@@ -184,6 +184,8 @@ impl Target for Adopter {
     }
 
     async fn take(&self, items: &[Item]) -> Result<HashMap<usize, Refusal>> {
+        backlog_cleared(&**self.registry.metadata()).await;
+
         let (mut encoded, mut session_id) = (self.encode(items)?, Bytes::new());
         let segments: Vec<_> =
             encoded.iter_mut().flat_map(|item| &mut item.blobs).flat_map(|blob| &mut blob.segment).collect();

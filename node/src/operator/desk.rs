@@ -6,6 +6,7 @@ use crate::{
     blobstore::Key,
     metadata::{self, MetadataStore, RequestInfo, Terms, View},
     registry::{self, Registry},
+    workers::gc::backlog_cleared,
 };
 use anyhow::{Context, bail};
 use flotilla_proto::{
@@ -19,7 +20,7 @@ use flotilla_proto::{
     wire::metadata as wire,
 };
 use std::{sync::Arc, time::Duration};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout, timeout_at};
 use tracing::info;
 use wire::GcMode;
 
@@ -27,6 +28,8 @@ use wire::GcMode;
 const COUNTED_MAX: usize = 10_000;
 /// Longest time for which one request releases objects.
 const RELEASE_MAX: Duration = Duration::from_secs(20);
+/// Longest wait of `gc run` for a member that is behind with its checkpoints. After that, it reports that more remains.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Maximum number of rounds in a dry run, of 1,000 items each.
 const ROUNDS: usize = 10;
 /// Approximate maximum number of digests in one answer.
@@ -157,6 +160,11 @@ impl Desk {
         }
         let mut all = Collected::default();
         while all.blobs.len() + all.manifests.len() < LISTED_MAX {
+            if timeout(BACKLOG_WAIT_MAX, backlog_cleared(&*self.metadata)).await.is_err() {
+                all.more = true;
+                break;
+            }
+
             let round = self.collect_round(collect.delete_untagged).await?;
             all.more = round.more;
             let done = round.links == 0 && round.manifests.is_empty();
@@ -228,13 +236,17 @@ impl Desk {
     }
 
     /// Moves the objects of due segment lists to the queue `deleting`, until no list is due or `RELEASE_MAX` is over. Returns the
-    /// number of these lists, their bytes, and true if many more lists are still due.
+    /// number of these lists, their bytes, and true if more lists are still due.
     async fn start_deletes(&self) -> anyhow::Result<(u64, u64, bool)> {
         let (before, bytes_before, _) = self.metadata.view()?.due_lists()?;
         let until = Instant::now() + RELEASE_MAX;
-        while Instant::now() < until && self.change(wire::StartDelete { limit: START_DELETE_MAX }).await?.count > 0 {}
+        let mut is_done = false;
+        while !is_done && Instant::now() < until && timeout_at(until, backlog_cleared(&*self.metadata)).await.is_ok() {
+            is_done = self.change(wire::StartDelete { limit: START_DELETE_MAX }).await?.count == 0;
+        }
+
         let (after, bytes_after, more) = self.metadata.view()?.due_lists()?;
-        Ok((before.saturating_sub(after), bytes_before.saturating_sub(bytes_after), more))
+        Ok((before.saturating_sub(after), bytes_before.saturating_sub(bytes_after), more || !is_done))
     }
 
     /// Sets the mode of collection. Mode `on` also releases what the breaker held back.

@@ -58,6 +58,10 @@ impl Worker for Eviction {
     const NAME: &'static str = "proxy_eviction";
 
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
+        if self.metadata.is_backlogged() {
+            return Ok(Report::default());
+        }
+
         let Some(due) = self.due()? else { return Ok(Report::default()) };
         let done = self.metadata.change(due).await?.count;
         Ok(Report { done, more: done > 0 })

@@ -217,10 +217,11 @@ impl<'a> RuleRun<'a> {
 
     fn begin_attempts(&mut self) {
         let stops_deletes = self.stopped_deletes > 0;
+        let pauses_imports = !self.link.rule.is_push && self.metadata.is_backlogged();
         while let Some(course) = self.course.clone() {
             let comparisons = self.running.keys().filter(|job| job.is_comparison()).count();
             let may_compare = comparisons < COMPARISONS && self.queue.len() < TASKS_MAX * 3 / 4;
-            let may_copy = self.running.len() - comparisons < COPIES;
+            let may_copy = self.running.len() - comparisons < COPIES && !pauses_imports;
             let is_busy = |job: &Job| {
                 self.running.iter().any(|(other, began)| {
                     !other.is_comparison() && other.repository() == job.repository() && began.elapsed() < HEAD_START

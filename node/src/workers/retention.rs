@@ -11,11 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{
-    Report, Worker,
-    gc::{Pace, step_size},
-    pulls::LastPulls,
-};
+use super::{Report, Worker, gc::Pace, pulls::LastPulls};
 use crate::{
     keeping::{Fate, room_for_events},
     metadata::{self, View},
@@ -169,9 +165,12 @@ impl Retention {
         }
         let due: Vec<_> = due.into_iter().rev().collect();
         let (mut rest, mut removed) = (due.as_slice(), 0);
-        while !rest.is_empty() && began.elapsed() < PASS && self.pace.wait(stop).await {
+        while !rest.is_empty()
+            && began.elapsed() < PASS
+            && let Some(limit) = self.pace.next_step(&**metadata, STEP, stop).await
+        {
             let step_began = Instant::now();
-            let room = room_for_events(&metadata.view()?.cluster()?).min(step_size(&**metadata, STEP).into());
+            let room = room_for_events(&metadata.view()?.cluster()?).min(limit.into());
             let is_untagged = rest[0].is_untagged();
             let step = rest.iter().take(usize::try_from(room)?).take_while(|fate| fate.is_untagged() == is_untagged);
             let sent = step.count();

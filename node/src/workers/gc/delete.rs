@@ -1,7 +1,7 @@
 //! Deletes the objects that the state has queued for deletion. The keys are divided among the nodes by their hash; the leader
 //! also deletes keys that other nodes leave behind. A key is only reported as deleted after the store has confirmed it.
 
-use super::{STEP, STEP_LIMIT, Setup, keeps_everything, pace::Pace, share::Share, step_size};
+use super::{STEP, STEP_LIMIT, Setup, keeps_everything, pace::Pace, share::Share};
 use crate::{
     blobstore::Key,
     metadata::View,
@@ -163,16 +163,18 @@ impl Worker for Delete {
     }
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
-        let Some(share) = (self.setup.share)() else { return Ok(Report::default()) };
-        if !self.setup.metadata.is_agreed() || !self.pace.wait(stop).await {
+        let Some(step) = self.pace.next_step(&*self.setup.metadata, STEP_LIMIT, stop).await else {
+            return Ok(Report { done: 0, more: true });
+        };
+        let Some(share) = (self.setup.share)().filter(|_| self.setup.metadata.is_agreed()) else {
             return Ok(Report::default());
-        }
+        };
         let view = self.setup.metadata.view()?;
         if keeps_everything(&view)? {
             return Ok(Report::default());
         }
         let began = Instant::now();
-        let step = step_size(&*self.setup.metadata, STEP_LIMIT) as usize;
+        let step = step as usize;
         // A bucket takes all keys in one request. In a directory, many deletes at once hold up the syncs of pushes.
         let is_directory = self.setup.blobs.links();
         let (keys, more) = self.look(&view, share, began, if is_directory { step } else { STEP })?;

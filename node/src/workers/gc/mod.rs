@@ -29,7 +29,7 @@ mod tests;
 pub mod verify;
 
 pub use metrics::Metrics;
-pub(crate) use pace::{Pace, step_size};
+pub(crate) use pace::{Pace, backlog_cleared};
 pub use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;

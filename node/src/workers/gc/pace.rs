@@ -1,6 +1,8 @@
+//! Paces background work: by a rate, by the activity of clients, and by the disk of the slowest member.
+
 use crate::metadata::MetadataStore;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Longest wait. No sensible rate needs a longer one.
@@ -9,10 +11,16 @@ const WAIT_MAX: Duration = Duration::from_secs(86_400);
 /// Number of items in a change while clients are active. It is applied within a few milliseconds.
 const SMALL_STEP: u32 = 50;
 
-/// Number of items for the next change of background work. The `largest` step needs the fewest log entries, but every push and
-/// pull waits while it is applied.
-pub(crate) fn step_size(metadata: &dyn MetadataStore, largest: u32) -> u32 {
-    if metadata.has_active_clients() { largest.min(SMALL_STEP) } else { largest }
+/// Interval at which paused work checks the backlog. Other members report theirs only twice a second.
+const BACKLOG_POLL: Duration = Duration::from_millis(100);
+/// Longest wait for the backlog within one step. After that, a worker must check again if it still leads, and what is due.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Waits until no live member is behind with its checkpoints.
+pub(crate) async fn backlog_cleared(metadata: &dyn MetadataStore) {
+    while metadata.is_backlogged() {
+        sleep(BACKLOG_POLL).await;
+    }
 }
 
 /// Limits work to a rate, whatever the size of its steps.
@@ -26,9 +34,24 @@ impl Pace {
         Self { per_second: u64::try_from(per_second).unwrap_or(u64::MAX).max(1), next: Instant::now() }
     }
 
-    /// Waits until the rate allows the next step; false if `stop` was cancelled first.
+    /// For work that changes no metadata: waits until the rate allows the next step; false if `stop` was cancelled first.
     pub(crate) async fn wait(&self, stop: &CancellationToken) -> bool {
         stop.run_until_cancelled(sleep_until(self.next)).await.is_some()
+    }
+
+    /// Waits until the next change of the metadata may be proposed, and returns its number of items. `None` if `stop` was cancelled,
+    /// or a member is still behind with its checkpoints: the caller should then start over.
+    pub(crate) async fn next_step(
+        &self,
+        metadata: &dyn MetadataStore,
+        largest: u32,
+        stop: &CancellationToken,
+    ) -> Option<u32> {
+        stop.run_until_cancelled(sleep_until(self.next)).await?;
+        stop.run_until_cancelled(timeout(BACKLOG_WAIT_MAX, backlog_cleared(metadata))).await?.ok()?;
+
+        // The largest step needs the fewest log entries, but every push and pull waits while it is applied.
+        Some(if metadata.has_active_clients() { largest.min(SMALL_STEP) } else { largest })
     }
 
     /// Counts `items` that were just processed.

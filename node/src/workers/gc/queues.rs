@@ -1,6 +1,6 @@
 //! Workers that process the queues of the state, one bounded change at a time.
 
-use super::{STEP_LIMIT, Setup, collects, pace::Pace, step_size};
+use super::{STEP_LIMIT, Setup, collects, pace::Pace};
 use crate::{
     metadata::View,
     workers::{Report, Worker},
@@ -44,11 +44,9 @@ impl<Q: Queue> Worker for Shorten<Q> {
     const NAME: &'static str = Q::NAME;
 
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
-        if !self.pace.wait(stop).await {
-            return Ok(Report::default());
-        }
-
-        let limit = step_size(&*self.setup.metadata, Q::LIMIT_MAX);
+        let Some(limit) = self.pace.next_step(&*self.setup.metadata, Q::LIMIT_MAX, stop).await else {
+            return Ok(Report { done: 0, more: true });
+        };
         if !Q::is_due(&self.setup.metadata.view()?, limit)? {
             return Ok(Report::default());
         }

@@ -102,6 +102,27 @@ async fn beside_clients_the_changes_are_small_and_the_requests_stay_large() {
     assert_eq!(world.spent(), (4, 1, 0));
 }
 
+#[tokio::test(start_paused = true)]
+async fn each_stage_pauses_while_a_member_is_behind_with_its_checkpoints() {
+    async fn pauses(log: &world::Log, worker: &mut impl Worker) {
+        log.is_backlogged.store(true, Relaxed);
+        let report = worker.pass(&CancellationToken::new()).await.unwrap();
+        assert_eq!(report, crate::workers::Report { done: 0, more: true });
+
+        log.is_backlogged.store(false, Relaxed);
+        assert_eq!(passes(worker).await, 1);
+    }
+
+    let mut world = World::new().await;
+    world.push("dead").await;
+    world.advance(26 * HOUR);
+    pauses(&world.log, &mut world.workers.collect).await;
+    world.advance(26 * HOUR);
+    pauses(&world.log, &mut world.workers.start).await;
+    pauses(&world.log, &mut world.workers.delete).await;
+    assert!(world.keys().is_empty());
+}
+
 #[tokio::test]
 async fn keys_that_arrive_during_a_long_round_are_deleted_without_a_pause() {
     let mut world = World::new().await;

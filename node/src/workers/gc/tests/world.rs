@@ -36,6 +36,7 @@ pub(super) struct Log {
     /// True while no majority confirms the history of this node.
     pub(super) is_doubted: AtomicBool,
     pub(super) has_clients: AtomicBool,
+    pub(super) is_backlogged: AtomicBool,
 }
 
 #[async_trait]
@@ -63,6 +64,10 @@ impl MetadataStore for Log {
 
     fn has_active_clients(&self) -> bool {
         self.has_clients.load(Relaxed)
+    }
+
+    fn is_backlogged(&self) -> bool {
+        self.is_backlogged.load(Relaxed)
     }
 
     fn is_agreed(&self) -> bool {

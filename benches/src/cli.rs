@@ -1,9 +1,11 @@
 //! The command line of the load generator.
 
 use crate::{
+    benchmark,
     link::Link,
+    mix,
     outcome::Outcome,
-    plot, report,
+    plot, report, results,
     run::{self, Plan},
     scenario::{Kind, Scenario, Shape},
     suite::{self, Case},
@@ -43,6 +45,15 @@ enum Command {
     /// Run one scenario and print one JSON line; fails if any operation failed.
     #[command(after_help = "Example:\n  flotilla-load run --url http://127.0.0.1:5000 --scenario mixed --rate 200")]
     Run(Box<Run>),
+    /// Run a production-like mix of pulls and pushes; write a report with the latency of each kind of operation.
+    #[command(after_help = "Example:\n  flotilla-load mix --url http://127.0.0.1:5000 --rate 50 --out before")]
+    Mix(Box<mix::command::Options>),
+    /// Start three nodes of Flotilla and three of registry:2 on this machine, measure both, and write one report.
+    #[command(after_help = "Example:\n  flotilla-load benchmark --bin target/dist --minio /usr/local/bin/minio")]
+    Benchmark(Box<benchmark::Options>),
+    /// Compare two reports of the commands mix or benchmark; prints markdown.
+    #[command(after_help = "Example:\n  flotilla-load compare before.json after.json")]
+    Compare(Compare),
     /// Compare JSON lines labelled row, side (ours, theirs) and round; prints markdown.
     Report(Report),
     /// Make a server on this machine seem far away: relay its connections with a delay and a rate. Prints the address.
@@ -52,18 +63,18 @@ enum Command {
 
 /// Flags of all commands that make load.
 #[derive(Args)]
-struct Load {
+pub(crate) struct Load {
     /// Timeout of one operation.
     #[arg(long, value_name = "SECONDS", default_value = "120", value_parser = seconds)]
-    timeout: Duration,
+    pub timeout: Duration,
     /// Seed of content and choices; random if absent.
     #[arg(long)]
-    seed: Option<u64>,
+    pub seed: Option<u64>,
     /// Threads of the load generator.
     #[arg(long, default_value_t = 1, value_parser = up_to(1_024))]
     threads: usize,
     #[command(flatten)]
-    target: Target,
+    pub target: Target,
 }
 
 #[derive(Args)]
@@ -141,7 +152,15 @@ struct Report {
     check: bool,
 }
 
-fn up_to(max: u64) -> RangedU64ValueParser<usize> {
+#[derive(Args)]
+struct Compare {
+    /// JSON file of the baseline.
+    old: PathBuf,
+    /// JSON file to compare with it.
+    new: PathBuf,
+}
+
+pub(crate) fn up_to(max: u64) -> RangedU64ValueParser<usize> {
     RangedU64ValueParser::new().range(1..=max)
 }
 
@@ -149,6 +168,11 @@ pub(crate) fn seconds(text: &str) -> Result<Duration> {
     let seconds = text.parse().ok().or_else(|| Some(parse_duration(text)?.as_secs_f64()));
     let seconds = seconds.filter(|seconds| (0.0..=SECONDS_MAX).contains(seconds));
     seconds.map(Duration::from_secs_f64).context("expected a number of seconds or a duration, such as 0.5, 30 or 5m")
+}
+
+pub(crate) fn rate(text: &str) -> Result<f64> {
+    let rate = text.parse().ok().filter(|rate| (0.1..=1e6).contains(rate));
+    rate.context("expected a number from 0.1 to 1000000")
 }
 
 fn size(text: &str) -> Result<usize> {
@@ -171,6 +195,9 @@ pub fn main(name: &'static str) -> ExitCode {
     let result = match cli.command {
         Command::Suite(args) => args.load.block_on(run_suite(&args)),
         Command::Run(args) => args.load.block_on(run_one(&args)),
+        Command::Mix(options) => options.load.block_on(mix::command::run(&options)),
+        Command::Benchmark(options) => block_on(1, benchmark::run(&options)),
+        Command::Compare(args) => compare(&args),
         Command::Report(args) => judge(&args),
         Command::Link(link) => link.run(),
     };
@@ -185,15 +212,7 @@ pub fn main(name: &'static str) -> ExitCode {
 
 impl Load {
     fn block_on(&self, work: impl Future<Output = Result<()>>) -> Result<()> {
-        // Each operation in flight needs up to three connections.
-        let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-        let raised = rustix::process::Rlimit { current: files.maximum, ..files };
-        let _refused = rustix::process::setrlimit(rustix::process::Resource::Nofile, raised);
-        let mut builder = match self.threads {
-            1 => tokio::runtime::Builder::new_current_thread(),
-            _ => tokio::runtime::Builder::new_multi_thread(),
-        };
-        builder.worker_threads(self.threads).enable_all().build().context("cannot start the runtime")?.block_on(work)
+        block_on(self.threads, work)
     }
 
     fn plan(&self, duration: Duration) -> Plan {
@@ -202,8 +221,20 @@ impl Load {
     }
 }
 
+fn block_on(threads: usize, work: impl Future<Output = Result<()>>) -> Result<()> {
+    // Each operation in flight needs up to three connections.
+    let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
+    let raised = rustix::process::Rlimit { current: files.maximum, ..files };
+    let _refused = rustix::process::setrlimit(rustix::process::Resource::Nofile, raised);
+    let mut builder = match threads {
+        1 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    builder.worker_threads(threads).enable_all().build().context("cannot start the runtime")?.block_on(work)
+}
+
 /// Prints a result. A reader that has gone, such as `head`, is no error.
-fn print(text: &str) -> Result<()> {
+pub(crate) fn print(text: &str) -> Result<()> {
     match writeln!(io::stdout(), "{text}") {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error).context("cannot print the result"),
         _ => Ok(()),
@@ -252,6 +283,12 @@ async fn run_one(args: &Run) -> Result<()> {
     ensure!(outcome.errors.is_empty(), "operations failed: {:?}", outcome.errors);
     ensure!(outcome.ops > 0, "no operation was completed");
     Ok(())
+}
+
+fn compare(args: &Compare) -> Result<()> {
+    let old = results::Report::read(&args.old)?;
+    let new = results::Report::read(&args.new)?;
+    print(&results::compare(&old, &new)?)
 }
 
 fn judge(args: &Report) -> Result<()> {

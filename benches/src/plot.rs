@@ -6,7 +6,7 @@ use plotters::prelude::*;
 use std::ops::Range;
 
 /// Colours of Okabe and Ito, which people with weak colour vision can tell apart.
-const COLOURS: [RGBColor; 6] = [
+pub(crate) const COLOURS: [RGBColor; 6] = [
     RGBColor(0, 114, 178),
     RGBColor(230, 159, 0),
     RGBColor(0, 158, 115),
@@ -70,7 +70,7 @@ pub fn svg(all: &[Outcome]) -> Result<String> {
 }
 
 /// The whole powers of ten around the values.
-fn decades(values: impl Iterator<Item = f64>) -> Range<f64> {
+pub(crate) fn decades(values: impl Iterator<Item = f64>) -> Range<f64> {
     let powers = values.filter(|value| *value > 0.0).map(|value| value.log10().floor() as i32);
     let (low, high) = powers.map(|power| (power, power)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))).unwrap_or((0, 0));
     10_f64.powi(low)..10_f64.powi(high + 1)

@@ -192,7 +192,7 @@ async fn phase(
 }
 
 /// Waits until an operation is due. Returns the time from which its latency counts.
-async fn wait_until(due: Instant) -> Instant {
+pub(crate) async fn wait_until(due: Instant) -> Instant {
     if due <= Instant::now() {
         return due;
     }

@@ -15,12 +15,12 @@ use serde_json::json;
 use std::num::NonZeroUsize;
 
 /// Chunk size of the PATCH body: docker copies layers in pieces of this size.
-const PATCH_PIECE: usize = 32 << 10;
+pub(crate) const PATCH_PIECE: usize = 32 << 10;
 /// Layers of one image transferred at once: docker's default for downloads.
 const LAYERS_AT_ONCE: usize = 3;
 /// Length of the ranges of [`Kind::BlobRange`].
 const RANGE_BYTES: usize = 64 << 10;
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
 
@@ -239,18 +239,7 @@ impl Scenario {
     }
 
     async fn pull(&self, blob: &Blob) -> Result<u64, Failure> {
-        let mut reply = self.registry.open_blob(&self.repository, &blob.digest).await?;
-        let mut at = 0;
-        while let Some(bytes) = reply.chunk().await? {
-            if at + bytes.len() > blob.size || !self.pattern.matches(blob, at, &bytes) {
-                return Err(Failure::BytesDiffer { what: blob.digest.to_string() });
-            }
-            at += bytes.len();
-        }
-        if at != blob.size {
-            return Err(Failure::BytesDiffer { what: blob.digest.to_string() });
-        }
-        Ok(at as u64)
+        pull_blob(&self.registry, &self.repository, &self.pattern, blob).await
     }
 
     async fn head_blob(&self, digest: &Digest, expected: bool) -> Result<u64, Failure> {
@@ -314,12 +303,33 @@ impl Scenario {
     }
 }
 
+/// Downloads `blob` and compares it with the pushed bytes. Returns its size.
+pub(crate) async fn pull_blob(
+    registry: &Registry,
+    repository: &RepositoryName,
+    pattern: &Pattern,
+    blob: &Blob,
+) -> Result<u64, Failure> {
+    let mut reply = registry.open_blob(repository, &blob.digest).await?;
+    let mut at = 0;
+    while let Some(bytes) = reply.chunk().await? {
+        if at + bytes.len() > blob.size || !pattern.matches(blob, at, &bytes) {
+            return Err(Failure::BytesDiffer { what: blob.digest.to_string() });
+        }
+        at += bytes.len();
+    }
+    if at != blob.size {
+        return Err(Failure::BytesDiffer { what: blob.digest.to_string() });
+    }
+    Ok(at as u64)
+}
+
 fn choose<'a, T>(of: &'a [T], rng: &mut StdRng) -> &'a T {
     of.choose(rng).expect("prepare stored at least one object")
 }
 
 /// A valid config, because some registries read it.
-fn config(layers: &[Blob], id: &str) -> Blob {
+pub(crate) fn config(layers: &[Blob], id: &str) -> Blob {
     let layers: Vec<String> = layers.iter().map(|layer| layer.digest.to_string()).collect();
     let value = json!({
         "architecture": "amd64", "os": "linux", "config": {"Labels": {"id": id}},
@@ -328,7 +338,7 @@ fn config(layers: &[Blob], id: &str) -> Blob {
     Blob::of(value.to_string().into())
 }
 
-fn manifest(config: &Blob, layers: &[Blob]) -> Bytes {
+pub(crate) fn manifest(config: &Blob, layers: &[Blob]) -> Bytes {
     let descriptor = |media_type, blob: &Blob| json!({"mediaType": media_type, "digest": blob.digest.to_string(), "size": blob.size});
     let layers: Vec<_> = layers.iter().map(|layer| descriptor(LAYER, layer)).collect();
     let value = json!({

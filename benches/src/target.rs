@@ -2,7 +2,7 @@
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use clap::Args;
-use flotilla_client::{Registry, http::Settings, registry::Credentials, text};
+use flotilla_client::{Error, Registry, http::Settings, registry::Credentials, text};
 use flotilla_proto::oci::RepositoryName;
 use std::{
     io::{self, Read as _},
@@ -67,6 +67,18 @@ impl Target {
 
     /// The same for other addresses of the registry.
     pub(crate) async fn connect_to(&self, urls: &[String], limit: Duration) -> Result<Registry> {
+        let client = self.client_factory()?;
+        self.reach_each(urls, limit, &client).await?;
+        Ok(client(urls)?)
+    }
+
+    /// One client for each address, after each of them has answered within `limit`.
+    pub(crate) async fn connect_each(&self, limit: Duration) -> Result<Vec<Registry>> {
+        self.reach_each(&self.urls, limit, &self.client_factory()?).await
+    }
+
+    /// Reads the certificates and the password, and returns a function that creates a client for some addresses.
+    fn client_factory(&self) -> Result<impl Fn(&[String]) -> Result<Registry, Error>> {
         let identity = self.cert.as_deref().zip(self.key.as_deref());
         let settings = Settings {
             authorities: self.ca.as_deref().map(read).transpose()?,
@@ -75,16 +87,26 @@ impl Target {
         };
         let credentials = self.credentials()?;
         let header = self.token.as_ref().map(|token| format!("Bearer {}", token.trim())).or(self.authorization.clone());
-        let client = |urls: &[String]| {
+        Ok(move |urls: &[String]| {
             let registry = Registry::spread_with(urls, credentials.clone(), settings.clone())?;
             let registry = if self.http2 { registry.http2() } else { registry };
             header.as_ref().map_or(Ok(registry.clone()), |header| registry.authorized(header))
-        };
+        })
+    }
+
+    async fn reach_each(
+        &self,
+        urls: &[String],
+        limit: Duration,
+        client: &impl Fn(&[String]) -> Result<Registry, Error>,
+    ) -> Result<Vec<Registry>> {
+        let mut registries = Vec::new();
         for url in urls {
             let registry = client(std::slice::from_ref(url))?;
             self.reach(&registry, limit.min(PING_MAX)).await.with_context(|| format!("cannot use {url}"))?;
+            registries.push(registry);
         }
-        Ok(client(urls)?)
+        Ok(registries)
     }
 
     /// Waits until `registry` answers a request within `limit`.

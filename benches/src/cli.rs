@@ -59,6 +59,9 @@ enum Command {
     /// Make a server on this machine seem far away: relay its connections with a delay and a rate. Prints the address.
     #[command(after_help = "Example:\n  flotilla-load link --to 9000 --port 9001")]
     Link(Link),
+    /// The S3 proxy that the command benchmark starts.
+    #[command(hide = true)]
+    Gateway(benchmark::gateway::Options),
 }
 
 /// Flags of all commands that make load.
@@ -199,6 +202,7 @@ pub fn main(name: &'static str) -> ExitCode {
         Command::Benchmark(options) => block_on(1, benchmark::run(&options)),
         Command::Compare(args) => compare(&args),
         Command::Report(args) => judge(&args),
+        Command::Gateway(options) => block_on(1, benchmark::gateway::run(&options)),
         Command::Link(link) => link.run(),
     };
     match result {

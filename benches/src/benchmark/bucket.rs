@@ -1,22 +1,35 @@
-//! A MinIO bucket behind a slow link.
+//! A distant bucket. Requests pass through the link, which delays them, and through the gateway to MinIO.
 
 use super::{
+    gateway,
     metrics::{self, Scraper},
     server::{Server, free_port, isolated},
 };
+use crate::process;
 use anyhow::Result;
 use serde_json::{Value, json};
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 const NAME: &str = "bench";
+/// The directory of the bucket in which the registries keep their objects.
+pub(super) const ROOT: &str = "registry";
+const HEALTH_PATH: &str = "/minio/health/cluster";
 const ACCESS_KEY: &str = "bench";
 
 pub(super) struct Bucket {
     link: Server,
+    gateway: Option<Server>,
     minio: Server,
     link_port: u16,
+    gateway_port: u16,
     minio_port: u16,
     secret_key: String,
+    directory: PathBuf,
     scraper: Scraper,
 }
 
@@ -38,20 +51,41 @@ impl Bucket {
         command.env("MINIO_SCANNER_SPEED", "slowest");
         let mut minio = Server::start(command, &directory.join("minio.log"))?;
 
+        let gateway_port = free_port()?;
         let link_port = free_port()?;
         let mut command = isolated(std::env::current_exe()?, directory);
         command.args([
             "link",
-            &format!("--to={minio_port}"),
+            &format!("--to={gateway_port}"),
             &format!("--port={link_port}"),
             &format!("--rtt={rtt_ms}"),
         ]);
-        let mut link = Server::start(command, &directory.join("link.log"))?;
+        let link = Server::start(command, &directory.join("link.log"))?;
 
         let scraper = Scraper::new()?;
-        minio.wait_for("MinIO", async || scraper.get(minio_port, "/minio/health/cluster").await).await?;
-        link.wait_for("the link", async || scraper.get(link_port, "/minio/health/cluster").await).await?;
-        Ok(Self { link, minio, link_port, minio_port, secret_key, scraper })
+        minio.wait_for("MinIO", async || scraper.get(minio_port, HEALTH_PATH).await).await?;
+
+        let directory = directory.to_owned();
+        let mut bucket =
+            Self { link, gateway: None, minio, link_port, gateway_port, minio_port, secret_key, directory, scraper };
+        bucket.restart_gateway(None).await?;
+        Ok(bucket)
+    }
+
+    /// From now on, the bucket also seems to have an object for each file below `objects`. No node may be running.
+    pub(super) async fn restart_gateway(&mut self, objects: Option<&Path>) -> Result<()> {
+        // Frees its port.
+        self.gateway = None;
+
+        let mut command = isolated(std::env::current_exe()?, &self.directory);
+        command.args(["gateway", &format!("--to={}", self.minio_port), &format!("--port={}", self.gateway_port)]);
+        if let Some(objects) = objects {
+            command.arg("--objects").arg(objects);
+        }
+        let gateway = self.gateway.insert(Server::start(command, &self.directory.join("gateway.log"))?);
+
+        let is_reachable = async || self.scraper.get(self.link_port, HEALTH_PATH).await;
+        gateway.wait_for("the bucket", is_reachable).await.map(drop)
     }
 
     /// The section `storage` for both registries. Without redirects, all content passes through the nodes.
@@ -59,7 +93,7 @@ impl Bucket {
         json!({
             "s3": {
                 "bucket": NAME,
-                "rootdirectory": "/registry",
+                "rootdirectory": format!("/{ROOT}"),
                 "region": "us-east-1",
                 "regionendpoint": format!("http://127.0.0.1:{}", self.link_port),
                 "forcepathstyle": true,
@@ -72,14 +106,22 @@ impl Bucket {
         })
     }
 
+    /// CPU time of MinIO, the gateway and the link since their start.
+    pub(super) fn cpu_time(&self) -> Result<Duration> {
+        [&self.minio, &self.link].into_iter().chain(&self.gateway).map(|server| process::cpu_time(server.pid())).sum()
+    }
+
     /// Requests since the start, by S3 action.
     pub(super) async fn requests(&mut self) -> Result<BTreeMap<String, u64>> {
-        self.minio.ensure_running()?;
-        self.link.ensure_running()?;
-        let text = self.scraper.get(self.minio_port, "/minio/metrics/v3/api/requests").await?;
+        for server in [&mut self.minio, &mut self.link].into_iter().chain(&mut self.gateway) {
+            server.ensure_running()?;
+        }
+        let of_minio = self.scraper.get(self.minio_port, "/minio/metrics/v3/api/requests").await?;
+        let of_gateway = self.scraper.get(self.gateway_port, gateway::METRICS_PATH).await?;
 
         let mut requests = BTreeMap::new();
-        for sample in metrics::samples(&text, "minio_api_requests_total") {
+        let samples = metrics::samples(&of_minio, "minio_api_requests_total");
+        for sample in samples.chain(metrics::samples(&of_gateway, gateway::REQUESTS_METRIC)) {
             *requests.entry(sample.label("name").unwrap_or("other").to_owned()).or_default() += sample.value as u64;
         }
         Ok(requests)

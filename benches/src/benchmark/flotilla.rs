@@ -2,9 +2,10 @@
 
 use super::{
     Options,
-    bucket::Bucket,
+    bucket::{self, Bucket},
     cluster::Cluster,
     disk::{DiskModel, Volume},
+    gateway::OBJECT_BYTES,
     metrics::{self, Scraper},
     node::{Certificate, NODES, Node},
     phases::WARMUP,
@@ -18,9 +19,14 @@ use std::{
     process::Command,
     time::Duration,
 };
+use tokio::time::{Instant, sleep};
 
 /// Time for which the garbage must last beyond the warm-up and the phase: the workers wake up, and the last operations end.
 const GARBAGE_MARGIN: Duration = Duration::from_secs(25);
+/// The cluster counts as idle if the bucket gets at most this many requests in this time.
+const IDLE_REQUESTS_MAX: u64 = 10;
+const IDLE_INTERVAL: Duration = Duration::from_secs(3);
+const COMPARISON_MAX: Duration = Duration::from_secs(900);
 const DELETED_METRIC: &str = "flotilla_gc_objects_deleted_total";
 
 pub(super) struct Flotilla {
@@ -49,7 +55,7 @@ impl Flotilla {
     /// Returns when all nodes are voters. Garbage collection is paused.
     pub(super) async fn start(
         options: &Options,
-        bucket: &Bucket,
+        bucket: &mut Bucket,
         certificate: &Certificate,
         directory: &Path,
     ) -> Result<Self> {
@@ -87,25 +93,30 @@ impl Flotilla {
         }
 
         let title = format!("flotilla: seeding {} live and {} dead blobs", cluster.live_blobs, cluster.dead_blobs);
-        progress::step(&title, cluster.seed_first_node()).await?;
+        progress::step(&title, cluster.seed_first_node(bucket)).await?;
         progress::step("flotilla: forming the cluster", cluster.form()).await?;
+        progress::step("flotilla: waiting for the leader to check the bucket", cluster.wait_for_comparison(bucket))
+            .await?;
         Ok(cluster)
     }
 
-    async fn seed_first_node(&mut self) -> Result<()> {
+    async fn seed_first_node(&mut self, bucket: &mut Bucket) -> Result<()> {
         // The first start creates the database that `seed` fills.
         self.start_node(0).await?;
         let node = &mut self.nodes[0];
         node.shut_down();
 
-        // Uploading the objects would take minutes, so `seed` writes them to a directory that no node uses.
-        let scratch = json!({"filesystem": {"rootdirectory": node.directory.join("seeded-objects")}});
+        // `seed` writes the objects as sparse files, from which the gateway takes their keys.
+        let objects = tempfile::tempdir_in(&node.directory)?;
+        let scratch = json!({"filesystem": {"rootdirectory": objects.path().join(bucket::ROOT)}});
         let storage = std::mem::replace(&mut node.config["storage"], scratch);
         let mut seed = isolated(&self.programs.seed, &node.directory);
-        seed.args(["metadata", "--objects=0", "--config"]).arg(node.write_config()?);
+        seed.args(["metadata", "--config"]).arg(node.write_config()?);
         seed.args([format!("--live={}", self.live_blobs), format!("--dead={}", self.dead_blobs)]);
+        seed.args([format!("--objects={}", self.live_blobs), format!("--size={OBJECT_BYTES}")]);
         run_to_end(seed).await?;
         node.config["storage"] = storage;
+        bucket.restart_gateway(Some(objects.path())).await?;
 
         // The seeded blobs are not in the Raft log. After a recovery, a new node gets a snapshot instead of the log.
         let mut recover = isolated(&self.programs.server, &node.directory);
@@ -128,6 +139,27 @@ impl Flotilla {
             Ok(())
         };
         self.nodes[0].server()?.wait_for("all nodes to become voters", all_vote).await
+    }
+
+    /// A new leader compares its metadata with a listing of the whole bucket. That must not run into the first phase.
+    async fn wait_for_comparison(&self, bucket: &mut Bucket) -> Result<()> {
+        let deadline = Instant::now() + COMPARISON_MAX;
+        let mut requests_before = 0;
+        loop {
+            let requests: u64 = bucket.requests().await?.values().sum();
+            let is_idle = requests_before > 0 && requests - requests_before <= IDLE_REQUESTS_MAX;
+            if is_idle {
+                break;
+            }
+            ensure!(Instant::now() < deadline, "the nodes keep sending requests to the bucket without any load");
+
+            requests_before = requests;
+            sleep(IDLE_INTERVAL).await;
+        }
+
+        let suspects = self.metric(&self.members[0], "flotilla_gc_suspects_marked_total").await?;
+        ensure!(suspects == 0.0, "the leader has not found the objects of {suspects} seeded blobs");
+        Ok(())
     }
 
     async fn start_node(&mut self, index: usize) -> Result<()> {
@@ -168,7 +200,7 @@ fn gc_config(rate: u32) -> Value {
         "unsafedelays": true,
         "deletedelay": "1s",
         "breaker": "off",
-        // The seeded blobs have no objects, which the scrub and the rehash would report.
+        // The seeded objects have no content, which the scrub and the rehash would report.
         "scrub": 1,
         "rehash": "off",
         "recount": "off",
@@ -185,8 +217,8 @@ impl Cluster for Flotilla {
     fn notes(&self) -> Vec<String> {
         vec![
             format!(
-                "Its metadata database starts with {} live blobs and {} unreferenced ones. Their objects are not in the \
-                 bucket, so garbage collection sends real delete requests for keys that do not exist.",
+                "Its metadata database starts with {} live blobs and {} unreferenced ones. Their objects are \
+                 emulated: a proxy in front of MinIO answers the requests that list and delete them.",
                 self.live_blobs, self.dead_blobs
             ),
             "Its disks are a model that delays fsyncs. Reads and writes that are never synced, such as those of the blob \

@@ -1,15 +1,20 @@
 //! Measures what the nodes, the bucket and the machine consume during a phase.
 
 use super::{bucket::Bucket, cluster::Cluster, node::ProcessUsage};
-use crate::results::{DiskUsage, Resources};
+use crate::{
+    process,
+    results::{DiskUsage, Resources},
+};
 use anyhow::{Context as _, Result};
-use std::{collections::BTreeMap, fs};
+use std::{collections::BTreeMap, fs, time::Duration};
 
 /// The counters at one moment.
 pub(super) struct Reading {
     nodes: ProcessUsage,
     disk: Option<DiskUsage>,
     bucket_requests: BTreeMap<String, u64>,
+    bucket_cpu: Duration,
+    generator_cpu: Duration,
     machine: MachineTicks,
 }
 
@@ -32,7 +37,14 @@ impl Reading {
 
         let stat = fs::read_to_string("/proc/stat").context("cannot read /proc/stat")?;
         let machine = MachineTicks::parse(&stat).context("unexpected format of /proc/stat")?;
-        Ok(Self { nodes, disk: cluster.disk_usage()?, bucket_requests: bucket.requests().await?, machine })
+        Ok(Self {
+            nodes,
+            disk: cluster.disk_usage()?,
+            bucket_requests: bucket.requests().await?,
+            bucket_cpu: bucket.cpu_time()?,
+            generator_cpu: process::cpu_time(std::process::id())?,
+            machine,
+        })
     }
 
     /// The consumption since the previous reading.
@@ -54,6 +66,8 @@ impl Reading {
         Resources {
             cpu_seconds: self.nodes.cpu.saturating_sub(previous.nodes.cpu).as_secs_f64(),
             peak_memory_bytes: self.nodes.peak_memory_bytes,
+            bucket_cpu_seconds: self.bucket_cpu.saturating_sub(previous.bucket_cpu).as_secs_f64(),
+            generator_cpu_seconds: self.generator_cpu.saturating_sub(previous.generator_cpu).as_secs_f64(),
             machine_busy: total_ticks.saturating_sub(idle_ticks) as f64 / total_ticks.max(1) as f64,
             disk,
             bucket_requests,

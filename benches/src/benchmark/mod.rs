@@ -5,7 +5,7 @@
 //! * `options`: the command line.
 //! * `phases`: the measurements. `meter`: resources. `docker`: the real client.
 //! * `cluster`: what the phases need from a registry. `flotilla` and `distribution` implement it, with `node`.
-//! * `bucket`, `disk`: the distant bucket, and the model of a cloud volume.
+//! * `bucket`, `gateway`: the distant bucket. `disk`: the model of a cloud volume.
 //! * `server`, `metrics`: child processes, and their metrics.
 
 mod bucket;
@@ -14,6 +14,7 @@ mod disk;
 mod distribution;
 mod docker;
 mod flotilla;
+pub(crate) mod gateway;
 mod meter;
 mod metrics;
 mod node;
@@ -113,11 +114,11 @@ async fn measure_all(options: &Options, work: &Path, report: &mut Report) -> Res
         let scratch = tempfile::tempdir_in(work)?;
         let directory = scratch.path();
         let bucket = Bucket::start(&options.minio, options.bucket_rtt, directory);
-        let bucket = progress::step(&format!("{}: starting the bucket", result.name), bucket).await?;
+        let mut bucket = progress::step(&format!("{}: starting the bucket", result.name), bucket).await?;
 
         match product {
             Product::Flotilla => {
-                let cluster = Flotilla::start(options, &bucket, &certificate, directory).await?;
+                let cluster = Flotilla::start(options, &mut bucket, &certificate, directory).await?;
                 Runner { options, cluster, bucket, directory }.run(result).await?;
             }
             Product::Registry2 => {

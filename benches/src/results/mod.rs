@@ -117,6 +117,9 @@ pub(crate) struct Resources {
     pub cpu_seconds: f64,
     /// Sum of the peaks of the resident sets.
     pub peak_memory_bytes: u64,
+    /// CPU time of MinIO and of the proxies in front of it.
+    pub bucket_cpu_seconds: f64,
+    pub generator_cpu_seconds: f64,
     /// Share of the time in which the machine's cores were busy with any process, from 0 to 1.
     pub machine_busy: f64,
     /// `None` if the nodes keep no data on a disk.

@@ -86,10 +86,11 @@ impl PhaseResult {
     pub(super) fn resource_figures(&self) -> Vec<(&'static str, Option<f64>)> {
         let Some(resources) = &self.resources else { return Vec::new() };
         let per_second = |count: u64| count as f64 / self.seconds;
+        let percent_of_core = |cpu_seconds: f64| 100.0 * cpu_seconds / self.seconds;
         let content_bytes: u64 = self.operations.values().map(|stats| stats.bytes).sum();
 
         vec![
-            ("CPU of the nodes (% of a core)", Some(100.0 * resources.cpu_seconds / self.seconds)),
+            ("CPU of the nodes (% of a core)", Some(percent_of_core(resources.cpu_seconds))),
             ("peak memory of the nodes (MiB)", Some(resources.peak_memory_bytes as f64 / MIB)),
             ("fsyncs per second", resources.disk.map(|disk| per_second(disk.fsyncs))),
             ("synced pages per second", resources.disk.map(|disk| per_second(disk.synced_pages))),
@@ -97,6 +98,8 @@ impl PhaseResult {
             ("bucket requests per second", Some(per_second(resources.bucket_requests.values().sum()))),
             ("blobs deleted per second", resources.blobs_deleted.map(per_second)),
             ("content transferred (MiB per second)", Some(per_second(content_bytes) / MIB)),
+            ("CPU of the bucket (% of a core)", Some(percent_of_core(resources.bucket_cpu_seconds))),
+            ("CPU of the load generator (% of a core)", Some(percent_of_core(resources.generator_cpu_seconds))),
             ("CPU of the whole machine (% busy)", Some(100.0 * resources.machine_busy)),
         ]
     }

@@ -49,6 +49,7 @@ mod lets_encrypt;
 mod lifecycle;
 mod linearizable;
 mod load;
+mod load_mix;
 mod logins;
 mod manual;
 mod membership;

@@ -44,7 +44,7 @@ use openraft::{
 use std::{
     io,
     path::PathBuf,
-    sync::{Arc, OnceLock, atomic::AtomicU64},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
@@ -111,8 +111,6 @@ struct Shared {
     work: Arc<Progress>,
     /// Work of the checkpointer, which does not.
     file_work: Arc<Progress>,
-    /// Bytes of records that checkpoints have removed since the start of the process.
-    removed_bytes: AtomicU64,
     metrics: OnceLock<CheckpointMetrics>,
     /// The error of an entry that cannot be applied, which has ended the writer.
     refusal: OnceLock<String>,
@@ -193,7 +191,6 @@ impl StateMachine {
             staging: Arc::default(),
             work: Arc::default(),
             file_work: Arc::default(),
-            removed_bytes: AtomicU64::new(0),
             metrics: OnceLock::new(),
             refusal: OnceLock::new(),
             failure: OnceLock::new(),

@@ -29,7 +29,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicI64, Ordering},
     },
 };
 
@@ -55,6 +55,8 @@ pub(crate) struct Database {
     /// First damage found by a read.
     damage: OnceLock<String>,
     has_rejected_reads: AtomicBool,
+    /// Change of the total size of all records through checkpoints, since the file was opened or created.
+    pub(super) growth_bytes: AtomicI64,
 }
 
 /// Appends the checksum to a value.
@@ -127,6 +129,7 @@ impl Database {
             doomed: AtomicBool::new(false),
             damage: OnceLock::new(),
             has_rejected_reads: AtomicBool::new(false),
+            growth_bytes: AtomicI64::new(0),
         })
     }
 
@@ -316,8 +319,8 @@ impl<'txn> WriteTables<'txn> {
         self.table.insert(key, sealed).map(drop).map_err(io_error)
     }
 
-    /// Applies an overlay, whose values have their checksums. Returns the bytes by which records were removed or shortened.
-    pub(super) fn apply(&mut self, overlay: &Changes) -> io::Result<u64> {
+    /// Applies an overlay, whose values have their checksums. Returns the change of the total size of all records, in bytes.
+    pub(super) fn apply(&mut self, overlay: &Changes) -> io::Result<i64> {
         let mut removed_bytes: usize = 0;
         for range in overlay.deleted() {
             let remove = |key: &[u8], sealed: &[u8]| {
@@ -327,11 +330,13 @@ impl<'txn> WriteTables<'txn> {
             self.table.retain_in(range, remove).map_err(io_error)?;
         }
 
+        let mut added_bytes: usize = 0;
         for (key, sealed) in overlay.written() {
             let old = self.table.insert(key, sealed).map_err(io_error)?;
-            removed_bytes += old.map_or(0, |old| old.value().len().saturating_sub(sealed.len()));
+            removed_bytes += old.map_or(0, |old| key.len() + old.value().len());
+            added_bytes += key.len() + sealed.len();
         }
-        Ok(removed_bytes as u64)
+        Ok(added_bytes as i64 - removed_bytes as i64)
     }
 }
 

@@ -35,14 +35,20 @@ struct Measurement {
     live_bytes: u64,
 }
 
-impl Measurement {
-    /// True if so much has been removed since, or the file has grown so much, that it may be mostly free at its `present` size.
-    fn is_outdated(&self, present: Size, waste_factor: u64) -> bool {
-        let removed_bytes = present.removed_bytes - self.size.removed_bytes;
-        let has_changed = removed_bytes > 0 || present.file_bytes != self.size.file_bytes;
-        let live_bytes_min = self.live_bytes.saturating_sub(removed_bytes);
-        has_changed && live_bytes_min * waste_factor <= present.file_bytes
-    }
+/// True if the file may be mostly free, judging by the `last` measurement and the changes since, and that has not shown it yet.
+fn needs_measurement(last: Option<&Measurement>, present: &Size, waste_factor: u64) -> bool {
+    let may_be_mostly_free = |known_bytes: u64, growth_bytes: i64| {
+        known_bytes.saturating_add_signed(growth_bytes) * waste_factor <= present.file_bytes
+    };
+
+    // Of a file that was never measured, only the added records are known.
+    let Some(last) = last.filter(|last| last.size.path == present.path) else {
+        return may_be_mostly_free(0, present.growth_bytes);
+    };
+
+    let growth_bytes = present.growth_bytes - last.size.growth_bytes;
+    let has_more_free_space = growth_bytes < 0 || present.file_bytes > last.size.file_bytes;
+    has_more_free_space && may_be_mostly_free(last.live_bytes, growth_bytes)
 }
 
 impl Shrink {
@@ -66,9 +72,8 @@ impl Worker for Shrink {
         let Size { file_bytes, room_bytes, .. } = present;
 
         let has_paused = self.measured.elapsed() >= Duration::from_millis((file_bytes >> 20) * PAUSE_MS_PER_MIB);
-        let is_outdated =
-            self.last_measurement.as_ref().is_none_or(|last| last.is_outdated(present, self.waste_factor));
-        if file_bytes >= FILE_BYTES_MIN && has_paused && is_outdated {
+        let is_needed = needs_measurement(self.last_measurement.as_ref(), &present, self.waste_factor);
+        if file_bytes >= FILE_BYTES_MIN && has_paused && is_needed {
             self.measured = Instant::now();
             let live_bytes = stop.run_until_cancelled(state.live_bytes()).await.transpose()?;
             self.last_measurement = live_bytes.map(|live_bytes| Measurement { size: present, live_bytes });
@@ -103,18 +108,28 @@ impl Worker for Shrink {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_file_is_measured_again_only_if_it_may_have_become_mostly_free() {
-        let size = |file_bytes, removed_bytes| Size { file_bytes, room_bytes: 0, removed_bytes };
-        let half_full = Measurement { size: size(100, 7), live_bytes: 50 };
-        for (present, expected) in
-            [(size(100, 7), false), (size(100, 31), false), (size(100, 32), true), (size(200, 7), true)]
-        {
-            assert_eq!(half_full.is_outdated(present, WASTE_FACTOR), expected);
-        }
+    fn size(path: &str, file_bytes: u64, growth_bytes: i64) -> Size {
+        Size { path: path.into(), file_bytes, room_bytes: 0, growth_bytes }
+    }
 
+    #[test]
+    fn a_file_is_only_measured_if_it_may_have_become_mostly_free() {
+        let half_full = Measurement { size: size("a", 100, 7), live_bytes: 50 };
         // Such a file stays if the disk has no room for its copy.
-        let mostly_free = Measurement { size: size(100, 7), live_bytes: 10 };
-        assert!(!mostly_free.is_outdated(size(100, 7), WASTE_FACTOR));
+        let mostly_free = Measurement { size: size("a", 100, 7), live_bytes: 10 };
+
+        for (case, last, present, expected) in [
+            ("after a restart", None, size("a", 100, 0), true),
+            ("filled by this process", None, size("a", 100, 40), false),
+            ("idle", Some(&half_full), size("a", 100, 7), false),
+            ("few removals", Some(&half_full), size("a", 100, -17), false),
+            ("many removals", Some(&half_full), size("a", 100, -18), true),
+            ("doubled by new records", Some(&half_full), size("a", 200, 40), false),
+            ("doubled by a long read", Some(&half_full), size("a", 200, 7), true),
+            ("replaced by a snapshot", Some(&half_full), size("b", 100, 0), true),
+            ("idle and mostly free", Some(&mostly_free), size("a", 100, 7), false),
+        ] {
+            assert_eq!(needs_measurement(last, &present, WASTE_FACTOR), expected, "{case}");
+        }
     }
 }

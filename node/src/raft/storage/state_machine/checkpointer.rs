@@ -152,11 +152,11 @@ impl Checkpointer {
         let _running = self.shared.file_work.begin();
         let began = Instant::now();
         let txn = last.database().begin_write()?;
-        let removed_bytes = WriteTables::new(&txn)?.apply(state.active_overlay())?;
+        let growth_bytes = WriteTables::new(&txn)?.apply(state.active_overlay())?;
         state.position.save(&txn, &last.position)?;
         txn.commit().map_err(io_error)?;
 
-        self.shared.removed_bytes.fetch_add(removed_bytes, Ordering::Relaxed);
+        last.database().growth_bytes.fetch_add(growth_bytes, Ordering::Relaxed);
         if let Some(metrics) = self.shared.metrics.get() {
             metrics.seconds.observe(began.elapsed().as_secs_f64());
             metrics.bytes.observe(state.active_overlay().bytes() as f64);

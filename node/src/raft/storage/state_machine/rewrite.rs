@@ -5,26 +5,31 @@
 
 use super::{Request, StateHandle};
 use crate::raft::storage::disk::ROOMY;
-use std::{fs, io, sync::atomic::Ordering};
+use std::{fs, io, path::PathBuf, sync::atomic::Ordering};
 use tokio_util::sync::CancellationToken;
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(crate) struct Size {
+    /// It changes with each snapshot or rewrite.
+    pub(crate) path: PathBuf,
     pub(crate) file_bytes: u64,
     /// Free disk space that a copy may take.
     pub(crate) room_bytes: u64,
-    /// Bytes of records that were removed since the start of the process.
-    pub(crate) removed_bytes: u64,
+    /// Change of the total size of all records since this file was opened or created.
+    pub(crate) growth_bytes: i64,
 }
 
 impl StateHandle {
     pub(crate) async fn size(&self) -> io::Result<Size> {
         let database = self.shared.database();
-        let removed_bytes = self.shared.removed_bytes.load(Ordering::Relaxed);
         self.read(move || {
             let disk = rustix::fs::statvfs(&database.path)?;
-            let room_bytes = disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(ROOMY);
-            Ok(Size { file_bytes: fs::metadata(&database.path)?.len(), room_bytes, removed_bytes })
+            Ok(Size {
+                path: database.path.clone(),
+                file_bytes: fs::metadata(&database.path)?.len(),
+                room_bytes: disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(ROOMY),
+                growth_bytes: database.growth_bytes.load(Ordering::Relaxed),
+            })
         })
         .await
     }

@@ -85,6 +85,12 @@ async fn a_hanging_checkpoint_delays_no_request_and_the_leader_hands_over_when_i
     assert!(slow.metric("flotilla_raft_overlay_bytes").await < (70 * MIB) as f64);
     site.check_tags(other).await;
 
+    slow.wait_log("the disk is too slow for checkpoints").await;
+    wait_for("the status to name the disk", PATIENCE, || async {
+        other.ask(&["status"]).await.contains("has not responded for over 10 s").then_some(())
+    })
+    .await;
+
     // Garbage collection on the other nodes pauses for it, but only while it is up.
     let flag = hang_flag(slow);
     assert!(other.operate(&["gc", "run"], Duration::from_secs(2)).await.is_err());

@@ -39,6 +39,7 @@ use std::{
         Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
+    time::Duration,
 };
 use tokio::{
     sync::{SetOnce, watch},
@@ -240,7 +241,17 @@ impl Host {
         let applied = self.parts().map_or(0, |parts| parts.replica.state.applied_index());
         let refused =
             self.refused_snapshot.get().filter(|refused| applied < refused.1).map(|refused| refused.0.clone());
-        kinds::NODE.each(refused).chain(self.problems.list()).chain(kinds::HISTORY.each(self.lost_changes())).collect()
+        let own = kinds::NODE.each(refused).chain(kinds::NODE.each(self.hung_disk()));
+        own.chain(self.problems.list()).chain(kinds::HISTORY.each(self.lost_changes())).collect()
+    }
+
+    /// A node without others that serve stays ready in spite of its disk, so its readiness would not show this.
+    fn hung_disk(&self) -> Option<String> {
+        // A disk that is only busy for a moment must raise no alert.
+        const LIMIT: Duration = Duration::from_secs(10);
+
+        let is_hung = self.parts()?.replica.stalled() >= LIMIT;
+        is_hung.then(|| format!("the disk of the data directory has not responded for over {} s", LIMIT.as_secs()))
     }
 
     /// Warning while the folder `damaged` has changes that the cluster lacks.

@@ -129,7 +129,10 @@ impl Replica {
         };
         let raft = Raft::new(me.node_id, Arc::new(config), network, log.clone(), machine).await;
         let raft = raft.map_err(|error| match error {
-            RaftError::Fatal(Fatal::StorageError(error)) => Error::damaged("log and state", error),
+            // openraft replays the log here. A full disk that fails a checkpoint meanwhile has damaged nothing.
+            RaftError::Fatal(Fatal::StorageError(error)) if state.failure().is_none() => {
+                Error::damaged("log and state", error)
+            }
             error => Error::Raft(error.to_string()),
         })?;
         let (started, heard_ms) = (Instant::now(), AtomicU64::new(0));

@@ -1,7 +1,7 @@
 //! Background tasks: the leader advances replicated time, and every node publishes metrics. `compaction` purges the log.
 
 use super::{Replica, compare, propose};
-use crate::metadata::Command;
+use crate::{metadata::Command, telemetry::Throttle};
 use flotilla_proto::{
     metadata::{NODE_ID_BASE, supported_level},
     wire::metadata as meta,
@@ -98,6 +98,7 @@ pub(crate) async fn observe(replica: Arc<Replica>) {
     let mut timer = tokio::time::interval(Duration::from_millis(500));
     timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut server = replica.raft.server_metrics();
+    let backlog_warnings = Throttle::default();
     let (mut known, mut looked) = (None, Instant::now());
     loop {
         // A paused process cannot hear its leader. The pause does not count as time without a leader.
@@ -127,12 +128,30 @@ pub(crate) async fn observe(replica: Arc<Replica>) {
         replica.metrics.applied_index.set(figure(replica.state.applied_index()));
         replica.metrics.lag.set(figure(replica.unapplied()));
         replica.metrics.log_bytes.set(figure(replica.log.disk_bytes()));
-        replica.metrics.overlay_bytes.set(figure(replica.state.overlay_bytes()));
-        replica.metrics.backlogged.set(i64::from(replica.state.is_backlogged()));
+        observe_overlays(&replica, &backlog_warnings);
         tokio::select! {
             _ = timer.tick() => {}
             changed = server.changed() => if changed.is_err() { return },
             () = replica.stopping.cancelled() => return,
         }
+    }
+}
+
+/// Reports the changes that wait for a checkpoint: to operators, and to the monitor that reserves disk space for them.
+fn observe_overlays(replica: &Replica, warnings: &Throttle) {
+    let bytes = replica.state.overlay_bytes();
+    replica.disk.note_overlay_bytes(bytes);
+    replica.metrics.overlay_bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+
+    let is_backlogged = replica.state.is_backlogged();
+    replica.metrics.backlogged.set(i64::from(is_backlogged));
+    if is_backlogged {
+        warnings.warn(|| {
+            format!(
+                "the disk is too slow for checkpoints ({} MiB of changes wait), so garbage collection and other background \
+                 work pause; see docs/scaling.md",
+                bytes >> 20
+            )
+        });
     }
 }

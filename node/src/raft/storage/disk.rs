@@ -107,6 +107,8 @@ pub struct Disk {
     is_log_spent: AtomicBool,
     /// Bytes of new pages for which the state's file has reserved space.
     state_room: AtomicU64,
+    /// Recent size of the changes that the next checkpoints must write.
+    overlay_bytes: AtomicU64,
     /// Bytes that were accepted although the disk was spent.
     overdrawn: AtomicU64,
     /// Free space and size in bytes; 0 if they are unknown.
@@ -127,6 +129,7 @@ impl Disk {
             room: AtomicU8::new(Room::Enough as u8),
             is_log_spent: AtomicBool::new(false),
             state_room: AtomicU64::new(u64::MAX),
+            overlay_bytes: AtomicU64::new(0),
             overdrawn: AtomicU64::new(0),
             free: AtomicU64::new(0),
             size: AtomicU64::new(0),
@@ -154,9 +157,13 @@ impl Disk {
     /// True if there is no space for entries from the leader either. This node then falls behind. `overlay_bytes` are the changes
     /// that the next checkpoints must still write.
     pub fn is_spent(&self, overlay_bytes: u64) -> bool {
-        // Pages are at least half full.
-        let is_state_spent = 2 * overlay_bytes >= self.state_room.load(Ordering::Relaxed);
+        let is_state_spent = page_bytes(overlay_bytes) >= self.state_room.load(Ordering::Relaxed);
         self.is_full() && (self.is_log_spent.load(Ordering::Relaxed) || is_state_spent)
+    }
+
+    /// Lets the next check reserve space for this many bytes of changes, in case the disk fills up before they are written.
+    pub fn note_overlay_bytes(&self, bytes: u64) {
+        self.overlay_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// True if a spent disk can still take an entry of this size in bytes, which then counts as taken.
@@ -195,7 +202,8 @@ impl Disk {
         if let Err(error) = pulse.and_then(|file| file.write_all_at(&clock::wall_ms().to_be_bytes(), 0)) {
             tracing::debug!(%error, "the data directory cannot be written to");
         }
-        match (reserve_log(&self.dir.join("log")), reserve_state(&self.dir.join("state"))) {
+        let overlay_bytes = self.overlay_bytes.load(Ordering::Relaxed);
+        match (reserve_log(&self.dir.join("log")), reserve_state(&self.dir.join("state"), overlay_bytes)) {
             (Ok(log_room), Ok(state_room)) => {
                 self.is_log_spent.store(log_room < SPENT, Ordering::Relaxed);
                 self.state_room.store(state_room, Ordering::Relaxed);
@@ -257,9 +265,14 @@ fn reserve_log(dir: &Path) -> io::Result<u64> {
     Ok(allocated(&file)?.saturating_sub(file.metadata()?.len()))
 }
 
-/// Reserves space for the state file in `dir`. Returns the bytes of new pages that fit.
-fn reserve_state(dir: &Path) -> io::Result<u64> {
-    StateFile::new(File::options().write(true).open(files::current(dir)?)?).reserve_growth()
+/// Reserves space for the state file in `dir`, and for `overlay_bytes` of changes. Returns the bytes of new pages that fit.
+fn reserve_state(dir: &Path, overlay_bytes: u64) -> io::Result<u64> {
+    StateFile::new(File::options().write(true).open(files::current(dir)?)?).reserve_growth(page_bytes(overlay_bytes))
+}
+
+/// The size of the pages for this many bytes of records, if they are half full.
+fn page_bytes(record_bytes: u64) -> u64 {
+    2 * record_bytes
 }
 
 #[cfg(test)]
@@ -299,12 +312,18 @@ mod tests {
         fs::write(dir.path().join("state/CURRENT"), "state.redb").unwrap();
         fs::write(dir.path().join("state/state.redb"), [0; 4096]).unwrap();
         let disk = Disk::watch(dir.path(), Threads::Caller).unwrap();
-        disk.state_room.store(reserve_state(&dir.path().join("state")).unwrap(), Ordering::Relaxed);
+        disk.look();
         assert!(!disk.is_spent(RESERVE));
 
         disk.room.store(Room::Full as u8, Ordering::Relaxed);
         assert!(!disk.is_spent(RESERVE / 8));
         assert!(disk.is_spent(RESERVE / 2));
+
+        // Changes that arrived while the disk had room still fit.
+        disk.note_overlay_bytes(RESERVE / 2);
+        disk.look();
+        disk.room.store(Room::Full as u8, Ordering::Relaxed);
+        assert!(!disk.is_spent(RESERVE / 2));
     }
 
     #[test]

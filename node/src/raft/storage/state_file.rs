@@ -29,13 +29,17 @@ impl StateFile {
         Self { file, length: AtomicU64::new(u64::MAX), free_min: ROOMY }
     }
 
-    /// Reserves disk space for the next doubling, if the disk has plenty of it. Returns the bytes of new pages for which space is
-    /// reserved; 0 if the file cannot double.
-    pub(crate) fn reserve_growth(&self) -> io::Result<u64> {
+    /// Reserves disk space for the next doubling and for `expected_bytes` of new pages, if the disk has plenty of it. Returns the
+    /// bytes of new pages for which space is reserved; 0 if the file cannot double.
+    pub(crate) fn reserve_growth(&self, expected_bytes: u64) -> io::Result<u64> {
         let length = self.file.metadata()?.len();
         self.reserve(2 * length + RESERVE, length + ROOMY)?;
 
         // The file only doubles when it is full, so it never has more than twice the size of its pages.
+        if expected_bytes > length {
+            self.reserve(2 * (length + expected_bytes) + RESERVE, ROOMY)?;
+        }
+
         let half = allocated(&self.file)? / 2;
         Ok(half.checked_sub(length).map_or(0, |beyond_length| beyond_length.max(length)))
     }

@@ -308,6 +308,8 @@ mod tests {
     #[test]
     fn a_full_disk_takes_only_the_changes_for_which_the_state_has_reserved_space() {
         let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("log")).unwrap();
+        fs::write(dir.path().join("log/r-1.wal"), "x").unwrap();
         fs::create_dir(dir.path().join("state")).unwrap();
         fs::write(dir.path().join("state/CURRENT"), "state.redb").unwrap();
         fs::write(dir.path().join("state/state.redb"), [0; 4096]).unwrap();

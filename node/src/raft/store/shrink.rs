@@ -8,7 +8,7 @@ use crate::{
 use anyhow::Context as _;
 use async_trait::async_trait;
 use flotilla_client::words::size;
-use std::{sync::Arc, time::Duration};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -17,38 +17,51 @@ use tracing::info;
 const FILE_BYTES_MIN: u64 = 32 << 20;
 /// A file is mostly free if it is this many times as large as its records. Pages are partly filled, and a file grows by doubling.
 const WASTE_FACTOR: u64 = 4;
+/// The file is measured again once its records have shrunk by its size divided by this number.
+const REMOVED_DIVISOR: u64 = 32;
 /// Shortest time between two measurements, for each MiB of the file. A measurement reads all of it.
 const PAUSE_MS_PER_MIB: u64 = 500;
 
 pub(crate) struct Shrink {
     raft: Arc<RaftStore>,
     measured: Instant,
-    last_measurement: Option<Measurement>,
+    /// `None` before the first pass.
+    removals: Option<Removals>,
     /// Size of the records, while the file waits for its turn.
     live_bytes: Option<u64>,
     /// The factor from which a rewrite is worth it. It is higher after one that has left much free space.
     waste_factor: u64,
 }
 
-struct Measurement {
-    size: Size,
-    live_bytes: u64,
+/// Follows the removals from the file, to tell when it is worth reading all of it.
+struct Removals {
+    path: PathBuf,
+    /// The highest [`Size::growth_bytes`] since the last measurement.
+    peak_bytes: i64,
+    /// True until the first measurement of a large file that an earlier process has left.
+    are_unknown: bool,
 }
 
-/// True if the file may be mostly free, judging by the `last` measurement and the changes since, and that has not shown it yet.
-fn needs_measurement(last: Option<&Measurement>, present: &Size, waste_factor: u64) -> bool {
-    let may_be_mostly_free = |known_bytes: u64, growth_bytes: i64| {
-        known_bytes.saturating_add_signed(growth_bytes) * waste_factor <= present.file_bytes
-    };
+impl Removals {
+    fn at_start(size: &Size) -> Self {
+        Self { are_unknown: size.file_bytes >= FILE_BYTES_MIN, ..Self::none(size) }
+    }
 
-    // Of a file that was never measured, only the added records are known.
-    let Some(last) = last.filter(|last| last.size.path == present.path) else {
-        return may_be_mostly_free(0, present.growth_bytes);
-    };
+    fn none(size: &Size) -> Self {
+        Self { path: size.path.clone(), peak_bytes: size.growth_bytes, are_unknown: false }
+    }
 
-    let growth_bytes = present.growth_bytes - last.size.growth_bytes;
-    let has_more_free_space = growth_bytes < 0 || present.file_bytes > last.size.file_bytes;
-    has_more_free_space && may_be_mostly_free(last.live_bytes, growth_bytes)
+    /// Takes note of the `present` size. Returns true if the records may have shrunk by much.
+    fn are_many(&mut self, present: &Size) -> bool {
+        // A snapshot or a rewrite leaves a compact file.
+        if self.path != present.path {
+            *self = Self::none(present);
+        }
+
+        self.peak_bytes = self.peak_bytes.max(present.growth_bytes);
+        let removed_bytes = self.peak_bytes.abs_diff(present.growth_bytes);
+        self.are_unknown || removed_bytes >= present.file_bytes / REMOVED_DIVISOR
+    }
 }
 
 impl Shrink {
@@ -56,7 +69,7 @@ impl Shrink {
     pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
     pub(crate) fn new(raft: Arc<RaftStore>) -> Self {
-        Self { raft, measured: Instant::now(), last_measurement: None, waste_factor: WASTE_FACTOR, live_bytes: None }
+        Self { raft, measured: Instant::now(), removals: None, waste_factor: WASTE_FACTOR, live_bytes: None }
     }
 }
 
@@ -72,11 +85,11 @@ impl Worker for Shrink {
         let Size { file_bytes, room_bytes, .. } = present;
 
         let has_paused = self.measured.elapsed() >= Duration::from_millis((file_bytes >> 20) * PAUSE_MS_PER_MIB);
-        let is_needed = needs_measurement(self.last_measurement.as_ref(), &present, self.waste_factor);
-        if file_bytes >= FILE_BYTES_MIN && has_paused && is_needed {
+        let may_be_mostly_free = self.removals.get_or_insert_with(|| Removals::at_start(&present)).are_many(&present);
+        if file_bytes >= FILE_BYTES_MIN && has_paused && may_be_mostly_free {
             self.measured = Instant::now();
             let live_bytes = stop.run_until_cancelled(state.live_bytes()).await.transpose()?;
-            self.last_measurement = live_bytes.map(|live_bytes| Measurement { size: present, live_bytes });
+            self.removals = Some(Removals::none(&present));
             self.live_bytes = live_bytes.filter(|live| live * self.waste_factor <= file_bytes);
         }
 
@@ -108,28 +121,29 @@ impl Worker for Shrink {
 mod tests {
     use super::*;
 
-    fn size(path: &str, file_bytes: u64, growth_bytes: i64) -> Size {
-        Size { path: path.into(), file_bytes, room_bytes: 0, growth_bytes }
+    fn size(path: &str, file_mib: u64, growth_mib: i64) -> Size {
+        Size { path: path.into(), file_bytes: file_mib << 20, room_bytes: 0, growth_bytes: growth_mib << 20 }
     }
 
     #[test]
-    fn a_file_is_only_measured_if_it_may_have_become_mostly_free() {
-        let half_full = Measurement { size: size("a", 100, 7), live_bytes: 50 };
-        // Such a file stays if the disk has no room for its copy.
-        let mostly_free = Measurement { size: size("a", 100, 7), live_bytes: 10 };
-
-        for (case, last, present, expected) in [
-            ("after a restart", None, size("a", 100, 0), true),
-            ("filled by this process", None, size("a", 100, 40), false),
-            ("idle", Some(&half_full), size("a", 100, 7), false),
-            ("few removals", Some(&half_full), size("a", 100, -17), false),
-            ("many removals", Some(&half_full), size("a", 100, -18), true),
-            ("doubled by new records", Some(&half_full), size("a", 200, 40), false),
-            ("doubled by a long read", Some(&half_full), size("a", 200, 7), true),
-            ("replaced by a snapshot", Some(&half_full), size("b", 100, 0), true),
-            ("idle and mostly free", Some(&mostly_free), size("a", 100, 7), false),
+    fn a_file_is_only_measured_after_many_removals() {
+        let mut removals = Removals::at_start(&size("a", 1, 0));
+        for (case, present, expected) in [
+            ("filled", size("a", 320, 60), false),
+            ("idle", size("a", 320, 60), false),
+            ("few removals", size("a", 320, 51), false),
+            ("many removals", size("a", 320, 50), true),
+            ("replaced by a snapshot", size("b", 320, 0), false),
+            ("removals from the snapshot", size("b", 320, -10), true),
         ] {
-            assert_eq!(needs_measurement(last, &present, WASTE_FACTOR), expected, "{case}");
+            assert_eq!(removals.are_many(&present), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_large_file_is_measured_once_after_a_start() {
+        let idle = size("a", 320, 0);
+        assert!(Removals::at_start(&idle).are_many(&idle));
+        assert!(!Removals::none(&idle).are_many(&idle));
     }
 }

@@ -8,7 +8,6 @@ use crate::raft::storage::disk::ROOMY;
 use std::{fs, io, path::PathBuf, sync::atomic::Ordering};
 use tokio_util::sync::CancellationToken;
 
-#[derive(Clone)]
 pub(crate) struct Size {
     /// It changes with each snapshot or rewrite.
     pub(crate) path: PathBuf,

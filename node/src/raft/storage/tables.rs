@@ -57,6 +57,8 @@ pub(crate) struct Database {
     has_rejected_reads: AtomicBool,
     /// Change of the total size of all records through checkpoints, since the file was opened or created.
     pub(super) growth_bytes: AtomicI64,
+    /// Size of the file when it was opened; 0 if it was created.
+    pub(super) opened_bytes: u64,
 }
 
 /// Appends the checksum to a value.
@@ -104,6 +106,7 @@ impl Database {
         let file = StateFile::new(File::options().read(true).write(true).open(path)?);
         let builder = redb::Builder::new().set_cache_size(cache_bytes_max).create_with_backend(file);
         let mut database = Self::at(path, builder)?;
+        database.opened_bytes = path.metadata()?.len();
         let clean = database.redb.check_integrity().map_err(io_error)?;
         if !clean {
             tracing::info!(path = %path.display(), "the state file was not closed cleanly: using its last checkpoint");
@@ -130,6 +133,7 @@ impl Database {
             damage: OnceLock::new(),
             has_rejected_reads: AtomicBool::new(false),
             growth_bytes: AtomicI64::new(0),
+            opened_bytes: 0,
         })
     }
 

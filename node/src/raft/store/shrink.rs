@@ -44,7 +44,7 @@ struct Removals {
 
 impl Removals {
     fn at_start(size: &Size) -> Self {
-        Self { are_unknown: size.file_bytes >= FILE_BYTES_MIN, ..Self::none(size) }
+        Self { are_unknown: size.opened_bytes >= FILE_BYTES_MIN, ..Self::none(size) }
     }
 
     fn none(size: &Size) -> Self {
@@ -122,12 +122,13 @@ mod tests {
     use super::*;
 
     fn size(path: &str, file_mib: u64, growth_mib: i64) -> Size {
-        Size { path: path.into(), file_bytes: file_mib << 20, room_bytes: 0, growth_bytes: growth_mib << 20 }
+        let file_bytes = file_mib << 20;
+        Size { path: path.into(), file_bytes, opened_bytes: 0, room_bytes: 0, growth_bytes: growth_mib << 20 }
     }
 
     #[test]
     fn a_file_is_only_measured_after_many_removals() {
-        let mut removals = Removals::at_start(&size("a", 1, 0));
+        let mut removals = Removals::at_start(&size("a", 160, 30));
         for (case, present, expected) in [
             ("filled", size("a", 320, 60), false),
             ("idle", size("a", 320, 60), false),
@@ -142,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_large_file_is_measured_once_after_a_start() {
-        let idle = size("a", 320, 0);
+        let idle = Size { opened_bytes: 320 << 20, ..size("a", 320, 0) };
         assert!(Removals::at_start(&idle).are_many(&idle));
         assert!(!Removals::none(&idle).are_many(&idle));
     }

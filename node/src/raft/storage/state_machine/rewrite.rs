@@ -12,6 +12,8 @@ pub(crate) struct Size {
     /// It changes with each snapshot or rewrite.
     pub(crate) path: PathBuf,
     pub(crate) file_bytes: u64,
+    /// Size of the file when it was opened; 0 if it was created.
+    pub(crate) opened_bytes: u64,
     /// Free disk space that a copy may take.
     pub(crate) room_bytes: u64,
     /// Change of the total size of all records since this file was opened or created.
@@ -26,6 +28,7 @@ impl StateHandle {
             Ok(Size {
                 path: database.path.clone(),
                 file_bytes: fs::metadata(&database.path)?.len(),
+                opened_bytes: database.opened_bytes,
                 room_bytes: disk.f_bavail.saturating_mul(disk.f_frsize).saturating_sub(ROOMY),
                 growth_bytes: database.growth_bytes.load(Ordering::Relaxed),
             })

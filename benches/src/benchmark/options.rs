@@ -20,7 +20,7 @@ pub(crate) struct Options {
     /// Run only these phases, separated by commas.
     #[arg(long, value_enum, value_name = "PHASE", value_delimiter = ',')]
     phases: Vec<Phase>,
-    /// Length of each phase of the mix. It should cover several checkpoints, which are up to 30 s apart.
+    /// Length of each phase of the mix. It should cover several checkpoints of the metadata database.
     #[arg(long, default_value = "90", value_parser = cli::seconds)]
     pub(super) seconds: Duration,
     /// Seed of the schedule and the content. It is fixed, so that two runs get the same load.

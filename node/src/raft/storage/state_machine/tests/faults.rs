@@ -136,7 +136,8 @@ async fn a_fault_at_any_step_of_a_checkpoint_loses_nothing() {
         // An entry that was already on its way meets a file that rejects reads. That is neither damage nor a bad entry.
         let late = Entries::from([(pushes(3, ["late".to_owned()]), None)]);
         let (tasks, queue) = mpsc::channel(1);
-        tokio::spawn(Writer::new(handle.shared.clone()).run(queue));
+        let mut writer = tokio::task::JoinSet::new();
+        writer.spawn(Writer::new(handle.shared.clone()).run(queue));
         assert!(handle.shared.ask(&tasks, |answer| Task::Apply(late, answer)).await.is_err());
         assert_eq!((handle.refusal(), handle.damage()), (None, None));
     }

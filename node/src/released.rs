@@ -89,6 +89,13 @@ pub(crate) mod raft {
     }
 }
 
+pub(crate) mod registry {
+    /// The blob cache.
+    pub mod hot {
+        pub use crate::blobcache::{Hot, Metrics};
+    }
+}
+
 pub(crate) mod workers {
     /// Defines the worker `$name`, which wraps `Replicated<$setting>`. `$new` creates the setting from a `$wanted`.
     macro_rules! settings_worker {

@@ -2206,7 +2206,7 @@ pub struct Session {
     #[prost(uint64, tag = "10")]
     pub commits: u64,
 }
-/// An object, with a checksum of four bytes for each MiB in at most one of the two fields (`node/src/registry/blocks.rs`).
+/// An object, with a checksum of four bytes for each MiB in at most one of the two fields (`node/src/checksums`).
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Segment {
     #[prost(string, tag = "1")]

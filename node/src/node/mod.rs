@@ -30,6 +30,7 @@ use crate::{
     admission::{self, Admission},
     audit::Audit,
     auth::Access,
+    blobcache::{self, Hot},
     blobstore::BlobStore,
     config::{Config, Gc, Limits, Reloadable},
     events::{namespace::Dispatcher, settings::EventSettings},
@@ -39,10 +40,7 @@ use crate::{
     operator,
     proxy::CurrentNames,
     raft::{self, RaftStore, offline::Aside},
-    registry::{
-        Registry, Settings,
-        hot::{self, Hot},
-    },
+    registry::{Registry, Settings},
     replication,
     stores::{
         archive::{self, Archiver},
@@ -122,7 +120,7 @@ async fn run_node(config: Config, file: Option<Reloadable>, lifecycle: Lifecycle
         Arc::new(move || raft.is_leader())
     };
     let outage = Outage::new(&config, raft.clone(), opened.blob_metrics.clone(), opened.monitors.clone());
-    let hot_metrics = hot::Metrics::register(&mut metrics);
+    let hot_metrics = blobcache::Metrics::register(&mut metrics);
     let has_bucket =
         config.storage.driver.is_bucket() || config.second_store.as_ref().is_some_and(|it| it.driver.is_bucket());
     let hot = has_bucket.then(|| Hot::open(config.blob_cache, &config.data_dir, hot_metrics, &lifecycle));

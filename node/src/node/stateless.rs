@@ -5,12 +5,12 @@
 use super::{listen, metrics::ReadinessMetrics, open::open_tls, publish_readiness, stop};
 use crate::{
     admission::{self, Admission},
+    blobcache::{self, Hot},
     config::{self, Config},
     health::Health,
     http::{self, connection::server},
     lifecycle::{Lifecycle, Readiness},
     raft,
-    registry::hot::{self, Hot},
     stateless::StatelessNode,
     telemetry,
 };
@@ -37,7 +37,7 @@ pub(super) async fn run(config: &Config, stateless: &config::Stateless, lifecycl
     if let Err(error) = raft::make_dir(directory) {
         warn!("keeping no copies on the disk: cannot create stateless.directory {}: {error}", directory.display());
     }
-    let hot = Hot::open(config.blob_cache, directory, hot::Metrics::register(&mut metrics), &lifecycle)?;
+    let hot = Hot::open(config.blob_cache, directory, blobcache::Metrics::register(&mut metrics), &lifecycle)?;
     let scheme = if config.http.tls.is_some() { "https" } else { "http" };
     let node = StatelessNode::open(stateless, scheme, hot, &mut metrics).await?;
 

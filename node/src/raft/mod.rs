@@ -7,7 +7,7 @@
 //! # How nodes find damage
 //!
 //! - Checksums cover each record of the log, each value of the state, `identity.json`, and each MiB of an object
-//!   (`registry::blocks`). A node cuts only an incomplete end from its log (`storage::log::tail`).
+//!   (`checksums`). A node cuts only an incomplete end from its log (`storage::log::tail`).
 //! - Running nodes compare hashes of their histories (`storage::history`, `replica::compare`).
 //! - A starting node compares its disk with the other nodes and the archive (`start::admission`).
 //! - Nodes reject entries that their version could not apply (`replica::validate`).

@@ -1,14 +1,11 @@
 //! Reading and unlinking blobs.
 
-use super::{
-    Error, Inner, Registry, Served,
-    blocks::{BLOCK, Check},
-    hot,
-    read::Read,
-};
+use super::{Error, Inner, Registry, Served, read::Read};
 use crate::{
     auth::{Delete, Grant, Pull},
+    blobcache,
     blobstore::{self, ByteStream, Key},
+    checksums::{BLOCK, Check},
     metadata::{self, View},
 };
 use bytes::Bytes;
@@ -213,7 +210,7 @@ struct BlobReader {
     later_ranges: VecDeque<Range<u64>>,
     current: Option<Open>,
     /// Takes the place of `current` while the cache supplies the bytes.
-    cached: Option<hot::Reader>,
+    cached: Option<blobcache::Reader>,
     cache_failed_at: Option<u64>,
     /// Bytes to return next.
     ready: VecDeque<Bytes>,
@@ -273,7 +270,7 @@ impl BlobReader {
         if let Some(hot) = self.registry.hot().cloned() {
             let mut ranges = self.later_ranges.clone();
             ranges.push_front(self.at..self.end);
-            let mut cached = hot::Reader::new(hot, self.registry.blobs.clone(), self.segments.clone(), ranges);
+            let mut cached = blobcache::Reader::new(hot, self.registry.blobs.clone(), self.segments.clone(), ranges);
             if cached.wait().await? {
                 self.cached = Some(cached);
                 return Ok(());

@@ -1,8 +1,9 @@
 //! Checks stored objects when a client's request gives reason to: a pull has failed, or a push would rely on them.
 
-use super::{Error, Inner, blobs::key, blocks::Check};
+use super::{Error, Inner, blobs::key};
 use crate::{
     blobstore::{self, BlobStore, Key},
+    checksums::Check,
     stores::{
         integrity::{Damage, diagnose},
         marker,

@@ -5,7 +5,6 @@
 //! and [`BlobStore`]. Read `read` (consistency) and `uploads` next.
 
 mod blobs;
-pub(crate) mod blocks;
 pub(crate) mod broken;
 pub mod browse;
 mod cached;
@@ -16,7 +15,6 @@ mod descriptions;
 mod error;
 mod guards;
 mod hashing;
-pub mod hot;
 mod image_state;
 mod manifests;
 mod merge;
@@ -45,7 +43,6 @@ mod walk;
 mod write;
 
 pub use blobs::{Blob, Deleted};
-pub(crate) use blocks::Renewal;
 pub use catalog::Page;
 pub use error::{Body, BodyError, Error};
 pub(crate) use manifests::put_command;
@@ -59,7 +56,11 @@ pub(crate) use uploads::new_id;
 pub use uploads::{Chunk, Committed, Source, Upload};
 pub use write::Upstreams;
 
+#[doc(hidden)]
+pub use crate::released::registry::*;
+
 use crate::{
+    blobcache::Hot,
     blobstore::{BlobStore, buffers},
     keeping,
     lifecycle::Lifecycle,
@@ -103,7 +104,7 @@ struct Inner {
 
 impl Inner {
     /// The copies on this node. A directory needs none, and after a switch the store may be of another kind than at the start.
-    fn hot(&self) -> Option<&Arc<hot::Hot>> {
+    fn hot(&self) -> Option<&Arc<Hot>> {
         self.settings.hot.as_ref().filter(|_| !self.blobs.links())
     }
 }

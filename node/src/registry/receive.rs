@@ -2,13 +2,13 @@
 
 use super::{
     Body, Error, Registry,
-    blocks::Sums,
     hashing::{HashPipeline, UploadHasher},
-    hot::Copier,
     session::{Received, Session},
 };
 use crate::{
+    blobcache::Copier,
     blobstore::{Key, ObjectWriter},
+    checksums::Sums,
     clock::millis,
     metadata::Terms,
 };
@@ -67,7 +67,7 @@ impl Registry {
             if received.object.is_none() {
                 let key = self.mint(session)?;
                 let writer = self.0.blobs.writer(key.clone()).await.map_err(Error::NotStored)?;
-                copier = self.0.hot().and_then(|_| Copier::new(&self.0.settings, &key));
+                copier = self.0.hot().map(|hot| Copier::new(hot.clone(), &key, self.0.settings.cached_push_bytes()));
                 received.object = Some((key, writer));
             }
             if let Some(copier) = &mut copier {

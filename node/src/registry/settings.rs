@@ -1,7 +1,10 @@
 //! Settings of the registry's operations.
 
-use super::{LayerUrls, Upstreams, hot::Hot};
-use crate::config::{Config, Network};
+use super::{LayerUrls, Upstreams};
+use crate::{
+    blobcache::Hot,
+    config::{Config, Network},
+};
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 /// A signature rounds its start down to a whole second, so a very short-lived URL could expire before the client follows it.
@@ -87,6 +90,12 @@ impl Settings {
     /// False if the nodes send all blobs to all clients.
     pub(super) fn redirects_anyone(&self) -> bool {
         self.redirect && self.redirect_networks.as_ref().is_none_or(|networks| !networks.is_empty())
+    }
+
+    /// Number of bytes of a pushed object that are worth caching.
+    pub(super) fn cached_push_bytes(&self) -> u64 {
+        // A copy would be of no use to clients that are redirected, or would end their redirects.
+        if self.redirects_anyone() { self.redirect_above } else { u64::MAX }
     }
 
     /// False if the nodes send all blobs to the client at this address.

@@ -5,13 +5,13 @@
 use super::{
     Body, Error, Registry,
     blobs::linked,
-    blocks::Sums,
     hashing::UploadHasher,
     session::{Received, Session},
 };
 use crate::{
     auth::{Everything, Grant, Pull, Push},
     blobstore::{Key, ObjectWriter},
+    checksums::Sums,
     clock::millis,
     metadata::RequestInfo,
 };

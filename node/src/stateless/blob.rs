@@ -7,8 +7,8 @@ use super::{
     protocol::{BlocksTarget, LAYOUT, Layout, STATELESS, Wants, ticket_header},
 };
 use crate::{
+    blobcache,
     blobstore::{self, ByteStream},
-    registry::hot,
 };
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
@@ -151,9 +151,9 @@ impl RemoteBlob {
         }
     }
 
-    fn cache_reader(&self, range: Range<u64>) -> hot::Reader {
+    fn cache_reader(&self, range: Range<u64>) -> blobcache::Reader {
         let fetcher = Arc::new(BlockFetcher { node: self.node.clone(), layout: self.layout.clone() });
-        hot::Reader::of_remote(self.node.hot.clone(), fetcher, self.layout.objects.clone(), range)
+        blobcache::Reader::of_remote(self.node.hot.clone(), fetcher, self.layout.objects.clone(), range)
     }
 }
 
@@ -168,7 +168,7 @@ struct BlobReader {
 }
 
 enum Source {
-    Cache(Box<hot::Reader>),
+    Cache(Box<blobcache::Reader>),
     /// The cache has failed twice at one offset. So a member sends the rest.
     Member(ByteStream),
 }

@@ -9,11 +9,9 @@ use super::{
     server::{AVOIDANCE_MAX, Server, content_length, read_pieces},
 };
 use crate::{
+    blobcache::RemoteBlocks,
     blobstore,
-    registry::{
-        blocks::{BLOCK, Check},
-        hot::RemoteBlocks,
-    },
+    checksums::{BLOCK, Check},
     telemetry::spans,
 };
 use async_trait::async_trait;

@@ -2,7 +2,7 @@
 //! itself.
 //!
 //! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request,
-//! and `relay` passes a response on. `blob` reads through the cache of `registry::hot`, for which `fetch` gets the
+//! and `relay` passes a response on. `blob` reads through the `blobcache`, for which `fetch` gets the
 //! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
 //! `pool` has all that a setting names.
 //!
@@ -24,7 +24,7 @@ pub(crate) use blob::RemoteBlob;
 pub(crate) use members::{MemberRequest, RequestContent};
 pub(crate) use relay::{Relayed, RelayedBody};
 
-use crate::{config, registry::hot::Hot, telemetry::Throttle};
+use crate::{blobcache::Hot, config, telemetry::Throttle};
 use anyhow::Context as _;
 use flotilla_client::{
     http::{Client, Settings},

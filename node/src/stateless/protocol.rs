@@ -8,7 +8,7 @@
 //! A member of an earlier release ignores the header. Its answer to a client is passed on, and for blocks the node asks another
 //! member. So the versions need not match.
 
-use crate::registry::{Blob, blocks};
+use crate::checksums;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use flotilla_proto::{
     oci::{Digest, RepositoryName},
@@ -110,10 +110,15 @@ struct ObjectJson {
 
 impl Layout {
     /// `None` if a block has no CRC-32C yet: a stateless node could not check what its peers send.
-    pub(crate) fn of(repository: &RepositoryName, blob: &Blob, ticket: String) -> Option<Self> {
+    pub(crate) fn of(
+        repository: &RepositoryName,
+        digest: Digest,
+        segments: &[wire::Segment],
+        ticket: String,
+    ) -> Option<Self> {
         let with_id = |segment: &wire::Segment| object(object_id(&segment.key), segment.length, segment.crcs.clone());
-        let objects = blob.segments.iter().map(with_id).collect::<Option<_>>()?;
-        Some(Self { repository: repository.clone(), digest: blob.digest, ticket, objects })
+        let objects = segments.iter().map(with_id).collect::<Option<_>>()?;
+        Some(Self { repository: repository.clone(), digest, ticket, objects })
     }
 
     pub(crate) fn to_json(&self) -> Vec<u8> {
@@ -149,7 +154,7 @@ impl Layout {
 
 /// `None` unless each block has a checksum.
 fn object(id: String, length: u64, crcs: bytes::Bytes) -> Option<wire::Segment> {
-    Some(wire::Segment { key: id, length, crcs, ..wire::Segment::default() }).filter(blocks::has_sums)
+    Some(wire::Segment { key: id, length, crcs, ..wire::Segment::default() }).filter(checksums::has_sums)
 }
 
 /// The name of an object for stateless nodes. Like its key it is never reused, but it shows nothing about the store.

@@ -23,7 +23,7 @@ use tracing::debug;
 pub(super) async fn offer_layout(front: &Front, grant: &Grant<Pull>, blob: &Blob) -> Option<Response<Body>> {
     let ticket = front.access().block_tickets()?.issue(grant, blob.digest).await;
     let ticket = ticket.inspect_err(|error| debug!("cannot give a stateless node a ticket: {error}")).ok()?;
-    layout_response(&Layout::of(grant.repository(), blob, ticket)?)
+    layout_response(&Layout::of(grant.repository(), blob.digest, &blob.segments, ticket)?)
 }
 
 fn layout_response(layout: &Layout) -> Option<Response<Body>> {
@@ -68,7 +68,7 @@ pub(in crate::http) async fn answer(
     let unknown = || registry::Error::BlobUnknown(target.digest);
     let Some(object_id) = &target.object_id else {
         // The same ticket again, or its holder could renew it for ever.
-        let layout = Layout::of(&target.repository, &blob, ticket.to_owned());
+        let layout = Layout::of(&target.repository, blob.digest, &blob.segments, ticket.to_owned());
         return Ok(layout.as_ref().and_then(layout_response).ok_or_else(unknown)?);
     };
 

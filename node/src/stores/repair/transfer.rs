@@ -2,8 +2,8 @@
 
 use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key},
+    checksums::Check,
     rate::Rate,
-    registry::blocks::Check,
     stores::integrity::diagnose,
 };
 use anyhow::Context as _;

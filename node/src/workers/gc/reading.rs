@@ -3,8 +3,8 @@
 use super::{Setup, pace::Pace};
 use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key, read_objects},
+    checksums::Renewal,
     metadata::{View, query::Blob},
-    registry::Renewal,
     stores::integrity::diagnose,
 };
 use anyhow::Context;

@@ -8,10 +8,7 @@ use super::{
 };
 use crate::{
     blobstore::{Key, pieces},
-    registry::{
-        Settings,
-        blocks::{self, BLOCK},
-    },
+    checksums::{self, BLOCK},
 };
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
@@ -19,7 +16,7 @@ use tokio::sync::OwnedSemaphorePermit;
 /// Number of blocks that all pushes may be filling or writing.
 pub(super) const BLOCKS_MAX: usize = 8;
 
-pub(in crate::registry) struct Copier {
+pub(crate) struct Copier {
     hot: Arc<Hot>,
     key: Key,
     length: u64,
@@ -30,20 +27,15 @@ pub(in crate::registry) struct Copier {
 }
 
 impl Copier {
-    /// `None` on a node without a cache.
-    pub(in crate::registry) fn new(settings: &Settings, key: &Key) -> Option<Self> {
-        let hot = settings.hot.clone()?;
+    /// Copies up to `wanted_bytes` from the start of the object.
+    pub(crate) fn new(hot: Arc<Hot>, key: &Key, wanted_bytes: u64) -> Self {
         // The end of a longer object would evict its start.
-        let mut length_max = SMALL_MAX.max(hot.folder.capacity() / 2);
-        // A copy would be of no use to clients that are redirected, or would end their redirects.
-        if settings.redirects_anyone() {
-            length_max = length_max.min(settings.redirect_above);
-        }
-        Some(Self { hot, key: key.clone(), length: 0, length_max, block: None })
+        let length_max = SMALL_MAX.max(hot.folder.capacity() / 2).min(wanted_bytes);
+        Self { hot, key: key.clone(), length: 0, length_max, block: None }
     }
 
-    pub(in crate::registry) fn add(&mut self, bytes: &[u8]) {
-        for part in blocks::parts(self.length, bytes) {
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        for part in checksums::parts(self.length, bytes) {
             if self.length + part.len() as u64 > self.length_max {
                 self.block = None;
             } else if self.length.is_multiple_of(BLOCK) {
@@ -61,7 +53,7 @@ impl Copier {
     }
 
     /// Must only be called at the true end of the object.
-    pub(in crate::registry) fn finish(mut self) {
+    pub(crate) fn finish(mut self) {
         self.keep_block();
     }
 

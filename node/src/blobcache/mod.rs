@@ -1,5 +1,6 @@
-//! Copies of blobs on this node, in the blocks that have checksums: small objects in memory, and larger ones on the disk. A block is
-//! found by its object key, which is never reused, so none is ever outdated. Callers check link and permission first.
+//! The blob cache of a member or a stateless node. It caches the blocks that have checksums: those of small objects in memory, and
+//! the others on disk. A block is found by its object key, which is never reused, so none is ever outdated. Callers check link and
+//! permission first.
 //!
 //! A `reader` holds the blocks that it needs next, and starts a `fetch` for those that nobody holds. A `push` adds blocks, too.
 //! `ranking` decides which blocks stay without a reader. Whenever a copy fails, the caller continues with the store, so copies may be
@@ -18,13 +19,13 @@ mod space;
 mod tests;
 mod write_behind;
 
-pub(super) use push::Copier;
+pub(crate) use push::Copier;
 pub(crate) use reader::Reader;
 pub(crate) use source::RemoteBlocks;
 
-use super::blocks::BLOCK;
 use crate::{
     blobstore::pieces::{PIECE, Pieces},
+    checksums::BLOCK,
     config::BlobCache,
     lifecycle::Lifecycle,
 };
@@ -142,7 +143,7 @@ impl Hot {
     }
 
     /// True if this node has a copy of the whole object, or is making it.
-    pub(super) fn has(&self, segment: &wire::Segment) -> bool {
+    pub(crate) fn has(&self, segment: &wire::Segment) -> bool {
         ids(segment).all(|id| self.index.lock().contains_key(&id))
     }
 

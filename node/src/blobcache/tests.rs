@@ -2,8 +2,8 @@ use super::*;
 use crate::{
     admission::{Admission, Class, Pass},
     blobstore::{BlobStore, ByteStream, Deleted, Error, Key, ObjectWriter, Page, Upload, contract, memory::Memory},
+    checksums::Sums,
     config::Room,
-    registry::blocks::Sums,
 };
 use async_trait::async_trait;
 use bytes::Bytes;

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     blobstore::{self, BlobStore, pieces::Pieces},
-    registry::blocks::BLOCK,
+    checksums::BLOCK,
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
@@ -53,7 +53,7 @@ struct Wanted {
 }
 
 impl Reader {
-    pub(in crate::registry) fn new(
+    pub(crate) fn new(
         hot: Arc<Hot>,
         store: Arc<dyn BlobStore>,
         segments: Arc<[wire::Segment]>,

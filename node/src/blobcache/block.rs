@@ -1,7 +1,7 @@
 //! A block that this node has, or is getting. It exists once, and for as long as a reader or a tier holds it.
 
 use super::folder::CacheFile;
-use crate::{blobstore, registry::blocks};
+use crate::{blobstore, checksums};
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ impl Id {
     /// once the object has got checksums.
     pub(super) fn of(segment: &wire::Segment, number: u64) -> Self {
         static PROCESS: LazyLock<u64> = LazyLock::new(rand::random);
-        Self::salted(&segment.key, number, if blocks::has_sums(segment) { 0 } else { *PROCESS })
+        Self::salted(&segment.key, number, if checksums::has_sums(segment) { 0 } else { *PROCESS })
     }
 
     /// For a block of a new object. Those always have checksums.

@@ -1,7 +1,7 @@
 //! The folder of the cache, with a file for each block. It shares the disk with the Raft log, and leaves it room.
 
 use super::{OVERHEAD, block::Id, space::DiskSpace};
-use crate::{config::Room, registry::blocks::BLOCK, telemetry::Throttle};
+use crate::{checksums::BLOCK, config::Room, telemetry::Throttle};
 use parking_lot::Mutex;
 use std::{
     collections::VecDeque,

@@ -10,7 +10,7 @@ use super::{
 use crate::{
     admission::{CONNECTION_BYTES, Charge, Pass},
     blobstore::pieces,
-    registry::blocks::{BLOCK, Check},
+    checksums::{BLOCK, Check},
 };
 use bytes::Bytes;
 use flotilla_proto::wire::metadata as wire;

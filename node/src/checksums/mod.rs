@@ -45,7 +45,7 @@ impl Sum {
 }
 
 /// Computes the checksum of each block of an object.
-pub(super) struct Sums {
+pub(crate) struct Sums {
     done: Vec<u8>,
     block: Sum,
     length: u64,
@@ -53,13 +53,13 @@ pub(super) struct Sums {
 
 impl Sums {
     /// Checksums that all nodes of a cluster with this feature level can store.
-    pub(super) fn new(feature_level: u32) -> Self {
+    pub(crate) fn new(feature_level: u32) -> Self {
         let block = if feature_level >= CRC_LEVEL { Sum::Crc(0) } else { Sum::Fletcher(Box::default()) };
         Self { done: Vec::new(), block, length: 0 }
     }
 
     /// Adds the next bytes.
-    pub(super) fn update(&mut self, bytes: &[u8]) {
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
         for part in parts(self.length, bytes) {
             self.block.update(part);
             self.length += part.len() as u64;
@@ -70,7 +70,7 @@ impl Sums {
     }
 
     /// Record of the object `key`, which has the added bytes.
-    pub(super) fn segment(mut self, key: String) -> wire::Segment {
+    pub(crate) fn segment(mut self, key: String) -> wire::Segment {
         if !self.length.is_multiple_of(BLOCK) {
             self.done.extend(self.block.take());
         }
@@ -83,7 +83,7 @@ impl Sums {
 }
 
 /// Splits bytes that begin at offset `at` of an object at its block boundaries.
-pub(super) fn parts(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn parts(mut at: u64, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let left = usize::try_from(BLOCK - at % BLOCK).unwrap_or(usize::MAX);
         let (part, rest) = bytes.split_at(left.min(bytes.len()));

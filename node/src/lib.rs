@@ -15,6 +15,7 @@ pub mod container;
 pub mod dev;
 pub mod events;
 mod files;
+mod gc;
 pub mod health;
 pub mod http;
 #[cfg(test)]

@@ -21,9 +21,7 @@ pub(crate) mod http {
 }
 
 pub(crate) mod operator {
-    use crate::{
-        blobstore::BlobStore, lifecycle::Readiness, metadata::MetadataStore, raft::RaftStore, workers::gc::verify,
-    };
+    use crate::{blobstore::BlobStore, gc::verify, lifecycle::Readiness, metadata::MetadataStore, raft::RaftStore};
     use flotilla_client::progress::Progress;
     use flotilla_proto::admin::{Status, Verification};
     use std::sync::Arc;
@@ -145,9 +143,14 @@ pub(crate) mod workers {
         settings_worker!(EventSettings, ConfigureEvents, settings::EventSettings, settings::EventSettings::new);
     }
 
+    /// Garbage collection.
+    pub mod gc {
+        pub use crate::gc::{Metrics, Setup, Share, ShareOf, run, settings, verify};
+    }
+
     /// The worker for the delays of garbage collection.
     pub mod gc_settings {
-        use crate::workers::gc::settings::Delays;
+        use crate::gc::settings::Delays;
         use flotilla_proto::wire::metadata::GcDelays;
 
         settings_worker!(GcSettings, GcDelays, Delays, Delays);

@@ -9,7 +9,7 @@ use crate::{
     metadata::View,
     registry::{Registry, new_id, put_command},
     stores::marker::ensure_ours,
-    workers::{Report, Worker, gc::backlog_cleared},
+    workers::{Report, Worker, pace::backlog_cleared},
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use async_trait::async_trait;

@@ -14,7 +14,7 @@
 //!
 //! In a directory, a blob gets a hard link under the key of an upload session, and is then an object like any other. In
 //! a bucket, the state records its old key. Until the commit, collection only forgets such an object, and does not
-//! condemn it. After the commit, no old key is recorded again, and `workers::gc::old_tree` deletes those that the state
+//! condemn it. After the commit, no old key is recorded again, and `gc::old_tree` deletes those that the state
 //! lacks.
 
 mod choice;

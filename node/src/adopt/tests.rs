@@ -6,12 +6,13 @@ use super::{old_tree::OldTree, *};
 use crate::{
     auth::{Access, Grant},
     blobstore::{self, BlobStore, fs::Filesystem},
+    gc::verify::verify_copy,
     lifecycle::Lifecycle,
     metadata::{Command, MetadataStore as _, local::LocalStore, state::invariants},
     operator::Desk,
     registry::{Registry, Settings},
     stores::marker::Marker,
-    workers::{Worker as _, gc::verify::verify_copy},
+    workers::Worker as _,
 };
 use flotilla_client::progress::Progress;
 use flotilla_proto::{

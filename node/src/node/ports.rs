@@ -6,10 +6,10 @@ use super::{
 };
 use crate::{
     acme,
+    gc::verify::Verifier,
     http::{self, connection::server},
     lifecycle::Lifecycle,
     operator::{self, Operators},
-    workers::gc::verify::Verifier,
 };
 use anyhow::Context;
 use flotilla_client::admin::SOCKET;

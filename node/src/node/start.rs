@@ -2,12 +2,8 @@
 
 use super::{Node, is_new_store, readiness};
 use crate::{
-    events::settings::EventSettings,
-    lifecycle::Readiness,
-    metadata::MetadataStore as _,
-    proxy, replication,
-    stores::ownership::establish,
-    workers::{gc::settings::Delays, settings::Replicated},
+    events::settings::EventSettings, gc::settings::Delays, lifecycle::Readiness, metadata::MetadataStore as _, proxy,
+    replication, stores::ownership::establish, workers::settings::Replicated,
 };
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use crate::{
     blobstore::Key,
     metadata::{self, MetadataStore, RequestInfo, Terms, View},
     registry::{self, Registry},
-    workers::gc::backlog_cleared,
+    workers::pace::backlog_cleared,
 };
 use anyhow::{Context, bail};
 use flotilla_proto::{

@@ -50,7 +50,7 @@ pub(crate) use users::User;
 pub use crate::released::operator::*;
 // Also released paths. This module uses them, and a private import would hide those of `released`.
 #[doc(hidden)]
-pub use {crate::workers::gc::verify::Verifier, flotilla_proto::admin::Refused};
+pub use {crate::gc::verify::Verifier, flotilla_proto::admin::Refused};
 
 use crate::{
     acme,

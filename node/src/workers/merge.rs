@@ -1,13 +1,13 @@
 //! Merges the blobs that this node has queued, one at a time. `registry::merge` says why and how.
 
-use super::{Report, Scope, Worker, gc::collects};
+use super::{Report, Scope, Worker};
 use crate::{
     rate::Rate,
     registry::{Body, BodyError, Registry},
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
-use flotilla_proto::metadata::LARGE_BLOBS_LEVEL;
+use flotilla_proto::{metadata::LARGE_BLOBS_LEVEL, wire::metadata::GcMode};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,8 @@ impl BlobMerger {
         let view = metadata.view()?;
         let can_write = !self.registry.settings().read_only && metadata.degraded().is_none();
         // While collection is paused, the old objects would stay beside each copy.
-        Ok(can_write && view.cluster()?.feature_level >= LARGE_BLOBS_LEVEL && collects(&view)?)
+        let is_collecting = view.gc()?.1.mode() == GcMode::On;
+        Ok(can_write && view.cluster()?.feature_level >= LARGE_BLOBS_LEVEL && is_collecting)
     }
 
     /// Slows a body down to the rate. It fails when the node stops, so that the merge cleans up after itself.

@@ -7,9 +7,9 @@
 pub mod audit_marks;
 pub(crate) mod blocks;
 pub(crate) mod credentials;
-pub mod gc;
 pub(crate) mod merge;
 mod metrics;
+pub(crate) mod pace;
 pub mod people;
 pub mod pulls;
 pub mod retention;

@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use super::{Report, Worker, gc::Pace, pulls::LastPulls};
+use super::{Report, Worker, pace::Pace, pulls::LastPulls};
 use crate::{
     keeping::{Fate, room_for_events},
     metadata::{self, View},

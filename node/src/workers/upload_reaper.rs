@@ -71,7 +71,7 @@ mod tests {
         assert_eq!(reaper.pass(&stop).await.expect("pass"), Report { done: 1, more: false });
         assert!(registry.upload_status(&grant, upload.id).await.is_err());
         assert_eq!(reaper.pass(&stop).await.expect("pass"), Report::default());
-        crate::workers::gc::settle(metadata, blobs.clone()).await;
+        crate::gc::settle(metadata, blobs.clone()).await;
         assert!(blobs.keys().is_empty());
     }
 }

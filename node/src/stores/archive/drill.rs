@@ -4,9 +4,9 @@
 use super::{read::Point, restore::Source};
 use crate::{
     blobstore::BlobStore,
+    gc::verify::find_lost_blobs,
     metadata::{Command, Error, MetadataStore, Outcome, RequestInfo, View},
     raft::make_dir,
-    workers::gc::verify::find_lost_blobs,
 };
 use anyhow::Context;
 use async_trait::async_trait;

@@ -4,9 +4,10 @@ use super::{Archiver, format::Place, lineage::Parent, read::Archive};
 use crate::{
     blobstore::Key,
     clock::millis,
+    gc::keeps_everything,
     metadata::MetadataStore as _,
     stores::marker::ensure_ours,
-    workers::{Report, Worker, gc::keeps_everything},
+    workers::{Report, Worker},
 };
 use anyhow::Context;
 use async_trait::async_trait;

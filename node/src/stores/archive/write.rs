@@ -4,7 +4,7 @@ use super::format::{Content, OBJECT_BYTES, Place, SnapshotName};
 use crate::{
     blobstore::{self, BlobStore, Key},
     raft::StateCopy,
-    workers::gc::Pace,
+    workers::pace::Pace,
 };
 use anyhow::Context;
 use bytes::Bytes;

@@ -8,6 +8,7 @@ use super::{session::Session, upkeep};
 use crate::{
     blobstore::{BlobStore, Key},
     clock::millis,
+    gc::collects,
     metadata::{MetadataStore as _, View},
     stores::{
         archive::{
@@ -19,7 +20,6 @@ use crate::{
         marker::ensure_ours,
         task::retry,
     },
-    workers::gc::collects,
 };
 use anyhow::{Context as _, ensure};
 use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};

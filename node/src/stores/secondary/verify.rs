@@ -4,6 +4,7 @@
 use super::SecondaryStore;
 use crate::{
     blobstore::BlobStore,
+    gc::verify::Backups,
     rate::Rate,
     stores::{
         archive::{
@@ -13,7 +14,6 @@ use crate::{
         marker::{Claim, Marker, ensure_ours},
         repair::transfer::{self, Copied},
     },
-    workers::gc::verify::Backups,
 };
 use anyhow::Context as _;
 use async_trait::async_trait;

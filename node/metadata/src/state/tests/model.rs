@@ -275,7 +275,7 @@ impl Model {
             Command::MarkSuspect(c) => self.set_suspect(&c.digest, &c.segment_list, true),
             Command::ClearSuspect(c) => self.set_suspect(&c.digest, &c.segment_list, false),
             Command::MergeBlob(_) => unreachable!("the model stops below its feature level: `space::merges` covers it"),
-            Command::SetChecksums(_) => unreachable!("the model has no checksums: `workers::gc::tests` covers them"),
+            Command::SetChecksums(_) => unreachable!("the model has no checksums: `gc::tests` covers them"),
             Command::TouchManifest(c) => self.touch_manifest(c, machine),
             Command::SweepManifests(c) => self.sweep(c, machine),
             Command::UndeleteManifest(c) => self.undelete_manifest(c),

@@ -5,7 +5,7 @@ use crate::{
     clock::millis,
     metadata::MetadataStore as _,
     stores::archive::{format::SnapshotName, write},
-    workers::{Report, Worker, gc::Pace},
+    workers::{Report, Worker, pace::Pace},
 };
 use anyhow::Context as _;
 use async_trait::async_trait;

@@ -1,9 +1,9 @@
 //! Workers that process the queues of the state, one bounded change at a time.
 
-use super::{STEP_LIMIT, Setup, collects, pace::Pace};
+use super::{STEP_LIMIT, Setup, collects};
 use crate::{
     metadata::View,
-    workers::{Report, Worker},
+    workers::{Report, Worker, pace::Pace},
 };
 use async_trait::async_trait;
 use flotilla_proto::{metadata::START_DELETE_MAX, wire::metadata as wire};
@@ -11,6 +11,9 @@ use std::marker::PhantomData;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::error;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::workers::gc::queues";
 
 /// A queue of the state.
 pub(super) trait Queue: Send + 'static {
@@ -171,6 +174,7 @@ impl Queue for Lists {
         let (_, gc) = setup.metadata.view()?.gc()?;
         if had_readers && gc.breaker {
             error!(
+                target: LOG_TARGET,
                 "garbage collection has paused itself: {}; if these deletes are intended, run `flotillactl gc resume`",
                 gc.reason
             );

@@ -1,11 +1,12 @@
 //! Reads stored blobs again, to compare them with their digests.
 
-use super::{Setup, pace::Pace};
+use super::Setup;
 use crate::{
     blobstore::{BlobStore, ByteStream, Error, Key, read_objects},
     checksums::Renewal,
     metadata::{View, query::Blob},
     stores::integrity::diagnose,
+    workers::pace::Pace,
 };
 use anyhow::Context;
 use flotilla_proto::{

@@ -16,6 +16,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::workers::gc::rehash";
+
 /// Time between the two reads of a blob that seems damaged.
 const APART: Duration = Duration::from_secs(60);
 
@@ -120,7 +123,11 @@ impl Worker for Rehash {
         let damaged = match self.is_damaged(&digest, &blob, stop).await {
             Ok(damaged) => damaged,
             Err(error) => {
-                error!(oci.digest = %digest, "failed to read a blob to verify its digest: {error:#}");
+                error!(
+                    target: LOG_TARGET,
+                    { oci.digest = %digest },
+                    "failed to read a blob to verify its digest: {error:#}"
+                );
                 return Ok(Report::default());
             }
         };

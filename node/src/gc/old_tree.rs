@@ -3,10 +3,10 @@
 //!
 //! It begins `gc.deletedelay` after the commit. Until then, the archive can restore moments that need the whole tree.
 
-use super::{STEP, Setup, collects, pace::Pace, sweep};
+use super::{STEP, Setup, collects, sweep};
 use crate::{
     blobstore::Key,
-    workers::{Report, Worker},
+    workers::{Report, Worker, pace::Pace},
 };
 use anyhow::Context as _;
 use async_trait::async_trait;
@@ -14,6 +14,9 @@ use flotilla_proto::{metadata::OLD_TREE, wire::metadata as wire};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::workers::gc::old_tree";
 
 pub(super) struct OldTree {
     setup: Setup,
@@ -64,7 +67,7 @@ impl Worker for OldTree {
         if done == 0 {
             let step = Some(wire::steer_adoption::Step::Cleaned(true));
             self.setup.metadata.change(wire::SteerAdoption { step }).await?;
-            info!("the tree of registry:2 has only blobs that are in use now");
+            info!(target: LOG_TARGET, "the tree of registry:2 has only blobs that are in use now");
         }
         Ok(Report { done, more: false })
     }

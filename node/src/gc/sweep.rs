@@ -6,11 +6,11 @@
 //! A bucket is only due when no session is open in it and none can open. From then on nothing is recorded under its keys, so an
 //! object that this node's state does not record never will be.
 
-use super::{STEP, Setup, collects, ok_or_keep, pace::Pace};
+use super::{STEP, Setup, collects, ok_or_keep};
 use crate::{
     blobstore::{Key, Listed, Upload},
     metadata::View,
-    workers::{Report, Worker},
+    workers::{Report, Worker, pace::Pace},
 };
 use anyhow::Context;
 use async_trait::async_trait;
@@ -18,6 +18,9 @@ use flotilla_proto::wire::metadata as wire;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 use wire::object::State;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::workers::gc::sweep";
 
 /// Maximum number of session buckets in one pass.
 const HOURS: usize = 24;
@@ -38,7 +41,13 @@ pub(super) fn select(view: &View, listed: &[Listed]) -> anyhow::Result<Vec<Key>>
         match object.key.parse::<Key>() {
             Ok(key) if view.object(key.as_str())?.is_none() => strays.push(key),
             Ok(_) => {}
-            Err(_) => warn!(object.key, "ignoring an object in the store whose key was not made by this registry"),
+            Err(_) => {
+                warn!(
+                    target: LOG_TARGET,
+                    { object.key },
+                    "ignoring an object in the store whose key was not made by this registry"
+                )
+            }
         }
     }
     Ok(strays)
@@ -136,7 +145,9 @@ impl Sweep {
                     self.setup.blobs.tidy(prefix).await.context("cannot remove empty directories")?;
                     return Ok(true);
                 }
-                Some(count) => info!(count, "deleted {count} unrecorded objects and uploads under {prefix}"),
+                Some(count) => {
+                    info!(target: LOG_TARGET, count, "deleted {count} unrecorded objects and uploads under {prefix}")
+                }
             }
         }
         Ok(false)

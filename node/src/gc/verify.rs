@@ -34,6 +34,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::workers::gc::verify";
+
 /// Number of blobs that are read from one view.
 const PAGE: usize = 200;
 /// Number of blobs that are checked in parallel.
@@ -204,9 +207,9 @@ impl Run {
         seen.error = error;
         let (blobs, differences) = (seen.blobs, seen.differences_all);
         match &seen.error {
-            None if differences == 0 => info!(blobs, "verified {blobs} blobs: no differences"),
-            None => warn!(blobs, differences, "verified {blobs} blobs: {differences} differences"),
-            Some(error) => warn!("the verification ended early: {error}"),
+            None if differences == 0 => info!(target: LOG_TARGET, blobs, "verified {blobs} blobs: no differences"),
+            None => warn!(target: LOG_TARGET, blobs, differences, "verified {blobs} blobs: {differences} differences"),
+            Some(error) => warn!(target: LOG_TARGET, "the verification ended early: {error}"),
         }
     }
 

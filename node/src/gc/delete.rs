@@ -1,11 +1,11 @@
 //! Deletes the objects that the state has queued for deletion. The keys are divided among the nodes by their hash; the leader
 //! also deletes keys that other nodes leave behind. A key is only reported as deleted after the store has confirmed it.
 
-use super::{STEP, STEP_LIMIT, Setup, keeps_everything, pace::Pace, share::Share};
+use super::{STEP, STEP_LIMIT, Setup, keeps_everything, share::Share};
 use crate::{
     blobstore::Key,
     metadata::View,
-    workers::{Report, Scope, Worker},
+    workers::{Report, Scope, Worker, pace::Pace},
 };
 use anyhow::Context;
 use async_trait::async_trait;
@@ -14,6 +14,9 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::workers::gc::delete";
 
 /// Maximum number of pages that one pass searches for this node's keys.
 const PAGES: usize = 16;
@@ -196,7 +199,7 @@ impl Worker for Delete {
             // The store itself seems to fail: return an error, so that the supervisor waits longer each time.
             Some(error) if count == 0 => Err(error.context("no object could be deleted")),
             Some(error) => {
-                warn!("failed to delete some objects, will retry: {error:#}");
+                warn!(target: LOG_TARGET, "failed to delete some objects, will retry: {error:#}");
                 Ok(Report { done: count, more })
             }
             None => Ok(Report { done: count, more }),

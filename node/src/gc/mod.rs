@@ -15,7 +15,6 @@ mod delete;
 mod heal;
 mod metrics;
 mod old_tree;
-mod pace;
 mod queues;
 mod reading;
 mod recount;
@@ -29,17 +28,16 @@ mod tests;
 pub mod verify;
 
 pub use metrics::Metrics;
-pub(crate) use pace::{Pace, backlog_cleared};
 pub use share::{Share, ShareOf};
 #[cfg(test)]
 pub(crate) use tests::settle;
 
-use super::Supervisor;
 use crate::{
     blobstore::BlobStore,
     config,
     metadata::{MetadataStore, View},
     stores::{marker::ensure_ours, repair::Healer},
+    workers::Supervisor,
 };
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 use queues::Shorten;

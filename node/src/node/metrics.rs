@@ -6,12 +6,15 @@ use crate::{
     health::Health,
     lifecycle::Readiness,
     metadata::MetadataStore as _,
+    operator,
     raft::RaftStore,
+    replication,
 };
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
     metrics::{MetricType, gauge::ConstGauge},
+    registry::Registry,
 };
 use std::{fmt, sync::Arc};
 use tokio::sync::watch;
@@ -23,16 +26,27 @@ pub(super) struct ReadinessMetrics {
 }
 
 /// Reads disk, peers and content of a member.
-pub(super) struct Metrics {
+struct Metrics {
     raft: Arc<RaftStore>,
     workloads: Workloads,
     people: People,
 }
 
-impl Metrics {
-    pub(super) fn of(node: &Node) -> Self {
-        let workloads = node.access.workloads().clone();
-        Self { raft: node.raft.clone(), workloads, people: node.access.people().clone() }
+impl Node {
+    /// Registers the metrics that are computed at each scrape.
+    pub(super) fn register_collectors(&self, metrics: &mut Registry) {
+        let readiness = ReadinessMetrics { readiness: self.readiness.subscribe(), health: self.health.clone() };
+        let member = Metrics {
+            raft: self.raft.clone(),
+            workloads: self.access.workloads().clone(),
+            people: self.access.people().clone(),
+        };
+
+        metrics.register_collector(Box::new(operator::StateMetrics::new(self.raft.clone())));
+        metrics.register_collector(Box::new(readiness));
+        metrics.register_collector(Box::new(member));
+        metrics.register_collector(Box::new(replication::Metrics(self.raft.clone())));
+        metrics.register_collector(Box::new(operator::ScannerMetrics(self.registry.clone())));
     }
 }
 

@@ -1,0 +1,95 @@
+//! Starts the background workers of a node that is ready. Those of upstreams, replication and webhooks are in `remotes`.
+
+use super::Node;
+use crate::{
+    config::Gc,
+    gc::{self, Share, ShareOf, settings::Delays},
+    operator::Rehearsal,
+    raft::{RaftStore, Shrink},
+    replication::PairingReview,
+    stores::secondary::{FindLosses, RepairObjects},
+    workers::{
+        audit_marks::{self, AuditMarks},
+        blocks::{self, Blocks},
+        merge::BlobMerger,
+        retention::Retention,
+        settings::{self, Replicated},
+        upload_reaper::UploadReaper,
+    },
+};
+use std::{sync::Arc, time::Duration};
+
+/// Time between two passes of the worker that ends expired sessions.
+const REAP_INTERVAL: Duration = Duration::from_secs(5);
+
+impl Node {
+    pub(super) fn start_workers(&self, settings_of_gc: Replicated<Delays>, gc_metrics: gc::Metrics) {
+        self.supervisor.run(settings_of_gc, settings::INTERVAL);
+        self.supervisor.run(Shrink::new(self.raft.clone()), Shrink::INTERVAL);
+        self.start_registry_workers();
+
+        if let Some(marks) = self.audit_marks() {
+            self.supervisor.run(marks, audit_marks::INTERVAL);
+        }
+
+        self.start_store_workers();
+        self.start_garbage_collection(gc_metrics);
+    }
+
+    fn start_registry_workers(&self) {
+        self.supervisor.run(UploadReaper::new(self.raft.clone()), REAP_INTERVAL);
+        self.supervisor.run(Rehearsal::new(self.registry.clone()), Rehearsal::INTERVAL);
+        self.supervisor.run(Retention::new(self.registry.clone()), Retention::INTERVAL);
+
+        let merge_rate = self.config.merging.rate.0;
+        if merge_rate > 0 {
+            self.supervisor.run(BlobMerger::new(self.registry.clone(), merge_rate), BlobMerger::INTERVAL);
+        }
+
+        let review = PairingReview { registry: self.registry.clone(), access: self.access.clone() };
+        self.supervisor.run(review, PairingReview::INTERVAL);
+
+        // Webhook endpoints are reloaded, so each pass asks again if one of them wants `blocked` events.
+        let remotes = self.remotes.clone();
+        let is_wanted =
+            move || remotes.read().config.notifications.endpoints.iter().any(|endpoint| endpoint.wants("blocked", ""));
+        let blocked_images =
+            Blocks { registry: self.registry.clone(), cursor: String::new(), is_wanted: Box::new(is_wanted) };
+        self.supervisor.run(blocked_images, blocks::INTERVAL);
+    }
+
+    fn start_store_workers(&self) {
+        self.supervisor.run(FindLosses::new(self.secondary.clone()), FindLosses::INTERVAL);
+        if self.config.second_store.is_some() {
+            self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);
+        }
+    }
+
+    fn start_garbage_collection(&self, metrics: gc::Metrics) {
+        let Gc { rate, rehash, recount, scrub, .. } = self.config.gc;
+        let setup = gc::Setup {
+            metadata: self.outage.content(),
+            blobs: self.blobs.clone(),
+            rate,
+            rehash,
+            recount,
+            scrub,
+            share: share_of(self.raft.clone()),
+            metrics,
+        };
+        gc::run(&self.supervisor, &setup);
+    }
+
+    /// Worker for the audit log of this node, if there is one.
+    pub(super) fn audit_marks(&self) -> Option<AuditMarks> {
+        Some(AuditMarks::new(self.raft.clone(), self.audit.clone()?, self.raft.status().name))
+    }
+}
+
+/// This node's share of the objects to delete, by its position among the members.
+fn share_of(raft: Arc<RaftStore>) -> ShareOf {
+    Arc::new(move || {
+        let status = raft.status();
+        Share::among(status.node_id?, status.nodes.iter().map(|node| node.id), raft.is_leader())
+    })
+}

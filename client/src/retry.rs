@@ -2,6 +2,7 @@
 //! manifest PUTs with the same content and reference.
 
 use crate::Error;
+use backon::{ExponentialBuilder, Retryable as _};
 use http::StatusCode;
 use std::{future::Future, time::Duration};
 
@@ -25,30 +26,22 @@ impl Default for Policy {
 
 impl Policy {
     /// Repeats `call` until it succeeds, fails permanently, or all attempts are used. Returns the last result.
-    pub async fn run<T, F, Fut>(&self, mut call: F) -> Result<T, Error>
+    pub async fn run<T, F, Fut>(&self, call: F) -> Result<T, Error>
     where
         F: FnMut() -> Fut,
         Fut: Future<Output = Result<T, Error>>,
     {
-        let mut failures = 0;
-        loop {
-            let error = match call().await {
-                Ok(value) => return Ok(value),
-                Err(error) => error,
-            };
-            failures += 1;
-            if failures >= self.attempts || !is_transient(&error) {
-                return Err(error);
-            }
-            tokio::time::sleep(self.pause_after(failures, &error)).await;
-        }
-    }
+        let backoff = ExponentialBuilder::new()
+            .with_min_delay(self.pause)
+            .with_max_delay(self.pause_max)
+            .with_max_times(self.attempts.saturating_sub(1) as usize);
 
-    /// Pause after the `failures`-th failure.
-    fn pause_after(&self, failures: u32, error: &Error) -> Duration {
-        let asked = error.refusal().and_then(|refusal| refusal.retry_after);
-        let doubled = self.pause.saturating_mul(1 << (failures - 1).min(16));
-        asked.unwrap_or(doubled).min(self.pause_max)
+        // `planned` is `None` after the last attempt, and a `Retry-After` must not add another one.
+        let obey_retry_after = |error: &Error, planned: Option<Duration>| {
+            let asked = error.refusal().and_then(|refusal| refusal.retry_after);
+            planned.map(|planned| asked.unwrap_or(planned).min(self.pause_max))
+        };
+        call.retry(backoff).sleep(tokio::time::sleep).when(is_transient).adjust(obey_retry_after).await
     }
 }
 
@@ -110,13 +103,22 @@ mod tests {
         assert_eq!(calls, 1);
     }
 
-    #[test]
-    fn pauses_double_and_retry_after_goes_first() {
-        let policy = Policy::default();
-        let plain = refused(StatusCode::SERVICE_UNAVAILABLE, None);
-        assert_eq!(policy.pause_after(3, &plain), Duration::from_secs(1));
-        assert_eq!(policy.pause_after(30, &plain), policy.pause_max);
-        let asked = refused(StatusCode::SERVICE_UNAVAILABLE, Some(Duration::from_secs(2)));
-        assert_eq!(policy.pause_after(1, &asked), Duration::from_secs(2));
+    /// The pauses in milliseconds between the attempts of a call that always fails.
+    async fn pauses(policy: Policy, retry_after: Option<Duration>) -> Vec<u128> {
+        let mut attempts = Vec::new();
+        let call = || {
+            attempts.push(tokio::time::Instant::now());
+            async { Err::<(), _>(refused(StatusCode::SERVICE_UNAVAILABLE, retry_after)) }
+        };
+        policy.run(call).await.unwrap_err();
+        attempts.windows(2).map(|pair| (pair[1] - pair[0]).as_millis()).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_double_and_retry_after_goes_first() {
+        let patient = Policy { attempts: 9, ..Policy::default() };
+        assert_eq!(pauses(patient, None).await, [250, 500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
+        assert_eq!(pauses(Policy::default(), Some(Duration::from_secs(2))).await, [2_000; 4]);
+        assert_eq!(pauses(Policy::default(), Some(Duration::from_secs(60))).await, [10_000; 4]);
     }
 }

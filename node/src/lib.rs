@@ -5,6 +5,7 @@ mod admission;
 pub mod adopt;
 pub mod audit;
 pub mod auth;
+mod backoff;
 mod blobcache;
 pub mod blobstore;
 mod checksums;

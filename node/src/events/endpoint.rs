@@ -1,7 +1,7 @@
 //! An endpoint of the section `notifications`: sends one event at a time, again and again until the receiver accepts it.
 
 use super::metrics::{Metrics, Outcome};
-use crate::{config, telemetry::Throttle};
+use crate::{backoff::Backoff, config, telemetry::Throttle};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use flotilla_client::http::{Body, Client, Reply};
@@ -79,13 +79,12 @@ impl Endpoint {
 
     /// Sends an event until the receiver accepts it, or until it `is_expired`: otherwise one event could hold up all others forever.
     pub async fn deliver(&self, body: Bytes, is_expired: impl Fn() -> bool) {
-        let mut pause = PAUSE;
+        let mut backoff = Backoff::new(PAUSE, self.config.backoff);
         while !self.attempt(body.clone()).await {
             if is_expired() {
                 return self.lost(1);
             }
-            sleep(pause.min(self.config.backoff)).await;
-            pause = pause.saturating_mul(2);
+            sleep(backoff.next_pause()).await;
         }
     }
 

@@ -14,7 +14,7 @@ use super::{
     session::{Received, Session},
     uploads::{id_bytes, new_id},
 };
-use crate::{auth::Grant, blobstore::Key, clock::millis, metadata::View};
+use crate::{auth::Grant, backoff::Backoff, blobstore::Key, clock::millis, metadata::View};
 use bytes::Bytes;
 use flotilla_proto::{
     metadata::changes::MergeOutcome,
@@ -144,10 +144,9 @@ impl Registry {
     /// Waits until a second store has the new object, too. An earlier swap would leave an old image with a single copy.
     async fn wait_for_replica(&self, session: &Session, key: &Key, length: u64) -> Result<(), Error> {
         let wait = async {
-            let mut pause = FIRST_PAUSE;
+            let mut backoff = Backoff::new(FIRST_PAUSE, session.idle / 4);
             while !matches!(self.0.blobs.is_replicated(key, length).await, Ok(true)) {
-                sleep(pause).await;
-                pause = (pause * 2).min(session.idle / 4);
+                sleep(backoff.next_pause()).await;
                 self.touch(session).await;
             }
         };

@@ -5,13 +5,16 @@ use super::{
     failure::{Failure, Kind},
     transport::PAYLOAD,
 };
-use crate::blobstore::{
-    Error, Key, Operation,
-    bucket::{
-        ATTEMPT, ATTEMPTS, BACKOFF, BACKOFF_MAX, Base, Bucket, COMPLETE, Content, Entry, Listing, Multipart, PAGE,
-        Part, SHORT, TRANSFER, hash,
+use crate::{
+    backoff::Backoff,
+    blobstore::{
+        Error, Key, Operation,
+        bucket::{
+            ATTEMPT, ATTEMPTS, BACKOFF, BACKOFF_MAX, Base, Bucket, COMPLETE, Content, Entry, Listing, Multipart, PAGE,
+            Part, SHORT, TRANSFER, hash,
+        },
+        budget::Payload,
     },
-    budget::Payload,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -33,7 +36,8 @@ impl Shared {
         attempt: impl Fn() -> F,
     ) -> Result<T, Error> {
         let attempts = async {
-            let (mut left, mut pause) = (ATTEMPTS, BACKOFF);
+            let mut left = ATTEMPTS;
+            let mut backoff = Backoff::new(BACKOFF, BACKOFF_MAX);
             loop {
                 let failure = match timeout(ATTEMPT, attempt()).await {
                     Ok(Ok(answer)) => return Ok(answer),
@@ -46,8 +50,7 @@ impl Shared {
                     _ => return Err(failure.into_error(action, path)),
                 }
                 self.base.metrics.retried(operation);
-                sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-                pause = BACKOFF_MAX.min(pause * 2);
+                sleep(backoff.next_pause().mul_f64(rand::random_range(0.5..1.0))).await;
             }
         };
         self.base.send(operation, limit, attempts).await

@@ -7,6 +7,7 @@ use super::{
     rules::{Empty, Heard, Refusal, may_restore},
 };
 use crate::{
+    backoff::Backoff,
     blobstore::Key,
     problems::Finding,
     raft::{
@@ -105,7 +106,7 @@ enum Outcome {
 
 impl Claim {
     async fn run(mut self) -> anyhow::Result<Option<Restored>> {
-        let mut retry = RETRY;
+        let mut backoff = Backoff::new(RETRY, RETRY_MAX);
         loop {
             let (obstacle, pause) = match self.attempt().await {
                 Ok(Outcome::Restored(restored)) => return Ok(Some(restored)),
@@ -114,8 +115,7 @@ impl Claim {
                 Err(error) if lasts(&error) => return Err(error),
                 Err(error) => {
                     self.answered = self.answered.map(|_| Instant::now());
-                    let pause = retry;
-                    retry = (retry * 2).min(RETRY_MAX);
+                    let pause = backoff.next_pause();
                     let text = format!("cannot restore the metadata from the blob store, will retry: {error:#}");
                     let in_place = self.ownership.0.stores.pair().map(|_| Remedy::RestoreInPlace);
                     (Finding::new(text, Vec::from_iter([Remedy::FixFirstStore].into_iter().chain(in_place))), pause)

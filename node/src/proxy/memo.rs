@@ -4,8 +4,8 @@ use super::Error;
 use crate::{lifecycle::Lifecycle, registry};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared};
 use parking_lot::{Mutex, MutexGuard};
+use quick_cache::unsync::Cache;
 use std::{
-    collections::HashMap,
     hash::Hash,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -17,11 +17,10 @@ const SWEEP: Duration = Duration::from_secs(10);
 
 /// Results of type `V` by key.
 pub(super) struct Memo<K, V> {
-    answers: Arc<Mutex<HashMap<K, Answer<V>>>>,
+    answers: Arc<Mutex<Cache<K, Answer<V>>>>,
     /// Time of the last removal.
     swept: Mutex<Instant>,
     lifecycle: Lifecycle,
-    max: usize,
 }
 
 #[derive(Clone)]
@@ -44,7 +43,7 @@ where
 {
     /// Remembers about `max` results. Queries run as tasks of `lifecycle`.
     pub(super) fn new(lifecycle: Lifecycle, max: usize) -> Self {
-        Self { answers: Arc::default(), swept: Mutex::new(Instant::now()), lifecycle, max }
+        Self { answers: Arc::new(Mutex::new(Cache::new(max))), swept: Mutex::new(Instant::now()), lifecycle }
     }
 
     /// Returns the result for `key`. Without a valid one, joins the running query, or starts `query`. It also returns the time for
@@ -58,12 +57,9 @@ where
             let known = answers.get(&key).filter(|answer| answer.is_valid()).map(|answer| answer.result.clone());
             known.unwrap_or_else(|| {
                 let mut swept = lock(&self.swept);
-                if answers.len() >= self.max || swept.elapsed() >= SWEEP {
+                if swept.elapsed() >= SWEEP {
                     answers.retain(|_, answer| answer.is_valid());
                     *swept = Instant::now();
-                }
-                if answers.len() >= self.max {
-                    answers.clear();
                 }
                 let answer = self.start(key.clone(), query());
                 answers.insert(key, answer.clone());
@@ -89,7 +85,7 @@ where
             let mut answers = lock(&answers);
             let _first = over.set(Instant::now() + life);
             // A newer query may have its place.
-            if life.is_zero() && answers.get(&key).is_some_and(|answer| Arc::ptr_eq(&answer.until, &over)) {
+            if life.is_zero() && answers.peek(&key).is_some_and(|answer| Arc::ptr_eq(&answer.until, &over)) {
                 answers.remove(&key);
             }
             result
@@ -158,6 +154,19 @@ mod tests {
         tokio::time::sleep(SWEEP).await;
         memo.get(5, query(5, 0, 1)).await.unwrap();
         assert_eq!(lock(&memo.answers).len(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_popular_result_outlasts_a_flood_of_other_keys() {
+        let memo = Memo::new(Lifecycle::new(), 100);
+        let query = |number: u32| move || async move { (Ok::<u32, Error>(number), Duration::from_secs(60)) };
+        memo.get(0, query(0)).await.unwrap();
+
+        for key in 1..1_000 {
+            memo.get(key, query(key)).await.unwrap();
+            assert_eq!(memo.get(0, query(key)).await.unwrap(), 0);
+        }
+        assert!(lock(&memo.answers).len() <= 100);
     }
 
     #[tokio::test(start_paused = true)]

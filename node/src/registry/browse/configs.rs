@@ -4,8 +4,8 @@ use super::{Error, Registry, documents::Platform};
 use crate::auth::{Grant, Pull};
 use flotilla_proto::oci::Digest;
 use futures_util::{TryStreamExt as _, future::join_all};
-use parking_lot::Mutex;
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use quick_cache::sync::Cache;
+use std::{convert::Infallible, sync::Arc, time::Duration};
 use tokio::{
     sync::{OnceCell, Semaphore},
     time::timeout,
@@ -31,13 +31,13 @@ pub(super) struct Configs {
     registry: Registry,
     reading: Semaphore,
     waiting: Arc<Semaphore>,
-    known: Mutex<HashMap<Digest, Known>>,
+    known: Cache<Digest, Known>,
 }
 
 impl Configs {
     pub(super) fn new(registry: Registry) -> Self {
         let (reading, waiting) = (Semaphore::new(READING_MAX), Arc::new(Semaphore::new(WAITING_MAX)));
-        Self { registry, reading, waiting, known: Mutex::default() }
+        Self { registry, reading, waiting, known: Cache::new(KNOWN_MAX) }
     }
 
     /// Reads a config, and passes it to `parse` on a thread that may block. A config that is too large counts as empty.
@@ -82,11 +82,8 @@ impl Configs {
     }
 
     fn cell(&self, digest: Digest) -> Known {
-        let mut known = self.known.lock();
-        if known.len() >= KNOWN_MAX {
-            known.retain(|_, _| rand::random());
-        }
-        known.entry(digest).or_default().clone()
+        let Ok(cell) = self.known.get_or_insert_with(&digest, || Ok::<_, Infallible>(Known::default()));
+        cell
     }
 }
 

@@ -140,8 +140,9 @@ async fn serve(
     signals: &Signals,
 ) -> anyhow::Result<()> {
     cluster.write_report(listen, &nodes.pids)?;
+    let client = probe::client()?;
     tokio::select! {
-        ready = tokio::time::timeout(READY_MAX, probe::all_ready(&cluster.nodes)) => {
+        ready = tokio::time::timeout(READY_MAX, probe::all_ready(&client, &cluster.nodes)) => {
             if ready.is_err() {
                 bail!("not ready after {} s\n{}", READY_MAX.as_secs(), nodes::tails(&cluster.nodes));
             }
@@ -173,7 +174,7 @@ async fn serve(
     say(hints);
 
     let backends = Arc::new(front::Backends::new(cluster.behind_front()));
-    let watch = probe::watch(backends.clone());
+    let watch = probe::watch(&client, backends.clone());
     let front = front::serve(listener, backends);
     tokio::pin!(watch, front);
     loop {

@@ -1,25 +1,28 @@
-//! Requests `/readyz` at the nodes' ops addresses with a minimal HTTP client, one request per connection.
+//! Requests `/readyz` at the nodes' ops addresses.
 
 use super::{files::Node, front::Backends};
+use flotilla_client::http::{Body, Client, Settings};
+use http::{Request, StatusCode};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _},
-    net::TcpStream,
-    time::{MissedTickBehavior, interval, timeout},
-};
+use tokio::time::{MissedTickBehavior, interval, timeout};
 
 const FIRST_POLL: Duration = Duration::from_millis(20);
 const POLL: Duration = Duration::from_millis(250);
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
+/// A client that uses no proxy, because the nodes are on this machine.
+pub(super) fn client() -> anyhow::Result<Client> {
+    Ok(Client::new(Settings { proxies: None, ..Settings::default() })?)
+}
+
 /// Waits until every node is ready.
-pub(super) async fn all_ready(nodes: &[Node]) {
+pub(super) async fn all_ready(client: &Client, nodes: &[Node]) {
     let each = nodes.iter().map(|node| async move {
         let mut poll = interval(FIRST_POLL);
         poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             poll.tick().await;
-            if ready(node.ops).await {
+            if ready(client, node.ops).await {
                 return;
             }
         }
@@ -28,25 +31,23 @@ pub(super) async fn all_ready(nodes: &[Node]) {
 }
 
 /// Keeps the readiness of the front's backends up to date. Never returns.
-pub(super) async fn watch(backends: Arc<Backends>) {
+pub(super) async fn watch(client: &Client, backends: Arc<Backends>) {
     let mut poll = interval(POLL);
     poll.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         poll.tick().await;
-        let looks = backends.all.iter().map(|backend| async { backend.mark(ready(backend.ops).await) });
+        let looks = backends.all.iter().map(|backend| async { backend.mark(ready(client, backend.ops).await) });
         futures_util::future::join_all(looks).await;
     }
 }
 
-async fn ready(ops: SocketAddr) -> bool {
+async fn ready(client: &Client, ops: SocketAddr) -> bool {
     let ask = async {
-        let mut stream = TcpStream::connect(ops).await?;
-        stream
-            .write_all(format!("GET /readyz HTTP/1.1\r\nHost: {ops}\r\nConnection: close\r\n\r\n").as_bytes())
-            .await?;
-        let mut head = [0; 12];
-        stream.read_exact(&mut head).await?;
-        Ok::<_, std::io::Error>(head.ends_with(b" 200"))
+        let request = Request::get(format!("http://{ops}/readyz")).body(Body::empty()).ok()?;
+        let reply = client.send(request).await.ok()?;
+        let status = reply.status;
+        reply.discard().await;
+        Some(status)
     };
-    timeout(ANSWER_MAX, ask).await.is_ok_and(|answer| answer.unwrap_or(false))
+    timeout(ANSWER_MAX, ask).await == Ok(Some(StatusCode::OK))
 }

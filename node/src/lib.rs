@@ -8,6 +8,7 @@ pub mod auth;
 mod backoff;
 mod blobcache;
 pub mod blobstore;
+mod browse;
 mod checksums;
 pub mod clock;
 pub mod command;

@@ -8,10 +8,6 @@ pub(crate) mod blobstore {
     pub use flotilla_proto::oci::Hasher as FastHasher;
 }
 
-pub(crate) mod browse {
-    pub use flotilla_proto::browse::{self as answers, Order};
-}
-
 pub(crate) mod clock {
     pub use flotilla_proto::time::{days_to, parse};
 }
@@ -88,6 +84,12 @@ pub(crate) mod raft {
 }
 
 pub(crate) mod registry {
+    /// Lists, searches and descriptions of images.
+    pub mod browse {
+        pub use crate::browse::{Browser, Document, Download, Found, Selection};
+        pub use flotilla_proto::browse::{self as answers, Order};
+    }
+
     /// The blob cache.
     pub mod hot {
         pub use crate::blobcache::{Hot, Metrics};

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     auth::{Caller, Resource},
-    registry::browse::Selection,
+    browse::Selection,
 };
 use flotilla_proto::{browse::Order, oci::RepositoryName};
 use http::{Response, header, request::Parts};

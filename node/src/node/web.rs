@@ -1,7 +1,7 @@
 //! Creates the web page and its API from the configuration.
 
 use super::Node;
-use crate::{auth::Logins, config::Config, http, operator::Desk, registry::browse::Browser};
+use crate::{auth::Logins, browse::Browser, config::Config, http, operator::Desk};
 
 impl Node {
     pub(super) fn web(&self, cluster_id: &str) -> http::Web {

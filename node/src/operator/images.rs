@@ -3,10 +3,8 @@
 use super::{Desk, desk::refusal, names};
 use crate::{
     auth::Scope,
-    registry::{
-        Registry,
-        browse::{Browser, Selection},
-    },
+    browse::{Browser, Selection},
+    registry::Registry,
     web::Answer,
 };
 use anyhow::Result;

@@ -93,7 +93,7 @@ impl Registry {
     }
 
     /// The first `bytes` of a blob, or all if it has fewer.
-    pub(super) async fn read_start(&self, blob: Blob, bytes: u64) -> Result<Vec<u8>, Error> {
+    pub(crate) async fn read_start(&self, blob: Blob, bytes: u64) -> Result<Vec<u8>, Error> {
         let end = blob.size.min(bytes);
         let pieces: Vec<_> = self.read_blob(blob, 0..end).await?.try_collect().await?;
         Ok(pieces.concat())

@@ -1,5 +1,9 @@
-use super::{Error, Registry, browse::Names};
-use crate::auth::Listing;
+use super::{Error, Registry};
+use crate::{
+    auth::{Listing, Scope},
+    metadata::{View, query::Listed},
+};
+use flotilla_proto::browse::Order;
 
 /// Longer lists give way to pulls.
 pub(super) const SHORT_MAX: usize = 1_000;
@@ -35,10 +39,27 @@ impl Registry {
         let scope = listing.catalog_scope();
         let after = last.unwrap_or_default().to_owned();
         let read = move || {
-            let listed =
-                Names { view: &metadata.view()?, scope: &scope }.by_name("", after.as_bytes(), limit + 1, &|_| true)?;
+            let listed = list_in_scope(&metadata.view()?, &scope, "", after.as_bytes(), limit + 1, &|_| true)?;
             Ok(Page::cut(listed.into_iter().map(|listed| listed.name).collect(), limit))
         };
         self.0.threads.in_turn(read).await?
     }
+}
+
+/// Up to `limit` repositories in `folder` that are in `scope` and `wanted`, sorted by name, starting after the cursor `after`.
+pub(crate) fn list_in_scope(
+    view: &View,
+    scope: &Scope,
+    folder: &str,
+    after: &[u8],
+    limit: usize,
+    wanted: &dyn Fn(&str) -> bool,
+) -> Result<Vec<Listed>, Error> {
+    let is_listed = |name: &str| wanted(name) && scope.contains(name);
+
+    let mut listed = Vec::new();
+    for start in scope.starts(folder) {
+        listed.extend(view.list_repositories(Order::Name, start, after, limit - listed.len(), &is_listed)?);
+    }
+    Ok(listed)
 }

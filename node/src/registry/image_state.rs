@@ -2,7 +2,7 @@
 
 use super::{
     Error, Registry,
-    browse::platform_name,
+    documents::platform_name,
     trust::{Verdict, rules_for},
 };
 use crate::{
@@ -43,7 +43,7 @@ struct Assessment<'a> {
 
 impl Registry {
     /// The state of a manifest and of all that it lists. `tag` is the name under which it is shown.
-    pub(super) async fn image_state(
+    pub(crate) async fn image_state(
         &self,
         grant: &Grant<Pull>,
         top: Digest,
@@ -102,7 +102,7 @@ impl Registry {
     }
 
     /// The verdicts of all rules about a manifest, and its last scan; `None` if there is neither.
-    pub(super) async fn trust(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Trust>, Error> {
+    pub(crate) async fn trust(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Trust>, Error> {
         let view = self.0.metadata.view()?;
         let Some(id) = view.repository(grant.repository())?.map(|repository| repository.id) else { return Ok(None) };
         let Some(body) = view.manifest_body(id, &digest)? else { return Ok(None) };
@@ -120,7 +120,7 @@ impl Registry {
     }
 }
 
-pub(super) fn describe(record: &wire::Scan, found: &wire::Findings) -> Scan {
+pub(crate) fn describe(record: &wire::Scan, found: &wire::Findings) -> Scan {
     Scan {
         at: Time(record.at_wall),
         database: Time(record.database_wall),

@@ -6,16 +6,16 @@
 
 mod blobs;
 pub(crate) mod broken;
-pub mod browse;
 mod cached;
 mod catalog;
 mod commits;
 mod damage;
 mod descriptions;
+pub(crate) mod documents;
 mod error;
 mod guards;
 mod hashing;
-mod image_state;
+pub(crate) mod image_state;
 mod manifests;
 mod merge;
 mod missed;
@@ -25,6 +25,7 @@ mod quotas;
 mod read;
 mod receive;
 mod referrers;
+pub(crate) mod report_cache;
 mod reports;
 mod runnable;
 pub(crate) mod running;
@@ -35,15 +36,16 @@ mod signers;
 pub(crate) mod sites;
 mod survey;
 mod tags;
-mod threads;
+pub(crate) mod threads;
 mod trash;
 mod trust;
 mod uploads;
-mod walk;
+pub(crate) mod walk;
 mod write;
 
 pub use blobs::{Blob, Deleted};
 pub use catalog::Page;
+pub(crate) use catalog::list_in_scope;
 pub use error::{Body, BodyError, Error};
 pub(crate) use manifests::put_command;
 pub use manifests::{Condition, LayerUrls, Manifest, ManifestPut, NewManifest, StoredManifest};
@@ -67,6 +69,7 @@ use crate::{
     metadata::{self, MetadataStore, View},
 };
 use commits::Commits;
+use report_cache::ReportCache;
 use std::sync::{Arc, atomic::AtomicU64};
 use tokio::sync::Semaphore;
 use uuid::Uuid;
@@ -98,7 +101,7 @@ struct Inner {
     probed: runnable::Probed,
     threads: threads::Threads,
     reports: reports::Turns,
-    report_cache: browse::ReportCache,
+    report_cache: ReportCache,
     store_check: sites::StoreCheck,
 }
 
@@ -141,7 +144,7 @@ impl Registry {
             probed: runnable::Probed::default(),
             threads: threads::Threads::new(),
             reports: reports::Turns::default(),
-            report_cache: browse::ReportCache::default(),
+            report_cache: ReportCache::default(),
             store_check: sites::StoreCheck::default(),
         }))
     }
@@ -153,6 +156,15 @@ impl Registry {
 
     pub(crate) fn blob_store(&self) -> &dyn BlobStore {
         &*self.0.blobs
+    }
+
+    pub(crate) fn lifecycle(&self) -> &Lifecycle {
+        &self.0.lifecycle
+    }
+
+    /// The web UI and operators search with separate threads, but share this cache.
+    pub(crate) fn report_cache(&self) -> &ReportCache {
+        &self.0.report_cache
     }
 
     /// The rules about what is kept in a repository, or in a folder that ends with a slash.

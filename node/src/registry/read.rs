@@ -44,7 +44,7 @@ impl Read {
 
 impl Registry {
     /// A view that contains every change that any node acknowledged before the call.
-    pub(super) async fn view(&self) -> Result<View, Error> {
+    pub(crate) async fn view(&self) -> Result<View, Error> {
         self.0.metadata.barrier(Instant::now() + self.0.settings.patience).await?;
         Ok(self.0.metadata.view()?)
     }

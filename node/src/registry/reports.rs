@@ -6,7 +6,7 @@
 //! The whole report is a blob that the state holds without a repository, so collection, checks and backups treat it
 //! like any other (`trust::report`). Equal results share the report, its summary of the worst 100 findings, and its
 //! index of hashed ids and packages. A pull reads only the summary. A search walks the small records of the visible
-//! images, and keeps the reports that it reads in memory (`browse::ranking`).
+//! images, and keeps the reports that it reads in memory (`report_cache`).
 //!
 //! A result also counts for other copies of the digest within the scope of its scanner. The proposer writes it to the
 //! existing copies, and apply gives it to each new one (`metadata::state::scans`).
@@ -193,7 +193,7 @@ impl Registry {
     }
 
     /// All findings of a report, worst first. The caller must have checked that its user may see an image with it.
-    pub(super) async fn read_report(&self, digest: Digest) -> Result<Vec<DetailedFinding>, Error> {
+    pub(crate) async fn read_report(&self, digest: Digest) -> Result<Vec<DetailedFinding>, Error> {
         let read = async {
             let _turn = self.0.reports.0.acquire().await;
             let view = self.0.metadata.view()?;

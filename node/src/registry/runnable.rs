@@ -26,7 +26,7 @@ impl Default for Probed {
 
 impl Registry {
     /// True if an engine could run the manifest; `None` if only its blobs can tell.
-    pub(super) fn known_as_runnable(&self, digest: Digest, body: &[u8]) -> Option<bool> {
+    pub(crate) fn known_as_runnable(&self, digest: Digest, body: &[u8]) -> Option<bool> {
         self.0.probed.is_runnable.get(&digest).or_else(|| {
             let is_runnable = match Runnability::of(body) {
                 Runnability::Runnable => true,

@@ -9,10 +9,10 @@ use tokio::{
 };
 
 /// Threads that get a small share of a busy core.
-pub(super) struct Threads(Option<Runtime>);
+pub(crate) struct Threads(Option<Runtime>);
 
 impl Threads {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut builder = Builder::new_current_thread();
         // On Linux, this concerns only the calling thread. If it fails, the priority stays.
         let give_way = || _ = rustix::process::nice(10);
@@ -21,7 +21,7 @@ impl Threads {
     }
 
     /// Runs work when its caller has a turn. Operators need none.
-    pub(super) async fn in_turn<T: Send + 'static>(
+    pub(crate) async fn in_turn<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
@@ -36,7 +36,7 @@ impl Threads {
         self.run(work).await
     }
 
-    pub(super) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
+    pub(crate) async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
         let (sender, result) = oneshot::channel();
         // In a box, so that the code of a task is compiled once, and not for each kind of work.
         let work: Box<dyn FnOnce() + Send> = Box::new(move || _ = sender.send(work()));

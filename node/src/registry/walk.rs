@@ -12,10 +12,10 @@ use std::vec::IntoIter;
 const PAGE: usize = 500;
 
 /// A manifest with its repository.
-pub(super) type Place = (RepositoryName, RepositoryId, Digest);
+pub(crate) type Place = (RepositoryName, RepositoryId, Digest);
 
 /// Visits repositories by name, and their manifests by digest.
-pub(super) struct Walk<F> {
+pub(crate) struct Walk<F> {
     wanted: F,
     /// The last manifest that was visited, or a repository that is finished.
     last: (String, Option<Digest>),
@@ -25,7 +25,7 @@ pub(super) struct Walk<F> {
 
 impl<F: Fn(&str) -> bool> Walk<F> {
     /// Continues after a cursor; an empty one is the start.
-    pub(super) fn new(cursor: &str, wanted: F) -> Result<Self, Error> {
+    pub(crate) fn new(cursor: &str, wanted: F) -> Result<Self, Error> {
         let invalid = |_| Error::Invalid("`cursor` must be the value `next` of the answer before");
         let (name, digest) = cursor.split_once('@').map_or((cursor, None), |(name, digest)| (name, Some(digest)));
         let digest = digest.map(str::parse).transpose().map_err(invalid)?;
@@ -33,12 +33,12 @@ impl<F: Fn(&str) -> bool> Walk<F> {
     }
 
     /// The cursor after the last manifest that was visited.
-    pub(super) fn cursor(&self) -> String {
+    pub(crate) fn cursor(&self) -> String {
         let (name, digest) = &self.last;
         digest.map_or_else(|| name.clone(), |digest| format!("{name}@{digest}"))
     }
 
-    pub(super) fn next(&mut self, view: &View) -> Result<Option<Place>, Error> {
+    pub(crate) fn next(&mut self, view: &View) -> Result<Option<Place>, Error> {
         loop {
             if let Some((name, id, digests)) = &mut self.page
                 && let Some(digest) = digests.next()

@@ -4,7 +4,7 @@ use super::{
     Frame, trust,
     words::{ago, count, short},
 };
-use crate::{registry::browse::Filter, trust::report::is_link};
+use crate::{browse::Filter, trust::report::is_link};
 use flotilla_client::{
     findings::{CSV_START, csv_row},
     text::visible,

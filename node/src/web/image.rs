@@ -6,7 +6,7 @@ use super::{
     trust,
     words::{ago, by, command_line, count, number, pull, short, size},
 };
-use crate::{registry::browse::Document, trust::report::is_link};
+use crate::{browse::Document, trust::report::is_link};
 use flotilla_client::text::visible;
 use flotilla_proto::browse::{Config, Content, Image};
 

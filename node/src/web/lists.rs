@@ -6,7 +6,7 @@ use super::{
     trust,
     words::{ago, by, count, number, pull, short, size, until},
 };
-use crate::registry::browse::Selection;
+use crate::browse::Selection;
 use flotilla_proto::browse::{Holders, Images, Marks, Order, Place, Repositories, Repository, Summary, Trash};
 use maud::{Markup, html};
 

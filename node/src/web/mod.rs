@@ -1,4 +1,4 @@
-//! The web page: HTML for the answers of `registry::browse` and for the state of the cluster, and its files.
+//! The web page: HTML for the answers of `browse` and for the state of the cluster, and its files.
 //!
 //! Templates escape every text. Each link and form works without the script. This module knows neither HTTP nor the metadata:
 //! `http::web` handles the requests. Read `frame` next.

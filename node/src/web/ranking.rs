@@ -7,7 +7,7 @@ use super::{
     trust,
     words::{count, number, sentence},
 };
-use crate::{clock, registry::browse::Filter};
+use crate::{browse::Filter, clock};
 use flotilla_client::{
     findings::{extent, gaps},
     text::visible,

@@ -4,7 +4,7 @@ use super::{
     Frame, findings, ranking,
     words::{ago, count},
 };
-use crate::registry::browse::Filter;
+use crate::browse::Filter;
 use flotilla_client::text::visible;
 use flotilla_proto::{
     admin::namespaces::of_document,

@@ -4,7 +4,7 @@ use super::{
     access::{access, seed},
     *,
 };
-use crate::{auth::Logins, http::Web, operator::Desk, registry::browse::Browser, web::assets};
+use crate::{auth::Logins, browse::Browser, http::Web, operator::Desk, web::assets};
 use std::time::Duration;
 
 pub(super) const OURS: (&str, &str) = ("sec-fetch-site", "same-origin");

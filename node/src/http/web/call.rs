@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     auth::{Caller, Delete, Grant, Kind, Role},
+    browse::{Download, Found, Selection},
     config::address,
     http::{
         Front, Origin,
@@ -17,10 +18,7 @@ use crate::{
         request_info::{self, RequestId},
         v2::endpoint::PathError,
     },
-    registry::{
-        self, Selected,
-        browse::{Download, Found, Selection},
-    },
+    registry::{self, Selected},
     web::{
         Answer, Frame, Markup,
         cluster::{self, Cluster},

@@ -6,9 +6,9 @@ use super::{
 };
 use crate::{
     auth::{Caller, Grant, Listing, Role},
+    browse::{Filter, Selection},
     clock,
     http::{body::Body, error::Error, query::Query},
-    registry::browse::{Filter, Selection},
     web::{Frame, findings, ranking},
 };
 use flotilla_proto::{

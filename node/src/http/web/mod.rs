@@ -2,7 +2,7 @@
 //! They differ in the format, and in the credentials: only the page reads the cookie, and only the API reads
 //! `Authorization`.
 //!
-//! A request passes a barrier, has its login checked, and gets one answer from `registry::browse`. The API sends that
+//! A request passes a barrier, has its login checked, and gets one answer from `browse`. The API sends that
 //! value as JSON, and `web` shows it as HTML. Operators get the same answers (`operator::images`). The pages of owners
 //! and admins only call operations. The charts of the overview come from `metadata::state::usage_days`, which apply
 //! writes with pushes and with the counts of pulls.
@@ -25,7 +25,7 @@ pub(super) mod ui;
 pub(super) use call::Call;
 
 use super::{body::Body, front::Setup, headers, origin::Origin, route::Route};
-use crate::{auth::Logins, operator::Desk, registry::browse::Browser};
+use crate::{auth::Logins, browse::Browser, operator::Desk};
 use flotilla_proto::admin::Status;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header, request::Parts};

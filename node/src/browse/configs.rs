@@ -70,7 +70,7 @@ impl Configs {
             cells.iter().flatten().filter(|(_, cell)| !cell.initialized()).cloned().filter_map(|(digest, cell)| {
                 let (place, this, grant) =
                     (self.waiting.clone().try_acquire_owned().ok()?, self.clone(), grant.clone());
-                Some(self.registry.0.lifecycle.spawn(async move {
+                Some(self.registry.lifecycle().spawn(async move {
                     // After a failure, the next list tries again.
                     _ = timeout(READ_WAIT, cell.get_or_try_init(|| this.read(&grant, digest, platform))).await;
                     drop(place);

@@ -11,7 +11,6 @@ mod attached;
 mod chart;
 mod configs;
 mod deletion;
-mod documents;
 mod image;
 mod lists;
 mod marks;
@@ -25,23 +24,18 @@ mod security;
 mod selection;
 mod sorted;
 
-pub(super) use names::Names;
-pub(super) use ranking::ReportCache;
 pub use raw::{Document, Download};
 pub(crate) use report::Filter;
 pub use search::Found;
 pub use selection::Selection;
 
-#[doc(hidden)]
-pub use crate::released::browse::*;
-
-use super::{Error, Registry, threads::Threads};
 use crate::{
     auth::{Grant, Pull},
     metadata::{
         self, View,
         query::{Repository, RepositoryId},
     },
+    registry::{Error, Registry, documents, threads::Threads},
 };
 use configs::Configs;
 use flotilla_proto::{
@@ -79,7 +73,7 @@ impl Browser {
     /// Waits until the local state has every acknowledged change. Without a leader, returns the age of the state, or fails if it is
     /// too old.
     pub async fn refresh(&self) -> Result<Option<Duration>, Error> {
-        let (metadata, settings) = (&self.registry.0.metadata, self.registry.settings());
+        let (metadata, settings) = (self.registry.metadata(), self.registry.settings());
         if let Some(degraded) = metadata.degraded() {
             return Ok(Some(degraded.age));
         }
@@ -115,7 +109,7 @@ impl Browser {
         &self,
         read: impl FnOnce(&View) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let metadata = self.registry.0.metadata.clone();
+        let metadata = self.registry.metadata().clone();
         self.in_turn(move || read(&metadata.view()?)).await?
     }
 }
@@ -147,12 +141,6 @@ fn named(view: &View, id: RepositoryId, digest: &Digest) -> Result<Named, Error>
 /// An index that lists a manifest; one with a tag, if possible.
 fn index_of(view: &View, id: RepositoryId, digest: &Digest) -> Result<Option<Named>, Error> {
     Ok(indexes_of(view, id, digest, NAMED_MAX)?.into_iter().min_by_key(|index| index.tag.is_none()))
-}
-
-/// The name under which an index lists a platform.
-pub(super) fn platform_name(view: &View, id: RepositoryId, index: Digest, platform: Digest) -> Option<String> {
-    let index = documents::Manifests::new(view, id).read(Some(index)).ok()??;
-    index.platforms().find(|child| child.digest() == Some(platform))?.platform.as_ref()?.name()
 }
 
 /// Some of the indexes that list a manifest.

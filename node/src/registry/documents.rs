@@ -18,7 +18,7 @@ const ITEMS_MAX: usize = 30;
 const BYTES_MAX: usize = 8 << 20;
 
 /// Cuts a text to about `limit` bytes of HTML. Replaces characters that are invisible or change the direction of the text.
-pub(super) fn cut(text: &str, limit: usize) -> String {
+pub(crate) fn cut(text: &str, limit: usize) -> String {
     let (mut shown, mut bytes) = (String::new(), 0);
     for letter in text.chars() {
         bytes += if "<>&\"".contains(letter) { 5 } else { letter.len_utf8() };
@@ -33,7 +33,7 @@ pub(super) fn cut(text: &str, limit: usize) -> String {
 
 /// The beginning of a text. `null` counts as empty, here and in the following types.
 #[derive(Default)]
-pub(super) struct Text(pub(super) String);
+pub(crate) struct Text(pub(crate) String);
 
 impl<'de> Deserialize<'de> for Text {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
@@ -43,17 +43,17 @@ impl<'de> Deserialize<'de> for Text {
 
 /// The first `N` items of a list, or of a map with their keys.
 #[derive(Default)]
-pub(super) struct First<T, const N: usize = ITEMS_MAX> {
-    pub(super) keys: Vec<String>,
-    pub(super) items: Vec<T>,
+pub(crate) struct First<T, const N: usize = ITEMS_MAX> {
+    pub(crate) keys: Vec<String>,
+    pub(crate) items: Vec<T>,
 }
 
 impl First<Text> {
-    pub(super) fn texts(self) -> Vec<String> {
+    pub(crate) fn texts(self) -> Vec<String> {
         self.items.into_iter().map(|text| text.0).collect()
     }
 
-    pub(super) fn pairs(&self) -> BTreeMap<String, String> {
+    pub(crate) fn pairs(&self) -> BTreeMap<String, String> {
         self.keys.iter().cloned().zip(self.items.iter().map(|text| text.0.clone())).collect()
     }
 }
@@ -99,33 +99,33 @@ impl<'de, T: Deserialize<'de> + Default, const N: usize> Visitor<'de> for FirstV
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Manifest {
+pub(crate) struct Manifest {
     #[serde(skip)]
     kind: Kind,
     artifact_type: Text,
-    pub(super) config: Option<Descriptor>,
-    pub(super) layers: First<Descriptor, 10_000>,
-    pub(super) manifests: First<Descriptor, 64>,
-    pub(super) annotations: First<Text>,
+    pub(crate) config: Option<Descriptor>,
+    pub(crate) layers: First<Descriptor, 10_000>,
+    pub(crate) manifests: First<Descriptor, 64>,
+    pub(crate) annotations: First<Text>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Descriptor {
-    pub(super) media_type: Text,
+pub(crate) struct Descriptor {
+    pub(crate) media_type: Text,
     digest: Text,
-    pub(super) size: u64,
-    pub(super) platform: Option<Platform>,
-    pub(super) annotations: Option<Annotations>,
+    pub(crate) size: u64,
+    pub(crate) platform: Option<Platform>,
+    pub(crate) annotations: Option<Annotations>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Annotations {
+pub(crate) struct Annotations {
     #[serde(rename = "org.opencontainers.image.title")]
-    pub(super) title: Option<Text>,
+    pub(crate) title: Option<Text>,
     #[serde(rename = "in-toto.io/predicate-type", alias = "predicateType")]
-    pub(super) predicate: Option<Text>,
+    pub(crate) predicate: Option<Text>,
     /// BuildKit lists provenance and SBOM beside the platforms, with this annotation.
     #[serde(rename = "vnd.docker.reference.digest")]
     attests: Option<Text>,
@@ -133,7 +133,7 @@ pub(super) struct Annotations {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Platform {
+pub(crate) struct Platform {
     os: Text,
     architecture: Text,
     variant: Text,
@@ -142,68 +142,68 @@ pub(super) struct Platform {
 /// Config of an image, or of a Helm chart.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Config {
-    pub(super) config: Option<Process>,
-    pub(super) history: First<Step, 1_000>,
-    pub(super) name: Text,
-    pub(super) version: Text,
+pub(crate) struct Config {
+    pub(crate) config: Option<Process>,
+    pub(crate) history: First<Step, 1_000>,
+    pub(crate) name: Text,
+    pub(crate) version: Text,
     #[serde(rename = "appVersion")]
-    pub(super) app_version: Text,
-    pub(super) description: Text,
+    pub(crate) app_version: Text,
+    pub(crate) description: Text,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(super) struct Process {
-    pub(super) entrypoint: First<Text, 15>,
-    pub(super) cmd: First<Text, 15>,
-    pub(super) user: Text,
-    pub(super) working_dir: Text,
-    pub(super) exposed_ports: First<IgnoredAny>,
-    pub(super) env: First<Text>,
-    pub(super) labels: First<Text>,
+pub(crate) struct Process {
+    pub(crate) entrypoint: First<Text, 15>,
+    pub(crate) cmd: First<Text, 15>,
+    pub(crate) user: Text,
+    pub(crate) working_dir: Text,
+    pub(crate) exposed_ports: First<IgnoredAny>,
+    pub(crate) env: First<Text>,
+    pub(crate) labels: First<Text>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Step {
-    pub(super) created_by: Text,
-    pub(super) empty_layer: bool,
+pub(crate) struct Step {
+    pub(crate) created_by: Text,
+    pub(crate) empty_layer: bool,
 }
 
 impl Platform {
     /// For example `linux/arm/v7`.
-    pub(super) fn name(&self) -> Option<String> {
+    pub(crate) fn name(&self) -> Option<String> {
         let parts = [&self.os, &self.architecture, &self.variant].map(|part| part.0.as_str());
         Some(cut(parts.join("/").trim_matches('/'), 24)).filter(|name| !name.is_empty())
     }
 }
 
 impl Descriptor {
-    pub(super) fn digest(&self) -> Option<Digest> {
+    pub(crate) fn digest(&self) -> Option<Digest> {
         self.digest.0.parse().ok()
     }
 
     /// Digest of the image that this manifest of an index describes.
-    pub(super) fn attests(&self) -> Option<&str> {
+    pub(crate) fn attests(&self) -> Option<&str> {
         Some(&self.annotations.as_ref()?.attests.as_ref()?.0)
     }
 }
 
 impl Manifest {
-    pub(super) fn artifact_type(&self) -> &str {
+    pub(crate) fn artifact_type(&self) -> &str {
         match self.config.as_ref().or(self.manifests.items.last()) {
             Some(part) if self.artifact_type.0.is_empty() => &part.media_type.0,
             _ => &self.artifact_type.0,
         }
     }
 
-    pub(super) fn kind(&self) -> &'static str {
+    pub(crate) fn kind(&self) -> &'static str {
         self.kind.as_str()
     }
 
     /// The layer with an SBOM, which may be inside an attestation.
-    pub(super) fn sbom(&self) -> Option<Digest> {
+    pub(crate) fn sbom(&self) -> Option<Digest> {
         let is_sbom = |layer: &&Descriptor| {
             let predicate = layer.annotations.as_ref().and_then(|about| about.predicate.as_ref());
             Kind::of_type(&predicate.unwrap_or(&layer.media_type).0) == Kind::Sbom
@@ -213,40 +213,40 @@ impl Manifest {
     }
 
     /// Manifests of an index that clients run.
-    pub(super) fn platforms(&self) -> impl Iterator<Item = &Descriptor> {
+    pub(crate) fn platforms(&self) -> impl Iterator<Item = &Descriptor> {
         self.manifests.items.iter().filter(|child| child.attests().is_none() && child.platform.is_some())
     }
 
     /// Its layers. An index without platforms, like a build cache, has other parts instead.
-    pub(super) fn parts(&self) -> &[Descriptor] {
+    pub(crate) fn parts(&self) -> &[Descriptor] {
         if self.config.is_some() { &self.layers.items } else { &self.manifests.items }
     }
 
     /// Bytes that a pull transfers, as the manifest states them.
-    pub(super) fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.parts().iter().chain(&self.config).fold(0, |sum, part| sum.saturating_add(part.size))
     }
 }
 
 /// Reads the manifests of a repository for one page.
-pub(super) struct Manifests<'a> {
+pub(crate) struct Manifests<'a> {
     view: &'a View,
     id: RepositoryId,
     bytes: usize,
 }
 
 impl<'a> Manifests<'a> {
-    pub(super) fn new(view: &'a View, id: RepositoryId) -> Self {
+    pub(crate) fn new(view: &'a View, id: RepositoryId) -> Self {
         Self { view, id, bytes: 0 }
     }
 
     /// The state and the repository that it reads.
-    pub(super) fn source(&self) -> (&'a View, RepositoryId) {
+    pub(crate) fn source(&self) -> (&'a View, RepositoryId) {
         (self.view, self.id)
     }
 
     /// `None` if the manifest is absent or has unexpected fields, or if too much has been read already.
-    pub(super) fn read(&mut self, digest: Option<Digest>) -> Result<Option<Manifest>, Error> {
+    pub(crate) fn read(&mut self, digest: Option<Digest>) -> Result<Option<Manifest>, Error> {
         let Some(digest) = digest.filter(|_| self.bytes < BYTES_MAX) else { return Ok(None) };
         let Some(body) = self.view.manifest_body(self.id, &digest)? else { return Ok(None) };
         self.bytes += body.len();
@@ -254,7 +254,7 @@ impl<'a> Manifests<'a> {
     }
 
     /// The first of these platforms that the repository has. A cache has only those that were pulled.
-    pub(super) fn first<'b>(
+    pub(crate) fn first<'b>(
         &mut self,
         platforms: impl Iterator<Item = &'b Descriptor>,
     ) -> Result<Option<(Digest, Manifest)>, Error> {
@@ -265,4 +265,10 @@ impl<'a> Manifests<'a> {
         }
         Ok(None)
     }
+}
+
+/// The name under which an index lists a platform.
+pub(crate) fn platform_name(view: &View, id: RepositoryId, index: Digest, platform: Digest) -> Option<String> {
+    let index = Manifests::new(view, id).read(Some(index)).ok()??;
+    index.platforms().find(|child| child.digest() == Some(platform))?.platform.as_ref()?.name()
 }

@@ -1,15 +1,12 @@
 //! The search for vulnerabilities in all images.
 //!
 //! Each page is a whole search, because a ranking needs all images. `search` walks the manifests in steps, and sorts the images of
-//! each step by their reports, which many of them share. The findings of a report come from `cache`, from the summary in the state
-//! if that is enough, or else from the store. `tally` counts the matches, and keeps the rows of the page.
+//! each step by their reports, which many of them share. The findings of a report come from `registry::report_cache`, from the summary
+//! in the state if that is enough, or else from the store. `tally` counts the matches, and keeps the rows of the page.
 
-mod cache;
 mod search;
 mod tally;
 mod text;
-
-pub(in crate::registry) use cache::ReportCache;
 
 use super::{Browser, Error, index_of, named};
 use crate::{

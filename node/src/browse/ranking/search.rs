@@ -1,17 +1,17 @@
 //! The steps of one search: it finds the images and their findings, and counts those that it cannot search.
 
 use super::{
-    cache::Entry,
     tally::{Image, ImageRow, Tally},
     text::SearchText,
 };
 use crate::{
     auth::Scope,
+    browse::{Filter, reported::reported_images},
     keeping::runs_in,
     metadata::{View, query::RepositoryId},
     registry::{
         Error, Registry,
-        browse::{Filter, reported::reported_images},
+        report_cache::Entry,
         walk::{Place, Walk},
     },
     trust::findings::describe,
@@ -110,7 +110,7 @@ impl Search {
 
         let is_first_step = self.position.as_deref() == Some("");
         if is_first_step {
-            self.registry.0.report_cache.make_room(view)?;
+            self.registry.report_cache().make_room(view)?;
             let running = reported_images(view, |name| self.is_searched(name))?;
             self.coverage.running_absent = running.iter().filter(|image| image.digest.is_none()).count() as u64;
         }
@@ -186,7 +186,7 @@ impl Search {
 
     /// Searches a report in memory or in the state. If neither is enough, its images wait for the store.
     fn search_without_store(&mut self, view: &View, report: Digest, images: Vec<Image>) -> Result<(), Error> {
-        if let Some(entries) = self.registry.0.report_cache.get(&report) {
+        if let Some(entries) = self.registry.report_cache().get(&report) {
             return self.add_matches(view, &entries, images);
         }
         if self.text.has_only_cves()
@@ -202,7 +202,7 @@ impl Search {
         };
         let has_all_findings = summary.worst.iter().all(is_listed);
         if has_all_findings {
-            let entries = self.registry.0.report_cache.insert(report, listed(&summary));
+            let entries = self.registry.report_cache().insert(report, listed(&summary));
             self.add_matches(view, &entries, images)
         } else if self.may_match_unlisted(&summary) {
             self.waiting.insert(report, images);
@@ -217,7 +217,7 @@ impl Search {
         match read {
             ReportRead::Whole(all) => {
                 let findings = all.into_iter().map(|detailed| detailed.finding);
-                let entries = self.registry.0.report_cache.insert(report, findings);
+                let entries = self.registry.report_cache().insert(report, findings);
                 return self.add_matches(view, &entries, images);
             }
             ReportRead::Failed => self.coverage.unreadable += images.len() as u64,

@@ -3,6 +3,7 @@
 use super::{Error, repository};
 use crate::auth::Scope;
 use crate::metadata::{View, query::Listed};
+use crate::registry::list_in_scope;
 use flotilla_proto::browse::{Folder, Order};
 use std::cmp::Reverse;
 
@@ -12,24 +13,20 @@ const COUNTED_MAX: usize = 99;
 /// Up to this number of repositories are sorted by time. Finding so few in the index would pass all others.
 const SORTED_MAX: usize = 200;
 
-pub(in crate::registry) struct Names<'a> {
-    pub(in crate::registry) view: &'a View,
-    pub(in crate::registry) scope: &'a Scope,
+pub(super) struct Names<'a> {
+    pub(super) view: &'a View,
+    pub(super) scope: &'a Scope,
 }
 
 impl Names<'_> {
-    pub(in crate::registry) fn by_name(
+    pub(super) fn by_name(
         &self,
         folder: &str,
         after: &[u8],
         limit: usize,
         wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<Listed>, Error> {
-        let (mut listed, wanted) = (Vec::new(), |name: &str| wanted(name) && self.scope.contains(name));
-        for start in self.scope.starts(folder) {
-            listed.extend(self.view.list_repositories(Order::Name, start, after, limit - listed.len(), &wanted)?);
-        }
-        Ok(listed)
+        list_in_scope(self.view, self.scope, folder, after, limit, wanted)
     }
 
     /// The first names that contain a text.

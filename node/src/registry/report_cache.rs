@@ -17,17 +17,17 @@ const OVERHEAD_BYTES: usize = 256;
 
 /// A finding, prepared for searches.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
-    pub(super) finding: Finding,
+pub(crate) struct Entry {
+    pub(crate) finding: Finding,
     /// Its id and its package in lower case, with a NUL between them.
-    pub(super) search_text: String,
+    pub(crate) search_text: String,
 }
 
 /// The findings of a report, worst first.
-pub(super) type Entries = Arc<[Arc<Entry>]>;
+pub(crate) type Entries = Arc<[Arc<Entry>]>;
 
 impl Entry {
-    pub(super) fn new(finding: Finding) -> Arc<Self> {
+    pub(crate) fn new(finding: Finding) -> Arc<Self> {
         let search_text = format!("{}\0{}", finding.id, finding.package).to_lowercase();
         Arc::new(Self { finding: Finding { seen: None, ..finding }, search_text })
     }
@@ -43,7 +43,7 @@ fn list_bytes(entries: &Entries) -> usize {
 }
 
 #[derive(Default)]
-pub(in crate::registry) struct ReportCache(Mutex<Content>);
+pub(crate) struct ReportCache(Mutex<Content>);
 
 #[derive(Default)]
 struct Content {
@@ -65,12 +65,12 @@ impl Content {
 }
 
 impl ReportCache {
-    pub(super) fn get(&self, report: &Digest) -> Option<Entries> {
+    pub(crate) fn get(&self, report: &Digest) -> Option<Entries> {
         self.0.lock().reports.get(report).cloned()
     }
 
     /// Prepares all findings of a report, and keeps them if there is room.
-    pub(super) fn insert(&self, report: Digest, findings: impl Iterator<Item = Finding>) -> Entries {
+    pub(crate) fn insert(&self, report: Digest, findings: impl Iterator<Item = Finding>) -> Entries {
         let prepared: Vec<Arc<Entry>> = findings.map(Entry::new).collect();
         let mut content = self.0.lock();
         if content.bytes >= BYTES_MAX || content.reports.contains_key(&report) {
@@ -84,7 +84,7 @@ impl ReportCache {
     }
 
     /// Once the cache is half full, drops the reports that no image has any more.
-    pub(super) fn make_room(&self, view: &View) -> Result<(), Error> {
+    pub(crate) fn make_room(&self, view: &View) -> Result<(), Error> {
         let cached: Vec<Digest> = match &*self.0.lock() {
             content if content.bytes < BYTES_MAX / 2 => return Ok(()),
             content => content.reports.keys().copied().collect(),

@@ -34,7 +34,7 @@ impl Browser {
     /// The caller must be allowed to pull everywhere in `scope`.
     pub(crate) async fn security(&self, scope: Scope) -> Result<Security, Error> {
         let mut security = Security { counted: Time(clock::wall_ms()), ..Security::default() };
-        let has_scanner = self.registry.0.metadata.view()?.cluster()?.scanning.is_some();
+        let has_scanner = self.registry.metadata().view()?.cluster()?.scanning.is_some();
         if has_scanner {
             // The totals need only the worst finding of each image, which the state has. So the time for reading reports
             // is up at once; the walk over the images does not depend on it.

@@ -1,8 +1,7 @@
 //! The text of a search. People paste several ids from an advisory, so each word is searched by itself.
 
-use super::cache::Entry;
 use crate::{
-    registry::Error,
+    registry::{Error, report_cache::Entry},
     trust::report::{has_term, term},
 };
 

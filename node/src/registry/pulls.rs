@@ -2,8 +2,8 @@
 //! eviction of cached images must know, so few pulls cause a log entry. The numbers of pulls go with those entries, or
 //! else are written every few minutes.
 
-use super::Registry;
-use crate::auth::{Grant, Pull};
+use super::{Manifest, Registry};
+use crate::auth::{Caller, Grant, Policy, Pull};
 use crate::metadata::{Error, state::holds::platform_step_ms};
 use flotilla_proto::{
     metadata::{NAMESPACES_LEVEL, WORK_MAX},
@@ -31,6 +31,28 @@ pub(super) type Noted = Mutex<HashSet<(RepositoryName, Digest)>>;
 /// Longest time for which a number of pulls waits for a log entry.
 const COUNT_INTERVAL: Duration = Duration::from_secs(300);
 
+/// A client that asks for a manifest.
+pub(crate) struct Puller<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) user_agent: &'a [u8],
+    /// True for the replication rules of another Flotilla.
+    pub(crate) is_replication: bool,
+}
+
+impl Puller<'_> {
+    /// False for scanners, replication rules and the callers in `ignorepulls`. They read images that nobody uses, and would keep
+    /// retention from removing them.
+    pub(crate) fn counts(&self, policy: &Policy, repository: &RepositoryName) -> bool {
+        if self.is_replication || !policy.counts_pulls(self.caller) {
+            return false;
+        }
+
+        let is_scan = policy.scans(self.caller, repository)
+            && (self.user_agent.starts_with(b"trivy/") || self.caller.only_scans());
+        !is_scan
+    }
+}
+
 /// Numbers of pulls that this node has not recorded yet.
 #[derive(Default)]
 pub(super) struct Counts(Mutex<Counted>);
@@ -55,7 +77,15 @@ impl Counts {
 }
 
 impl Registry {
-    pub(crate) fn count_pull(&self, grant: &Grant<Pull>) {
+    /// Adds the download of a manifest to the pulls of its repository. An index does not count: a client reads it only to find
+    /// its platform.
+    pub(crate) fn count_pull(&self, grant: &Grant<Pull>, manifest: &Manifest) {
+        let is_index =
+            manifest.media_type.ends_with(".index.v1+json") || manifest.media_type.ends_with(".list.v2+json");
+        if is_index {
+            return;
+        }
+
         let mut counted = self.0.pull_counts.0.lock();
         counted.since.get_or_insert_with(Instant::now);
         if let Some(count) = counted.by_repository.get_mut(grant.repository()) {

@@ -9,10 +9,9 @@ use crate::{
         headers,
         query::Query,
     },
-    keeping,
     proxy::{Image, Kind, Proxy},
     registry::{
-        self, Condition, Deleted, Manifest, NewManifest, Served,
+        self, Condition, Deletion, Initiator, Manifest, NewManifest, Puller, Served,
         past_pulls::{Asked, PastPull},
     },
 };
@@ -137,16 +136,15 @@ async fn admit(
     Ok(())
 }
 
-/// False for the requests of scanners, of replication rules, and of the callers in `ignorepulls`.
+/// See [`Puller::counts`].
 fn is_use(request: &Context<'_>, grant: &Grant<Pull>) -> bool {
-    let policy = request.front.access().policy();
-    let is_scan = || {
-        let agent = request.head.headers.get(header::USER_AGENT);
-        agent.is_some_and(|agent| agent.as_bytes().starts_with(b"trivy/")) || request.caller.only_scans()
+    let fields = &request.head.headers;
+    let puller = Puller {
+        caller: request.caller,
+        user_agent: fields.get(header::USER_AGENT).map_or(&[], HeaderValue::as_bytes),
+        is_replication: fields.contains_key(flotilla_client::registry::SITE),
     };
-    policy.counts_pulls(request.caller)
-        && !request.head.headers.contains_key(flotilla_client::registry::SITE)
-        && !(policy.scans(request.caller, grant.repository()) && is_scan())
+    puller.counts(&request.front.access().policy(), grant.repository())
 }
 
 /// Remembers a pull, and queues its event. There is no event if the client already has the manifest.
@@ -159,11 +157,8 @@ fn note_pull(
 ) {
     if is_use(request, grant) {
         request.front.registry().note_pull(grant, manifest.digest);
-        // A client reads an index only to find its platform.
-        let is_index =
-            manifest.media_type.ends_with(".index.v1+json") || manifest.media_type.ends_with(".list.v2+json");
-        if request.head.method == http::Method::GET && response.status() == StatusCode::OK && !is_index {
-            request.front.registry().count_pull(grant);
+        if request.head.method == http::Method::GET && response.status() == StatusCode::OK {
+            request.front.registry().count_pull(grant, manifest);
         }
     }
     if response.status() == StatusCode::OK {
@@ -273,17 +268,12 @@ pub async fn delete(
     let (registry, fields) = (request.front.registry(), &request.head.headers);
     let holds = |current: Option<&Digest>| conditions::permit_write(fields, current);
     let condition: Option<Condition<'_>> = if conditions::has_any(fields) { Some(&holds) } else { None };
-    let runs = keeping::runs_in(&registry.metadata().view()?, grant.repository(), reference)?;
-    if !runs.is_empty() && fields.contains_key(AUTOMATIC) {
-        return Err(registry::Error::Conflict(format!("it stays while the image runs in {}", runs.join(", "))).into());
-    }
-    let effect = match reference {
-        Reference::Tag(tag) => registry.delete_tag(&grant, tag, condition).await.map(|()| Deleted::Now)?,
-        Reference::Digest(digest) => registry.delete_manifest(&grant, *digest, condition).await?,
-    };
+    let initiator = if fields.contains_key(AUTOMATIC) { Initiator::Replication } else { Initiator::Client };
+    let Deletion { effect, runs_in } = registry.delete_reference(&grant, reference, condition, initiator).await?;
+
     let mut response = deleted(effect, LISTED);
-    if !runs.is_empty() {
-        let warning = format!("the image runs in {}", runs.join(", "));
+    if !runs_in.is_empty() {
+        let warning = format!("the image runs in {}", runs_in.join(", "));
         warn!(repository = %name, %reference, "{warning}");
         response.headers_mut().append(header::WARNING, headers::value(format!("299 - \"{warning}\"")));
     }

@@ -228,8 +228,10 @@ pub(in crate::releases) async fn upgrade(old_server: &Path) {
     site.run("robot delete puller").await;
     // The run of retention has grown.
     facts.reports.remove("retention status");
-    // The load has pushed images that nobody scans.
-    facts.reports.get_mut("trust find CVE-2099-0002").unwrap().as_object_mut().unwrap().remove("unscanned");
+    // The load has pushed images, with and without a scan. These two fields count them.
+    let search = facts.reports.get_mut("trust find CVE-2099-0002").unwrap().as_object_mut().unwrap();
+    search.remove("unscanned");
+    search.remove("coverage");
     // The check of the paused rule expects a target without its earlier copy.
     site.target.client().send(Method::DELETE, "/v2/shared/app/manifests/copied").await.unwrap().expect(202).unwrap();
     check_features(&site, &facts, Opening::Upgrade).await;

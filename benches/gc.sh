@@ -16,9 +16,9 @@
 # --s3     on a Garage started by this script (GARAGE names its binary), else on a directory. Not for load.
 # Environment: BIN (target/dist), folder of flotilla and flotillactl; TOOLS (BIN), folder of seed and flotilla-load; TMPDIR.
 #
-# `seed` writes the live blobs through the state machine. Only their first 10,000 objects, in key order, exist in the store:
-# only the scrub reads objects of live blobs, and here its interval is longer than a run. A run in which the scrub finds a
-# missing object fails. The dead blobs of cost and theirs are pushed.
+# `seed` writes the live blobs through the state machine, and an object of zeros for each: a new leader looks for lost objects,
+# and measurements begin after that. With --s3, a million objects take long; --live sets other sizes. The dead blobs of cost
+# and theirs are pushed.
 #
 # `gc.rehash` is off, because it would find the seeded blobs damaged. The backup is off, because its window follows
 # `gc.deletedelay`: with the short delays here, it would write a snapshot of all metadata every few seconds.
@@ -89,6 +89,9 @@ free_port() {
   echo "$port"
 }
 
+# More objects than any run has live blobs.
+ALL_OBJECTS=1000000000
+
 # found NAME GC-SECTION SEED-ARGUMENTS...: starts a node with its own, seeded data directory; sets url, ops, data and pid.
 found() {
   local name=$1 gc=$2 port cluster
@@ -119,12 +122,22 @@ YAML
   } >"$work/node.yml"
   start
   stop
-  "$tools/seed" metadata --config "$work/node.yml" "$@" >&2
+  "$tools/seed" metadata --config "$work/node.yml" --objects "$ALL_OBJECTS" "$@" >&2
   if [ "$nodes" != 1 ]; then
     # The seeded blobs are not in the log. After a recovery, a new node gets a snapshot instead.
     "$bin/flotilla" recover --accept-loss --ignore-archive "$work/node.yml" >/dev/null
   fi
   start
+  await_store_comparison
+}
+
+# Waits until the leader has looked for lost objects, which lists the whole store.
+await_store_comparison() {
+  local deadline=$((SECONDS + 1800))
+  until [ "$(metric 'flotilla_workers_passes_total.worker="store_comparison",result="ok"')" != 0 ]; do
+    [ "$SECONDS" -lt "$deadline" ] || fail 'the leader has not compared the store within 30 minutes'
+    sleep 0.2
+  done
 }
 
 start() {
@@ -158,7 +171,7 @@ add_node() {
 
 # gone: stops the node and deletes its data; fails if the scrub found missing objects.
 gone() {
-  [ "$(metric flotilla_gc_objects_missing_total)" = 0 ] || fail 'the scrub checked live blobs whose objects were not seeded'
+  [ "$(metric flotilla_gc_objects_missing_total)" = 0 ] || fail 'objects of live blobs are missing'
   stop
   rm -rf "$data" "$work/node.log"
 }

@@ -29,7 +29,7 @@ version: 0.1
 http: {addr: "127.0.0.1:${ports[$1]}", debug: {addr: "127.0.0.1:${ports[$1 + 2]}"}}
 cluster: {datadir: $work/node$1, addr: "127.0.0.1:${ports[$1 + 4]}", peers: ["127.0.0.1:${ports[4]}"], bootstrapexpect: 1}
 storage: {$2, redirect: {disable: true}}
-# Most objects of seeded blobs do not exist, so they must not be read.
+# The seeded objects contain only zeros, so their digests must not be verified.
 gc: {scrub: 1, recount: off, rehash: off}
 YAML
 }
@@ -78,7 +78,7 @@ for node in 0 1; do configure $node "filesystem: {rootdirectory: $work/store}"; 
 for tags in "$@"; do
   REGISTRY_BACKUP_ENABLED=false start 0
   stop
-  "$bin/seed" metadata --config "$work/0.yml" --live "$tags" --per-manifest 1 >&2
+  "$bin/seed" metadata --config "$work/0.yml" --live "$tags" --objects "$tags" --per-manifest 1 >&2
   start 0
   await has_snapshot
   stop

@@ -1,8 +1,8 @@
 //! `seed` creates a large registry quickly, to measure costs that may depend on its size. `seed metadata` fills the data
 //! directory of a stopped single node through its state machine; `seed layout` writes the files of registry:2.
 //!
-//! Live blobs are named by manifests. Objects contain only zeros, and most objects of live blobs do not
-//! exist: only the scrub reads them. A measurement must end before the scrub reaches a missing object.
+//! Live blobs are named by manifests. Objects contain only zeros. Pass `--objects` with the number of live blobs, or the next
+//! leader finds most of them missing, and marks their blobs as suspect.
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};

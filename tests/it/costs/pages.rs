@@ -134,7 +134,7 @@ async fn the_pages_of_an_admin_beside_a_hundred_thousand_repositories_and_a_thou
     .await;
     site.cluster.nodes[0].stop().await.unwrap();
     let mut seed = Command::new(flotilla_tests::programs::built("seed"));
-    seed.args("metadata --live 100000 --per-manifest 1 --repositories 100000 --config".split(' '));
+    seed.args("metadata --live 100000 --objects 100000 --per-manifest 1 --repositories 100000 --config".split(' '));
     run(seed.arg(&site.cluster.nodes[0].config), LIMIT).await.unwrap();
     site.cluster.restart(0).await.unwrap();
 

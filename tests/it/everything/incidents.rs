@@ -80,7 +80,9 @@ impl Story {
 
         let objects = Store::Directory(first.clone());
         let objects = wait_for("a listing", PATIENCE, || async { objects.objects().await.ok() }).await;
-        let copied = objects.keys().filter(|key| !key.starts_with(OLD_TREE) && second.join(key).exists());
+        // A restore writes the marker again. Without it, the cluster waits for an operator, and this story has none.
+        let may_be_lost = |key: &str| key != "flotilla.json" && !key.starts_with(OLD_TREE);
+        let copied = objects.keys().filter(|key| may_be_lost(key) && second.join(key).exists());
         let mut paths = Vec::from_iter(copied.map(|key| first.join(key)));
         paths.sort_by_cached_key(|path| Reverse(path.metadata().and_then(|file| file.modified()).ok()));
         paths.truncate(LOST_OBJECTS);

@@ -47,6 +47,19 @@ fn state_mib(node: &Node) -> [u64; 2] {
     [files.iter().map(fs::Metadata::len).sum::<u64>() >> 20, files.iter().map(fs::Metadata::blocks).sum::<u64>() >> 11]
 }
 
+/// Waits until the large manifests that were pushed so far are in the state file of each node.
+async fn wait_for_checkpoints(cluster: &Cluster) {
+    const LESS_THAN_A_MANIFEST: f64 = 500_000.0;
+
+    cluster.wait_equal_hash().await;
+    for node in &cluster.nodes {
+        wait_for("a checkpoint", LIMIT, || async {
+            (node.metric("flotilla_raft_overlay_bytes").await < LESS_THAN_A_MANIFEST).then_some(())
+        })
+        .await;
+    }
+}
+
 #[tokio::test]
 async fn each_node_shrinks_its_state_beside_pushes_and_keeps_it_through_a_kill() {
     let mut cluster = Cluster::builder().start().await.unwrap();
@@ -56,6 +69,8 @@ async fn each_node_shrinks_its_state_beside_pushes_and_keeps_it_through_a_kill()
         let body = image(&format!("{number:08}").repeat(120_000));
         client.put_manifest("large", &format!("v{number}"), body.as_bytes()).await.unwrap();
     }
+    wait_for_checkpoints(&cluster).await;
+
     // redb cuts off a free end of its file by itself. These manifests stay at the end, so only a rewrite can shrink it.
     push_layers(&client, "last").await;
     for number in 40..43 {
@@ -64,7 +79,7 @@ async fn each_node_shrinks_its_state_beside_pushes_and_keeps_it_through_a_kill()
     }
     push_tags(&client, "large", 0..2_000).await;
     push_tags(&client, "kept", 0..500).await;
-    cluster.wait_equal_hash().await;
+    wait_for_checkpoints(&cluster).await;
     assert!(cluster.nodes.iter().all(|node| state_mib(node)[0] > 36));
 
     cluster.nodes[0].ask(&["repository", "delete", "--yes", "--purge", "large"]).await;

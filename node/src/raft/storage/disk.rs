@@ -32,6 +32,8 @@ const FULL: u64 = 64 << 20;
 const SPENT: u64 = 8 << 20;
 /// Size of the entries, in bytes, that such a node still accepts if a new leader needs them.
 const OVERDRAFT: u64 = 2 << 20;
+/// Allowance, in bytes, for entries that a node has accepted, but not yet applied to its overlay.
+const IN_FLIGHT: u64 = 4 << 20;
 /// Free space, in bytes, from which a full disk no longer counts as full.
 pub(crate) const ROOMY: u64 = 96 << 20;
 /// Used space, in percent, from which operators are warned.
@@ -157,7 +159,7 @@ impl Disk {
     /// True if there is no space for entries from the leader either. This node then falls behind. `overlay_bytes` are the changes
     /// that the next checkpoints must still write.
     pub fn is_spent(&self, overlay_bytes: u64) -> bool {
-        let is_state_spent = page_bytes(overlay_bytes) >= self.state_room.load(Ordering::Relaxed);
+        let is_state_spent = page_bytes(overlay_bytes + IN_FLIGHT) >= self.state_room.load(Ordering::Relaxed);
         self.is_full() && (self.is_log_spent.load(Ordering::Relaxed) || is_state_spent)
     }
 
@@ -318,7 +320,8 @@ mod tests {
         assert!(!disk.is_spent(RESERVE));
 
         disk.room.store(Room::Full as u8, Ordering::Relaxed);
-        assert!(!disk.is_spent(RESERVE / 8));
+        assert!(!disk.is_spent(RESERVE / 16));
+        assert!(disk.is_spent(RESERVE / 5), "entries in flight need room, too");
         assert!(disk.is_spent(RESERVE / 2));
 
         // Changes that arrived while the disk had room still fit.

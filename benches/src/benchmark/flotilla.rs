@@ -39,7 +39,7 @@ pub(super) struct Flotilla {
     dead_blobs: u64,
 }
 
-/// What only a Flotilla node has.
+/// The parts that only a Flotilla node has.
 struct Member {
     volume: Volume,
     metrics_port: u16,

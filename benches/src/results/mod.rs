@@ -48,7 +48,7 @@ pub(crate) struct RegistryResult {
     pub name: String,
     /// Output of its `--version`.
     pub version: Option<String>,
-    /// What a reader must know to interpret its figures.
+    /// Notes that a reader needs to interpret its figures.
     pub notes: Vec<String>,
     pub phases: BTreeMap<Phase, PhaseResult>,
 }
@@ -111,7 +111,7 @@ pub(crate) struct OperationStats {
     pub max_ms_by_second: BTreeMap<u64, f64>,
 }
 
-/// What one phase consumed. Figures of the nodes are sums of all nodes.
+/// The resources that one phase consumed. Figures of the nodes are sums of all nodes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Resources {
     pub cpu_seconds: f64,

@@ -48,6 +48,12 @@ slowest() {
         while read -r seconds name; do printf '%8.1f s  %s\n' "$seconds" "$name"; done
 }
 
+# The failed tests, and the first lines of their panics. CI keeps only the end of its log.
+failures() {
+    grep -E '^ +(FAIL|TIMEOUT|ABORT|SIG[A-Z]+) \[' "$scratch/tests" | awk '!seen[$NF]++ { print "    " $NF }' | head -n 10
+    awk '/^ +thread .* panicked at / && !seen[$0]++ { left = 3 } left-- > 0' "$scratch/tests" | cut -c -300 | head -n 15
+}
+
 print_summary() {
     local name result seconds cpu all_cpu=0
 
@@ -70,5 +76,10 @@ print_summary() {
         echo
         echo "left out:"
         sort -u "$scratch/skipped"
+    fi
+    if grep -q '^error: test run failed' "$scratch/tests"; then
+        echo
+        echo "failed tests:"
+        failures
     fi
 }

@@ -36,6 +36,14 @@ impl Containerd {
         run(command.arg("-a").arg(self.dir.path().join("socket")).args(arguments), LIMIT).await
     }
 
+    /// A shell command that runs `/bin/echo` of an image, and prints `started` if it succeeds. It relies on the exit code,
+    /// because `ctr` sometimes loses the output of a container that ends at once.
+    pub fn start_command(image: &str, container: &str) -> String {
+        format!(
+            "ctr run --rm --null-io --snapshotter=native --cgroup= {image} {container}-$$ /bin/echo && echo started"
+        )
+    }
+
     /// Value for the variable `CONTAINERD_ADDRESS`.
     pub fn socket(&self) -> String {
         self.dir.path().join("socket").display().to_string()

@@ -54,8 +54,7 @@ async fn the_archive_of_each_tool_is_imported_and_runs() {
     place.sh(script).await.unwrap();
     let said = place.sh("flotillactl import skopeo registry.internal/unnamed 2>&1").await.unwrap();
     assert!(said.contains("gets no tag"), "{said}");
-    let run =
-        |image: &str| format!("ctr run --rm --snapshotter=native --cgroup= {image} archives-$$ /bin/echo started");
+    let run = |image: &str| Containerd::start_command(image, "archives");
     for tool in ["docker", "podman", "ctr", "skopeo", "cosign"] {
         let mut digests = Vec::new();
         for file in ["", ".tar", ".tar.gz", ".tar.zst"].map(|ending| format!("{tool}{ending}")) {

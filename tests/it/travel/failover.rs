@@ -207,8 +207,11 @@ async fn the_runbook_for_a_lost_site_starts_a_pinned_deployment_with_the_old_pul
     let containerd = Containerd::start().await.unwrap();
     place.set("CONTAINERD_ADDRESS", &containerd.socket());
     let deploy = |host: &str| {
-        format!("ctr image pull --plain-http --snapshotter=native --user kubernetes:{pull_secret} {host}/prod/api@{deployed} >/dev/null
-        ctr run --rm --snapshotter=native --cgroup= {host}/prod/api@{deployed} failover-$$ /bin/echo started")
+        let image = format!("{host}/prod/api@{deployed}");
+        let start = Containerd::start_command(&image, "failover");
+        format!(
+            "ctr image pull --plain-http --snapshotter=native --user kubernetes:{pull_secret} {image} >/dev/null\n{start}"
+        )
     };
     assert_eq!(place.sh(&deploy(&west_host)).await.unwrap(), "started\n");
     push("fix", &west_host, "fix").await;

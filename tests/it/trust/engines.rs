@@ -43,7 +43,7 @@ printf 'sha256:%s sha256:%s' $(sha256sum tar v7 | cut -c-64) >chain
 const ENGINES: [&str; 3] = [
     "docker run --rm --network none $image /bin/echo started",
     "ctr image pull --plain-http --snapshotter=native $image >/dev/null
-     ctr run --rm --snapshotter=native --cgroup= $image engines-$$ /bin/echo started",
+     ctr run --rm --null-io --snapshotter=native --cgroup= $image engines-$$ /bin/echo && echo started",
     "podman() { command podman --root $PWD/podman/root --tmpdir $PWD/libpod --cgroup-manager cgroupfs --events-backend none \"$@\"; }
      echo '{}' >docker/config.json
      podman rmi --all --force >/dev/null

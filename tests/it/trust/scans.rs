@@ -78,9 +78,12 @@ async fn a_finding_blocks_new_pulls_on_all_nodes_and_no_restart() {
     let web = format!("{host}/prod/web:v1");
     let start = async || {
         containerd.ctr(&["image", "pull", "--plain-http", "--snapshotter=native", &web]).await?;
-        containerd.ctr(&["run", "--rm", "--snapshotter=native", "--cgroup=", &web, "web", "/bin/echo", "started"]).await
+        // It exits with the code of the container.
+        containerd
+            .ctr(&["run", "--rm", "--null-io", "--snapshotter=native", "--cgroup=", &web, "web", "/bin/echo"])
+            .await
     };
-    assert_eq!(start().await.unwrap().trim(), "started");
+    start().await.unwrap();
     let (began, end) = (Instant::now(), now() + 15);
     let exception = format!(
         "{{repositories: prod/api, finding: CVE-2099-0001, until: '{}', reason: unused}}",
@@ -97,7 +100,7 @@ async fn a_finding_blocks_new_pulls_on_all_nodes_and_no_restart() {
     assert!(began.elapsed() > Duration::from_secs(10));
     wait_for("the end of the exception", LIMIT, || refusal(node, "prod/api", "v1")).await;
     assert!(now() >= end && site.refusal("prod/api", "v1").await.is_some());
-    assert_eq!(start().await.unwrap().trim(), "started");
+    start().await.unwrap();
     containerd.forget().await.unwrap();
     assert!(start().await.unwrap_err().to_string().contains("403"));
     node.wait_log(r#""event":"blocked""#).await;

@@ -38,6 +38,8 @@ mod rate;
 pub mod registry;
 mod released;
 pub mod replication;
+mod running;
+mod sites;
 mod stateless;
 mod stores;
 pub mod telemetry;

@@ -162,13 +162,21 @@ pub(crate) mod workers {
 /// Methods need no re-export.
 mod methods {
     use crate::{
-        auth::{Access, Caller, Htpasswd, NotVerified, Users, people::Freshness, token::own::Issuer},
+        auth::{
+            Access, Caller, Grant, Htpasswd, NotVerified, Pull, Scan, Scope, Users, people::Freshness,
+            token::own::Issuer,
+        },
         blobstore::ByteStream,
+        metadata,
         proxy::Proxy,
-        registry,
+        registry::{self, Objection, Registry},
+    };
+    use flotilla_proto::{
+        oci::Digest,
+        trust::{Due, Report, Wanted},
     };
     use futures_util::future::BoxFuture;
-    use std::{net::IpAddr, ops::Range, sync::Arc};
+    use std::{net::IpAddr, ops::Range, sync::Arc, time::Duration};
 
     #[doc(hidden)]
     impl Access {
@@ -206,6 +214,44 @@ mod methods {
         /// Same as [`Users::knows`].
         pub fn knows<'a>(&'a self, user: &'a str) -> BoxFuture<'a, bool> {
             Users::knows(self, user)
+        }
+    }
+
+    #[doc(hidden)]
+    impl Registry {
+        /// Returns the first trust rule that refuses the pull of a manifest, or else the first that warns.
+        pub async fn objection(
+            &self,
+            grant: &Grant<Pull>,
+            manifest: (Digest, &[u8]),
+            is_exempt: &(dyn Fn(&[String]) -> bool + Sync),
+        ) -> Result<Option<Objection>, registry::Error> {
+            self.trust().objection(grant, manifest, is_exempt).await
+        }
+
+        /// Returns an image in `scope` that needs a scan.
+        pub async fn due_scan(&self, scope: Scope, wanted: Wanted) -> Result<Due, registry::Error> {
+            self.trust().due_scan(scope, wanted).await
+        }
+
+        /// Stores the result of a scan. Returns false if the image has a newer one.
+        pub async fn record_scan(
+            &self,
+            grant: &Grant<Scan>,
+            digest: Digest,
+            report: Report,
+        ) -> Result<bool, registry::Error> {
+            self.trust().record_report(grant, None, digest, report.into()).await
+        }
+
+        /// Remembers that a client has asked for a manifest.
+        pub fn note_pull(&self, grant: &Grant<Pull>, digest: Digest) {
+            self.pulls().note(grant, digest);
+        }
+
+        /// Records the remembered pulls, and returns the number of changed manifests.
+        pub async fn record_pulls(&self, cached_ttl: Option<Duration>) -> Result<u64, metadata::Error> {
+            self.pulls().record(self, cached_ttl).await
         }
     }
 

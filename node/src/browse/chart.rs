@@ -47,7 +47,7 @@ impl Browser {
         let name = grant.repository().clone();
         let body = self.read(move |view| Ok(view.manifest_body(repository(view, &name)?.id, &digest)?)).await?;
 
-        let objection = self.registry.objection(grant, (digest, &body.unwrap_or_default()), &|_| false).await?;
+        let objection = self.registry.trust().objection(grant, (digest, &body.unwrap_or_default()), &|_| false).await?;
         match objection.filter(|objection| objection.refuses).map(|objection| objection.ruling) {
             Some(ruling) => Err(Error::Forbidden(format!("{} blocks this chart: {}", ruling.source(), ruling.reason))),
             None => Ok(()),

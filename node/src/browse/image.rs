@@ -60,7 +60,7 @@ impl Browser {
             content.config = config.map(|config| apply(config, &mut content.layers));
         }
         if let Some(shown) = image.content.as_ref().and_then(|content| content.digest.parse().ok()) {
-            image.trust = self.registry.trust(grant, shown).await?;
+            image.trust = self.registry.trust().details(grant, shown).await?;
         }
         image.state = self.state(grant, &image.digest, image.tag.as_deref()).await?;
         let states =

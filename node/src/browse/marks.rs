@@ -36,7 +36,7 @@ impl Browser {
         let with_state = |Stored { mut marks, newest }: Stored| async move {
             if let Some((name, digest)) = newest {
                 let grant = Grant::of_operator(name, None);
-                let state = timeout(STATE_LIMIT, self.registry.image_state(&grant, digest, None)).await;
+                let state = timeout(STATE_LIMIT, self.registry.trust().image_state(&grant, digest, None)).await;
                 marks.state = state.ok().and_then(Result::ok);
             }
             marks

@@ -102,7 +102,7 @@ impl Browser {
     /// The state of the image with this digest.
     async fn state(&self, grant: &Grant<Pull>, digest: &str, tag: Option<&str>) -> Result<Option<ImageState>, Error> {
         let Ok(digest) = digest.parse() else { return Ok(None) };
-        self.registry.image_state(grant, digest, tag).await.map(Some)
+        self.registry.trust().image_state(grant, digest, tag).await.map(Some)
     }
 
     async fn read<T: Send + 'static>(

@@ -81,7 +81,7 @@ impl Browser {
         if Instant::now() >= deadline {
             return (report, ReportRead::Late);
         }
-        let read = match timeout_at(deadline, self.registry.read_report(report)).await {
+        let read = match timeout_at(deadline, self.registry.trust().read_report(report)).await {
             Ok(Ok(findings)) => ReportRead::Whole(findings),
             Ok(Err(_)) => ReportRead::Failed,
             Err(_) => ReportRead::Late,
@@ -92,7 +92,7 @@ impl Browser {
     async fn with_state(&self, ImageRow { image, .. }: ImageRow, case: Case) -> Result<Case, Error> {
         // The walk has checked that the caller may pull there.
         let grant = Grant::of_operator(image.repository, None);
-        match self.registry.image_state(&grant, image.digest, case.holder.image.tag.as_deref()).await {
+        match self.registry.trust().image_state(&grant, image.digest, case.holder.image.tag.as_deref()).await {
             Ok(state) => Ok(Case { state: Some(state), ..case }),
             // The repository was deleted during the search.
             Err(Error::NameUnknown(_)) => Ok(Case { state: Some(Default::default()), ..case }),

@@ -3,7 +3,7 @@
 use super::{Browser, Error, repository};
 use crate::{
     auth::{Grant, Pull},
-    registry::image_state,
+    registry::trust::image_state,
 };
 use flotilla_proto::{
     admin::findings::SearchFindings,
@@ -49,8 +49,8 @@ impl Browser {
         });
         let (record, found) = read.await?;
         let Scan { at, database, counts, findings, unlisted, system } = image_state::describe(&record, &found);
-        let whole =
-            OptionFuture::from(Digest::from_bytes(&found.report).map(|report| self.registry.read_report(report))).await;
+        let trust = self.registry.trust();
+        let whole = OptionFuture::from(Digest::from_bytes(&found.report).map(|report| trust.read_report(report))).await;
         let (all, unlisted) = match whole {
             Some(Ok(all)) => (all, 0),
             Some(Err(_)) | None => (findings.into_iter().map(DetailedFinding::from).collect(), unlisted),

@@ -56,7 +56,7 @@ impl Browser {
                 break;
             }
             let grant = Grant::of_operator(repository, None);
-            match timeout_at(deadline, self.registry.image_state(&grant, digest, None)).await {
+            match timeout_at(deadline, self.registry.trust().image_state(&grant, digest, None)).await {
                 Ok(Ok(state)) if state.pull == Admission::Blocked => {
                     let reason = state.reason.unwrap_or_default();
                     security.blocked_running.push(BlockedImage { image, reason, runs: state.runs });
@@ -74,7 +74,7 @@ fn running_under_rules(registry: &Registry, view: &View, scope: &Scope) -> Resul
     let mut images = RunningImages::new();
     for ReportedImage { repository, reference, digest } in reported_images(view, |name| scope.contains(name))? {
         let Some(digest) = digest else { continue };
-        if registry.trust_rules(view, repository.as_str())?.guards(repository.as_str()) {
+        if registry.trust().rules(view, repository.as_str())?.guards(repository.as_str()) {
             let separator = if matches!(reference, Reference::Tag(_)) { ':' } else { '@' };
             let shown = format!("{repository}{separator}{reference}");
             images.insert((repository, digest), shown);

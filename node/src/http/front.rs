@@ -15,6 +15,7 @@ use crate::{
     operator::Operators,
     proxy::Proxy,
     registry::Registry,
+    sites::Sites,
 };
 use flotilla_proto::oci::RepositoryName;
 use http::{HeaderMap, header, request::Parts};
@@ -97,6 +98,7 @@ struct Inner {
     admission: Arc<Admission>,
     cluster_id: Option<String>,
     operators: Option<Arc<Operators>>,
+    sites: Sites,
     /// Random first half of this process's request ids. The second half is a counter.
     process: u32,
     requests: AtomicU64,
@@ -119,6 +121,7 @@ impl Front {
         let remotes = Remotes { proxy: setup.proxy.take(), pulls: setup.pulls.take() };
         Self(
             Arc::new(Inner {
+                sites: Sites::new(setup.registry.clone()),
                 setup,
                 cluster_id,
                 operators,
@@ -164,6 +167,10 @@ impl Front {
     /// The operations of the registry.
     pub(super) fn registry(&self) -> &Registry {
         &self.0.setup.registry
+    }
+
+    pub(super) fn sites(&self) -> &Sites {
+        &self.0.sites
     }
 
     /// True if the caller has access to anything. If the registry uses tokens, anonymous callers are always refused first:

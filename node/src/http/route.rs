@@ -111,7 +111,7 @@ fn resolve(outer: &str, head: &Parts, front: &Front) -> Route {
         "/livez" => Route::Probe("/livez"),
         "/readyz" => Route::Probe("/readyz"),
         path if TOKEN_PATHS.contains(&path) && inner.is_some() && front.access().issuer().is_some() => Route::Token,
-        crate::registry::sites::PATH if inner.is_some() => Route::Site,
+        crate::sites::PATH if inner.is_some() => Route::Site,
         super::search::PATH if inner.is_some() => Route::Search,
         path if inner.is_some() => match Endpoint::parse(path) {
             Ok(endpoint) => owned(endpoint, head, front),

@@ -10,10 +10,8 @@ use super::{
 };
 use crate::{
     auth::{Caller, Role},
-    registry::{
-        self,
-        sites::{MESSAGE_BYTES_MAX, Visitor},
-    },
+    registry,
+    sites::{MESSAGE_BYTES_MAX, Visitor},
 };
 use flotilla_client::{registry::SITE, transfer::PUSHED};
 use flotilla_proto::{
@@ -127,7 +125,7 @@ pub(super) async fn answer(
         _ => None,
     };
     let visitor = Visitor::Account { request: Box::new(request_info::describe(head, &caller, origin)), policy, caller };
-    let answer = front.registry().answer_site(visitor, request).await.map_err(Error::from);
+    let answer = front.sites().answer(visitor, request).await.map_err(Error::from);
     if let Some((event, repository, reference)) = change {
         let status = answer.as_ref().map_or_else(|error| error::classify(error).0, |_| StatusCode::OK);
         audit(Act { event, status, repository: repository.as_ref(), reference: reference.as_ref(), auth: None }).await;

@@ -21,7 +21,8 @@ impl Front {
             return Ok(None);
         }
         let is_exempt = |names: &[String]| policy.is_among(caller, names);
-        let Some(Objection { ruling, refuses }) = self.registry().objection(grant, (digest, body), &is_exempt).await?
+        let Some(Objection { ruling, refuses }) =
+            self.registry().trust().objection(grant, (digest, body), &is_exempt).await?
         else {
             return Ok(None);
         };

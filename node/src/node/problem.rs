@@ -73,12 +73,12 @@ impl Node {
         let workloads = self.access.workloads().clone();
         problems.register(kinds::WORKLOADS, move || workloads.problems());
         let registry = self.registry.clone();
-        problems.register(kinds::TRASH, move || registry.missed_images());
+        problems.register(kinds::TRASH, move || registry.misses().problems());
         let registry = self.registry.clone();
         let raft = self.raft.clone();
         problems.register(kinds::SCANNER, move || {
             let view = if raft.is_leader() { registry.metadata().view().ok()? } else { return None };
-            trust::problem(&view, &registry.trust_rules(&view, "").ok()?.policy)
+            trust::problem(&view, &registry.trust().rules(&view, "").ok()?.policy)
         });
     }
 }

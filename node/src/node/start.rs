@@ -3,7 +3,7 @@
 use super::{Node, is_new_store, readiness};
 use crate::{
     events::settings::EventSettings, gc::settings::Delays, lifecycle::Readiness, metadata::MetadataStore as _, proxy,
-    replication, stores::ownership::establish, workers::settings::Replicated,
+    replication, sites::Sites, stores::ownership::establish, workers::settings::Replicated,
 };
 use flotilla_proto::wire::metadata as wire;
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl Node {
         self.say(Readiness::Starting("waiting for the garbage collection delays".into()));
         settings_of_gc.settle(&leads, self.lifecycle.draining()).await?;
         self.outage.allow_writes();
-        if let Err(error) = replication::homes::cancel_moves(&self.registry).await {
+        if let Err(error) = replication::homes::cancel_moves(&Sites::new(self.registry.clone())).await {
             warn!("cannot cancel a planned takeover from before this start: {error}");
         }
         self.adopt().await?;

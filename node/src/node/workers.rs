@@ -7,6 +7,7 @@ use crate::{
     operator::Rehearsal,
     raft::{RaftStore, Shrink},
     replication::PairingReview,
+    sites::Sites,
     stores::secondary::{FindLosses, RepairObjects},
     workers::{
         audit_marks::{self, AuditMarks},
@@ -46,7 +47,7 @@ impl Node {
             self.supervisor.run(BlobMerger::new(self.registry.clone(), merge_rate), BlobMerger::INTERVAL);
         }
 
-        let review = PairingReview { registry: self.registry.clone(), access: self.access.clone() };
+        let review = PairingReview { sites: Sites::new(self.registry.clone()), access: self.access.clone() };
         self.supervisor.run(review, PairingReview::INTERVAL);
 
         // Webhook endpoints are reloaded, so each pass asks again if one of them wants `blocked` events.

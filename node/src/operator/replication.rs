@@ -1,7 +1,7 @@
 //! Requests about replication.
 
 use super::{Desk, desk::refusal};
-use crate::{metadata::Terms, replication};
+use crate::{metadata::Terms, replication, sites::Sites};
 use flotilla_proto::admin::replication::{Item, Replication, Rule, Site, SteerReplication, SteerSite, TakeoverPlan};
 
 impl Desk {
@@ -15,6 +15,10 @@ impl Desk {
         Ok(replication::homes::describe(&self.registry().metadata().view()?)?)
     }
 
+    fn sites(&self) -> Sites {
+        Sites::new(self.registry().clone())
+    }
+
     async fn confirmed_rules(&self) -> anyhow::Result<Vec<Rule>> {
         self.registry().metadata().barrier(Terms::default().deadline).await?;
         self.known_rules()
@@ -26,17 +30,17 @@ impl Desk {
 
     pub(super) async fn steer_site(&self, asked: SteerSite) -> anyhow::Result<Site> {
         self.confirmed_rules().await?;
-        replication::homes::steer(self.registry(), asked).await.map_err(refusal)
+        replication::homes::steer(&self.sites(), asked).await.map_err(refusal)
     }
 
     pub(super) async fn confirm_site(&self, rule: &str) -> anyhow::Result<Site> {
         self.confirmed_rules().await?;
-        replication::homes::confirm(self.registry(), rule).await.map_err(refusal)
+        replication::homes::confirm(&self.sites(), rule).await.map_err(refusal)
     }
 
     pub(super) async fn plan_takeover(&self, rule: &str) -> anyhow::Result<TakeoverPlan> {
         self.confirmed_rules().await?;
-        replication::homes::plan_takeover(self.registry(), rule).await.map_err(refusal)
+        replication::homes::plan_takeover(&self.sites(), rule).await.map_err(refusal)
     }
 
     pub(super) async fn differences(&self, rule: String) -> anyhow::Result<Vec<Item>> {

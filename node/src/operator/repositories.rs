@@ -41,7 +41,11 @@ impl Desk {
         let target: ImageName = names::parse(&to, "image")?;
         let digest = names::image(&self.view().await?, &source)?;
         let source = self.permit(source.repository)?;
-        self.registry().state_after_promotion(&source, digest, &self.permit(target.repository)?).await.map_err(refusal)
+        self.registry()
+            .trust()
+            .state_after_promotion(&source, digest, &self.permit(target.repository)?)
+            .await
+            .map_err(refusal)
     }
 
     pub(super) async fn tag(&self, TagImage { from, to, replace }: TagImage) -> Result<Digest> {

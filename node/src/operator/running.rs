@@ -1,7 +1,8 @@
 //! Requests about the sources that report running images.
 
 use super::{Desk, desk::refusal};
-use crate::registry::running::is_silent;
+use crate::running::RunningImages;
+use crate::running::is_silent;
 use anyhow::{Result, ensure};
 use flotilla_proto::{
     admin::{Refused, running::Source},
@@ -28,7 +29,7 @@ impl Desk {
     }
 
     pub(crate) async fn forget_source(&self, name: &str) -> Result<()> {
-        let was_known = self.registry().forget_source(name).await.map_err(refusal)?;
+        let was_known = RunningImages::of(self.registry()).forget_source(name).await.map_err(refusal)?;
         ensure!(was_known, Refused(format!("there is no source {name:?}; `flotillactl running list` shows all")));
         info!("an operator removed the report of {name}");
         Ok(())

@@ -8,7 +8,8 @@ use crate::{
     metadata::MetadataStore as _,
     problems::kinds,
     raft::{self, RaftStore},
-    registry::{running::silent_sources, sites::is_paused_for_lost_home},
+    running::silent_sources,
+    sites::is_paused_for_lost_home,
 };
 use flotilla_proto::{
     admin::{LastDrill, Member, Problem, Severity, StateHash, Status},

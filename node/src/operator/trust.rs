@@ -35,12 +35,12 @@ impl Desk {
         let Some(document) = document else { return Ok(plan) };
         let next = document.trust.clone().unwrap_or_default();
         let folder = namespace.map(|name| format!("{name}/")).unwrap_or_default();
-        let present = self.registry().trust_rules(&self.registry().metadata().view()?, "")?;
+        let present = self.registry().trust().rules(&self.registry().metadata().view()?, "")?;
         let in_force = match namespace {
             Some(name) => present.with(name, document),
             None => InForce::of_policy(document),
         };
-        plan.blocks = self.registry().forecast_blocks(&folder, &in_force).await?;
+        plan.blocks = self.registry().trust().forecast_blocks(&folder, &in_force).await?;
         let view = self.registry().metadata().view()?;
         let now = view.cluster()?;
         for (number, rule) in (1..).zip(&next.rules) {
@@ -70,7 +70,7 @@ impl Desk {
         if namespace.is_none() && !next.blocked.is_empty() && has_upstreams {
             plan.warnings.push(format!("`blocked` also applies to cached repositories, {FALLBACK}"));
         }
-        let present = self.registry().trust_rules(&view, &folder)?;
+        let present = self.registry().trust().rules(&view, &folder)?;
         let added = next.blocked.iter().filter(|blocked| !present.sets().any(|(_, set)| set.blocked.contains(blocked)));
         for digest in added.filter_map(|blocked| Digest::from_bytes(&blocked.digest)).take(DIGESTS_MAX) {
             plan.warnings.extend(block_warning(&view, &folder, &next, digest)?);
@@ -115,7 +115,7 @@ impl Collector for ScannerMetrics {
         let read = self.0.metadata().view().and_then(|view| {
             let cluster = view.cluster()?;
             let age = cluster.scanning.map(|scanning| cluster.wall.saturating_sub(scanning.database_wall));
-            Ok(trust::silence(&view, &self.0.trust_rules(&view, "")?.policy)?
+            Ok(trust::silence(&view, &self.0.trust().rules(&view, "")?.policy)?
                 .map(|silence| (silence, age.unwrap_or(0))))
         });
         let (silence, age) = read.ok().flatten().unwrap_or_default();

@@ -132,7 +132,7 @@ impl Proxy {
         {
             // The record of the new manifest has its age, so it must not be evicted meanwhile.
             match self.by_digest(grant, image, digest).await {
-                Ok(_) => self.0.parts.registry.note_pull(grant, digest),
+                Ok(_) => self.0.parts.registry.pulls().note(grant, digest),
                 // The client does not get the new image anyway.
                 Err(Error::Untrusted { .. }) => {}
                 Err(error) => return Err(error),

@@ -107,7 +107,7 @@ impl Registry {
             [segment] => self.object_url(segment, client).await,
             _ => {
                 if self.0.settings.may_redirect(client) {
-                    self.queue_merge(blob.digest, blob.size);
+                    self.merges().enqueue(blob.digest, blob.size);
                 }
                 Ok(None)
             }

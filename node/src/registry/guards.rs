@@ -12,6 +12,7 @@ use crate::{
     metadata::{
         self, View,
         query::{Order, RepositoryId},
+        state::sites::{self, Fence, is_home},
     },
 };
 use bytes::Bytes;
@@ -132,6 +133,24 @@ impl Registry {
             (Effect::Undelete, _) | (Effect::DeleteManifest(_), None) => {}
         }
         Ok(Some(guard))
+    }
+
+    /// Fails if a pairing with another site forbids a change.
+    fn check_fence<K: Kind>(&self, grant: &Grant<K>, is_push: bool) -> Result<(), Error> {
+        let name = grant.repository();
+        let fence = sites::fence(self.0.metadata.view()?.tables(), name.as_str(), grant.replicated(), is_push)
+            .map_err(metadata::Error::from)?;
+        Err(Error::Forbidden(match fence {
+            None => return Ok(()),
+            Some(Fence::Outdated) => format!("the home of {name} has moved"),
+            Some(Fence::Standby(pairing)) if is_home(&pairing) => {
+                format!("the home of {name} is moving to the other site: push there in a moment")
+            }
+            Some(Fence::Standby(pairing)) => format!(
+                "this site is the standby for {name}: push to its home, or let an operator run flotillactl replication takeover {}",
+                pairing.rule
+            ),
+        }))
     }
 }
 

@@ -317,7 +317,7 @@ impl Registry {
     }
 
     /// Deletes a manifest and all its tags, unless indexes list it. Then it returns some of them.
-    pub(super) async fn delete_unlisted(&self, grant: &Grant<Delete>, digest: Digest) -> Result<Vec<Digest>, Error> {
+    pub(crate) async fn delete_unlisted(&self, grant: &Grant<Delete>, digest: Digest) -> Result<Vec<Digest>, Error> {
         let name = grant.repository();
         loop {
             let command = |guard| wire::DeleteManifest {

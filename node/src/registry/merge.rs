@@ -44,10 +44,15 @@ const SESSION_REPOSITORY: &str = "flotilla/merge";
 #[derive(Default)]
 pub(super) struct MergeQueue(Mutex<VecDeque<Digest>>);
 
-impl Registry {
+/// [`Registry::merges`] returns it.
+pub(crate) struct Merges<'a> {
+    pub(super) registry: &'a Registry,
+}
+
+impl Merges<'_> {
     /// Queues a blob that has several objects, if some client would be redirected to a single one.
-    pub(super) fn queue_merge(&self, digest: Digest, size: u64) {
-        let Inner { settings, blobs, merge_queue, .. } = &*self.0;
+    pub(super) fn enqueue(&self, digest: Digest, size: u64) {
+        let Inner { settings, blobs, merge_queue, .. } = &*self.registry.0;
         let is_directory = blobs.links();
         let would_redirect = !is_directory && settings.redirects_anyone() && size > settings.redirect_above;
         if !would_redirect || size > blobs.object_bytes_max() {
@@ -61,31 +66,36 @@ impl Registry {
     }
 
     /// Takes the next blob from the queue.
-    pub(crate) fn next_to_merge(&self) -> Option<Digest> {
-        self.0.merge_queue.0.lock().pop_front()
+    pub(crate) fn dequeue(&self) -> Option<Digest> {
+        self.registry.0.merge_queue.0.lock().pop_front()
     }
 
     /// Copies a blob into one object, and swaps that in. The bytes pass through `throttle`. Returns false if there was nothing to
     /// do, or if another node does it.
-    pub(crate) async fn merge(&self, digest: Digest, throttle: impl FnOnce(Body) -> Body) -> Result<bool, Error> {
+    pub(crate) async fn run(&self, digest: Digest, throttle: impl FnOnce(Body) -> Body) -> Result<bool, Error> {
         let Some(segments) = self.segments_to_merge(digest).await? else { return Ok(false) };
-        let Some(id) = next_session_id(&self.0.metadata.view()?, &segments[0])? else { return Ok(false) };
+        let Some(id) = next_session_id(&self.registry.metadata().view()?, &segments[0])? else { return Ok(false) };
 
         // Some stores need a request to sign a URL, so this comes after the cheap checks.
-        let store_has_urls = self.0.blobs.presign(&key(&segments[0])?, self.0.settings.url_life).await?.is_some();
+        let store_has_urls =
+            self.registry.blob_store().presign(&key(&segments[0])?, self.registry.settings().url_life).await?.is_some();
         if !store_has_urls {
             return Ok(false);
         }
-        let body = throttle(self.read_segments(&segments)?.map_err(BodyError::from).boxed());
+        let body = throttle(self.registry.read_segments(&segments)?.map_err(BodyError::from).boxed());
 
         let repository: RepositoryName = SESSION_REPOSITORY.parse().expect("the name is valid");
         let grant = Grant::of_operator(repository, None);
-        let idle = SESSION_IDLE.min(self.0.settings.upload_idle);
-        self.change(wire::OpenSession { idle_ms: millis(idle), ..self.open_command(&grant, id, digest.algorithm()) })
+        let idle = SESSION_IDLE.min(self.registry.settings().upload_idle);
+        self.registry
+            .change(wire::OpenSession {
+                idle_ms: millis(idle),
+                ..self.registry.open_command(&grant, id, digest.algorithm())
+            })
             .await?;
 
         let copy = async {
-            let session = Session { idle, ..self.open_session(&grant, id).await? };
+            let session = Session { idle, ..self.registry.open_session(&grant, id).await? };
             self.copy_and_swap(&session, digest, body).await
         };
         let result = copy.await;
@@ -97,7 +107,7 @@ impl Registry {
         }
 
         let is_committed = matches!(result, Ok(true));
-        if !is_committed && let Err(error) = self.cancel_upload(&grant, id).await {
+        if !is_committed && let Err(error) = self.registry.cancel_upload(&grant, id).await {
             debug!(upload.id = %id, %error, "the session of a merge is not cancelled; it has ended or will expire");
         }
         result
@@ -105,7 +115,7 @@ impl Registry {
 
     /// The objects of the blob, if it still has several.
     async fn segments_to_merge(&self, digest: Digest) -> Result<Option<Vec<wire::Segment>>, Error> {
-        let view = self.view().await?;
+        let view = self.registry.view().await?;
         let Some(blob) = view.blob_anywhere(&digest)?.filter(|blob| blob.segments > 1 && !blob.suspect) else {
             return Ok(None);
         };
@@ -115,14 +125,14 @@ impl Registry {
 
     async fn copy_and_swap(&self, session: &Session, digest: Digest, body: Body) -> Result<bool, Error> {
         let Received { object, length, hasher, sums } =
-            self.receive(session, body, UploadHasher::fast(digest.algorithm())).await?;
+            self.registry.receive(session, body, UploadHasher::fast(digest.algorithm())).await?;
         // Dropping the object aborts its write.
         let (new_key, writer) = object.filter(|_| hasher.finish() == digest).ok_or(Error::BlobDamaged(digest))?;
 
         // The leader copies an object to the second store as soon as the log names it.
-        let segment = self.store((new_key.clone(), writer), length, sums).await?;
+        let segment = self.registry.store((new_key.clone(), writer), length, sums).await?;
         let no_hash_state = Bytes::new();
-        self.record_chunk(session, segment, no_hash_state).await?;
+        self.registry.record_chunk(session, segment, no_hash_state).await?;
         self.wait_for_replica(session, &new_key, length).await?;
 
         let commit = wire::CommitBlob {
@@ -133,7 +143,7 @@ impl Registry {
             size: length,
             new_repository_id: new_id(),
         };
-        match self.change_long(None, wire::MergeBlob { commit: Some(commit) }).await? {
+        match self.registry.change_long(None, wire::MergeBlob { commit: Some(commit) }).await? {
             MergeOutcome::BlobCommitted(_) => Ok(true),
             MergeOutcome::BlobUnknown(_) | MergeOutcome::SessionUnknown(_) | MergeOutcome::OffsetMismatch(_) => {
                 Ok(false)
@@ -145,12 +155,12 @@ impl Registry {
     async fn wait_for_replica(&self, session: &Session, key: &Key, length: u64) -> Result<(), Error> {
         let wait = async {
             let mut backoff = Backoff::new(FIRST_PAUSE, session.idle / 4);
-            while !matches!(self.0.blobs.is_replicated(key, length).await, Ok(true)) {
+            while !matches!(self.registry.blob_store().is_replicated(key, length).await, Ok(true)) {
                 sleep(backoff.next_pause()).await;
-                self.touch(session).await;
+                self.registry.touch(session).await;
             }
         };
-        match self.0.lifecycle.draining().run_until_cancelled(timeout(REPLICA_WAIT_MAX, wait)).await {
+        match self.registry.lifecycle().draining().run_until_cancelled(timeout(REPLICA_WAIT_MAX, wait)).await {
             Some(Ok(())) => Ok(()),
             Some(Err(_)) | None => Err(Error::Conflict("the second store has not got the new object".to_owned())),
         }

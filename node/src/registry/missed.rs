@@ -1,12 +1,11 @@
 //! Pulls and reports of what is in the trash. They show that a removal was a mistake while it can still be undone.
 
-use super::Registry;
 use crate::auth::{Grant, Pull};
-use crate::metadata::query::Removed;
+use crate::metadata::{MetadataStore, query::Removed};
 use flotilla_proto::oci::{Reference, RepositoryName};
 use flotilla_proto::wire::metadata::ActorKind;
 use parking_lot::Mutex;
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -16,11 +15,15 @@ const MISSED_MAX: usize = 10;
 const REPORTED_FOR: Duration = Duration::from_secs(3_600);
 const ASKED: &str = "a client has asked for a removed image";
 
-/// The last misses, oldest first.
-pub(super) type Missed = Mutex<VecDeque<Miss>>;
+/// The removed images that this node was asked for.
+pub(crate) struct Misses {
+    metadata: Arc<dyn MetadataStore>,
+    /// Oldest first.
+    recent: Mutex<VecDeque<Miss>>,
+}
 
 #[derive(Clone)]
-pub(super) struct Miss {
+struct Miss {
     name: RepositoryName,
     reference: Reference,
     /// The beginning of the problem's text.
@@ -29,7 +32,7 @@ pub(super) struct Miss {
 }
 
 /// `app:v1` or `app@sha256:…`.
-pub(super) fn image_name(name: &RepositoryName, reference: &Reference) -> String {
+pub(crate) fn image_name(name: &RepositoryName, reference: &Reference) -> String {
     format!("{name}{}{reference}", if matches!(reference, Reference::Tag(_)) { ':' } else { '@' })
 }
 
@@ -49,24 +52,28 @@ fn advice(name: &RepositoryName, reference: &Reference, removed: Option<&Removed
     format!("{cause}; `flotillactl undelete {image}` restores it")
 }
 
-impl Registry {
+impl Misses {
+    pub(super) fn new(metadata: Arc<dyn MetadataStore>) -> Self {
+        Self { metadata, recent: Mutex::default() }
+    }
+
     /// If a manifest that was not found is in the trash, returns how to get it back. If the pull `counts`, it is reported.
-    pub(crate) fn note_miss(&self, grant: &Grant<Pull>, reference: &Reference, counts: bool) -> Option<String> {
+    pub(crate) fn note(&self, grant: &Grant<Pull>, reference: &Reference, counts: bool) -> Option<String> {
         let name = grant.repository();
-        let removed = self.0.metadata.view().ok()?.removed(name, reference).ok()??;
+        let removed = self.metadata.view().ok()?.removed(name, reference).ok()??;
         let advice = advice(name, reference, Some(&removed));
         if counts {
             warn!(repository = %name, "{ASKED}: {advice}");
         }
         // Scripts check their own deletes, so those are no problem of the cluster.
         if counts && removed.is_automatic() {
-            self.remember_miss(name, reference, ASKED.to_owned());
+            self.remember(name, reference, ASKED.to_owned());
         }
         Some(advice)
     }
 
-    pub(super) fn remember_miss(&self, name: &RepositoryName, reference: &Reference, event: String) {
-        let mut missed = self.0.missed.lock();
+    pub(crate) fn remember(&self, name: &RepositoryName, reference: &Reference, event: String) {
+        let mut missed = self.recent.lock();
         missed.retain(|other| other.name != *name || other.reference != *reference);
         if missed.len() == MISSED_MAX {
             missed.pop_front();
@@ -75,13 +82,13 @@ impl Registry {
     }
 
     /// One sentence for each recent miss of an image that is not back.
-    pub(crate) fn missed_images(&self) -> Vec<String> {
-        let missed = self.0.missed.lock().clone();
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let missed = self.recent.lock().clone();
         let mut texts = Vec::new();
         for Miss { name, reference, event, at } in &missed {
-            let Ok(view) = self.0.metadata.view() else { break };
+            let Ok(view) = self.metadata.view() else { break };
             if at.elapsed() >= REPORTED_FOR || matches!(view.has_image(name, reference), Ok(true)) {
-                self.0.missed.lock().retain(|other| other.name != *name || other.reference != *reference);
+                self.recent.lock().retain(|other| other.name != *name || other.reference != *reference);
             } else if let Ok(removed) = view.removed(name, reference) {
                 texts.push(format!("{event}: {}", advice(name, reference, removed.as_ref())));
             }

@@ -2,7 +2,14 @@
 //!
 //! Writes store the bytes first and then the metadata. Reads look up the metadata first and then read the bytes. Each operation
 //! takes a permission from `auth`, usually a `Grant`. This module does not depend on HTTP, S3 or Raft: it calls [`MetadataStore`]
-//! and [`BlobStore`]. Read `read` (consistency) and `uploads` next.
+//! and [`BlobStore`].
+//!
+//! - A push is committed in `uploads` (a blob) and `manifests` (a manifest with its tags). `write`, `guards` and `quotas` have the
+//!   rules that refuse one.
+//! - A pull is served by `manifests` and `blobs`. `read` explains its consistency, and `trust` may block it.
+//! - A delete (`deletion`, `trash`) only changes the metadata. The bytes are deleted later, by `crate::gc`.
+//!
+//! Four services keep their own state, and all clones of a [`Registry`] share them: `trust`, `pulls`, `missed` and `merge`.
 
 mod blobs;
 pub(crate) mod broken;
@@ -16,30 +23,21 @@ pub(crate) mod documents;
 mod error;
 mod guards;
 mod hashing;
-pub(crate) mod image_state;
 mod manifests;
 mod merge;
-mod missed;
+pub(crate) mod missed;
 pub(crate) mod past_pulls;
 mod pulls;
 mod quotas;
 mod read;
 mod receive;
 mod referrers;
-pub(crate) mod report_cache;
-mod reports;
-mod runnable;
-pub(crate) mod running;
-mod scans;
 mod session;
 mod settings;
-mod signers;
-pub(crate) mod sites;
-mod survey;
 mod tags;
 pub(crate) mod threads;
 mod trash;
-mod trust;
+pub(crate) mod trust;
 mod uploads;
 pub(crate) mod walk;
 mod write;
@@ -72,9 +70,13 @@ use crate::{
     metadata::{self, MetadataStore, View},
 };
 use commits::Commits;
-use report_cache::ReportCache;
+use merge::Merges;
+use missed::Misses;
+use pulls::PullTracker;
 use std::sync::{Arc, atomic::AtomicU64};
+use threads::Threads;
 use tokio::sync::Semaphore;
+use trust::TrustService;
 use uuid::Uuid;
 
 /// The operations of the registry. Cheap to clone.
@@ -96,16 +98,10 @@ struct Inner {
     hash_buffers: buffers::Pool,
     merge_queue: merge::MergeQueue,
     rules: keeping::Latest,
-    pulls: pulls::Noted,
-    pull_counts: pulls::Counts,
-    missed: missed::Missed,
-    trust: trust::Latest,
-    signers: signers::Verified,
-    probed: runnable::Probed,
-    threads: threads::Threads,
-    reports: reports::Turns,
-    report_cache: ReportCache,
-    store_check: sites::StoreCheck,
+    threads: Threads,
+    pulls: PullTracker,
+    misses: Misses,
+    trust: Arc<trust::State>,
 }
 
 impl Inner {
@@ -126,7 +122,7 @@ impl Registry {
         let boot_id = Uuid::new_v4().as_simple().to_string();
         let (objects, commits) = (AtomicU64::new(0), Commits::default());
         let rechecks = Arc::new(Semaphore::new(damage::RECHECKS_MAX));
-        let (rules, pulls, trust, signers) = Default::default();
+        let misses = Misses::new(metadata.clone());
         Self(Arc::new(Inner {
             metadata,
             blobs,
@@ -138,17 +134,11 @@ impl Registry {
             rechecks,
             hash_buffers: hashing::buffer_pool(),
             merge_queue: merge::MergeQueue::default(),
-            rules,
-            pulls,
-            pull_counts: pulls::Counts::default(),
-            missed: missed::Missed::default(),
-            trust,
-            signers,
-            probed: runnable::Probed::default(),
-            threads: threads::Threads::new(),
-            reports: reports::Turns::default(),
-            report_cache: ReportCache::default(),
-            store_check: sites::StoreCheck::default(),
+            rules: keeping::Latest::default(),
+            threads: Threads::new(),
+            pulls: PullTracker::default(),
+            misses,
+            trust: Arc::default(),
         }))
     }
 
@@ -165,9 +155,25 @@ impl Registry {
         &self.0.lifecycle
     }
 
-    /// The web UI and operators search with separate threads, but share this cache.
-    pub(crate) fn report_cache(&self) -> &ReportCache {
-        &self.0.report_cache
+    /// Threads for long reads.
+    pub(crate) fn threads(&self) -> &Threads {
+        &self.0.threads
+    }
+
+    pub(crate) fn trust(&self) -> TrustService {
+        TrustService::new(self.clone(), self.0.trust.clone())
+    }
+
+    pub(crate) fn pulls(&self) -> &PullTracker {
+        &self.0.pulls
+    }
+
+    pub(crate) fn misses(&self) -> &Misses {
+        &self.0.misses
+    }
+
+    pub(crate) fn merges(&self) -> Merges<'_> {
+        Merges { registry: self }
     }
 
     /// The rules about what is kept in a repository, or in a folder that ends with a slash.

@@ -1,8 +1,7 @@
 //! The pulls that another registry has served for images that were copied here. Without them, retention would take an old image
 //! that is in use for one that nobody pulls.
 
-use super::Registry;
-use crate::metadata::Error;
+use crate::metadata::{Error, MetadataStore};
 use flotilla_proto::{
     metadata::{COPIED_TIMES_LEVEL, WORK_MAX},
     oci::{Digest, RepositoryName},
@@ -25,42 +24,40 @@ pub(crate) enum Asked {
     AfterCopy,
 }
 
-impl Registry {
-    /// Writes nothing for unknown manifests, or for those with a later pull.
-    pub(crate) async fn record_past_pulls(
-        &self,
-        name: &RepositoryName,
-        pulls: &[PastPull],
-        asked: Asked,
-    ) -> Result<(), Error> {
-        for chunk in pulls.chunks(WORK_MAX) {
-            if let Some(command) = self.command_for(name, chunk, asked)? {
-                self.0.metadata.change(command).await?;
-            }
+/// Writes nothing for unknown manifests, or for those with a later pull.
+pub(crate) async fn record(
+    metadata: &dyn MetadataStore,
+    name: &RepositoryName,
+    pulls: &[PastPull],
+    asked: Asked,
+) -> Result<(), Error> {
+    for chunk in pulls.chunks(WORK_MAX) {
+        if let Some(command) = command_for(metadata, name, chunk, asked)? {
+            metadata.change(command).await?;
         }
-        Ok(())
+    }
+    Ok(())
+}
+
+fn command_for(
+    metadata: &dyn MetadataStore,
+    name: &RepositoryName,
+    pulls: &[PastPull],
+    asked: Asked,
+) -> Result<Option<wire::RecordPastPulls>, Error> {
+    let view = metadata.view()?;
+    let has_level = view.cluster()?.feature_level >= COPIED_TIMES_LEVEL;
+    let Some(repository) = view.repository(name)?.filter(|_| has_level) else { return Ok(None) };
+
+    let mut newer = Vec::new();
+    for &PastPull { digest, at_wall } in pulls {
+        let Some(manifest) = view.manifest(repository.id, &digest)? else { continue };
+        let may_be_the_copy = asked == Asked::AfterCopy && at_wall <= manifest.created_wall + OWN_PULL_MS;
+        if at_wall > manifest.pulled_wall && !may_be_the_copy {
+            newer.push(wire::PastPull { digest: digest.to_bytes().into(), at_wall });
+        }
     }
 
-    fn command_for(
-        &self,
-        name: &RepositoryName,
-        pulls: &[PastPull],
-        asked: Asked,
-    ) -> Result<Option<wire::RecordPastPulls>, Error> {
-        let view = self.0.metadata.view()?;
-        let has_level = view.cluster()?.feature_level >= COPIED_TIMES_LEVEL;
-        let Some(repository) = view.repository(name)?.filter(|_| has_level) else { return Ok(None) };
-
-        let mut newer = Vec::new();
-        for &PastPull { digest, at_wall } in pulls {
-            let Some(manifest) = view.manifest(repository.id, &digest)? else { continue };
-            let may_be_the_copy = asked == Asked::AfterCopy && at_wall <= manifest.created_wall + OWN_PULL_MS;
-            if at_wall > manifest.pulled_wall && !may_be_the_copy {
-                newer.push(wire::PastPull { digest: digest.to_bytes().into(), at_wall });
-            }
-        }
-
-        let repository_id = repository.id.as_bytes().to_vec().into();
-        Ok((!newer.is_empty()).then_some(wire::RecordPastPulls { repository_id, pulls: newer }))
-    }
+    let repository_id = repository.id.as_bytes().to_vec().into();
+    Ok((!newer.is_empty()).then_some(wire::RecordPastPulls { repository_id, pulls: newer }))
 }

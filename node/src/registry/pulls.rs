@@ -25,9 +25,6 @@ const NOTED_MAX: usize = 100_000;
 /// The use of a cached manifest is recorded if the last recorded one is older than this part of the time for which it stays.
 const SHARE: u64 = 16;
 
-/// Manifests whose pulls this node has not recorded yet.
-pub(super) type Noted = Mutex<HashSet<(RepositoryName, Digest)>>;
-
 /// Longest time for which a number of pulls waits for a log entry.
 const COUNT_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -55,7 +52,7 @@ impl Puller<'_> {
 
 /// Numbers of pulls that this node has not recorded yet.
 #[derive(Default)]
-pub(super) struct Counts(Mutex<Counted>);
+struct Counts(Mutex<Counted>);
 
 #[derive(Default)]
 struct Counted {
@@ -76,17 +73,24 @@ impl Counts {
     }
 }
 
-impl Registry {
+/// The pulls that this node has served, and not recorded yet.
+#[derive(Default)]
+pub(crate) struct PullTracker {
+    noted: Mutex<HashSet<(RepositoryName, Digest)>>,
+    counts: Counts,
+}
+
+impl PullTracker {
     /// Adds the download of a manifest to the pulls of its repository. An index does not count: a client reads it only to find
     /// its platform.
-    pub(crate) fn count_pull(&self, grant: &Grant<Pull>, manifest: &Manifest) {
+    pub(crate) fn count(&self, grant: &Grant<Pull>, manifest: &Manifest) {
         let is_index =
             manifest.media_type.ends_with(".index.v1+json") || manifest.media_type.ends_with(".list.v2+json");
         if is_index {
             return;
         }
 
-        let mut counted = self.0.pull_counts.0.lock();
+        let mut counted = self.counts.0.lock();
         counted.since.get_or_insert_with(Instant::now);
         if let Some(count) = counted.by_repository.get_mut(grant.repository()) {
             *count += 1;
@@ -96,8 +100,8 @@ impl Registry {
     }
 
     /// Remembers that a client has asked for a manifest.
-    pub fn note_pull(&self, grant: &Grant<Pull>, digest: Digest) {
-        let (pull, mut noted) = ((grant.repository().clone(), digest), self.0.pulls.lock());
+    pub(crate) fn note(&self, grant: &Grant<Pull>, digest: Digest) {
+        let (pull, mut noted) = ((grant.repository().clone(), digest), self.noted.lock());
         if noted.len() < NOTED_MAX {
             noted.insert(pull);
         }
@@ -105,17 +109,17 @@ impl Registry {
 
     /// Records the remembered pulls, and returns the number of changed manifests. After an error, they are still remembered.
     /// `cached_ttl` is the time for which cached images stay, if no size limits that.
-    pub async fn record_pulls(&self, cached_ttl: Option<Duration>) -> Result<u64, Error> {
-        let noted = take(&mut *self.0.pulls.lock());
+    pub(crate) async fn record(&self, registry: &Registry, cached_ttl: Option<Duration>) -> Result<u64, Error> {
+        let noted = take(&mut *self.noted.lock());
         let record = async {
-            let outdated = if noted.is_empty() { Vec::new() } else { self.outdated(&noted, cached_ttl)? };
+            let outdated = if noted.is_empty() { Vec::new() } else { outdated(registry, &noted, cached_ttl)? };
             // A write that fails may still be applied, so its numbers are dropped. Otherwise they could count twice.
-            let mut pulls = if self.is_degraded() {
+            let mut pulls = if registry.is_degraded() {
                 Vec::new()
             } else {
-                self.0.pull_counts.take(!outdated.is_empty() || self.0.lifecycle.draining().is_cancelled())
+                self.counts.take(!outdated.is_empty() || registry.lifecycle().draining().is_cancelled())
             };
-            if !pulls.is_empty() && self.0.metadata.view()?.cluster()?.feature_level < NAMESPACES_LEVEL {
+            if !pulls.is_empty() && registry.metadata().view()?.cluster()?.feature_level < NAMESPACES_LEVEL {
                 pulls.clear();
             }
             let mut manifests = outdated.into_iter();
@@ -126,62 +130,61 @@ impl Registry {
                     manifests: manifests.by_ref().take(WORK_MAX).collect(),
                     pulls: pulls.by_ref().take(WORK_MAX).collect(),
                 };
-                count += self.0.metadata.change(change).await?.count;
+                count += registry.metadata().change(change).await?.count;
             }
             Ok(count)
         };
         let recorded = record.await;
         if recorded.is_err() {
-            let mut newer = self.0.pulls.lock();
+            let mut newer = self.noted.lock();
             let room = NOTED_MAX.saturating_sub(newer.len());
             newer.extend(noted.into_iter().take(room));
         }
         recorded
     }
+}
 
-    /// The pulled manifests whose record is too old. The cached children of a cached index count as pulled, too, because clients
-    /// only request what they lack.
-    fn outdated(
-        &self,
-        noted: &HashSet<(RepositoryName, Digest)>,
-        cached_ttl: Option<Duration>,
-    ) -> Result<Vec<wire::LinkId>, Error> {
-        let view = self.0.metadata.view()?;
-        let cluster = view.cluster()?;
-        let platform_step = platform_step_ms(&cluster).unwrap_or(u64::MAX);
-        let wire::Cluster { mono, keeping, .. } = cluster;
-        let cached_age = match cached_ttl {
-            Some(ttl) => u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
-            None => mono.saturating_sub(view.longest_unused()?.unwrap_or(mono)),
-        };
-        let is_outdated = |manifest: wire::Manifest, step: u64| match manifest.waits {
-            _ if manifest.pulled_elsewhere => true,
-            Some(Waits::UsedMono(at)) => mono.saturating_sub(at) > step.min(cached_age / SHARE),
-            // Only a pull after the removal of its holder keeps it.
-            Some(Waits::LostMono(_))
-                if manifest.alone_mono.is_some_and(|lost| (manifest.pulled_mono..mono).contains(&lost)) =>
-            {
-                true
-            }
-            _ if manifest.tags == 0 && mono.saturating_sub(manifest.pulled_mono) >= platform_step => true,
-            _ => keeping.is_some() && (manifest.pulled_wall == 0 || mono >= manifest.pulled_mono + step),
-        };
-        let mut outdated = BTreeSet::new();
-        for (name, digest) in noted {
-            let Some(id) = view.repository(name)?.map(|repository| repository.id) else { continue };
-            let Some(pulled) = view.manifest(id, digest)? else { continue };
-            let step = self.rules(&view, name.as_str())?.pull_step_ms();
-            let children = pulled.children.iter().filter(|_| matches!(pulled.waits, Some(Waits::UsedMono(_))));
-            for digest in once(*digest).chain(children.filter_map(|child| Digest::from_bytes(child))) {
-                outdated.extend(
-                    view.manifest(id, &digest)?.is_some_and(|it| is_outdated(it, step)).then_some((id, digest)),
-                );
-            }
+/// The pulled manifests whose record is too old. The cached children of a cached index count as pulled, too, because clients
+/// only request what they lack.
+fn outdated(
+    registry: &Registry,
+    noted: &HashSet<(RepositoryName, Digest)>,
+    cached_ttl: Option<Duration>,
+) -> Result<Vec<wire::LinkId>, Error> {
+    let view = registry.metadata().view()?;
+    let cluster = view.cluster()?;
+    let platform_step = platform_step_ms(&cluster).unwrap_or(u64::MAX);
+    let wire::Cluster { mono, keeping, .. } = cluster;
+    let cached_age = match cached_ttl {
+        Some(ttl) => u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
+        None => mono.saturating_sub(view.longest_unused()?.unwrap_or(mono)),
+    };
+    let is_outdated = |manifest: wire::Manifest, step: u64| match manifest.waits {
+        _ if manifest.pulled_elsewhere => true,
+        Some(Waits::UsedMono(at)) => mono.saturating_sub(at) > step.min(cached_age / SHARE),
+        // Only a pull after the removal of its holder keeps it.
+        Some(Waits::LostMono(_))
+            if manifest.alone_mono.is_some_and(|lost| (manifest.pulled_mono..mono).contains(&lost)) =>
+        {
+            true
         }
-        let ids = outdated.into_iter().map(|(id, digest)| wire::LinkId {
-            repository_id: id.as_bytes().to_vec().into(),
-            digest: digest.to_bytes().into(),
-        });
-        Ok(ids.collect())
+        _ if manifest.tags == 0 && mono.saturating_sub(manifest.pulled_mono) >= platform_step => true,
+        _ => keeping.is_some() && (manifest.pulled_wall == 0 || mono >= manifest.pulled_mono + step),
+    };
+    let mut outdated = BTreeSet::new();
+    for (name, digest) in noted {
+        let Some(id) = view.repository(name)?.map(|repository| repository.id) else { continue };
+        let Some(pulled) = view.manifest(id, digest)? else { continue };
+        let step = registry.rules(&view, name.as_str())?.pull_step_ms();
+        let children = pulled.children.iter().filter(|_| matches!(pulled.waits, Some(Waits::UsedMono(_))));
+        for digest in once(*digest).chain(children.filter_map(|child| Digest::from_bytes(child))) {
+            outdated
+                .extend(view.manifest(id, &digest)?.is_some_and(|it| is_outdated(it, step)).then_some((id, digest)));
+        }
     }
+    let ids = outdated.into_iter().map(|(id, digest)| wire::LinkId {
+        repository_id: id.as_bytes().to_vec().into(),
+        digest: digest.to_bytes().into(),
+    });
+    Ok(ids.collect())
 }

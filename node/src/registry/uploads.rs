@@ -354,7 +354,7 @@ impl Registry {
             if let Ok(committed) = &result
                 && has_several_objects
             {
-                registry.queue_merge(digest, committed.size);
+                registry.merges().enqueue(digest, committed.size);
             }
             result
         })

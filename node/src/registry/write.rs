@@ -43,7 +43,7 @@ impl Registry {
     }
 
     /// Changes the content of a repository while a client waits. The events contain the request that got the grant.
-    pub(super) async fn write<K: Kind, C: Change>(&self, grant: &Grant<K>, change: C) -> Result<C::Outcome, Error> {
+    pub(crate) async fn write<K: Kind, C: Change>(&self, grant: &Grant<K>, change: C) -> Result<C::Outcome, Error> {
         self.check_write(grant)?;
         let (request, settings) = (grant.request(), &self.0.settings);
         let terms =
@@ -52,7 +52,7 @@ impl Registry {
     }
 
     /// Changes sessions, leases or the cache while a client waits. This causes no event.
-    pub(super) async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, Error> {
+    pub(crate) async fn change<C: Change>(&self, change: C) -> Result<C::Outcome, Error> {
         Ok(self.0.metadata.change_with(change, Terms::within(self.0.settings.patience)).await?)
     }
 

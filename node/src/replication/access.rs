@@ -5,7 +5,7 @@
 //! has changes of its own, and the next copy waits. A standby that was only restored to an older state is an exception.
 
 use super::{link::Course, local::failed};
-use crate::registry::sites::{access_hash, drop_level_6_fields};
+use crate::sites::{access_hash, drop_level_6_fields};
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
 use flotilla_proto::wire::{
@@ -88,7 +88,7 @@ impl Course {
             }
             Ok(())
         };
-        self.link.registry.update_pairing(self.rule().name(), change).await.map(drop).map_err(failed)
+        self.link.sites.update_pairing(self.rule().name(), change).await.map(drop).map_err(failed)
     }
 
     /// Returns the reason if the copy is held.

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     proxy::Proxy,
+    sites::Sites,
     workers::{Report, Scope, Worker},
 };
 use async_trait::async_trait;
@@ -74,7 +75,8 @@ impl Worker for CacheUse {
     async fn pass(&mut self, stop: &CancellationToken) -> anyhow::Result<Report> {
         let registry = self.proxy.registry().clone();
         let other = registry.metadata().view()?.site_id()?;
-        let here = Site { way: Way::Here { registry, rule: "cache".to_owned() }, other, replicated: None };
+        let here =
+            Site { way: Way::Here { sites: Sites::new(registry), rule: "cache".to_owned() }, other, replicated: None };
         for (prefix, client) in self.proxy.clients() {
             let began = Instant::now();
             let upstream = self.upstreams.entry(prefix.clone()).or_insert(Upstream {

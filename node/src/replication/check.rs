@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     clock::millis,
-    registry::sites::{is_label, pairing::settle},
+    sites::{is_label, pairing::settle},
 };
 use bytes::Bytes;
 use flotilla_client::transfer::Error;
@@ -93,7 +93,7 @@ impl Link {
             own.repositories.clone_from(&rule.repositories);
             Ok(())
         };
-        self.registry.update_pairing(rule.name(), change).await.map_err(failed)
+        self.sites.update_pairing(rule.name(), change).await.map_err(failed)
     }
 
     async fn meet(&self, own: &wire::Pairing, may_move: bool) -> Result<Pairings, Error> {
@@ -134,7 +134,7 @@ impl Link {
             }
             Ok(())
         };
-        let own = self.registry.update_pairing(rule.name(), change).await.map_err(failed)?;
+        let own = self.sites.update_pairing(rule.name(), change).await.map_err(failed)?;
         Ok(Pairings { own, theirs, refusal: Some(met.refusal).filter(|refusal| !refusal.is_empty()) })
     }
 }

@@ -36,7 +36,7 @@ impl Course {
                 .collect(),
             Metadata::Foreign(_) => Vec::new(),
             Metadata::Site(_) => {
-                let view = self.link.registry.metadata().view().map_err(failed)?;
+                let view = self.link.sites.registry().metadata().view().map_err(failed)?;
                 spawn_blocking(move || local::repositories(&view))
                     .await
                     .map_err(|error| Error::Other(error.into()))?

@@ -6,12 +6,10 @@ use crate::{
         self, View,
         state::sites::{is_home, is_own},
     },
-    registry::{
-        Error, Registry,
-        sites::{
-            Depth,
-            pairing::{HEARD_STEP_MS, begin_epoch},
-        },
+    registry::Error,
+    sites::{
+        Depth, Sites,
+        pairing::{HEARD_STEP_MS, begin_epoch},
     },
 };
 use flotilla_client::words::duration;
@@ -97,18 +95,18 @@ fn find(view: &View, name: &str) -> Result<wire::Pairing, Error> {
 }
 
 /// Pass a barrier first.
-pub(crate) async fn plan_takeover(registry: &Registry, rule: &str) -> Result<TakeoverPlan, Error> {
-    let pairing = find(&registry.metadata().view()?, rule)?;
+pub(crate) async fn plan_takeover(sites: &Sites, rule: &str) -> Result<TakeoverPlan, Error> {
+    let pairing = find(&sites.registry().metadata().view()?, rule)?;
     if is_home(&pairing) {
         return Ok(TakeoverPlan::default());
     }
-    registry.plan_takeover(&pairing).await
+    sites.plan_takeover(&pairing).await
 }
 
 /// Accepts a pairing from an earlier release whose account does not pass the gate. Pass a barrier first.
-pub(crate) async fn confirm(registry: &Registry, rule: &str) -> Result<Site, Error> {
-    let id = find(&registry.metadata().view()?, rule)?.id;
-    let mono = registry.metadata().view()?.mono()?;
+pub(crate) async fn confirm(sites: &Sites, rule: &str) -> Result<Site, Error> {
+    let id = find(&sites.registry().metadata().view()?, rule)?.id;
+    let mono = sites.registry().metadata().view()?.mono()?;
 
     let accept = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
         let obstacle = match own.admission() {
@@ -123,16 +121,16 @@ pub(crate) async fn confirm(registry: &Registry, rule: &str) -> Result<Site, Err
         };
         Err(Error::Conflict(obstacle.to_owned()))
     };
-    Ok(site(registry.update_pairing(&id, accept).await?, mono))
+    Ok(site(sites.update_pairing(&id, accept).await?, mono))
 }
 
 /// Fails if a planned move to this site could not end well. A forced one is the operator's last resort, and is never refused.
-async fn ensure_fit_for_move(registry: &Registry, pairing: &wire::Pairing) -> Result<(), Error> {
+async fn ensure_fit_for_move(sites: &Sites, pairing: &wire::Pairing) -> Result<(), Error> {
     if pairing.admission() == Admission::Ended {
         let account = &pairing.account;
         return Err(Error::Conflict(format!("the home cannot hand over, because {account} has lost its right here")));
     }
-    match registry.store_problem(Depth::Full).await {
+    match sites.store_problem(Depth::Full).await {
         Some(problem) => Err(Error::Conflict(format!(
             "this site {problem}, so it could take no pushes: see flotillactl status and its log"
         ))),
@@ -142,30 +140,30 @@ async fn ensure_fit_for_move(registry: &Registry, pairing: &wire::Pairing) -> Re
 
 /// Ends the requests for a planned move. A node calls this at its start: the time of a request stands still while its cluster is
 /// down, so the home would move long after the operator's command has failed.
-pub(crate) async fn cancel_moves(registry: &Registry) -> Result<(), Error> {
+pub(crate) async fn cancel_moves(sites: &Sites) -> Result<(), Error> {
     let cancel = |own: &mut wire::Pairing, _: &wire::Cluster| {
         if own.role() == SiteRole::Asking {
             own.set_role(SiteRole::Replica);
         }
         Ok(())
     };
-    let pairings = registry.metadata().view()?.pairings()?;
+    let pairings = sites.registry().metadata().view()?.pairings()?;
     for pairing in pairings.iter().filter(|pairing| pairing.role() == SiteRole::Asking) {
-        registry.update_pairing(&pairing.id, cancel).await?;
+        sites.update_pairing(&pairing.id, cancel).await?;
     }
     Ok(())
 }
 
 /// Pass a barrier first.
-pub(crate) async fn steer(registry: &Registry, SteerSite { rule, order }: SteerSite) -> Result<Site, Error> {
-    let pairing = find(&registry.metadata().view()?, &rule)?;
-    let mono = registry.metadata().view()?.mono()?;
+pub(crate) async fn steer(sites: &Sites, SteerSite { rule, order }: SteerSite) -> Result<Site, Error> {
+    let pairing = find(&sites.registry().metadata().view()?, &rule)?;
+    let mono = sites.registry().metadata().view()?.mono()?;
     if order == SiteOrder::Forget {
-        registry.forget_pairing(pairing.clone()).await?;
+        sites.forget_pairing(pairing.clone()).await?;
         return Ok(site(pairing, mono));
     }
     if order == SiteOrder::TakeOver && !is_home(&pairing) {
-        ensure_fit_for_move(registry, &pairing).await?;
+        ensure_fit_for_move(sites, &pairing).await?;
     }
     let take_over = |own: &mut wire::Pairing, cluster: &wire::Cluster| {
         let is_forced = order == SiteOrder::Force;
@@ -183,5 +181,5 @@ pub(crate) async fn steer(registry: &Registry, SteerSite { rule, order }: SteerS
         }
         Ok(())
     };
-    Ok(site(registry.update_pairing(&pairing.id, take_over).await?, mono))
+    Ok(site(sites.update_pairing(&pairing.id, take_over).await?, mono))
 }

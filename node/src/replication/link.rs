@@ -5,7 +5,7 @@ use super::{
     local::{Local, failed},
     site::{Site, Way},
 };
-use crate::{config::ReplicationRule, metadata::state::sites::is_home, proxy::client_for, registry::Registry};
+use crate::{config::ReplicationRule, metadata::state::sites::is_home, proxy::client_for, sites::Sites};
 use flotilla_client::{
     self as client,
     http::Settings,
@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// A rule of the configuration.
 pub(super) struct Link {
     pub(super) rule: ReplicationRule,
-    pub(super) registry: Registry,
+    pub(super) sites: Sites,
     pub(super) client: client::Registry,
     /// This site's `http.host`, to which a standby sends its users. May be empty.
     pub(super) own_url: String,
@@ -85,8 +85,8 @@ impl Pairings {
 }
 
 impl Link {
-    pub(super) fn open(rule: ReplicationRule, registry: Registry, own_url: String) -> anyhow::Result<Self> {
-        Ok(Self { client: client_for(&rule.remote, Settings::default())?, rule, registry, own_url })
+    pub(super) fn open(rule: ReplicationRule, sites: Sites, own_url: String) -> anyhow::Result<Self> {
+        Ok(Self { client: client_for(&rule.remote, Settings::default())?, rule, sites, own_url })
     }
 
     /// The URL as it was written.
@@ -100,7 +100,7 @@ impl Link {
     }
 
     pub(super) fn other_site(&self) -> Result<Site, Error> {
-        let other = self.registry.metadata().view().and_then(|view| view.site_id()).map_err(failed)?;
+        let other = self.sites.registry().metadata().view().and_then(|view| view.site_id()).map_err(failed)?;
         Ok(Site { way: Way::There(self.client.clone()), other, replicated: None })
     }
 
@@ -128,7 +128,7 @@ impl Link {
             let site = Site { replicated: Some(replicated(theirs)), ..self.other_site()? };
             End { images: Arc::new(Remote::new(client, &rule.remote.url)), metadata: Metadata::Site(site), prefix }
         };
-        let here = End::local(&self.registry, rule.name(), own);
+        let here = End::local(&self.sites, rule.name(), own);
         let (source, target) = if is_push { (here, there) } else { (there, here) };
         let restored_wall = if is_push { restored_wall } else { 0 };
         let terms = Terms {
@@ -160,11 +160,11 @@ impl Course {
 }
 
 impl End {
-    pub(super) fn local(registry: &Registry, rule: &str, pairing: &wire::Pairing) -> Self {
-        let way = Way::Here { registry: registry.clone(), rule: rule.to_owned() };
+    pub(super) fn local(sites: &Sites, rule: &str, pairing: &wire::Pairing) -> Self {
+        let way = Way::Here { sites: sites.clone(), rule: rule.to_owned() };
         let site = Site { way, other: pairing.peer().to_owned(), replicated: Some(replicated(pairing)) };
         Self {
-            images: Arc::new(Local::new(registry.clone(), rule, replicated(pairing))),
+            images: Arc::new(Local::new(sites.registry().clone(), rule, replicated(pairing))),
             metadata: Metadata::Site(site),
             prefix: String::new(),
         }

@@ -11,7 +11,7 @@
 //! tag that has a later time, which prevents both loops and rollbacks.
 //! Only an operator can overrule that.
 //!
-//! Between two Flotilla clusters, the site with the rule does all the work, in either direction (`registry::sites`).
+//! Between two Flotilla clusters, the site with the rule does all the work, in either direction (`crate::sites`).
 
 mod access;
 mod cache;
@@ -46,6 +46,7 @@ use crate::{
     metadata::MetadataStore,
     problems::kinds,
     registry::Registry,
+    sites::Sites,
     workers::{Report, Supervisor, Worker},
 };
 use anyhow::Context as _;
@@ -67,7 +68,7 @@ type Leads = Arc<dyn Fn() -> bool + Send + Sync>;
 #[derive(Clone)]
 pub struct Replication {
     links: Arc<[Arc<Link>]>,
-    registry: Registry,
+    sites: Sites,
     metadata: Arc<dyn MetadataStore>,
     leads: Leads,
 }
@@ -83,13 +84,14 @@ impl Replication {
     pub fn open(config: &Config, registry: &Registry, leads: Leads) -> anyhow::Result<Self> {
         let host = config.http.host.as_ref();
         let own_url = host.map(|host| format!("{}://{}{}", host.scheme, host.authority, host.path)).unwrap_or_default();
+        let sites = Sites::new(registry.clone());
         let open = |rule: &crate::config::ReplicationRule| {
-            Link::open(rule.clone(), registry.clone(), own_url.clone())
+            Link::open(rule.clone(), sites.clone(), own_url.clone())
                 .map(Arc::new)
                 .with_context(|| format!("replication.rules: {}", rule.remote.name))
         };
         let links = config.replication.iter().map(open).collect::<anyhow::Result<_>>()?;
-        Ok(Self { links, registry: registry.clone(), metadata: registry.metadata().clone(), leads })
+        Ok(Self { links, sites, metadata: registry.metadata().clone(), leads })
     }
 
     /// Starts the workers.
@@ -161,7 +163,7 @@ impl Worker for Sweeper {
                 let pairing = metadata.view()?.pairing(&rule)?;
                 // A standby must not become a second home because of a slip in its configuration.
                 if let Some(pairing) = pairing.filter(|pairing| !pairing.failover) {
-                    self.replication.registry.forget_pairing(pairing).await?;
+                    self.replication.sites.forget_pairing(pairing).await?;
                 }
                 done += metadata
                     .change(wire::SaveReplication { rule, version, progress: None, changes: Vec::new() })

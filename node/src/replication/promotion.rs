@@ -47,7 +47,7 @@ impl Promotion {
         else {
             return Ok(());
         };
-        match registry.objection(&self.from, (digest, body), &|names| policy.is_among(caller, names)).await? {
+        match registry.trust().objection(&self.from, (digest, body), &|names| policy.is_among(caller, names)).await? {
             Some(Objection { ruling, refuses: true }) => {
                 Err(Error::Forbidden(format!("{} blocks this image: {}", ruling.source(), ruling.reason)))
             }

@@ -3,7 +3,7 @@
 use crate::{
     auth::Access,
     metadata::state::sites::is_own,
-    registry::{Registry, sites::admission},
+    sites::{Sites, admission},
     workers::{Report, Worker},
 };
 use async_trait::async_trait;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 pub(crate) struct PairingReview {
-    pub(crate) registry: Registry,
+    pub(crate) sites: Sites,
     pub(crate) access: Arc<Access>,
 }
 
@@ -27,7 +27,7 @@ impl Worker for PairingReview {
 
     async fn pass(&mut self, _: &CancellationToken) -> anyhow::Result<Report> {
         let mut report = Report::default();
-        let view = self.registry.metadata().view()?;
+        let view = self.sites.registry().metadata().view()?;
         if view.cluster()?.feature_level < ADMISSION_LEVEL {
             return Ok(report);
         }
@@ -49,7 +49,7 @@ impl Worker for PairingReview {
                 }
                 Ok(())
             };
-            if self.registry.update_pairing(&before.id, replace).await?.admission() == wire::Admission::Ended {
+            if self.sites.update_pairing(&before.id, replace).await?.admission() == wire::Admission::Ended {
                 warn!(
                     "replication {}: the pairing has ended, because {} has lost its right",
                     before.id, before.account

@@ -1,10 +1,7 @@
 //! A Flotilla cluster as a rule talks to it by `site.proto`: this one, or another.
 
 use super::local::failed;
-use crate::registry::{
-    Registry,
-    sites::{MESSAGE_BYTES_MAX, PATH, Visitor},
-};
+use crate::sites::{MESSAGE_BYTES_MAX, PATH, Sites, Visitor};
 use bytes::Bytes;
 use flotilla_client::{
     self as client,
@@ -36,7 +33,7 @@ pub(super) struct Site {
 
 #[derive(Clone)]
 pub(super) enum Way {
-    Here { registry: Registry, rule: String },
+    Here { sites: Sites, rule: String },
     There(client::Registry),
 }
 
@@ -75,8 +72,8 @@ impl Site {
         let limit = if matches!(kind, Kind::Meet(_)) { GREETING_LIMIT } else { LIMIT };
         let request = site::Request { kind: Some(kind), site: self.other.clone(), replicated: self.replicated.clone() };
         match &self.way {
-            Way::Here { registry, rule } => {
-                Box::pin(registry.answer_site(Visitor::Rule(rule.clone()), request)).await.map_err(failed)
+            Way::Here { sites, rule } => {
+                Box::pin(sites.answer(Visitor::Rule(rule.clone()), request)).await.map_err(failed)
             }
             Way::There(client) => {
                 let answer =

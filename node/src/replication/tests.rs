@@ -16,6 +16,7 @@ use crate::{
         state::{MemoryTables, change_cluster, invariants},
     },
     registry::{NewManifest, Registry, Settings},
+    sites::Sites,
 };
 use flotilla_client::registry::digest_of;
 use flotilla_proto::{
@@ -113,7 +114,7 @@ impl Side {
     /// Its tags and images. Those in brackets are left to its own retention.
     async fn content(&self) -> String {
         assert_eq!(invariants::violations(self.store.view().unwrap().tables()).unwrap(), [""; 0]);
-        let end = End::local(&self.registry, "r", &self.pairing);
+        let end = End::local(&Sites::new(self.registry.clone()), "r", &self.pairing);
         let mut words = Vec::new();
         for name in ["v1", "dev"].into_iter().chain(IMAGES) {
             let Some(content) = end.place(&app()).unwrap().item(&reference(name)).await.unwrap().0.content else {
@@ -195,12 +196,18 @@ async fn the_replica_has_what_its_home_keeps() {
         let mut source = Side::new(SiteRole::Home);
         let mut target = Side::new(SiteRole::Replica);
         let link = Arc::new(
-            Link::open(rule(&format!("to: 'http://other.test', {keys}")), source.registry.clone(), String::new())
-                .unwrap(),
+            Link::open(
+                rule(&format!("to: 'http://other.test', {keys}")),
+                Sites::new(source.registry.clone()),
+                String::new(),
+            )
+            .unwrap(),
         );
         let pairings = Pairings { own: source.pairing.clone(), theirs: target.pairing.clone(), refusal: None };
-        let course =
-            Course { target: End::local(&target.registry, "r", &target.pairing), ..link.course(pairings, 0).unwrap() };
+        let course = Course {
+            target: End::local(&Sites::new(target.registry.clone()), "r", &target.pairing),
+            ..link.course(pairings, 0).unwrap()
+        };
         let mut left = BTreeSet::new();
         for (wall, step) in (1 << 42..).zip(steps.split(' ')) {
             for side in [&source, &target] {

@@ -5,7 +5,7 @@
 use super::{link::Metadata, local::failed, sync::Pair};
 use crate::{
     clock,
-    registry::past_pulls::{Asked, PastPull},
+    registry::past_pulls::{self, Asked, PastPull},
 };
 use flotilla_client::{harbor, transfer::Error};
 use flotilla_proto::{
@@ -57,8 +57,16 @@ fn is_version(tag: &str) -> bool {
 
 impl Pair<'_> {
     pub(super) async fn read_source_times(&self) -> Result<SourceTimes, Error> {
-        let level =
-            self.course.link.registry.metadata().view().and_then(|view| view.cluster()).map_err(failed)?.feature_level;
+        let level = self
+            .course
+            .link
+            .sites
+            .registry()
+            .metadata()
+            .view()
+            .and_then(|view| view.cluster())
+            .map_err(failed)?
+            .feature_level;
         let now = clock::wall_ms();
         Ok(match level {
             _ if self.course.is_push => SourceTimes::OfArrival,
@@ -108,7 +116,9 @@ impl Pair<'_> {
     }
 
     async fn record_pulls(&self, pulls: &[PastPull], asked: Asked) -> Result<(), Error> {
-        self.course.link.registry.record_past_pulls(&self.target.name, pulls, asked).await.map_err(failed)
+        past_pulls::record(&**self.course.link.sites.registry().metadata(), &self.target.name, pulls, asked)
+            .await
+            .map_err(failed)
     }
 }
 

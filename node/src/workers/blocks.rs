@@ -26,7 +26,8 @@ impl Worker for Blocks {
         {
             return Ok(Report::default());
         }
-        let done = stop.run_until_cancelled(self.registry.announce_blocks(&mut self.cursor)).await.transpose()?;
+        let done =
+            stop.run_until_cancelled(self.registry.trust().announce_blocks(&mut self.cursor)).await.transpose()?;
         Ok(Report { done: done.unwrap_or(0), more: false })
     }
 }

@@ -70,9 +70,9 @@ impl Worker for BlobMerger {
         if !self.may_merge()? {
             return Ok(Report::default());
         }
-        let Some(digest) = self.registry.next_to_merge() else { return Ok(Report::default()) };
+        let Some(digest) = self.registry.merges().dequeue() else { return Ok(Report::default()) };
 
-        let result = self.registry.merge(digest, |body| self.throttle(body, stop.clone())).await;
+        let result = self.registry.merges().run(digest, |body| self.throttle(body, stop.clone())).await;
         if stop.is_cancelled() {
             return Ok(Report::default());
         }

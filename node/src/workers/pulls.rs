@@ -28,7 +28,7 @@ impl Worker for LastPulls {
     const SCOPE: Scope = Scope::EveryNode;
 
     async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
-        match self.registry.record_pulls(self.cached_ttl).await {
+        match self.registry.pulls().record(&self.registry, self.cached_ttl).await {
             // After an error, the pauses would grow, and retention could be back first.
             Err(Error::NoQuorum(_) | Error::Overloaded) => Ok(Report::default()),
             done => Ok(Report { done: done?, more: false }),

@@ -11,7 +11,7 @@ use crate::{
     metadata::{View, query::RepositoryId},
     registry::{
         Error, Registry,
-        report_cache::Entry,
+        trust::report_cache::Entry,
         walk::{Place, Walk},
     },
     trust::findings::describe,
@@ -110,7 +110,7 @@ impl Search {
 
         let is_first_step = self.position.as_deref() == Some("");
         if is_first_step {
-            self.registry.report_cache().make_room(view)?;
+            self.registry.trust().report_cache().make_room(view)?;
             let running = reported_images(view, |name| self.is_searched(name))?;
             self.coverage.running_absent = running.iter().filter(|image| image.digest.is_none()).count() as u64;
         }
@@ -172,7 +172,11 @@ impl Search {
     /// Indexes, signatures and charts get no scan. In doubt, the media types decide: a search reads no layers.
     fn needs_scan(&self, view: &View, image: &Image) -> Result<bool, Error> {
         let body = view.manifest_body(image.repository_id, &image.digest)?.unwrap_or_default();
-        Ok(self.registry.known_as_runnable(image.digest, &body).unwrap_or_else(|| Kind::of(&body) == Kind::Image))
+        Ok(self
+            .registry
+            .trust()
+            .known_as_runnable(image.digest, &body)
+            .unwrap_or_else(|| Kind::of(&body) == Kind::Image))
     }
 
     fn count_scanned(&mut self, scan: &wire::Scan) {
@@ -186,7 +190,7 @@ impl Search {
 
     /// Searches a report in memory or in the state. If neither is enough, its images wait for the store.
     fn search_without_store(&mut self, view: &View, report: Digest, images: Vec<Image>) -> Result<(), Error> {
-        if let Some(entries) = self.registry.report_cache().get(&report) {
+        if let Some(entries) = self.registry.trust().report_cache().get(&report) {
             return self.add_matches(view, &entries, images);
         }
         if self.text.has_only_cves()
@@ -202,7 +206,7 @@ impl Search {
         };
         let has_all_findings = summary.worst.iter().all(is_listed);
         if has_all_findings {
-            let entries = self.registry.report_cache().insert(report, listed(&summary));
+            let entries = self.registry.trust().report_cache().insert(report, listed(&summary));
             self.add_matches(view, &entries, images)
         } else if self.may_match_unlisted(&summary) {
             self.waiting.insert(report, images);
@@ -217,7 +221,7 @@ impl Search {
         match read {
             ReportRead::Whole(all) => {
                 let findings = all.into_iter().map(|detailed| detailed.finding);
-                let entries = self.registry.report_cache().insert(report, findings);
+                let entries = self.registry.trust().report_cache().insert(report, findings);
                 return self.add_matches(view, &entries, images);
             }
             ReportRead::Failed => self.coverage.unreadable += images.len() as u64,

@@ -1,7 +1,7 @@
 //! The text of a search. People paste several ids from an advisory, so each word is searched by itself.
 
 use crate::{
-    registry::{Error, report_cache::Entry},
+    registry::{Error, trust::report_cache::Entry},
     trust::report::{has_term, term},
 };
 

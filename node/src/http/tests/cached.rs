@@ -537,7 +537,10 @@ async fn a_report_protects_the_cached_images_of_short_and_full_names() {
     report.images =
         vec!["nginx:1".to_owned(), "org/app".to_owned(), format!("{}/redis:7", world.prefix.replace('_', ":"))];
     let scope = crate::auth::Listing::of_operator().scope();
-    world.cache.registries[0].report_running("host", "robot:host", scope, report).await.unwrap();
+    crate::running::RunningImages::of(&world.cache.registries[0])
+        .report("host", "robot:host", scope, report)
+        .await
+        .unwrap();
     let view = world.cache.registries[0].metadata().view().unwrap();
     for name in ["library/nginx", "org/app", "redis"] {
         assert_eq!(view.sources_in(&format!("{}/{name}", world.prefix), 1).unwrap(), ["host"], "{name}");

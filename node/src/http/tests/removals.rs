@@ -95,13 +95,13 @@ async fn a_pull_from_the_trash_gets_advice_and_is_reported_until_the_undelete() 
     cluster.remove("/v2/app/manifests/v1").await.expect(202);
     assert!(advice("v1").await.contains("flotillactl undelete app:v1"));
     assert!(!advice("v2").await.contains("undelete"));
-    assert_eq!(cluster.registries[0].missed_images(), [""; 0]);
+    assert_eq!(cluster.registries[0].misses().problems(), [""; 0]);
     cluster.metadata.advance(Duration::from_secs(25 * 3_600)).unwrap();
     cluster.metadata.apply(Command::SweepManifests(wire::SweepManifests { limit: 10, untagged: true })).unwrap();
     assert!(advice(&digest).await.contains("garbage collection has moved it"));
-    assert!(cluster.registries[0].missed_images()[0].contains(&digest));
+    assert!(cluster.registries[0].misses().problems()[0].contains(&digest));
     cluster.desk().undelete("app", &digest).await.unwrap();
-    assert_eq!(cluster.registries[0].missed_images(), [""; 0]);
+    assert_eq!(cluster.registries[0].misses().problems(), [""; 0]);
     cluster.desk().delete_repository("app").await.unwrap();
     assert!(advice(&digest).await.contains("flotillactl repository undelete app"));
 }

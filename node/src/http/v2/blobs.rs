@@ -33,7 +33,7 @@ pub async fn get(
     let registry = request.front.registry();
     let grant = request.grant(name)?;
     // containerd does not ask for a manifest whose bytes it has got as a blob.
-    if !is_head && let Some(body) = registry.guarded_manifest(&grant, digest)? {
+    if !is_head && let Some(body) = registry.trust().guarded_manifest(&grant, digest)? {
         Box::pin(request.front.admit((request.caller, request.origin), &grant, (digest, &body))).await?;
     }
     if let Some(cached) = request.cached() {

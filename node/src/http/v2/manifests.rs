@@ -12,7 +12,7 @@ use crate::{
     proxy::{Image, Kind, Proxy},
     registry::{
         self, Condition, Deletion, Initiator, Manifest, NewManifest, Puller, Served,
-        past_pulls::{Asked, PastPull},
+        past_pulls::{self, Asked, PastPull},
     },
 };
 use bytes::Bytes;
@@ -57,8 +57,9 @@ pub async fn get(
     }
     let explain = |error: registry::Error| {
         let is_unknown = matches!(error, registry::Error::ManifestUnknown(_));
-        let advice = is_unknown
-            .then(|| registry.note_miss(&grant, reference, is_use(request, &grant) && !fields.contains_key(PUSHED)));
+        let advice = is_unknown.then(|| {
+            registry.misses().note(&grant, reference, is_use(request, &grant) && !fields.contains_key(PUSHED))
+        });
         advice.flatten().map_or_else(|| error.into(), Error::InTrash)
     };
     let (manifest, body, degraded) = if is_head || conditions::has_any(fields) {
@@ -108,10 +109,10 @@ async fn get_cached(
     let bytes = body.as_ref().map_or(0, Bytes::len) as u64;
     if let Some(body) = body {
         let registry = request.front.registry();
-        if registry.has_trust_rule(grant)? {
+        if registry.trust().has_rule(grant)? {
             // The cache may lack the blobs that show that this is no image. Without them, it is judged as one.
             let fetch = |blob| async move { _ = proxy.store_blob(grant, image, blob).await };
-            _ = Box::pin(registry.probe(grant, found.manifest.digest, &body, fetch)).await;
+            _ = Box::pin(registry.trust().probe(grant, found.manifest.digest, &body, fetch)).await;
         }
         admit(request, grant, (found.manifest.digest, body), &mut response).await?;
     }
@@ -156,9 +157,9 @@ fn note_pull(
     response: &Response<Body>,
 ) {
     if is_use(request, grant) {
-        request.front.registry().note_pull(grant, manifest.digest);
+        request.front.registry().pulls().note(grant, manifest.digest);
         if request.head.method == http::Method::GET && response.status() == StatusCode::OK {
-            request.front.registry().count_pull(grant, manifest);
+            request.front.registry().pulls().count(grant, manifest);
         }
     }
     if response.status() == StatusCode::OK {
@@ -215,7 +216,9 @@ pub async fn put(request: &Context<'_>, name: &RepositoryName, reference: &Refer
     let put = request.front.registry().put_manifest(&grant, new).await?;
     if let Some(at_wall) = pulled {
         let pull = PastPull { digest: put.digest, at_wall };
-        let recorded = request.front.registry().record_past_pulls(grant.repository(), &[pull], Asked::BeforeCopy).await;
+        let recorded =
+            past_pulls::record(&**request.front.registry().metadata(), grant.repository(), &[pull], Asked::BeforeCopy)
+                .await;
         recorded.map_err(registry::Error::from)?;
     }
 

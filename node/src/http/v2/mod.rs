@@ -119,7 +119,7 @@ impl Context<'_> {
         let allow = if matches!(self.endpoint, Endpoint::Uploads(_)) { "" } else { "GET, HEAD" };
         self.front.registry().check_write(&grant).map_err(|error| refused_write(error, allow))?;
         let replicated = match super::site::replicated(&self.head.headers) {
-            Some(claimed) => self.front.registry().accept_mark(self.caller, claimed)?,
+            Some(claimed) => self.front.sites().accept_mark(self.caller, claimed)?,
             None => None,
         };
         Ok(grant.for_request(self.info()).replicating(replicated))

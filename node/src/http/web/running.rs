@@ -5,6 +5,7 @@ use crate::{
     auth::{Caller, Right},
     http::{body::Body, error::Error},
     registry,
+    running::RunningImages,
 };
 use flotilla_proto::admin::running::{REPORT_BYTES_MAX, is_source_name};
 use http::Response;
@@ -21,6 +22,6 @@ impl Call<'_> {
         }
         let form = r#"expected a body like {"images": ["team/app:v1", "team/app@sha256:…"]}"#;
         let report = self.json_within((REPORT_BYTES_MAX, "the report is larger than 8 MiB"), form).await?;
-        Ok(json(&self.front.registry().report_running(source, by, scope, report).await?))
+        Ok(json(&RunningImages::of(self.front.registry()).report(source, by, scope, report).await?))
     }
 }

@@ -4,11 +4,11 @@
 use super::{Job, RuleRun, cut};
 use crate::{
     metadata::state::sites::is_home,
-    registry::sites::pairing::begin_epoch,
     replication::{
         check::{Check, Checked, Memory},
         link::Pairings,
     },
+    sites::pairing::begin_epoch,
 };
 use flotilla_client::transfer::Error;
 use flotilla_proto::{
@@ -257,7 +257,7 @@ impl RuleRun<'_> {
             }
             Ok(())
         };
-        self.link.registry.update_pairing(self.link.rule.name(), stay).await?;
+        self.link.sites.update_pairing(self.link.rule.name(), stay).await?;
         Ok(())
     }
 
@@ -278,7 +278,7 @@ impl RuleRun<'_> {
             }
             Ok(())
         };
-        let own = self.link.registry.update_pairing(self.link.rule.name(), flip).await?;
+        let own = self.link.sites.update_pairing(self.link.rule.name(), flip).await?;
         self.follow_pairing(&own);
         Ok(())
     }

@@ -229,7 +229,7 @@ async fn each_new_finding_and_each_new_block_is_one_event() {
         .unwrap();
     let mut seen = 0;
     let mut news = async || {
-        cluster.registries[0].announce_blocks(&mut String::new()).await.unwrap();
+        cluster.registries[0].trust().announce_blocks(&mut String::new()).await.unwrap();
         let state = cluster.metadata.snapshot();
         let events = state
             .iter()

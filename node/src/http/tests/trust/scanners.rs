@@ -38,7 +38,7 @@ async fn each_image_is_due_once_for_each_database() {
     site.pass(HOUR);
     let problem = || {
         let view = site.stage.cluster.metadata.view().unwrap();
-        trust::problem(&view, &site.stage.cluster.registries[0].trust_rules(&view, "").unwrap().policy)
+        trust::problem(&view, &site.stage.cluster.registries[0].trust().rules(&view, "").unwrap().policy)
     };
     assert_eq!((site.keys(0xc2), problem().is_some()), (0, true));
     assert_eq!((site.drain(DATABASE, Value::Null).await.len(), problem()), (0, None));

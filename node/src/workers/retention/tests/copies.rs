@@ -1,7 +1,7 @@
 //! Tags that come from another registry, with or without their times.
 
 use super::*;
-use crate::registry::past_pulls::{Asked, PastPull};
+use crate::registry::past_pulls::{self, Asked, PastPull};
 use flotilla_proto::metadata::UNKNOWN_PUSH_TIME;
 
 impl World {
@@ -15,7 +15,7 @@ impl World {
 
     pub async fn past_pull(&self, repository: &str, image: u32, at_wall: u64, asked: Asked) {
         let pull = PastPull { digest: digest(image), at_wall };
-        self.registry.record_past_pulls(&repository.parse().unwrap(), &[pull], asked).await.unwrap();
+        past_pulls::record(&**self.registry.metadata(), &repository.parse().unwrap(), &[pull], asked).await.unwrap();
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::auth::{Caller, Policy, Right, Rule, Who};
+use crate::running::RunningImages;
 use flotilla_proto::{
     admin::{keeping::UndeleteRepository, running},
     metadata::GC_DELAYS,
@@ -410,12 +411,12 @@ async fn a_late_report_restores_what_retention_has_removed_and_names_what_was_de
     world.pass(DAY).await;
     world.report(&["app:b1".to_owned(), format!("app@{}", digest(2)), "app:b3".to_owned()]).await;
     assert_eq!(
-        world.registry.missed_images(),
+        world.registry.misses().problems(),
         ["prod runs a removed image: it was deleted, and is in the trash; `flotillactl undelete app:b3` restores it"]
     );
     world.pass(30 * DAY).await;
     assert_eq!([1, 2, 3].map(|image| world.has("app", image)), [true, true, false]);
-    assert!(world.registry.missed_images()[0].contains("app:b3 has left the trash"));
+    assert!(world.registry.misses().problems()[0].contains("app:b3 has left the trash"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -447,7 +448,8 @@ async fn a_report_protects_the_copies_of_a_mirror_within_its_scope() {
     let mut report = running::Report::default();
     report.images = vec![format!("k8s.io/pause@{}", digest(1)), "nginx:v1".to_owned(), "quay.io/nginx:v1".to_owned()];
 
-    let accepted = world.registry.report_running("prod", "robot:prod", scope.clone(), report.clone()).await.unwrap();
+    let accepted =
+        RunningImages::of(&world.registry).report("prod", "robot:prod", scope.clone(), report.clone()).await.unwrap();
     assert_eq!(accepted.unmatched, ["quay.io/nginx:v1"]);
     world.apply(STRICTEST).await;
     world.pass(DAY).await;
@@ -455,7 +457,7 @@ async fn a_report_protects_the_copies_of_a_mirror_within_its_scope() {
     assert!(!world.has("secret/pause", 1) && !world.has("mirror/late", 3));
 
     report.images.push(format!("k8s.io/late@{}", digest(3)));
-    world.registry.report_running("prod", "robot:prod", scope, report).await.unwrap();
+    RunningImages::of(&world.registry).report("prod", "robot:prod", scope, report).await.unwrap();
     assert!(world.has("mirror/late", 3));
 }
 

@@ -12,6 +12,7 @@ use crate::{
     },
     operator::Desk,
     registry::Settings,
+    running::RunningImages,
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -209,7 +210,10 @@ impl World {
     pub async fn report(&self, images: &[String]) {
         let mut report = Running::default();
         report.images = images.to_vec();
-        self.registry.report_running("prod", "robot:prod", Listing::of_operator().scope(), report).await.unwrap();
+        RunningImages::of(&self.registry)
+            .report("prod", "robot:prod", Listing::of_operator().scope(), report)
+            .await
+            .unwrap();
     }
 
     /// Lets time pass, and then everything happen that is due.

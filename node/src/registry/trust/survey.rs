@@ -1,11 +1,15 @@
 //! Walks that judge all images: for the plan of a policy, and for the events about blocks.
 
-use super::{
-    Error, Registry,
-    trust::YOUNG_MS,
-    walk::{Place, Walk},
+use super::{TrustService, gate::YOUNG_MS};
+use crate::{
+    auth::Grant,
+    metadata::ByNamespace,
+    registry::{
+        Error,
+        walk::{Place, Walk},
+    },
+    trust::InForce,
 };
-use crate::{auth::Grant, metadata::ByNamespace, trust::InForce};
 use flotilla_proto::{
     metadata::REPORTS_LEVEL,
     trust::{Blocks, Outcome},
@@ -15,18 +19,21 @@ use std::time::Duration;
 use tokio::{task::yield_now, time::Instant};
 use tracing::debug;
 
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::registry::survey";
+
 /// Longest time for a plan or a step.
 const LIMIT: Duration = Duration::from_secs(10);
 /// Number of images that a plan names.
 const LISTED_MAX: usize = 1_000;
-/// Number of manifests in one step of [`Registry::announce_blocks`].
+/// Number of manifests in one step of [`TrustService::announce_blocks`].
 const STEP: usize = 500;
 
-impl Registry {
+impl TrustService {
     /// The images that `next` blocks and the present rules do not; `None` if the rules are the same. `folder` has the namespace whose
     /// document is in `next`, or is empty for a policy.
     pub(crate) async fn forecast_blocks(&self, folder: &str, next: &InForce) -> Result<Option<Blocks>, Error> {
-        if *self.trust_rules(&self.0.metadata.view()?, folder)? == *next {
+        if *self.rules(&self.registry.metadata().view()?, folder)? == *next {
             return Ok(None);
         }
         let documents = ByNamespace::default();
@@ -34,7 +41,7 @@ impl Registry {
             if !folder.is_empty() {
                 return Ok(None);
             }
-            let view = self.0.metadata.view()?;
+            let view = self.registry.metadata().view()?;
             Ok(documents.get(&view, &view.cluster()?, name, |name, _, document| Ok(next.with(name, document)))?)
         };
         let is_guarded =
@@ -45,10 +52,10 @@ impl Registry {
         let deadline = Instant::now() + LIMIT;
         while Instant::now() < deadline {
             yield_now().await;
-            let Some(place) = walk.next(&self.0.metadata.view()?)? else {
+            let Some(place) = walk.next(&self.registry.metadata().view()?)? else {
                 return Ok(Some(Blocks { is_complete: !has_gaps, ..blocks }));
             };
-            let present = self.trust_rules(&self.0.metadata.view()?, place.0.as_str())?;
+            let present = self.rules(&self.registry.metadata().view()?, place.0.as_str())?;
             let both = with_document(place.0.as_str())?;
             // An operator must be able to change the policy while the store is away.
             let block = self.block(both.as_deref().unwrap_or(next), &place).await;
@@ -58,8 +65,8 @@ impl Registry {
             {
                 let (name, id, digest) = place;
                 let tag = self
-                    .0
-                    .metadata
+                    .registry
+                    .metadata()
                     .view()?
                     .tags_of(id, &digest, None, 1)?
                     .pop()
@@ -77,7 +84,7 @@ impl Registry {
     /// Stores an event for each of the next images that has become blocked, and moves the cursor. Returns the number of changes.
     /// One walk finds every cause: a scan, a policy, a deleted signature, or the end of a period.
     pub(crate) async fn announce_blocks(&self, cursor: &mut String) -> Result<u64, Error> {
-        let now = self.0.metadata.view()?.cluster()?;
+        let now = self.registry.metadata().view()?.cluster()?;
         if now.feature_level < REPORTS_LEVEL {
             return Ok(0);
         }
@@ -87,7 +94,7 @@ impl Registry {
         let deadline = Instant::now() + LIMIT;
         for _ in (0..STEP).take_while(|_| Instant::now() < deadline) {
             yield_now().await;
-            let view = self.0.metadata.view()?;
+            let view = self.registry.metadata().view()?;
             let Some(place) = walk.next(&view)? else {
                 cursor.clear();
                 break;
@@ -95,7 +102,7 @@ impl Registry {
             let (name, id, digest) = &place;
             let is_announced = view.is_block_announced(*id, digest)?;
             let is_young = view.manifest(*id, digest)?.is_some_and(|record| now.wall < record.created_wall + YOUNG_MS);
-            let rules = self.trust_rules(&view, name.as_str())?;
+            let rules = self.rules(&view, name.as_str())?;
             drop(view);
             // It is no news that a young image still lacks its scan or its signature.
             let lenient = is_young.then(|| rules.for_young_images());
@@ -106,10 +113,12 @@ impl Registry {
                         digest: digest.to_bytes().into(),
                         reason: reason.unwrap_or_default(),
                     };
-                    changes += self.change(note).await?.count;
+                    changes += self.registry.change(note).await?.count;
                 }
                 Ok(_) => {}
-                Err(error) => debug!("{name}@{digest} cannot be judged before the next walk: {error}"),
+                Err(error) => {
+                    debug!(target: LOG_TARGET, "{name}@{digest} cannot be judged before the next walk: {error}")
+                }
             }
             *cursor = walk.cursor();
         }
@@ -118,7 +127,7 @@ impl Registry {
 
     /// The first rule that blocks a manifest, with its reason.
     async fn block(&self, rules: &InForce, (name, id, digest): &Place) -> Result<Option<String>, Error> {
-        let Some(body) = self.0.metadata.view()?.manifest_body(*id, digest)? else { return Ok(None) };
+        let Some(body) = self.registry.metadata().view()?.manifest_body(*id, digest)? else { return Ok(None) };
         let verdicts = self.rulings(rules, &Grant::of_operator(name.clone(), None), *digest, &body).await?;
         let Some(verdict) = verdicts.into_iter().find(|verdict| verdict.ruling.outcome == Outcome::Blocks) else {
             return Ok(None);

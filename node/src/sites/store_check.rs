@@ -1,12 +1,16 @@
 //! Tells if this site can use its blob store. A replica that cannot is not up to date, and must not become the home.
 
-use crate::{registry::Registry, stores::marker};
+use super::Sites;
+use crate::stores::marker;
 use anyhow::Context as _;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::registry::sites::store_check";
 
 /// Time for which a successful write counts. A survey comes every few seconds, and buckets charge most for writes.
 const WRITE_LIFE: Duration = Duration::from_secs(30);
@@ -18,7 +22,7 @@ const CANNOT_WRITE: &str = "cannot write to its blob store";
 
 /// This node's last result.
 #[derive(Default)]
-pub(in crate::registry) struct StoreCheck(Mutex<LastCheck>);
+pub(super) struct StoreCheck(Mutex<LastCheck>);
 
 #[derive(Clone, Copy, Default)]
 enum LastCheck {
@@ -37,12 +41,12 @@ pub(crate) enum Depth {
     Full,
 }
 
-impl Registry {
+impl Sites {
     /// The problem of this site, like `cannot read its blob store`. The other site gets this text, so the cause is only logged.
     pub(crate) async fn store_problem(&self, depth: Depth) -> Option<&'static str> {
-        let last = *self.0.store_check.0.lock();
+        let last = *self.store_check.0.lock();
         let has_recent_write = matches!(last, LastCheck::Written(at) if at.elapsed() < WRITE_LIFE);
-        let needs_write = !self.settings().read_only && (depth == Depth::Full || !has_recent_write);
+        let needs_write = !self.registry.settings().read_only && (depth == Depth::Full || !has_recent_write);
 
         let mut checked = within_limit(self.read_own_marker()).await.map_err(|cause| (CANNOT_READ, cause));
         if checked.is_ok() && needs_write {
@@ -51,33 +55,33 @@ impl Registry {
 
         let Err((problem, cause)) = checked else {
             if needs_write {
-                *self.0.store_check.0.lock() = LastCheck::Written(Instant::now());
+                *self.store_check.0.lock() = LastCheck::Written(Instant::now());
             }
             return None;
         };
-        *self.0.store_check.0.lock() = LastCheck::Failed;
+        *self.store_check.0.lock() = LastCheck::Failed;
         if !matches!(last, LastCheck::Failed) {
-            warn!("this site {problem}, so it is not up to date with its home: {cause:#}");
+            warn!(target: LOG_TARGET, "this site {problem}, so it is not up to date with its home: {cause:#}");
         }
         Some(problem)
     }
 
     async fn read_own_marker(&self) -> anyhow::Result<()> {
-        let is_ours = marker::is_ours(&**self.metadata(), self.blob_store()).await?;
+        let is_ours = marker::is_ours(&**self.registry.metadata(), self.registry.blob_store()).await?;
         anyhow::ensure!(is_ours, "the store does not have the marker flotilla.json of this cluster");
         Ok(())
     }
 
     async fn write_proof(&self) -> anyhow::Result<()> {
-        let store = self.metadata().view()?.cluster()?.store.unwrap_or_default();
+        let store = self.registry.metadata().view()?.cluster()?.store.unwrap_or_default();
         let key = marker::proof_key(&store, rand::random())?;
 
-        let mut writer = self.blob_store().writer(key.clone()).await?;
+        let mut writer = self.registry.blob_store().writer(key.clone()).await?;
         writer.write(Bytes::from_static(b"\n")).await?;
         writer.finish().await?;
 
         // If this fails, one byte stays in the store.
-        self.blob_store().delete(vec![key]).await;
+        self.registry.blob_store().delete(vec![key]).await;
         Ok(())
     }
 }

@@ -3,13 +3,14 @@
 //!
 //! Scanners get new manifests from a list of the last ten minutes, and walk all others with a cursor of their own.
 
-use super::{
-    Error, Registry,
-    walk::{Place, Walk},
-};
+use super::TrustService;
 use crate::{
     auth::{Grant, Scope},
     metadata::{View, query::RepositoryId},
+    registry::{
+        Error,
+        walk::{Place, Walk},
+    },
 };
 use flotilla_proto::{
     metadata::{HOUR_MS, REPORTS_LEVEL},
@@ -26,24 +27,24 @@ const HEARD_STEP_MS: u64 = 60_000;
 const EXAMINED_MAX: usize = 5_000;
 const CHOICES: usize = 32;
 
-impl Registry {
+impl TrustService {
     /// An image in `scope` that has no result by a database as new as the scanner's. New images come first. The older ones are only
     /// examined with a cursor.
-    pub async fn due_scan(&self, scope: Scope, Wanted { database, cursor }: Wanted) -> Result<Due, Error> {
-        let cluster = self.view().await?.cluster()?;
+    pub(crate) async fn due_scan(&self, scope: Scope, Wanted { database, cursor }: Wanted) -> Result<Due, Error> {
+        let cluster = self.registry.view().await?.cluster()?;
         check_database(database.0, &cluster)?;
         let is_news =
             |last: wire::Scanning| cluster.mono >= last.heard_mono + HEARD_STEP_MS || database.0 > last.database_wall;
         if cluster.scanning.is_none_or(is_news) {
-            self.change(wire::HearScanner { database_wall: database.0 }).await?;
+            self.registry.change(wire::HearScanner { database_wall: database.0 }).await?;
         }
-        let view = self.0.metadata.view()?;
-        let registry = self.clone();
-        let found = spawn_blocking(move || candidates(&registry, &view, &scope, database.0, cursor)).await;
+        let view = self.registry.metadata().view()?;
+        let trust = self.clone();
+        let found = spawn_blocking(move || candidates(&trust, &view, &scope, database.0, cursor)).await;
         let (mut due, next) = found.map_err(|error| Error::Internal(error.to_string()))??;
         due.shuffle(&mut rand::rng());
         for (name, id, digest) in due {
-            let Some(body) = self.0.metadata.view()?.manifest_body(id, &digest)? else { continue };
+            let Some(body) = self.registry.metadata().view()?.manifest_body(id, &digest)? else { continue };
             // If it cannot be read, its scan fails, and it holds up no other image.
             if self.is_runnable(&Grant::of_operator(name.clone(), None), digest, &body).await.unwrap_or(true) {
                 return Ok(Due { image: Some(format!("{name}@{digest}")), next });
@@ -72,7 +73,7 @@ pub(super) fn lacks_report(view: &View, id: RepositoryId, digest: &Digest) -> Re
 
 /// Some due manifests that may be images, and the next cursor.
 fn candidates(
-    registry: &Registry,
+    trust: &TrustService,
     view: &View,
     scope: &Scope,
     database_wall: u64,
@@ -88,7 +89,7 @@ fn candidates(
             && !view.is_standby(name.as_str())?
             && view
                 .manifest_body(id, &digest)?
-                .is_some_and(|body| registry.known_as_runnable(digest, &body) != Some(false));
+                .is_some_and(|body| trust.known_as_runnable(digest, &body) != Some(false));
         Ok::<_, Error>(is_due.then_some((name, id, digest)))
     };
     for place in view.arrivals(EXAMINED_MAX)?.into_iter().filter(|(name, ..)| scope.contains(name.as_str())) {

@@ -1,18 +1,17 @@
-//! The verdicts of the trust rules about one manifest. The gate and all views use [`Registry::rulings`]. It reads the
-//! local state, which the caller has refreshed by its read of the manifest.
+//! Decides whether a pull is blocked: [`TrustService::objection`]. Every request for the body of a manifest passes it, through
+//! `http::trust`. All views get their verdicts from the same function, [`TrustService::rulings`].
 //!
-//! Every request that gets the body of a manifest passes the gate, `http::trust`. The verdict is computed each time, so
-//! none has to be revoked. A node remembers only two things about a manifest: whether the signatures in it are valid
-//! (`signers`), and whether an engine could run it (`runnable`, `oci::content::Runnability`). Views combine the
-//! verdicts of all platforms (`image_state`); plans and events compute them for all images (`survey`).
+//! It reads the local state, which the caller has refreshed by its read of the manifest. The verdict is computed each time, so
+//! none has to be revoked.
 
 use super::{
-    Error, Registry,
+    TrustService,
     signers::{Evidence, with_indexes},
 };
 use crate::{
     auth::{Grant, Pull},
     metadata::{self, ByNamespace, View, query::RepositoryId},
+    registry::Error,
     trust::{self, InForce, findings, names, signatures::Signers},
 };
 use bytes::Bytes;
@@ -64,52 +63,52 @@ enum DigestRule {
     Excepts(String),
 }
 
-impl Registry {
+impl TrustService {
     /// The trust rules that are in force for a repository. For an empty name, these are only those of the policy.
-    pub(crate) fn trust_rules(&self, view: &View, repository: &str) -> Result<Arc<InForce>, metadata::Error> {
+    pub(crate) fn rules(&self, view: &View, repository: &str) -> Result<Arc<InForce>, metadata::Error> {
         let cluster = view.cluster()?;
         let version = cluster.access.map_or(0, |access| access.policy_version);
-        let (known_version, mut policy) = self.0.trust.policy.read().clone();
+        let (known_version, mut policy) = self.state.rules.policy.read().clone();
         if known_version != version {
             policy = Arc::new(InForce::of_policy(view.policy()?.unwrap_or_default()));
-            *self.0.trust.policy.write() = (version, policy.clone());
+            *self.state.rules.policy.write() = (version, policy.clone());
         }
         let both = self
-            .0
-            .trust
+            .state
+            .rules
             .namespaces
             .get(view, &cluster, repository, |name, _, document| Ok(policy.with(name, document)))?;
         Ok(both.unwrap_or(policy))
     }
 
     /// True if a trust rule names the repository.
-    pub(crate) fn has_trust_rule(&self, grant: &Grant<Pull>) -> Result<bool, Error> {
+    pub(crate) fn has_rule(&self, grant: &Grant<Pull>) -> Result<bool, Error> {
         let name = grant.repository().as_str();
-        Ok(self.trust_rules(&self.0.metadata.view()?, name)?.rules_for(name).next().is_some())
+        Ok(self.rules(&self.registry.metadata().view()?, name)?.rules_for(name).next().is_some())
     }
 
     /// The bytes of a blob that is also a manifest of the repository, if the policy may object to that.
     pub(crate) fn guarded_manifest(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Bytes>, Error> {
-        let view = self.0.metadata.view()?;
+        let view = self.registry.metadata().view()?;
         let name = grant.repository().as_str();
-        if !self.trust_rules(&view, name)?.guards(name) {
+        if !self.rules(&view, name)?.guards(name) {
             return Ok(None);
         }
         let Some(repository) = view.repository(grant.repository())? else { return Ok(None) };
         let Some(body) = view.manifest_body(repository.id, &digest)? else { return Ok(None) };
-        let is_cached = self.check_local(grant.repository()).is_err();
+        let is_cached = self.registry.check_local(grant.repository()).is_err();
         Ok((is_cached || view.blob(repository.id, &digest)?.is_some()).then_some(body))
     }
 
     /// Decides about the pull of a manifest. Returns the first rule that refuses it, or else the first that warns. `is_exempt` gets
     /// the list `exempt` of a rule.
-    pub async fn objection(
+    pub(crate) async fn objection(
         &self,
         grant: &Grant<Pull>,
         (digest, body): (Digest, &[u8]),
         is_exempt: &(dyn Fn(&[String]) -> bool + Sync),
     ) -> Result<Option<Objection>, Error> {
-        let rules = self.trust_rules(&self.0.metadata.view()?, grant.repository().as_str())?;
+        let rules = self.rules(&self.registry.metadata().view()?, grant.repository().as_str())?;
         let binds = |rule: &wire::TrustRule| !rule.warns && !is_exempt(&rule.exempt);
         let needs_scan = |set: &wire::TrustRules| {
             rules_for(set, grant).iter().any(|(_, rule)| rule.severity.is_some() && binds(rule))
@@ -139,7 +138,7 @@ impl Registry {
 
     /// True for a young image that no scanner has tried yet, unless all are known to be absent.
     fn awaits_scan(&self, rules: &wire::TrustRules, grant: &Grant<Pull>, digest: Digest) -> Result<bool, Error> {
-        let view = self.0.metadata.view()?;
+        let view = self.registry.metadata().view()?;
         let Some(repository) = view.repository(grant.repository())? else { return Ok(false) };
         let Some(record) = view.manifest(repository.id, &digest)? else { return Ok(false) };
         Ok(view.scan(repository.id, &digest)?.is_none()
@@ -184,7 +183,7 @@ impl Registry {
             },
             error,
         };
-        let exception = match digest_rule(&self.0.metadata.view()?, rules, grant.repository(), digest)? {
+        let exception = match digest_rule(&self.registry.metadata().view()?, rules, grant.repository(), digest)? {
             Some(DigestRule::Blocks(reason)) => {
                 return Ok(vec![verdict(Ruling::BLOCKED_DIGEST, Outcome::Blocks, &reason, None)]);
             }
@@ -218,7 +217,7 @@ impl Registry {
         grant: &Grant<Pull>,
         digest: Digest,
     ) -> Result<Result<String, String>, Error> {
-        let id = self.0.metadata.view()?.repository(grant.repository())?.map(|repository| repository.id);
+        let id = self.registry.metadata().view()?.repository(grant.repository())?.map(|repository| repository.id);
         let mut checks = Vec::new();
         if rule.severity.is_some() {
             checks = self.judge_scan(rules, rule, grant.repository(), id, digest)?;
@@ -252,14 +251,14 @@ impl Registry {
         id: Option<RepositoryId>,
         digest: Digest,
     ) -> Result<Vec<Result<String, String>>, Error> {
-        let view = self.0.metadata.view()?;
+        let view = self.registry.metadata().view()?;
         let scan = id.map(|id| view.scan(id, &digest)).transpose()?.flatten();
         let Some(found) = id.map(|id| view.findings(id, &digest)).transpose()?.flatten() else {
             let reason = scan.map_or_else(
                 || "it has not been scanned yet".to_owned(),
                 |scan| format!("its scan has failed ({})", scan.failure),
             );
-            return Ok(vec![if rule.allows_unscanned || self.check_local(name).is_err() {
+            return Ok(vec![if rule.allows_unscanned || self.registry.check_local(name).is_err() {
                 Ok(reason)
             } else {
                 Err(reason)

@@ -1,12 +1,13 @@
 //! A replica keeps all that its home keeps. When that ends, its own retention decides, and may be stricter. So it waits for an
 //! operator, as after a restore.
 
+use super::Sites;
 use crate::{
     metadata::{
         View,
         state::sites::{applies_to, has_ended, is_home, is_own},
     },
-    registry::{Error, Registry},
+    registry::Error,
 };
 use flotilla_proto::{
     admin::replication::TakeoverPlan,
@@ -14,6 +15,9 @@ use flotilla_proto::{
     wire::metadata::{self as wire, GcMode},
 };
 use tracing::warn;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::registry::sites::takeover";
 
 /// Longest reason for a pause, in bytes. The state takes 1,024.
 const REASON_BYTES_MAX: usize = 1_000;
@@ -50,7 +54,7 @@ fn loss_of_protection(before: &wire::Pairing, after: &wire::Pairing) -> Option<S
     }
 }
 
-impl Registry {
+impl Sites {
     /// The removals that would follow if this site decided about the repositories of a pairing.
     pub(crate) async fn plan_takeover(&self, pairing: &wire::Pairing) -> Result<TakeoverPlan, Error> {
         let pairing = pairing.clone();
@@ -58,9 +62,9 @@ impl Registry {
     }
 
     async fn plan_without_home(&self, is_meant: impl Fn(&str) -> bool + Send + 'static) -> Result<TakeoverPlan, Error> {
-        let view = self.view().await?;
-        let registry = self.clone();
-        self.0.threads.run(move || registry.read_plan_without_home(&view, &is_meant)).await?
+        let view = self.registry.view().await?;
+        let sites = self.clone();
+        self.registry.threads().run(move || sites.read_plan_without_home(&view, &is_meant)).await?
     }
 
     fn read_plan_without_home(&self, view: &View, is_meant: &dyn Fn(&str) -> bool) -> Result<TakeoverPlan, Error> {
@@ -73,7 +77,7 @@ impl Registry {
 
             for name in page.iter().map(|record| record.name.as_str()).filter(|name| is_meant(name)) {
                 if let Some(repository) = view.repository(&super::parse(name)?)? {
-                    self.rules(view, name)?.plan_takeover(&mut plan, view, (name, &repository))?;
+                    self.registry.rules(view, name)?.plan_takeover(&mut plan, view, (name, &repository))?;
                 }
             }
         }
@@ -97,13 +101,13 @@ impl Registry {
 
         let mut reason = format!("{cause}: {NEXT_STEP}; {removals}");
         // One `gc resume` ends both pauses, so the operator must see both reasons.
-        let gc = self.view().await?.cluster()?.gc.unwrap_or_default();
+        let gc = self.registry.view().await?.cluster()?.gc.unwrap_or_default();
         if gc.mode() != GcMode::On && !gc.reason.is_empty() {
             reason.push_str(&format!("; it was paused already: {}", gc.reason));
         }
         reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
 
-        warn!("garbage collection and retention are paused: {reason}");
-        self.change(wire::SetGcMode { mode: GcMode::Paused.into(), reason }).await.map(drop)
+        warn!(target: LOG_TARGET, "garbage collection and retention are paused: {reason}");
+        self.registry.change(wire::SetGcMode { mode: GcMode::Paused.into(), reason }).await.map(drop)
     }
 }

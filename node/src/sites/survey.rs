@@ -1,13 +1,13 @@
 //! The overview of a site: one hash for each repository, and the images in use.
 
-use super::{Depth, MALFORMED, Visitor, access, are_patterns, names, parse, source_name};
+use super::{Depth, MALFORMED, Sites, Visitor, access, are_patterns, names, parse, source_name};
 use crate::{
     auth::{Pull, Scan, matches},
     metadata::{
         self, View,
         state::{holds::Holds, sites::is_home},
     },
-    registry::{Error, Registry},
+    registry::Error,
 };
 use flotilla_proto::{
     admin::running::IMAGES_MAX,
@@ -33,10 +33,10 @@ fn running(view: &View, site: &str) -> Result<BTreeMap<String, BTreeSet<String>>
     Ok(all)
 }
 
-impl Registry {
+impl Sites {
     /// Time for which a recorded pull counts as use. Only one pull in each step is recorded.
     pub(super) fn use_ms(&self, view: &View, repository: &str) -> Result<u64, Error> {
-        Ok((2 * self.rules(view, repository)?.pull_step_ms()).max(USE_MIN_MS))
+        Ok((2 * self.registry.rules(view, repository)?.pull_step_ms()).max(USE_MIN_MS))
     }
 
     /// Returns the encoded survey.
@@ -52,14 +52,14 @@ impl Registry {
         }
         let store_problem = self.store_problem_as_replica(&visitor, replicated).await?.unwrap_or_default().to_owned();
 
-        let view = self.view().await?;
-        let registry = self.clone();
+        let view = self.registry.view().await?;
+        let sites = self.clone();
         let read = move || {
-            let survey = registry.read_survey(&view, &visitor, &site, &asked)?;
+            let survey = sites.read_survey(&view, &visitor, &site, &asked)?;
             let encoded = site::Survey { store_problem, ..survey }.encode_to_vec();
             Ok(if Sha256::digest(&encoded)[..] == asked.known { Vec::new() } else { encoded })
         };
-        self.0.threads.in_turn(read).await?
+        self.registry.threads().in_turn(read).await?
     }
 
     /// The store of the home is not checked, so that the home can move away from a store that fails.
@@ -69,7 +69,7 @@ impl Registry {
         replicated: Option<wire::Replicated>,
     ) -> Result<Option<&'static str>, Error> {
         let Some(replicated) = replicated else { return Ok(None) };
-        let pairing = self.0.metadata.view()?.pairing(&replicated.pairing)?;
+        let pairing = self.registry.metadata().view()?.pairing(&replicated.pairing)?;
         let Some(pairing) = pairing.filter(|pairing| visitor.may_use(pairing) && !is_home(pairing)) else {
             return Ok(None);
         };
@@ -117,7 +117,7 @@ impl Registry {
                 survey.used.extend(runs.iter().map(image));
                 pulled.extend(pulls.difference(&runs).map(image).take(IMAGES_MAX - pulled.len()));
                 // New retention rules end the protection of restored tags.
-                let rules = self.rules(view, &name)?;
+                let rules = self.registry.rules(view, &name)?;
                 let mut hash = Sha256::new_with_prefix(&survey.cluster_id).chain_update(id);
                 for number in [
                     tags,

@@ -3,14 +3,15 @@
 //! A planned move has three steps: the standby is `Asking`; the home is `Leaving`, and refuses pushes; when nothing is left to
 //! copy, the rule begins a new epoch. A forced move begins one at once. A site that sees a higher epoch takes the other role.
 
-use super::{MALFORMED, Visitor, admission::needed_right, are_patterns, is_label, is_pairing_of, source_name};
+use super::{MALFORMED, Sites, Visitor, admission::needed_right, are_patterns, is_label, is_pairing_of, source_name};
 use crate::{
-    auth::{Caller, Grant, Kind},
+    auth::Caller,
     metadata::{
         self, View,
-        state::sites::{self, Fence, has_ended, is_home, is_own},
+        state::sites::{has_ended, is_home, is_own},
     },
-    registry::{Error, Registry},
+    registry::Error,
+    running::RunningImages,
 };
 use flotilla_proto::{
     metadata::{ADMISSION_LEVEL, HOUR_MS},
@@ -20,6 +21,9 @@ use flotilla_proto::{
     },
 };
 use tracing::info;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::registry::sites::pairing";
 
 /// Maximum number of rules of other sites.
 const GUESTS_MAX: usize = 100;
@@ -79,7 +83,7 @@ fn guest_id(view: &View, site: &str, account: &str, theirs: &wire::Pairing) -> R
     }
 }
 
-impl Registry {
+impl Sites {
     /// Changes or creates a pairing, and returns it. Writes only if something differs.
     pub(crate) async fn update_pairing(
         &self,
@@ -87,7 +91,7 @@ impl Registry {
         change: impl Fn(&mut wire::Pairing, &wire::Cluster) -> Result<(), Error>,
     ) -> Result<wire::Pairing, Error> {
         for _ in 0..ATTEMPTS {
-            let view = self.view().await?;
+            let view = self.registry.view().await?;
             let before = view.pairing(id)?.unwrap_or_else(|| wire::Pairing { id: id.to_owned(), ..Default::default() });
             let mut pairing = before.clone();
             change(&mut pairing, &view.cluster()?)?;
@@ -95,13 +99,18 @@ impl Registry {
 
             self.pause_if_unprotected(&before, &pairing).await?;
             if pairing == before
-                || self.change(wire::SetPairing { pairing: Some(pairing.clone()), removes: false }).await?.count > 0
+                || self
+                    .registry
+                    .change(wire::SetPairing { pairing: Some(pairing.clone()), removes: false })
+                    .await?
+                    .count
+                    > 0
             {
                 if before.version == 0 && !is_own(&pairing) {
-                    info!("replication {id}: {} has paired this site as a replica", pairing.account);
+                    info!(target: LOG_TARGET, "replication {id}: {} has paired this site as a replica", pairing.account);
                 }
                 if pairing.epoch != before.epoch {
-                    info!(
+                    info!(target: LOG_TARGET,
                         "replication {id}: the home is now {} site",
                         if is_home(&pairing) { "this" } else { "the other" }
                     );
@@ -114,8 +123,8 @@ impl Registry {
 
     /// Removes a pairing, and the report of its other site.
     pub(crate) async fn forget_pairing(&self, pairing: wire::Pairing) -> Result<(), Error> {
-        self.forget_source(&source_name(pairing.peer(), &pairing.rule)).await?;
-        match self.change(wire::SetPairing { pairing: Some(pairing), removes: true }).await?.count {
+        RunningImages::of(&self.registry).forget_source(&source_name(pairing.peer(), &pairing.rule)).await?;
+        match self.registry.change(wire::SetPairing { pairing: Some(pairing), removes: true }).await?.count {
             0 => {
                 Err(Error::Conflict("the rule has just been in use: remove it from the configuration first".to_owned()))
             }
@@ -124,7 +133,7 @@ impl Registry {
     }
 
     pub(super) async fn pairing_of(&self, visitor: &Visitor, id: &str) -> Result<wire::Pairing, Error> {
-        let pairing = self.view().await?.pairing(id)?.filter(|pairing| visitor.may_use(pairing));
+        let pairing = self.registry.view().await?.pairing(id)?.filter(|pairing| visitor.may_use(pairing));
         pairing.ok_or_else(|| Error::Conflict("this site does not know the rule".to_owned()))
     }
 
@@ -134,12 +143,12 @@ impl Registry {
         caller: &Caller,
         claimed: wire::Replicated,
     ) -> Result<Option<wire::Replicated>, Error> {
-        let pairing = self.0.metadata.view()?.pairing(&claimed.pairing)?;
+        let pairing = self.registry.metadata().view()?.pairing(&claimed.pairing)?;
         Ok(pairing.is_none_or(|pairing| is_pairing_of(caller, &pairing)).then_some(claimed))
     }
 
     pub(super) async fn meet(&self, visitor: &Visitor, site: &str, asked: site::Meet) -> Result<site::Met, Error> {
-        let own_site = self.view().await?.site_id()?;
+        let own_site = self.registry.view().await?.site_id()?;
         let Some(theirs) = asked.pairing else { return Ok(site::Met { site: own_site, ..Default::default() }) };
         if site.is_empty()
             || !is_label(&theirs.rule)
@@ -159,7 +168,7 @@ impl Registry {
             return Err(Error::Forbidden(format!("the rule's account needs the right `{}`", right.as_str())));
         }
         let account = visitor.name();
-        let id = guest_id(&self.0.metadata.view()?, site, &account, &theirs)?;
+        let id = guest_id(&self.registry.metadata().view()?, site, &account, &theirs)?;
 
         // Without the right, the gate has only let the visitor continue a pairing from an earlier release.
         let has_right = visitor.may_act_for_site(right);
@@ -206,24 +215,6 @@ impl Registry {
         };
         let pairing = self.update_pairing(&id, change).await?;
         Ok(site::Met { site: own_site, pairing: Some(pairing), ..Default::default() })
-    }
-
-    /// Fails if a pairing forbids a change.
-    pub(in crate::registry) fn check_fence<K: Kind>(&self, grant: &Grant<K>, is_push: bool) -> Result<(), Error> {
-        let name = grant.repository();
-        let fence = sites::fence(self.0.metadata.view()?.tables(), name.as_str(), grant.replicated(), is_push)
-            .map_err(metadata::Error::from)?;
-        Err(Error::Forbidden(match fence {
-            None => return Ok(()),
-            Some(Fence::Outdated) => format!("the home of {name} has moved"),
-            Some(Fence::Standby(pairing)) if is_home(&pairing) => {
-                format!("the home of {name} is moving to the other site: push there in a moment")
-            }
-            Some(Fence::Standby(pairing)) => format!(
-                "this site is the standby for {name}: push to its home, or let an operator run flotillactl replication takeover {}",
-                pairing.rule
-            ),
-        }))
     }
 }
 

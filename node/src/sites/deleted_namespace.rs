@@ -2,12 +2,8 @@
 //!
 //! Single deletions arrive on their own, and may be held. Without this step, the next owners would find the former team's images.
 
-use super::Visitor;
-use crate::{
-    auth::Delete,
-    metadata::state::sites::applies_to,
-    registry::{Error, Registry},
-};
+use super::{Sites, Visitor};
+use crate::{auth::Delete, metadata::state::sites::applies_to, registry::Error};
 use flotilla_proto::{metadata::WORK_MAX, wire::metadata as wire};
 
 /// A repository that this site has got this long after the deletion may still be a late copy of a deleted one. If it is in fact one
@@ -23,7 +19,7 @@ fn new_deletion(present: &wire::Policy, home: &wire::Policy) -> Option<u64> {
         .then_some(home.deletion_wall)
 }
 
-impl Registry {
+impl Sites {
     /// `home` is the document of the namespace at the home.
     pub(super) async fn follow_namespace_deletion(
         &self,
@@ -32,7 +28,7 @@ impl Registry {
         namespace: &str,
         home: &wire::Policy,
     ) -> Result<(), Error> {
-        let present = self.0.metadata.view()?.document(namespace)?;
+        let present = self.registry.metadata().view()?.document(namespace)?;
         let Some(at_wall) = new_deletion(&present, home) else { return Ok(()) };
 
         let is_of_former_team = |repository: &wire::Repository| {
@@ -49,17 +45,20 @@ impl Registry {
 
         let mut after: Option<String> = None;
         loop {
-            let page =
-                self.0.metadata.view()?.repository_records(&format!("{namespace}/"), after.as_deref(), WORK_MAX)?;
+            let page = self.registry.metadata().view()?.repository_records(
+                &format!("{namespace}/"),
+                after.as_deref(),
+                WORK_MAX,
+            )?;
             let Some(last) = page.last() else { return Ok(()) };
             after = Some(last.name.clone());
 
             for repository in page.into_iter().filter(is_of_former_team) {
                 // The home has checked the immutable tags. Those of the former document, which is still in force here, have ended.
-                let rules = self.rules(&self.0.metadata.view()?, &repository.name)?;
+                let rules = self.registry.rules(&self.registry.metadata().view()?, &repository.name)?;
                 let guard = Some(wire::Guard { replicated: Some(replicated.clone()), ..rules.guard() });
                 let grant = visitor.grant::<Delete>(&repository.name)?;
-                self.write(&grant, wire::TrashRepository { repository: repository.name, guard }).await?;
+                self.registry.write(&grant, wire::TrashRepository { repository: repository.name, guard }).await?;
             }
         }
     }

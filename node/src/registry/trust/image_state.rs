@@ -1,14 +1,14 @@
 //! Trust as people see it: the state of an image over all its platforms, and the details of one platform.
 
 use super::{
-    Error, Registry,
-    documents::platform_name,
-    trust::{Verdict, rules_for},
+    TrustService,
+    gate::{Verdict, rules_for},
 };
 use crate::{
     auth::{Grant, Pull},
     keeping::runs_in,
     metadata::query::RepositoryId,
+    registry::{Error, documents::platform_name},
     trust::{InForce, findings, signatures::Signers},
 };
 use flotilla_client::{text::visible, words::short};
@@ -30,7 +30,7 @@ const KEYS_MAX: usize = 10;
 
 /// Collects the states of the manifests of an image.
 struct Assessment<'a> {
-    registry: &'a Registry,
+    trust: &'a TrustService,
     grant: &'a Grant<Pull>,
     id: RepositoryId,
     rules: &'a InForce,
@@ -41,7 +41,7 @@ struct Assessment<'a> {
     platforms: Vec<Digest>,
 }
 
-impl Registry {
+impl TrustService {
     /// The state of a manifest and of all that it lists. `tag` is the name under which it is shown.
     pub(crate) async fn image_state(
         &self,
@@ -49,7 +49,7 @@ impl Registry {
         top: Digest,
         tag: Option<&str>,
     ) -> Result<ImageState, Error> {
-        let rules = self.trust_rules(&self.0.metadata.view()?, grant.repository().as_str())?;
+        let rules = self.rules(&self.registry.metadata().view()?, grant.repository().as_str())?;
         self.state_under(&rules, grant, top, tag).await
     }
 
@@ -61,7 +61,7 @@ impl Registry {
         target: &Grant<Pull>,
     ) -> Result<ImageState, Error> {
         let target = target.repository().as_str();
-        let rules = self.trust_rules(&self.0.metadata.view()?, target)?.as_if_in(target);
+        let rules = self.rules(&self.registry.metadata().view()?, target)?.as_if_in(target);
         self.state_under(&rules, source, digest, None).await
     }
 
@@ -72,10 +72,10 @@ impl Registry {
         top: Digest,
         tag: Option<&str>,
     ) -> Result<ImageState, Error> {
-        let view = self.0.metadata.view()?;
+        let view = self.registry.metadata().view()?;
         let name = grant.repository();
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
-        let keeping = self.rules(&view, name.as_str())?;
+        let keeping = self.registry.rules(&view, name.as_str())?;
         let mut state = ImageState::default();
         state.immutable = tag.is_some_and(|tag| keeping.immutable(name.as_str(), tag).is_some());
         if view.has_running(name.as_str())? {
@@ -89,7 +89,7 @@ impl Registry {
         }
 
         let mut assessment =
-            Assessment { registry: self, grant, id, rules, has_scanner, top, state, platforms: Vec::new() };
+            Assessment { trust: self, grant, id, rules, has_scanner, top, state, platforms: Vec::new() };
         match timeout(LIMIT, assessment.add_all()).await {
             Ok(Ok(true)) => assessment.state.signed_by = timeout(LIMIT, assessment.signers()).await.unwrap_or_default(),
             Ok(Ok(false)) => assessment.give_up(format!("it has more than {MANIFESTS_MAX} manifests")),
@@ -102,11 +102,11 @@ impl Registry {
     }
 
     /// The verdicts of all rules about a manifest, and its last scan; `None` if there is neither.
-    pub(crate) async fn trust(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Trust>, Error> {
-        let view = self.0.metadata.view()?;
+    pub(crate) async fn details(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Option<Trust>, Error> {
+        let view = self.registry.metadata().view()?;
         let Some(id) = view.repository(grant.repository())?.map(|repository| repository.id) else { return Ok(None) };
         let Some(body) = view.manifest_body(id, &digest)? else { return Ok(None) };
-        let rules = self.trust_rules(&view, grant.repository().as_str())?;
+        let rules = self.rules(&view, grant.repository().as_str())?;
         let record = view.scan(id, &digest)?.unwrap_or_default();
         let scan = view.findings(id, &digest)?.map(|found| describe(&record, &found));
         drop(view);
@@ -134,11 +134,11 @@ pub(crate) fn describe(record: &wire::Scan, found: &wire::Findings) -> Scan {
 impl Assessment<'_> {
     /// False if there are too many manifests.
     async fn add_all(&mut self) -> Result<bool, Error> {
-        let is_cached = self.registry.check_local(self.grant.repository()).is_err();
+        let is_cached = self.trust.registry.check_local(self.grant.repository()).is_err();
         let mut all = vec![self.top];
         for at in 0..MANIFESTS_MAX {
             let Some(&digest) = all.get(at) else { break };
-            let view = self.registry.0.metadata.view()?;
+            let view = self.trust.registry.metadata().view()?;
             let children = view.manifest(self.id, &digest)?.unwrap_or_default().children;
             for child in children.iter().filter_map(|child| Digest::from_bytes(child)) {
                 if all.len() <= MANIFESTS_MAX && !all.contains(&child) {
@@ -158,7 +158,7 @@ impl Assessment<'_> {
     }
 
     async fn add(&mut self, digest: Digest, body: &[u8], scan: &wire::Scan) -> Result<(), Error> {
-        for Verdict { ruling, error, .. } in self.registry.rulings(self.rules, self.grant, digest, body).await? {
+        for Verdict { ruling, error, .. } in self.trust.rulings(self.rules, self.grant, digest, body).await? {
             let pull = match ruling.outcome {
                 Outcome::Passes => continue,
                 _ if error.is_some() => Admission::Unknown,
@@ -169,7 +169,7 @@ impl Assessment<'_> {
                 self.raise(pull, format!("{}{}: {}", ruling.source(), self.platform(digest)?, ruling.reason));
             }
         }
-        if body.is_empty() || self.registry.is_runnable(self.grant, digest, body).await.unwrap_or(true) {
+        if body.is_empty() || self.trust.is_runnable(self.grant, digest, body).await.unwrap_or(true) {
             let own = match scan.coverage() {
                 _ if scan.failures > 0 => ScanState::Failed,
                 _ if scan.at_wall == 0 => ScanState::Missing,
@@ -189,7 +189,7 @@ impl Assessment<'_> {
         if digest == self.top {
             return Ok(String::new());
         }
-        let name = platform_name(&self.registry.0.metadata.view()?, self.id, self.top, digest);
+        let name = platform_name(&self.trust.registry.metadata().view()?, self.id, self.top, digest);
         Ok(format!(", for the platform {}", visible(name.as_deref().unwrap_or(short(&digest.to_string())))))
     }
 
@@ -225,7 +225,7 @@ impl Assessment<'_> {
             for digest in digests {
                 yield_now().await;
                 let key = Signers::named(rules, std::slice::from_ref(&name));
-                let found = self.registry.find_signature(self.grant, (self.id, *digest), key).await;
+                let found = self.trust.find_signature(self.grant, (self.id, *digest), key).await;
                 if !found.is_ok_and(|evidence| evidence.is_signed) {
                     continue 'keys;
                 }

@@ -12,12 +12,13 @@
 //! existing copies, and apply gives it to each new one (`metadata::state::scans`).
 
 use super::{
-    Blob, Error, Registry,
+    TrustService,
     scans::{check_database, lacks_report},
 };
 use crate::{
     auth::{Grant, Pull, Scan, Scope},
     metadata::{View, query::RepositoryId},
+    registry::{Blob, Error},
     trust::{findings, names, report::Report},
 };
 use flotilla_proto::{
@@ -73,13 +74,9 @@ struct Changes {
     upload: Option<(Report, wire::RecordReport)>,
 }
 
-impl Registry {
-    /// Stores the result of a scan. Returns false if the image has a result by a newer database, or has just got another one.
-    pub async fn record_scan(&self, grant: &Grant<Scan>, digest: Digest, report: trust::Report) -> Result<bool, Error> {
-        self.record_report(grant, None, digest, report.into()).await
-    }
-
-    /// The same with details. The result also counts for the copies of the image in the scanner's `scope`.
+impl TrustService {
+    /// Stores the result of a scan, which also counts for the copies of the image in the scanner's `scope`. Returns false if the
+    /// image has a result by a newer database, or has just got another one.
     pub(crate) async fn record_report(
         &self,
         grant: &Grant<Scan>,
@@ -90,7 +87,7 @@ impl Registry {
         check(&posted, digest)?;
         let name = grant.repository();
         let database_wall = posted.database.0;
-        let view = self.view().await?;
+        let view = self.registry.view().await?;
         check_database(database_wall, &view.cluster()?)?;
         let id = view.repository(name)?.ok_or_else(|| Error::NameUnknown(name.clone()))?.id;
         let body = view.manifest_body(id, &digest)?.ok_or(Error::ManifestUnknown(Reference::Digest(digest)))?;
@@ -105,7 +102,7 @@ impl Registry {
             }
             let scan = after_failure(before, posted.failure.unwrap_or_default(), view.mono()?);
             drop(view);
-            return Ok(self.change(command(id, digest, scan)).await?.count > 0);
+            return Ok(self.registry.change(command(id, digest, scan)).await?.count > 0);
         };
         let scope = scope.iter().flat_map(Scope::patterns).take(SCOPE_MAX).map(str::to_owned).collect();
         let system = posted.system;
@@ -118,8 +115,8 @@ impl Registry {
     }
 
     /// The result for an image with its times, for another site.
-    pub(super) async fn export_scan(&self, grant: &Grant<Pull>, digest: Digest) -> Result<site::ScanCopy, Error> {
-        let view = self.view().await?;
+    pub(crate) async fn export_scan(&self, grant: &Grant<Pull>, digest: Digest) -> Result<site::ScanCopy, Error> {
+        let view = self.registry.view().await?;
         let Some(repository) = view.repository(grant.repository())? else { return Ok(site::ScanCopy::default()) };
         let scan = view.scan(repository.id, &digest)?;
         let findings = view
@@ -131,18 +128,23 @@ impl Registry {
             Some(report) => self.read_report(report).await?,
             None => Vec::new(),
         };
-        Ok(site::ScanCopy { scan, findings, mono, report: self.0.threads.in_turn(|| Report::new(all).json).await? })
+        Ok(site::ScanCopy {
+            scan,
+            findings,
+            mono,
+            report: self.registry.threads().in_turn(|| Report::new(all).json).await?,
+        })
     }
 
     /// Replaces the result for an image by that of another site.
-    pub(super) async fn import_scan(
+    pub(crate) async fn import_scan(
         &self,
         grant: &Grant<Scan>,
         digest: Digest,
         copy: site::ScanCopy,
     ) -> Result<(), Error> {
         let Some((scan, mut findings)) = copy.scan.zip(copy.findings) else { return Ok(()) };
-        let view = self.view().await?;
+        let view = self.registry.view().await?;
         check_database(scan.database_wall, &view.cluster()?)?;
         let id = view.repository(grant.repository())?.ok_or_else(|| Error::NameUnknown(grant.repository().clone()))?.id;
         let prepare = move || {
@@ -172,7 +174,7 @@ impl Registry {
             let own = wire::RecordScan { findings: Some(findings), ..command(id, digest, scan) };
             Ok(Changes { own, copies: Vec::new(), upload: upload_for(&view, report)? })
         };
-        self.store_result(grant.repository(), self.0.threads.in_turn(prepare).await??).await.map(drop)
+        self.store_result(grant.repository(), self.registry.threads().in_turn(prepare).await??).await.map(drop)
     }
 
     /// A copy that misses the result stays due.
@@ -183,24 +185,24 @@ impl Registry {
     ) -> Result<bool, Error> {
         let stored = match upload {
             Some((report, command)) => {
-                let commit = Some(self.stage(name, report.digest, report.json).await?);
-                self.change(wire::RecordReport { commit, result: Some(own), ..command }).await?
+                let commit = Some(self.registry.stage(name, report.digest, report.json).await?);
+                self.registry.change(wire::RecordReport { commit, result: Some(own), ..command }).await?
             }
-            None => self.change(own).await?,
+            None => self.registry.change(own).await?,
         };
-        try_join_all(copies.into_iter().map(|copy| self.change(copy))).await?;
+        try_join_all(copies.into_iter().map(|copy| self.registry.change(copy))).await?;
         Ok(stored.count > 0)
     }
 
     /// All findings of a report, worst first. The caller must have checked that its user may see an image with it.
     pub(crate) async fn read_report(&self, digest: Digest) -> Result<Vec<DetailedFinding>, Error> {
         let read = async {
-            let _turn = self.0.reports.0.acquire().await;
-            let view = self.0.metadata.view()?;
+            let _turn = self.state.report_reads.0.acquire().await;
+            let view = self.registry.metadata().view()?;
             let stored = view.blob_anywhere(&digest)?.ok_or(Error::BlobUnknown(digest))?;
             let segments = view.segments(&stored.segment_list, stored.segments)?;
             drop(view);
-            let json = self.read_start(Blob { digest, size: stored.size, segments }, stored.size).await?;
+            let json = self.registry.read_start(Blob { digest, size: stored.size, segments }, stored.size).await?;
             let parsed = spawn_blocking(move || serde_json::from_slice(&json).ok()).await;
             parsed.ok().flatten().ok_or(Error::BlobDamaged(digest))
         };

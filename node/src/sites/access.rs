@@ -1,10 +1,10 @@
 //! The copy of the policy, the documents of namespaces, the robots and the blocks of accounts, for a standby.
 
-use super::{Visitor, names};
+use super::{Sites, Visitor, names};
 use crate::{
     auth::{Policy, Role},
     metadata::{View, state::sites::is_home},
-    registry::{Error, Registry},
+    registry::Error,
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -15,6 +15,9 @@ use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use tracing::info;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::registry::sites::access";
 
 /// The text without its first line, which has the version.
 fn content(policy: &wire::Policy) -> &str {
@@ -122,7 +125,7 @@ fn successor(present: &wire::Policy, home: wire::Policy) -> Option<wire::Policy>
     })
 }
 
-impl Registry {
+impl Sites {
     pub(super) async fn replace_access(
         &self,
         visitor: &Visitor,
@@ -138,7 +141,7 @@ impl Registry {
             return self.add_blocks_and_names(home).await;
         }
 
-        if self.0.metadata.view()?.cluster()?.feature_level < OWNERSHIP_LEVEL {
+        if self.registry.metadata().view()?.cluster()?.feature_level < OWNERSHIP_LEVEL {
             drop_level_6_fields(&mut home);
         }
 
@@ -151,8 +154,8 @@ impl Registry {
                 visitor.name()
             )));
         }
-        let view = self.view().await?;
-        let present = self.0.threads.in_turn(move || read(&view, &home.account)).await??;
+        let view = self.registry.view().await?;
+        let present = self.registry.threads().in_turn(move || read(&view, &home.account)).await??;
         self.replace_blocks(present.blocks, home.blocks).await?;
         self.replace_robots(present.robots, home.robots, present.mono.wrapping_sub(home.mono).cast_signed()).await?;
         if let Some(policy) = successor(&present.policy.unwrap_or_default(), policy) {
@@ -162,7 +165,7 @@ impl Registry {
         let mut documents: BTreeMap<_, _> = present.documents.into_iter().map(|named| (named.name, None)).collect();
         documents.extend(home.documents.into_iter().map(|named| (named.name, named.document)));
         for (name, document) in documents {
-            let view = self.0.metadata.view()?;
+            let view = self.registry.metadata().view()?;
             let Some(document) = successor(&view.document(&name)?, document.unwrap_or_default()) else { continue };
             let policy_version = view.cluster()?.access.unwrap_or_default().policy_version;
             drop(view);
@@ -172,15 +175,15 @@ impl Registry {
         }
         // After the blocks: a binding would turn the block of a name into that of an account.
         self.bind_names(home.accounts).await?;
-        info!("replication {} has copied the policy, the documents and the robots of the home", pairing.id);
+        info!(target: LOG_TARGET, "replication {} has copied the policy, the documents and the robots of the home", pairing.id);
         Ok(())
     }
 
     async fn add_blocks_and_names(&self, home: site::AccessCopy) -> Result<(), Error> {
         for blocked in home.blocks.into_iter().filter(|blocked| blocked.block.is_some()) {
-            let known = self.0.metadata.view()?.account(&blocked.account)?;
+            let known = self.registry.metadata().view()?.account(&blocked.account)?;
             if known.is_none_or(|known| known.record.block.is_none()) {
-                self.change(blocked).await?;
+                self.registry.change(blocked).await?;
             }
         }
         self.bind_names(home.accounts).await
@@ -195,17 +198,17 @@ impl Registry {
         for blocked in home {
             // This site may know the id of an account that the home has blocked by its name.
             let key = self
-                .0
-                .metadata
+                .registry
+                .metadata()
                 .view()?
                 .account(&blocked.account)?
                 .map_or_else(|| blocked.account.clone(), |known| known.key);
             if !lifted.remove(&key) {
-                self.change(blocked).await?;
+                self.registry.change(blocked).await?;
             }
         }
         for account in lifted {
-            self.change(wire::BlockAccount { account, block: None }).await?;
+            self.registry.change(wire::BlockAccount { account, block: None }).await?;
         }
         Ok(())
     }
@@ -237,7 +240,7 @@ impl Registry {
     }
 
     async fn change_access(&self, change: impl Change<Outcome = wire::Done>) -> Result<(), Error> {
-        match self.change(change).await?.count {
+        match self.registry.change(change).await?.count {
             0 => Err(Error::Conflict("somebody else has changed the policy or a robot at the same time".to_owned())),
             _ => Ok(()),
         }

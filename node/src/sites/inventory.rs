@@ -1,11 +1,11 @@
 //! The tags and manifests of a repository, with all that a replication rule needs to decide about them.
 
-use super::{MALFORMED, parse, source_name};
+use super::{MALFORMED, Sites, parse, source_name};
 use crate::{
     auth::{Grant, Pull},
     keeping::Rules,
     metadata::{self, View, query::RepositoryId, state::holds::Holds},
-    registry::{Error, Registry},
+    registry::Error,
 };
 use flotilla_proto::{
     metadata::WORK_MAX,
@@ -25,7 +25,7 @@ struct Reader<'a> {
     used_since_mono: u64,
 }
 
-impl Registry {
+impl Sites {
     pub(super) async fn inventory(
         &self,
         grant: Grant<Pull>,
@@ -37,9 +37,9 @@ impl Registry {
         }
         let mut references = references.iter().map(|text| parse(text)).collect::<Result<Vec<Reference>, _>>()?;
         let is_short = references.len() == 1;
-        let view = self.view().await?;
+        let view = self.registry.view().await?;
         let use_ms = self.use_ms(&view, grant.repository().as_str())?;
-        let rules = self.rules(&view, grant.repository().as_str())?;
+        let rules = self.registry.rules(&view, grant.repository().as_str())?;
         let mut read = move || {
             let name = grant.repository().as_str();
             let cluster = view.cluster()?;
@@ -73,7 +73,7 @@ impl Registry {
             };
             references.iter().map(item).collect()
         };
-        if is_short { read() } else { self.0.threads.in_turn(read).await? }
+        if is_short { read() } else { self.registry.threads().in_turn(read).await? }
     }
 }
 

@@ -1,9 +1,10 @@
 //! The names that the home has bound to accounts. The standby gets them with the blocks, so that a leaver's name, and with it their
 //! rights, do not pass to a namesake there.
 
+use super::Sites;
 use crate::{
     metadata::{View, query::Account},
-    registry::{Error, Registry},
+    registry::Error,
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -84,13 +85,14 @@ fn binding(view: &View, id: &str, name: &str) -> Result<wire::AccountUpdate, Err
     })
 }
 
-impl Registry {
+impl Sites {
     pub(super) async fn bind_names(&self, home: Vec<BoundNames>) -> Result<(), Error> {
-        let view = self.view().await?;
-        let Difference { released, missing } = self.0.threads.in_turn(move || Difference::read(&view, home)).await??;
+        let view = self.registry.view().await?;
+        let Difference { released, missing } =
+            self.registry.threads().in_turn(move || Difference::read(&view, home)).await??;
 
         for names in released.chunks(STEP) {
-            self.change(wire::ReleaseNames { names: names.to_vec() }).await?;
+            self.registry.change(wire::ReleaseNames { names: names.to_vec() }).await?;
         }
 
         // A command takes only one update for each account. So all accounts get their first name, then their second, and so on.
@@ -98,10 +100,10 @@ impl Registry {
             let due: Vec<(&String, &String)> =
                 missing.iter().filter_map(|account| Some((&account.id, account.names.get(round)?))).collect();
             for some in due.chunks(STEP) {
-                let view = self.0.metadata.view()?;
+                let view = self.registry.metadata().view()?;
                 let updates = some.iter().map(|(id, name)| binding(&view, id, name)).collect::<Result<_, _>>()?;
                 drop(view);
-                self.change(wire::UpdateAccounts { updates }).await?;
+                self.registry.change(wire::UpdateAccounts { updates }).await?;
             }
         }
         Ok(())

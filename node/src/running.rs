@@ -1,11 +1,11 @@
 //! Reports of the images that run. A report is stored by the names of its images, and only its difference from the last
 //! one is written.
 
-use super::{Error, Registry, missed::image_name};
 use crate::{
     auth::{Grant, Scope},
     config::DOCKER_HUB,
     metadata::{View, state::keys::Table},
+    registry::{Error, Registry, missed::image_name},
 };
 use flotilla_client::words::{count, duration};
 use flotilla_proto::{
@@ -16,6 +16,9 @@ use flotilla_proto::{
 };
 use std::collections::HashSet;
 use tracing::warn;
+
+/// Operators filter their logs by this released name.
+const LOG_TARGET: &str = "flotilla_node::registry::running";
 
 /// `silence_ms` of a report that has none.
 const SILENCE_MS: u64 = 25 * HOUR_MS;
@@ -120,19 +123,22 @@ fn path_of(name: &str) -> &str {
         .map_or(name, |(_, path)| path)
 }
 
-impl Registry {
+/// Takes the reports of Kubernetes clusters, other sites and scripts.
+pub(crate) struct RunningImages<'a> {
+    registry: &'a Registry,
+}
+
+impl<'a> RunningImages<'a> {
+    pub(crate) fn of(registry: &'a Registry) -> Self {
+        Self { registry }
+    }
+
     /// Replaces the report of a source. `by` may report the repositories of `scope`.
-    pub(crate) async fn report_running(
-        &self,
-        source: &str,
-        by: &str,
-        scope: Scope,
-        report: Report,
-    ) -> Result<Accepted, Error> {
+    pub(crate) async fn report(&self, source: &str, by: &str, scope: Scope, report: Report) -> Result<Accepted, Error> {
         if report.images.len() > IMAGES_MAX {
             return Err(Error::Invalid("a report may have at most 50,000 references"));
         }
-        let view = self.view().await?;
+        let view = self.registry.view().await?;
         let cluster = view.cluster()?;
         let before = view.running_source(source)?;
         let obstacle = match &before {
@@ -158,9 +164,9 @@ impl Registry {
             silence_ms: report.silence_ms.unwrap_or(SILENCE_MS),
             ..Default::default()
         };
-        let registry = self.clone();
+        let registry = self.registry.clone();
         let compare = tokio::task::spawn_blocking(move || {
-            let mut resolved = registry.resolve(&view, &scope, &report.images)?;
+            let mut resolved = RunningImages::of(&registry).resolve(&view, &scope, &report.images)?;
             let last = Images::from_iter(view.reported(&change.source)?);
             change.added.extend(resolved.images.difference(&last).cloned());
             change.removed.extend(last.difference(&resolved.images).cloned());
@@ -182,10 +188,10 @@ impl Registry {
         let request = wire::RequestInfo { actor, ..Default::default() };
         for (name, reference) in removed {
             let grant = Grant::of_operator(name.clone(), Some(request.clone()));
-            match self.undelete(&grant, &reference.clone().into()).await {
+            match self.registry.undelete(&grant, &reference.clone().into()).await {
                 Ok(_) => {
                     let image = image_name(&name, &reference);
-                    warn!("{image} is restored from the trash, because it runs in {source}");
+                    warn!(target: LOG_TARGET, "{image} is restored from the trash, because it runs in {source}");
                     accepted.restored.push(image);
                 }
                 Err(Error::Conflict(_) | Error::NameUnknown(_)) => deleted.push((name, reference)),
@@ -193,15 +199,15 @@ impl Registry {
             }
         }
         for (name, reference) in deleted {
-            self.remember_miss(&name, &reference, format!("{source} runs a removed image"));
+            self.registry.misses().remember(&name, &reference, format!("{source} runs a removed image"));
             accepted.deleted.push(image_name(&name, &reference));
         }
         Ok(accepted)
     }
 
     /// Replaces the report of another site, which has its pulls, too. So an image that a person has deleted is no problem.
-    pub(super) async fn report_site(&self, source: String, by: &str, images: Images) -> Result<(), Error> {
-        let view = self.view().await?;
+    pub(crate) async fn report_site(&self, source: String, by: &str, images: Images) -> Result<(), Error> {
+        let view = self.registry.view().await?;
         let before = match view.running_source(&source)? {
             Some(before) if before.by == by => before,
             Some(_) => {
@@ -239,7 +245,7 @@ impl Registry {
             resolved.deleted.clear();
             Ok::<_, Error>((change, resolved))
         };
-        let (change, resolved) = self.0.threads.in_turn(compare).await??;
+        let (change, resolved) = self.registry.threads().in_turn(compare).await??;
         if is_due || !change.added.is_empty() || !change.removed.is_empty() {
             self.write_report(change).await?;
         }
@@ -248,7 +254,7 @@ impl Registry {
 
     /// Removes a source with its report. Returns false if there is none of this name.
     pub(crate) async fn forget_source(&self, source: &str) -> Result<bool, Error> {
-        let view = self.view().await?;
+        let view = self.registry.view().await?;
         let Some(wire::RunningSource { version, .. }) = view.running_source(source)? else { return Ok(false) };
         let removed = view.reported(source)?;
         drop(view);
@@ -267,7 +273,7 @@ impl Registry {
             let removed = removals.by_ref().take(WORK_MAX - added.len()).collect();
             let step =
                 wire::ReportRunning { source: source.clone(), version, by: by.clone(), silence_ms, added, removed };
-            if self.change(step).await?.count == 0 {
+            if self.registry.change(step).await?.count == 0 {
                 return Err(Error::Conflict(format!(
                     "another report of {source} has arrived meanwhile: each reporter needs a name of its own"
                 )));
@@ -309,7 +315,7 @@ impl Registry {
 
     /// The repositories that a name may mean here. Hosts are not compared, because a registry has many names.
     fn meanings(&self, view: &View, written: &str) -> Result<Vec<RepositoryName>, Error> {
-        let cached = |name: &str| self.0.settings.upstreams.as_ref()?.cached_as(&name.parse().ok()?);
+        let cached = |name: &str| self.registry.settings().upstreams.as_ref()?.cached_as(&name.parse().ok()?);
         let path = path_of(written);
         let mut names = Vec::from_iter(cached(path).or_else(|| path.parse().ok()));
         // Engines that use the cache as a mirror name the upstream, and docker leaves out its own.

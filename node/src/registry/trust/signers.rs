@@ -1,10 +1,11 @@
 //! The search for a signature of an image. Each time, the state says which signatures exist; only their verification is
 //! remembered, because their content cannot change.
 
-use super::{Error, Registry};
+use super::TrustService;
 use crate::{
     auth::{Grant, Pull},
     metadata::{View, query::RepositoryId},
+    registry::Error,
     trust::signatures::{self, BUNDLE, Claim, Signers},
 };
 use flotilla_proto::oci::{Digest, content::Kind, cosign};
@@ -78,7 +79,7 @@ impl Default for Verified {
     }
 }
 
-impl Registry {
+impl TrustService {
     /// Looks for a signature by one of the keys, of the image or of an index that lists it.
     pub(super) async fn find_signature(
         &self,
@@ -88,12 +89,12 @@ impl Registry {
     ) -> Result<Evidence, Error> {
         let mut evidence = Evidence::default();
         let mut open = Vec::new();
-        for (subject, holder) in holders(&self.0.metadata.view()?, id, digest, &mut evidence)? {
+        for (subject, holder) in holders(&self.registry.metadata().view()?, id, digest, &mut evidence)? {
             let question = (subject, holder, keys.hash);
-            match self.0.signers.answers.get(&question) {
+            match self.state.verified.answers.get(&question) {
                 Some((known, _)) if known.is_signed => return Ok(known),
                 Some((_, at)) if keys.has_keyless() && at.elapsed() > KEYLESS_RETRY => {
-                    self.0.signers.answers.remove(&question);
+                    self.state.verified.answers.remove(&question);
                     open.push(question);
                 }
                 Some((known, _)) => evidence.add_all(known),
@@ -104,7 +105,7 @@ impl Registry {
         let keys = &Arc::new(keys);
         let answers = stream::iter(open).map(|question: Question| async move {
             let verify = async { self.verify(grant, id, question, keys).await.map(|found| (found, Instant::now())) };
-            self.0.signers.answers.get_or_insert_async(&question, verify).await.map(|(found, _)| found)
+            self.state.verified.answers.get_or_insert_async(&question, verify).await.map(|(found, _)| found)
         });
         let late = |_| Error::Busy;
         match timeout(LIMIT, first_signed(answers.buffer_unordered(PARALLEL))).await.map_err(late)? {
@@ -122,15 +123,15 @@ impl Registry {
         (subject, holder, _): Question,
         keys: &Arc<Signers>,
     ) -> Result<Evidence, Error> {
-        let body = self.0.metadata.view()?.manifest_body(id, &holder)?.ok_or(Error::BlobUnknown(holder))?;
+        let body = self.registry.metadata().view()?.manifest_body(id, &holder)?.ok_or(Error::BlobUnknown(holder))?;
         let check = |claim: Claim| async move {
-            let turn = self.0.signers.reading.clone().acquire_owned().await;
-            let blob = self.blob(grant, claim.blob).await?.value;
+            let turn = self.state.verified.reading.clone().acquire_owned().await;
+            let blob = self.registry.blob(grant, claim.blob).await?.value;
             let (size, keys) = (blob.size, keys.clone());
             if size > BLOB_BYTES_MAX {
                 return Ok(Evidence::of(Err("an attachment of more than 256 KiB, which is not read".to_owned())));
             }
-            let bytes = self.read_start(blob, size).await?;
+            let bytes = self.registry.read_start(blob, size).await?;
             let verify = move || {
                 let _until_done = turn;
                 Evidence::of(keys.check(claim, &bytes, &subject))

@@ -1,7 +1,10 @@
 //! Reads the blobs that tell an image from an artifact, where the manifest leaves a doubt.
 
-use super::{Error, Registry};
-use crate::auth::{Grant, Pull};
+use super::TrustService;
+use crate::{
+    auth::{Grant, Pull},
+    registry::Error,
+};
 use flotilla_proto::oci::{Digest, content::Runnability};
 use quick_cache::sync::Cache;
 use std::{future::ready, time::Duration};
@@ -24,16 +27,16 @@ impl Default for Probed {
     }
 }
 
-impl Registry {
+impl TrustService {
     /// True if an engine could run the manifest; `None` if only its blobs can tell.
     pub(crate) fn known_as_runnable(&self, digest: Digest, body: &[u8]) -> Option<bool> {
-        self.0.probed.is_runnable.get(&digest).or_else(|| {
+        self.state.probed.is_runnable.get(&digest).or_else(|| {
             let is_runnable = match Runnability::of(body) {
                 Runnability::Runnable => true,
                 Runnability::Inert => false,
                 Runnability::Doubtful(_) => return None,
             };
-            self.0.probed.is_runnable.insert(digest, is_runnable);
+            self.state.probed.is_runnable.insert(digest, is_runnable);
             Some(is_runnable)
         })
     }
@@ -58,16 +61,16 @@ impl Registry {
         let decide = async move {
             for probe in probes {
                 fetch(probe.blob).await;
-                let _turn = self.0.probed.turns.acquire().await;
-                let blob = self.blob(grant, probe.blob).await?.value;
+                let _turn = self.state.probed.turns.acquire().await;
+                let blob = self.registry.blob(grant, probe.blob).await?.value;
                 let size = blob.size;
-                if probe.rules_out(&self.read_start(blob, probe.bytes).await?, size) {
+                if probe.rules_out(&self.registry.read_start(blob, probe.bytes).await?, size) {
                     return Ok(false);
                 }
             }
             Ok(true)
         };
-        match timeout(LIMIT, self.0.probed.is_runnable.get_or_insert_async(&digest, decide))
+        match timeout(LIMIT, self.state.probed.is_runnable.get_or_insert_async(&digest, decide))
             .await
             .map_err(|_| Error::Busy)?
         {

@@ -1,5 +1,6 @@
-//! The requests of `site.proto`. A replication rule sends them to both of its ends, so the same code answers for this
-//! site and for the other one.
+//! Pairs this registry with other Flotilla sites, and answers the requests of `site.proto`.
+//!
+//! A replication rule sends those requests to both of its ends, so the same code answers for this site and for the other one.
 //!
 //! The state of each site has three things (`metadata::state::sites`):
 //!
@@ -26,10 +27,8 @@ mod takeover;
 
 pub(crate) use access::{drop_level_6_fields, hash as access_hash};
 pub(crate) use store_check::Depth;
-pub(super) use store_check::StoreCheck;
 pub(crate) use takeover::is_paused_for_lost_home;
 
-use super::{Error, Registry};
 use crate::{
     auth::{ANONYMOUS, Caller, Delete, Grant, Kind, Policy, Pull, Push, Right, Role, Scan},
     keeping,
@@ -37,6 +36,8 @@ use crate::{
         RequestInfo,
         state::sites::{SOURCE_PREFIX, has_ended},
     },
+    registry::{Error, Registry},
+    running::RunningImages,
 };
 use bytes::Bytes;
 use flotilla_proto::{
@@ -49,13 +50,21 @@ use flotilla_proto::{
     },
 };
 use prost::Message as _;
-use std::str::FromStr;
+use std::{str::FromStr, sync::Arc};
+use store_check::StoreCheck;
 
 pub(crate) const PATH: &str = "/v2/_flotilla/site";
 /// Largest request or answer.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 32 << 20;
 const PATTERNS_MAX: usize = 1_000;
 const MALFORMED: Error = Error::Invalid("the request of the other site is not valid");
+
+/// This site's side of its pairings. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct Sites {
+    registry: Registry,
+    store_check: Arc<StoreCheck>,
+}
 
 /// The sender of a request.
 #[derive(Clone)]
@@ -164,16 +173,24 @@ fn source_name(site: &str, name: &str) -> String {
     format!("{SOURCE_PREFIX}{site}:{name}")
 }
 
-impl Registry {
+impl Sites {
+    pub(crate) fn new(registry: Registry) -> Self {
+        Self { registry, store_check: Arc::default() }
+    }
+
+    pub(crate) fn registry(&self) -> &Registry {
+        &self.registry
+    }
+
     /// Returns the encoded answer.
-    pub(crate) async fn answer_site(&self, visitor: Visitor, request: site::Request) -> Result<Bytes, Error> {
+    pub(crate) async fn answer(&self, visitor: Visitor, request: site::Request) -> Result<Bytes, Error> {
         let site::Request { kind, site, replicated } = request;
         if !is_label(&site) {
             return Err(MALFORMED);
         }
         let kind = kind.ok_or(MALFORMED)?;
 
-        if let Some(refusal) = admission::refusal(&self.0.metadata.view()?, &visitor, &site, &kind)? {
+        if let Some(refusal) = admission::refusal(&self.registry.metadata().view()?, &visitor, &site, &kind)? {
             // This answer makes a rule of any release copy as an ordinary client. One with `failover` cannot.
             return match kind {
                 Ask::Meet(site::Meet { pairing: Some(theirs), .. })
@@ -204,17 +221,22 @@ impl Registry {
                 self.follow_removal(&grant, &site, &asked).await.map(nothing)?
             }
             Ask::Release(asked) => self.release(&visitor, asked).await.map(nothing)?,
-            Ask::GetScan(asked) => {
-                self.export_scan(&visitor.grant(&asked.repository)?, digest(&asked.digest)?).await?.encode_to_vec()
-            }
+            Ask::GetScan(asked) => self
+                .registry
+                .trust()
+                .export_scan(&visitor.grant(&asked.repository)?, digest(&asked.digest)?)
+                .await?
+                .encode_to_vec(),
             Ask::PutScan(asked) => self
+                .registry
+                .trust()
                 .import_scan(&visitor.grant(&asked.repository)?, digest(&asked.digest)?, asked.copy.ok_or(MALFORMED)?)
                 .await
                 .map(nothing)?,
             Ask::GetAccess(asked) => {
                 visitor.ensure_admin()?;
-                let view = self.view().await?;
-                self.0.threads.in_turn(move || access::read(&view, &asked.account)).await??.encode_to_vec()
+                let view = self.registry.view().await?;
+                self.registry.threads().in_turn(move || access::read(&view, &asked.account)).await??.encode_to_vec()
             }
             Ask::PutAccess(copy) => {
                 self.replace_access(&visitor, &replicated.ok_or(MALFORMED)?, copy).await.map(nothing)?
@@ -235,25 +257,28 @@ impl Registry {
         let is_valid = |image: &wire::RunningImage| {
             visitor.may::<Pull>(&image.repository) && image.reference.parse::<Reference>().is_ok()
         };
-        self.report_site(
-            source_name(site, &asked.name),
-            &visitor.name(),
-            asked.used.into_iter().filter(is_valid).collect(),
-        )
-        .await
+        RunningImages::of(&self.registry)
+            .report_site(
+                source_name(site, &asked.name),
+                &visitor.name(),
+                asked.used.into_iter().filter(is_valid).collect(),
+            )
+            .await
     }
 
     async fn follow_removal(&self, grant: &Grant<Delete>, site: &str, asked: &site::Remove) -> Result<(), Error> {
         let reference: Reference = parse(&asked.reference)?;
         let expected = digest(&asked.digest)?;
-        let mut runs = keeping::runs_in(&self.view().await?, grant.repository(), &reference)?;
+        let mut runs = keeping::runs_in(&self.registry.view().await?, grant.repository(), &reference)?;
         runs.retain(|source| !source.starts_with(&source_name(site, "")));
         if !runs.is_empty() && !asked.withdrawal {
             return Err(Error::Conflict(format!("it stays while the image runs in {}", runs.join(", "))));
         }
         let removed = match &reference {
-            Reference::Tag(tag) => self.delete_tag(grant, tag, Some(&|present| present == Some(&expected))).await,
-            Reference::Digest(digest) => self.delete_unlisted(grant, *digest).await.map(drop),
+            Reference::Tag(tag) => {
+                self.registry.delete_tag(grant, tag, Some(&|present| present == Some(&expected))).await
+            }
+            Reference::Digest(digest) => self.registry.delete_unlisted(grant, *digest).await.map(drop),
         };
         match removed {
             // The next comparison sees what has happened to it.
@@ -270,6 +295,6 @@ impl Registry {
             return Err(MALFORMED);
         }
         references().try_for_each(|text| parse::<Reference>(text).map(drop))?;
-        self.change(asked).await.map(drop)
+        self.registry.change(asked).await.map(drop)
     }
 }

@@ -1,0 +1,51 @@
+//! Applies the trust rules to the images of the registry. The computations that need no I/O are in `crate::trust`.
+//!
+//! - `gate` blocks or allows a pull. It asks `signers` whether an image is signed, and `runnable` whether a manifest is an image
+//!   at all.
+//! - `scans` hands out work to scanners. `reports` stores their results, and `report_cache` keeps them in memory for searches.
+//! - `image_state` combines the verdicts of all platforms of an image, for the web UI and the CLI.
+//! - `survey` judges all images, for the plan of a policy and for the events about blocks.
+//!
+//! Pushes and pulls do not call this service. It calls them, to read signatures and to store reports.
+
+mod gate;
+pub(crate) mod image_state;
+pub(crate) mod report_cache;
+mod reports;
+mod runnable;
+mod scans;
+mod signers;
+mod survey;
+
+pub use gate::Objection;
+
+use super::Registry;
+use report_cache::ReportCache;
+use std::sync::Arc;
+
+/// Cheap to clone. [`Registry::trust`] returns it.
+#[derive(Clone)]
+pub(crate) struct TrustService {
+    registry: Registry,
+    state: Arc<State>,
+}
+
+/// Caches and limits. The listeners, workers and searches of a node all share them.
+#[derive(Default)]
+pub(super) struct State {
+    rules: gate::Latest,
+    verified: signers::Verified,
+    probed: runnable::Probed,
+    report_reads: reports::Turns,
+    report_cache: ReportCache,
+}
+
+impl TrustService {
+    pub(super) fn new(registry: Registry, state: Arc<State>) -> Self {
+        Self { registry, state }
+    }
+
+    pub(crate) fn report_cache(&self) -> &ReportCache {
+        &self.state.report_cache
+    }
+}

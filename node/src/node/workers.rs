@@ -44,7 +44,8 @@ impl Node {
 
         let merge_rate = self.config.merging.rate.0;
         if merge_rate > 0 {
-            self.supervisor.run(BlobMerger::new(self.registry.clone(), merge_rate), BlobMerger::INTERVAL);
+            let merger = BlobMerger::new(self.registry.clone(), merge_rate);
+            self.supervisor.run_with_wake_up(merger, BlobMerger::INTERVAL, self.registry.merges().wake_up());
         }
 
         let review = PairingReview { sites: Sites::new(self.registry.clone()), access: self.access.clone() };

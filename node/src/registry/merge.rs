@@ -23,8 +23,11 @@ use flotilla_proto::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use parking_lot::Mutex;
-use std::{collections::VecDeque, time::Duration};
-use tokio::time::{sleep, timeout};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
 use tracing::debug;
 use uuid::Uuid;
 
@@ -42,7 +45,10 @@ const SESSION_REPOSITORY: &str = "flotilla/merge";
 
 /// The blobs that this node would like to redirect, the oldest wish first.
 #[derive(Default)]
-pub(super) struct MergeQueue(Mutex<VecDeque<Digest>>);
+pub(super) struct MergeQueue {
+    blobs: Mutex<VecDeque<Digest>>,
+    has_grown: Arc<Notify>,
+}
 
 /// [`Registry::merges`] returns it.
 pub(crate) struct Merges<'a> {
@@ -59,15 +65,21 @@ impl Merges<'_> {
             return;
         }
 
-        let mut queue = merge_queue.0.lock();
+        let mut queue = merge_queue.blobs.lock();
         if queue.len() < QUEUE_MAX && !queue.contains(&digest) {
             queue.push_back(digest);
+            merge_queue.has_grown.notify_one();
         }
+    }
+
+    /// Is notified when a blob is queued.
+    pub(crate) fn wake_up(&self) -> Arc<Notify> {
+        self.registry.0.merge_queue.has_grown.clone()
     }
 
     /// Takes the next blob from the queue.
     pub(crate) fn dequeue(&self) -> Option<Digest> {
-        self.registry.0.merge_queue.0.lock().pop_front()
+        self.registry.0.merge_queue.blobs.lock().pop_front()
     }
 
     /// Copies a blob into one object, and swaps that in. The bytes pass through `throttle`. Returns false if there was nothing to

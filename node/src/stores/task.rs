@@ -1,13 +1,12 @@
 //! The results of a long-running task: its row in `flotillactl workers`, its log lines, and its pauses after failures.
 //!
 //! The supervisor of `workers` does not fit these tasks: they wait for events instead of an interval, and some must run before
-//! the node is ready and while it stops.
+//! the node is ready and while it stops. Both keep their failures, and get their backoff, in a [`Record`].
 
 use crate::{problems::Record, raft::RaftStore};
-use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use std::{sync::Arc, time::Duration};
-use tokio::time::{Instant, sleep};
+use std::time::Duration;
+use tokio::time::sleep;
 use tracing::{info, warn};
 
 /// Time for which something may fail before that is a problem.
@@ -39,13 +38,6 @@ pub(crate) struct Task {
     complaint: &'static str,
     pause_max: Duration,
     failures: Counter,
-    failure: Arc<Mutex<Option<Failure>>>,
-}
-
-/// A row of failed attempts.
-struct Failure {
-    since: Instant,
-    last_cause: String,
 }
 
 impl Task {
@@ -53,7 +45,7 @@ impl Task {
     pub(crate) fn new(raft: &RaftStore, name: &str, complaint: &'static str) -> Self {
         let record = raft.problems().add_unreported_worker(name);
         record.stand_by();
-        Self { record, complaint, pause_max: PAUSE_MIN, failures: Counter::default(), failure: Arc::default() }
+        Self { record, complaint, pause_max: PAUSE_MIN, failures: Counter::default() }
     }
 
     /// Lets the pauses grow with the duration of a failure.
@@ -68,45 +60,35 @@ impl Task {
     /// Records that there is no work for this node, and forgets its failures.
     pub(crate) fn stand_by(&self) {
         self.record.stand_by();
-        *self.failure.lock() = None;
     }
 
     pub(crate) fn succeed(&self) {
-        self.record.report(None);
-        if self.failure.lock().take().is_some() {
+        if self.record.succeed() {
             info!("no longer true: {}", self.complaint);
         }
     }
 
-    /// Records a failure, and returns the time since the first one in a row. Only that one is logged.
-    pub(crate) fn fail(&self, error: &anyhow::Error) -> Duration {
-        let cause = format!("{error:#}");
+    /// Records a failure. Only the first one in a row is logged.
+    pub(crate) fn fail(&self, error: &anyhow::Error) {
         self.failures.inc();
-        self.record.report(Some(cause.clone()));
-
-        let mut failure = self.failure.lock();
-        if failure.is_none() {
-            warn!("{}, will retry: {cause}", self.complaint);
+        if self.record.fail(format!("{error:#}"), true) {
+            warn!("{}, will retry: {error:#}", self.complaint);
         }
-        let since = failure.as_ref().map_or_else(Instant::now, |failure| failure.since);
-        *failure = Some(Failure { since, last_cause: cause });
-        since.elapsed()
     }
 
     /// Records a failure, and waits before the next attempt.
     pub(crate) async fn pause_after(&self, error: anyhow::Error) {
-        let failing_for = self.fail(&error);
-        sleep((failing_for / 2).clamp(PAUSE_MIN, self.pause_max)).await;
+        self.fail(&error);
+        sleep(self.record.backoff(PAUSE_MIN, self.pause_max)).await;
     }
 
     pub(crate) fn is_failing(&self) -> bool {
-        self.failure.lock().is_some()
+        self.cause_after(Duration::ZERO).is_some()
     }
 
     /// The last error, if the task has failed for at least this time.
     pub(crate) fn cause_after(&self, time: Duration) -> Option<String> {
-        let failure = self.failure.lock();
-        failure.as_ref().filter(|failure| failure.since.elapsed() >= time).map(|failure| failure.last_cause.clone())
+        self.record.cause_after(time)
     }
 
     /// The same as a whole message.

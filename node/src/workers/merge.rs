@@ -22,7 +22,7 @@ pub(crate) struct BlobMerger {
 }
 
 impl BlobMerger {
-    /// Time between two looks at the queue.
+    /// Time after which blobs that had to wait are tried again. A new one wakes the worker.
     pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 
     pub(crate) fn new(registry: Registry, bytes_per_second: u64) -> Self {

@@ -7,6 +7,7 @@ use crate::{
 use futures_util::FutureExt;
 use prometheus_client::registry::Registry;
 use std::{convert::Infallible, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{Instrument, debug, info_span, warn};
 
@@ -65,7 +66,12 @@ impl Supervisor {
     }
 
     /// Runs `worker` every `interval` until the soft stop begins.
-    pub fn run<W: Worker>(&self, mut worker: W, interval: Duration) {
+    pub fn run<W: Worker>(&self, worker: W, interval: Duration) {
+        self.run_with_wake_up(worker, interval, Arc::default());
+    }
+
+    /// Like [`Supervisor::run`], but a notification of `wake_up` starts the next pass at once, unless the last one has failed.
+    pub(crate) fn run_with_wake_up<W: Worker>(&self, mut worker: W, interval: Duration, wake_up: Arc<Notify>) {
         let (stop, is_leader, metrics) = (self.stop.clone(), self.is_leader.clone(), self.metrics.clone());
         let running = self.tasks.token();
         metrics.expect(W::NAME);
@@ -73,7 +79,7 @@ impl Supervisor {
         self.lifecycle.spawn(async move {
             let _running = running;
             let mut wait = jittered(interval);
-            while stop.run_until_cancelled(tokio::time::sleep(wait)).await.is_some() {
+            while stop.run_until_cancelled(pause(wait, &wake_up, &record)).await.is_some() {
                 if W::SCOPE == Scope::Leader && !is_leader() {
                     record.stand_by();
                     wait = jittered(interval);
@@ -95,7 +101,9 @@ impl Supervisor {
                 let (result, next) = match ended {
                     Ok(Ok(Report { done, more })) => {
                         metrics.done.get_or_create(&[("worker", W::NAME)]).inc_by(done);
-                        if !worker.awaits_retry() {
+                        if worker.awaits_retry() {
+                            record.end_streak();
+                        } else {
                             record.succeed();
                         }
                         if done > 0 {
@@ -106,7 +114,7 @@ impl Supervisor {
                     Ok(Err(error)) => {
                         warn!(parent: &span, "worker pass failed: {error:#}");
                         record.fail(format!("{error:#}"), !lacks_quorum(&error));
-                        ("error", jittered((wait * 2).clamp(interval, BACKOFF_MAX.max(interval))))
+                        ("error", jittered(record.backoff(interval * 2, BACKOFF_MAX.max(interval))))
                     }
                     Err(_) => {
                         tracing::error!(parent: &span, "worker pass panicked");
@@ -118,6 +126,15 @@ impl Supervisor {
                 wait = next;
             }
         });
+    }
+}
+
+async fn pause(duration: Duration, wake_up: &Notify, record: &Record) {
+    // New work must not cut a backoff short.
+    let is_backing_off = record.cause_after(Duration::ZERO).is_some();
+    tokio::select! {
+        () = tokio::time::sleep(duration) => {}
+        () = wake_up.notified(), if !is_backing_off => {}
     }
 }
 
@@ -142,6 +159,7 @@ fn jittered(interval: Duration) -> Duration {
 mod tests {
     use super::*;
     use async_trait::async_trait;
+    use tokio::{sync::mpsc, time::Instant};
     use tokio_util::sync::CancellationToken;
 
     struct Stuck;
@@ -153,6 +171,49 @@ mod tests {
         async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
             std::future::pending().await
         }
+    }
+
+    /// Sends the time of each pass.
+    struct Timed {
+        fails: bool,
+        passes: mpsc::UnboundedSender<Instant>,
+    }
+
+    #[async_trait]
+    impl Worker for Timed {
+        const NAME: &'static str = "timed";
+
+        async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
+            self.passes.send(Instant::now())?;
+            anyhow::ensure!(!self.fails, "it fails");
+            Ok(Report::default())
+        }
+    }
+
+    /// The pauses of a worker with an interval of 1 s that is woken after each pass.
+    async fn pauses_despite_wake_ups(fails: bool) -> Vec<Duration> {
+        let supervisor = Supervisor::new(Lifecycle::new(), Arc::new(|| true), &mut Registry::default());
+        let (sender, mut passes) = mpsc::unbounded_channel();
+        let wake_up = Arc::new(Notify::new());
+        supervisor.run_with_wake_up(Timed { fails, passes: sender }, Duration::from_secs(1), wake_up.clone());
+
+        let mut times = Vec::new();
+        for _ in 0..20 {
+            times.push(passes.recv().await.unwrap());
+            wake_up.notify_one();
+        }
+        times.windows(2).map(|pair| pair[1] - pair[0]).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_wake_up_starts_a_pass_at_once() {
+        assert_eq!(pauses_despite_wake_ups(false).await, [Duration::ZERO; 19]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failing_worker_backs_off_to_a_minute_even_if_it_is_woken() {
+        let seconds: Vec<u64> = pauses_despite_wake_ups(true).await.iter().map(Duration::as_secs).collect();
+        assert!((1..=2).contains(&seconds[0]) && (54..=66).contains(&seconds[18]), "{seconds:?}");
     }
 
     #[tokio::test(start_paused = true)]

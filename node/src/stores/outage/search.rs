@@ -169,7 +169,7 @@ impl Search<'_> {
             }
             match self.catch_up(&mut newest, &members, &evidence).await {
                 Ok(()) => task.succeed(),
-                Err(error) => _ = task.fail(&error),
+                Err(error) => task.fail(&error),
             }
         }
     }

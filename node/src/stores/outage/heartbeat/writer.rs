@@ -62,7 +62,7 @@ impl Outage {
                 }
                 match timeout(POLL, writer.next_result()).await {
                     Ok(Ok(())) => task.succeed(),
-                    Ok(Err(error)) => _ = task.fail(&error),
+                    Ok(Err(error)) => task.fail(&error),
                     Err(_) => {}
                 }
             }

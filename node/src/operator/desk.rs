@@ -2,10 +2,10 @@ use super::User;
 use super::keeping::with_rules;
 use super::names::{self, repository_name};
 use crate::{
-    auth::{Grant, Kind, Listing, Pull},
+    auth::{Delete, Grant, Kind, Listing, Pull},
     blobstore::Key,
     metadata::{self, MetadataStore, RequestInfo, Terms, View},
-    registry::{self, Registry},
+    registry::{self, Registry, Selected},
     workers::pace::backlog_cleared,
 };
 use anyhow::{Context, bail};
@@ -34,6 +34,15 @@ const BACKLOG_WAIT_MAX: Duration = Duration::from_secs(20);
 const ROUNDS: usize = 10;
 /// Approximate maximum number of digests in one answer.
 const LISTED_MAX: usize = 50_000;
+
+/// What an undelete does if the tag or manifest is not in the trash, but in its repository.
+#[derive(Clone, Copy)]
+pub(crate) enum IfPresent {
+    /// For a list of references, in which a tag may have brought its manifest back already.
+    Succeed,
+    /// A manifest that was pushed again may still have tags in the trash. Otherwise the error says why nothing is restored.
+    TryAnyway,
+}
 
 /// Answers operators' queries and makes their changes.
 #[derive(Clone)]
@@ -321,8 +330,13 @@ impl Desk {
     /// Deletes a tag, or a manifest with its tags.
     pub async fn delete(&self, repository: &str, reference: &str) -> anyhow::Result<()> {
         let selected = names::parse(reference, "tag or digest")?;
-        self.registry.delete(&self.grant(repository).await?, &selected).await.map_err(refusal)?;
-        info!("{} deleted {reference} of {repository}", self.who());
+        self.delete_image(&self.grant(repository).await?, &selected).await.map_err(refusal)
+    }
+
+    /// The delete behind `flotillactl`, the operations, the REST API and the web UI.
+    pub(crate) async fn delete_image(&self, grant: &Grant<Delete>, selected: &Selected) -> Result<(), registry::Error> {
+        self.registry.delete(grant, selected).await?;
+        info!("{} deleted {} of {}", self.who(), selected.reference, grant.repository());
         Ok(())
     }
 
@@ -330,12 +344,22 @@ impl Desk {
     pub async fn undelete(&self, repository: &str, reference: &str) -> anyhow::Result<Undeleted> {
         let reference: Reference = names::parse(reference, "tag or digest")?;
         let grant = self.grant(repository).await?;
-        let tags = match self.registry.undelete(&grant, &reference.clone().into()).await.map_err(refusal)? {
-            Some(tags) => tags,
-            // A manifest that was pushed again may still have tags in the trash. Otherwise this says why nothing is restored.
-            None => self.registry.restore(&grant, &reference).await.map_err(refusal)?,
+        self.undelete_image(&grant, &reference.into(), IfPresent::TryAnyway).await.map_err(refusal)
+    }
+
+    /// The undelete behind `flotillactl`, the operations, the REST API and the web UI.
+    pub(crate) async fn undelete_image(
+        &self,
+        grant: &Grant<Delete>,
+        selected: &Selected,
+        if_present: IfPresent,
+    ) -> Result<Undeleted, registry::Error> {
+        let tags = match (self.registry.undelete(grant, selected).await?, if_present) {
+            (Some(tags), _) => tags,
+            (None, IfPresent::Succeed) => return Ok(Undeleted { tags: 0 }),
+            (None, IfPresent::TryAnyway) => self.registry.restore(grant, &selected.reference).await?,
         };
-        info!(tags, "{} undeleted {reference} of {repository}", self.who());
+        info!(tags, "{} undeleted {} of {}", self.who(), selected.reference, grant.repository());
         Ok(Undeleted { tags })
     }
 }

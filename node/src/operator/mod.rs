@@ -39,6 +39,7 @@ pub(crate) mod usage;
 mod users;
 
 pub use desk::Desk;
+pub(crate) use desk::IfPresent;
 pub use metrics::StateMetrics;
 pub use rehearsal::Rehearsal;
 pub(crate) use robots::{ChangedRobot, RobotAuthority};

@@ -18,6 +18,7 @@ use crate::{
         request_info::{self, RequestId},
         v2::endpoint::PathError,
     },
+    operator::IfPresent,
     registry::{self, Selected},
     web::{
         Answer, Frame, Markup,
@@ -215,7 +216,7 @@ impl<'a> Call<'a> {
         Ok(response)
     }
 
-    /// Deletes or undeletes one reference after the other. `auth` is for the audit log.
+    /// Runs the delete or undelete of operators for each reference, with the statuses and audit lines of the REST API. `auth` is for the audit log.
     pub(super) async fn change(
         &self,
         caller: &Caller,
@@ -224,9 +225,11 @@ impl<'a> Call<'a> {
         references: Vec<String>,
         auth: Option<&'static str>,
     ) -> Result<Vec<Outcome>, Error> {
-        let grant =
-            self.delete_grant(caller, name)?.for_request(request_info::describe(self.head, caller, self.origin));
-        let (registry, mut outcomes) = (self.front.registry(), Vec::<Outcome>::new());
+        let request = request_info::describe(self.head, caller, self.origin);
+        let grant = self.delete_grant(caller, name)?.for_request(request.clone());
+        let desk = self.web.desk.clone().for_request(request);
+
+        let mut outcomes = Vec::<Outcome>::new();
         for (selected, reference) in selected(&references)?.into_iter().zip(references) {
             // Without a leader, each further attempt would wait as long.
             let outage = outcomes.last().and_then(|last| last.error.clone());
@@ -235,9 +238,11 @@ impl<'a> Call<'a> {
                 continue;
             }
             let (event, result) = match (change, &selected.reference) {
-                (Change::Delete, Reference::Tag(_)) => ("untag", registry.delete(&grant, &selected).await),
-                (Change::Delete, Reference::Digest(_)) => ("delete", registry.delete(&grant, &selected).await),
-                (Change::Undelete, _) => ("undelete", registry.undelete(&grant, &selected).await.map(drop)),
+                (Change::Delete, Reference::Tag(_)) => ("untag", desk.delete_image(&grant, &selected).await),
+                (Change::Delete, Reference::Digest(_)) => ("delete", desk.delete_image(&grant, &selected).await),
+                (Change::Undelete, _) => {
+                    ("undelete", desk.undelete_image(&grant, &selected, IfPresent::Succeed).await.map(drop))
+                }
             };
             let error = result.err().map(|error| Failure::of(&error.into()));
             let status = error.as_ref().map_or(StatusCode::OK, |failure| failure.status);

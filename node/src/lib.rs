@@ -17,6 +17,7 @@ pub mod container;
 pub mod dev;
 pub mod events;
 mod files;
+mod frozen_text;
 mod gc;
 pub mod health;
 pub mod http;
@@ -44,6 +45,7 @@ mod stateless;
 mod stores;
 pub mod telemetry;
 pub mod trust;
+mod warning;
 pub mod web;
 pub mod workers;
 

@@ -167,11 +167,12 @@ mod methods {
             token::own::Issuer,
         },
         blobstore::ByteStream,
-        metadata,
+        keeping, metadata,
         proxy::Proxy,
         registry::{self, Objection, Registry},
     };
     use flotilla_proto::{
+        admin::keeping::Removals,
         oci::Digest,
         trust::{Due, Report, Wanted},
     };
@@ -252,6 +253,15 @@ mod methods {
         /// Records the remembered pulls, and returns the number of changed manifests.
         pub async fn record_pulls(&self, cached_ttl: Option<Duration>) -> Result<u64, metadata::Error> {
             self.pulls().record(self, cached_ttl).await
+        }
+    }
+
+    #[doc(hidden)]
+    impl keeping::Rules {
+        /// The tags that retention removes if it runs now, and warnings.
+        pub fn forecast(&self, view: &metadata::View) -> Result<(Option<Removals>, Vec<String>), metadata::Error> {
+            let (removals, warnings) = self.plan(view)?;
+            Ok((removals, warnings.iter().map(ToString::to_string).collect()))
         }
     }
 

@@ -3,6 +3,7 @@
 //! Feature level 4 has no fields for the kind of a finding or for the hash of all. So the kind is a prefix of the text, and the
 //! [`Summary`] is a last finding. An older version shows both as text.
 
+use crate::frozen_text::released::{ADOPTION_CHANGED_HERE, ADOPTION_CONFLICT};
 use flotilla_proto::{
     admin::adoption::{Finding, Kind, Report},
     oci::{Algorithm, Digest, Hasher, Tag},
@@ -16,8 +17,6 @@ use tracing::{info, warn};
 const NAMED_MAX: usize = 10;
 /// Longest text of a finding in characters.
 const TEXT_MAX: usize = 500;
-const CONFLICT: &str = "conflict: ";
-const CHANGED_HERE: &str = "changed here: ";
 /// Name of the finding that contains the summary. No path has an empty part.
 const SUMMARY: &str = "//summary";
 
@@ -63,8 +62,8 @@ impl Findings {
         // Harmless findings must not crowd out the others.
         let (number, number_max, prefix) = match kind {
             Kind::Note => (&mut self.notes, self.stored_max / 4, ""),
-            Kind::ChangedHere => (&mut self.changed_here, self.stored_max / 2, CHANGED_HERE),
-            Kind::Conflict => (&mut self.conflicts, self.stored_max, CONFLICT),
+            Kind::ChangedHere => (&mut self.changed_here, self.stored_max / 2, ADOPTION_CHANGED_HERE),
+            Kind::Conflict => (&mut self.conflicts, self.stored_max, ADOPTION_CONFLICT),
             _ => (&mut self.left, self.stored_max, ""),
         };
         *number += 1;
@@ -127,7 +126,7 @@ pub(super) fn report(stored: wire::AdoptionReport) -> Report {
 }
 
 fn finding(wire::AdoptionFinding { name, problem, is_left, tags }: wire::AdoptionFinding) -> Finding {
-    let (kind, problem) = match (problem.strip_prefix(CONFLICT), problem.strip_prefix(CHANGED_HERE)) {
+    let (kind, problem) = match (problem.strip_prefix(ADOPTION_CONFLICT), problem.strip_prefix(ADOPTION_CHANGED_HERE)) {
         (Some(text), _) => (Kind::Conflict, text.to_owned()),
         (_, Some(text)) => (Kind::ChangedHere, text.to_owned()),
         _ if is_left => (Kind::Left, problem),

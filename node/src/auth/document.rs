@@ -1,10 +1,14 @@
 //! The policy as the YAML document that operators write. The document of a namespace has some of its keys (`namespace`).
 
+mod item;
 mod keep;
 mod namespace;
 pub(super) mod owners;
 mod rates;
 mod trust;
+
+pub(crate) use item::Item;
+pub(crate) use keep::{bytes, span};
 
 use super::{
     Right,
@@ -12,7 +16,7 @@ use super::{
     robots,
     rules::{ANYONE, AUTHENTICATED},
 };
-use crate::config::whole_yaml;
+use crate::config::{YamlFix, read_yaml};
 use flotilla_proto::{
     admin::{
         access::{Mistake, POLICY_BYTES_MAX},
@@ -23,7 +27,10 @@ use flotilla_proto::{
 };
 use prost::Message as _;
 use serde_json::{Map, Value};
-use std::{collections::BTreeSet, fmt::Write as _};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+};
 
 const RULES_MAX: usize = 5_000;
 /// Longest name of a user or a group in bytes.
@@ -66,7 +73,11 @@ pub(super) struct Document {
 
 /// Collects the mistakes of a document.
 #[derive(Default)]
-struct Reader(Vec<Mistake>);
+struct Reader {
+    mistakes: Vec<Mistake>,
+    /// Set if the text is not valid YAML.
+    yaml_fix: Option<YamlFix>,
+}
 
 fn policy_keys() -> Vec<&'static str> {
     [&["version", "groups", "rules", "robots", "rates", "contact"], owners::KEYS, keep::KEYS, trust::KEYS].concat()
@@ -142,11 +153,11 @@ impl Document {
             );
         }
         // YAML takes them for letters, so the other mistakes do not show this cause.
-        let is_explained = reader.0.iter().any(|mistake| mistake.fix.contains("U+00A0"));
-        if !reader.0.is_empty() && !is_explained && text.contains('\u{a0}') {
+        let is_explained = reader.yaml_fix == Some(YamlFix::ReplaceNoBreakSpaces);
+        if !reader.mistakes.is_empty() && !is_explained && text.contains('\u{a0}') {
             reader.note(FILE, "it has no-break spaces (U+00A0)", "replace them by ordinary ones");
         }
-        if reader.0.is_empty() { Ok(document) } else { Err(reader.0) }
+        if reader.mistakes.is_empty() { Ok(document) } else { Err(reader.mistakes) }
     }
 
     /// The document without the comments and the layout of its author.
@@ -264,35 +275,37 @@ impl Document {
         }
     }
 
-    /// Members of groups and rules, one line each. Their order has no effect.
-    pub(super) fn facts(&self) -> BTreeSet<String> {
+    /// Members of groups, rules and settings, each under its one-line form. Their order has no effect.
+    pub(super) fn items(&self) -> BTreeMap<String, Item> {
         let members = |group: &wire::PolicyGroup| -> Vec<String> {
             group.members.iter().map(|member| format!("group {}: {member}", group.name)).collect()
         };
-        self.groups
-            .iter()
-            .flat_map(members)
-            .chain(self.rules.iter().map(|rule| format!("rule {}", line(rule))))
-            .chain(keep::facts(&self.keep))
-            .chain(trust::facts(&self.trust))
-            .chain(self.single_lines())
-            .chain((1..).zip(&self.rates).map(|(number, rule)| format!("rate {number} {}", rates::line(rule))))
-            .collect()
+        let rates = (1..).zip(&self.rates).map(|(number, rule)| format!("rate {number} {}", rates::line(rule)));
+        let others = self.groups.iter().flat_map(members).chain(self.single_lines()).chain(rates).map(Item::Other);
+
+        let rules = self.rules.iter().cloned().map(Item::Rule);
+        let all = rules.chain(keep::items(&self.keep)).chain(trust::items(&self.trust)).chain(others);
+        all.map(|item| (item.to_string(), item)).collect()
     }
 }
 
 impl Reader {
     fn note(&mut self, place: &str, problem: impl Into<String>, fix: impl Into<String>) {
-        if self.0.len() < MISTAKES_MAX {
-            self.0.push(Mistake { place: place.to_owned(), problem: problem.into(), fix: fix.into() });
+        if self.mistakes.len() < MISTAKES_MAX {
+            self.mistakes.push(Mistake { place: place.to_owned(), problem: problem.into(), fix: fix.into() });
         }
     }
 
     fn yaml(&mut self, text: &str) -> Option<Value> {
-        let note = |(problem, fix): (String, &str)| {
-            self.note(FILE, problem, fix.replace("special characters", "`@`, `*` or `{`"))
+        let note = |(problem, fix): (String, YamlFix)| {
+            let advice = match fix {
+                YamlFix::QuoteValues => "correct the YAML; values with `@`, `*` or `{` need quotes",
+                other => other.advice(),
+            };
+            self.yaml_fix = Some(fix);
+            self.note(FILE, problem, advice);
         };
-        whole_yaml(text).map_err(note).ok()
+        read_yaml(text).map_err(note).ok()
     }
 
     fn document(&mut self, text: &str) -> Document {

@@ -5,12 +5,14 @@
 
 mod accounts;
 mod check;
+mod error;
 mod members;
 mod namespaces;
 mod ownership;
 mod warnings;
 mod who;
 
+pub(crate) use error::{Obstacle, StewardError};
 pub(crate) use namespaces::Author;
 pub(crate) use ownership::OwnershipChange;
 
@@ -19,11 +21,12 @@ use super::{
     confirmation::{confirm, succeed, weigh},
     document::{self, Document},
     pattern::{Template, matches},
+    plan::{Change, DocumentPlan},
     records::{Error, Records},
     robots::{Allowed, Robots},
     suspension::{self, SuspensionPlan},
 };
-use crate::{clock, keeping};
+use crate::{clock, keeping, warning::Warning};
 
 use flotilla_proto::{
     admin::{
@@ -92,12 +95,12 @@ impl Steward<'_> {
 
     /// The changes that a document would make.
     pub async fn plan(&self, text: &str) -> Result<Plan, Error> {
-        Ok(self.prepare(text).await?.0)
+        Ok(self.prepare(text).await?.0.into())
     }
 
     /// The same with the record of the document, unless it has mistakes.
-    pub(crate) async fn plan_with_record(&self, text: &str) -> Result<(Plan, Option<wire::Policy>), Error> {
-        let plan = self.plan(text).await?;
+    pub(crate) async fn plan_with_record(&self, text: &str) -> Result<(DocumentPlan, Option<wire::Policy>), Error> {
+        let (plan, _) = self.prepare(text).await?;
         let document = Document::read(text).ok().filter(|_| plan.mistakes.is_empty());
         Ok((plan, document.map(|document| document.record(text, 0))))
     }
@@ -124,7 +127,7 @@ impl Steward<'_> {
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
             return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
         }
-        let Some(mut record) = record else { return Ok(plan) };
+        let Some(mut record) = record else { return Ok(plan.into()) };
 
         // The forecast of retention can take long, and owners may have added rules or webhooks meanwhile.
         record.suspensions = self.plan_suspensions(record.clone()).await?.suspensions;
@@ -132,22 +135,25 @@ impl Steward<'_> {
             Some(wire::Policy { applied_wall: clock::wall_ms(), ..confirm(record, plan.removals.as_ref(), removes)? });
         match self.records.change_by(actor, wire::SetPolicy { policy }).await? {
             0 => Err(late()),
-            _ => Ok(Plan { version: replaces + 1, ..plan }),
+            _ => Ok(Plan { version: replaces + 1, ..plan.into() }),
         }
     }
 
     /// The plan, and the next version if there is to be one.
-    async fn prepare(&self, text: &str) -> Result<(Plan, Option<wire::Policy>), Error> {
+    async fn prepare(&self, text: &str) -> Result<(DocumentPlan, Option<wire::Policy>), Error> {
         let in_force = self.present().await?;
         let document = match Document::read(text) {
             Ok(document) => document,
-            Err(mistakes) => return Ok((Plan { version: in_force.version, mistakes, ..Plan::default() }, None)),
+            Err(mistakes) => {
+                return Ok((DocumentPlan { version: in_force.version, mistakes, ..DocumentPlan::default() }, None));
+            }
         };
         let warnings = self.warnings(&document).await?;
         let too_new = document.needs_level_5();
         let needs_level_6 = document.needs_level_6();
         let (mut plan, mut record) = compare(&in_force, document, text);
-        plan.warnings = [self.access.login_changes(&in_force, &record), warnings].concat();
+        let login_changes = self.access.login_changes(&in_force, &record).into_iter().map(Warning::Other);
+        plan.warnings = login_changes.chain(warnings).collect();
         let cluster = self.records.metadata.view()?.cluster()?;
         if cluster.feature_level < ACCOUNTS_LEVEL {
             plan.mistakes.extend(too_new);
@@ -176,13 +182,13 @@ impl Steward<'_> {
     }
 
     /// Adds what the next version, or else the one in force, does to the present content.
-    async fn forecast(&self, next: &wire::Policy, plan: &mut Plan) -> Result<(), Error> {
+    async fn forecast(&self, next: &wire::Policy, plan: &mut DocumentPlan) -> Result<(), Error> {
         let view = self.records.metadata.view()?;
         let rules = match plan.is_new {
             true => Arc::new(keeping::Rules::new(next.clone(), view.mono()?)),
             false => keeping::Latest::default().of(&view)?,
         };
-        let (removals, warnings) = self.records.scan(move |view| rules.forecast(view)).await?;
+        let (removals, warnings) = self.records.scan(move |view| rules.plan(view)).await?;
         plan.removals = removals.map(|removals| weigh(removals, next));
         plan.warnings.extend(warnings);
         plan.warnings.truncate(WARNINGS_MAX);
@@ -210,13 +216,15 @@ impl Steward<'_> {
 }
 
 /// The changes that a document with this text makes, and its record as the next version.
-fn compare(in_force: &wire::Policy, document: Document, text: &str) -> (Plan, wire::Policy) {
+fn compare(in_force: &wire::Policy, document: Document, text: &str) -> (DocumentPlan, wire::Policy) {
     let version = in_force.version;
-    let mut plan = Plan { version, ..Plan::default() };
-    let before = Document::of_record(in_force.clone()).facts();
-    let after = document.facts();
-    plan.changes.extend(before.difference(&after).map(|fact| format!("- {fact}")));
-    plan.changes.extend(after.difference(&before).map(|fact| format!("+ {fact}")));
+    let mut plan = DocumentPlan { version, ..DocumentPlan::default() };
+    let before = Document::of_record(in_force.clone()).items();
+    let after = document.items();
+    let removed = before.iter().filter(|(line, _)| !after.contains_key(*line));
+    let added = after.iter().filter(|(line, _)| !before.contains_key(*line));
+    plan.changes.extend(removed.map(|(_, item)| Change::Removes(item.clone())));
+    plan.changes.extend(added.map(|(_, item)| Change::Adds(item.clone())));
 
     let outdated = document.version.filter(|base| *base != version);
     // A file that is applied a second time still names the version before.

@@ -6,6 +6,7 @@
 
 use super::rules::Rules;
 use crate::metadata::{self, View};
+use crate::{auth::plan::Change, warning::Warning};
 use flotilla_client::words::count;
 use flotilla_proto::{metadata::OWNERSHIP_LEVEL, wire::metadata as wire};
 use std::collections::BTreeMap;
@@ -40,8 +41,8 @@ pub(super) struct SuspensionPlan {
     /// For the record of that policy.
     pub(super) suspensions: Vec<wire::Suspension>,
     /// One line for each document and webhook that is switched off or on.
-    pub(super) changes: Vec<String>,
-    pub(super) warnings: Vec<String>,
+    pub(super) changes: Vec<Change>,
+    pub(super) warnings: Vec<Warning>,
 }
 
 /// The effect of the next policy on one namespace.
@@ -117,21 +118,25 @@ pub(super) fn plan(view: &View, next: wire::Policy) -> Result<SuspensionPlan, me
         match change.effect_on(&namespace, &document) {
             Effect::None => {}
             Effect::StaysSuspended(suspension) => plan.suspensions.push(suspension),
-            Effect::Resumes => {
-                plan.changes.extend(affected.iter().map(|item| format!("+ namespace {namespace} resumes: {item}")))
-            }
+            Effect::Resumes => plan
+                .changes
+                .extend(affected.iter().map(|item| Change::adds(format!("namespace {namespace} resumes: {item}")))),
             Effect::Suspends(suspension) if can_suspend => {
-                plan.changes
-                    .extend(affected.iter().map(|item| format!("- namespace {namespace} is suspended: {item}")));
+                plan.changes.extend(
+                    affected.iter().map(|item| Change::removes(format!("namespace {namespace} is suspended: {item}"))),
+                );
                 plan.suspensions.push(suspension);
                 newly_suspended += 1;
             }
             Effect::LosesOwners(leaving) | Effect::Suspends(wire::Suspension { former_owners: leaving, .. }) => {
-                plan.warnings.push(format!(
-                    "the policy no longer gives the namespace {namespace} to {}, but this stays in force: {}",
-                    leaving.join(", "),
-                    affected.join(", ")
-                ));
+                plan.warnings.push(
+                    format!(
+                        "the policy no longer gives the namespace {namespace} to {}, but this stays in force: {}",
+                        leaving.join(", "),
+                        affected.join(", ")
+                    )
+                    .into(),
+                );
             }
         }
     }
@@ -140,7 +145,7 @@ pub(super) fn plan(view: &View, next: wire::Policy) -> Result<SuspensionPlan, me
         plan.warnings.insert(0, format!(
             "no owner stays in {}; a suspension ends when a former owner returns, or by `flotillactl namespace transfer`",
             count(newly_suspended, "namespace")
-        ));
+        ).into());
     }
     Ok(plan)
 }

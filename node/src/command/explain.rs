@@ -1,5 +1,6 @@
 //! Error messages with the next step.
 
+use crate::{node::listen::CannotListen, raft};
 use rustix::io::Errno;
 use std::io::{self, ErrorKind};
 
@@ -11,7 +12,9 @@ pub fn explain(error: &anyhow::Error) -> String {
         kind.or_else(|| cause.downcast_ref::<Errno>().map(|error| error.kind()))
     });
     // A Unix socket is `at` a path, and needs permissions like a file.
-    match kind.and_then(|kind| next_step(kind, text.contains("cannot listen on"))) {
+    let is_cluster_port = error.chain().any(|cause| matches!(cause.downcast_ref(), Some(raft::Error::Listen { .. })));
+    let is_tcp_port = is_cluster_port || error.is::<CannotListen>();
+    match kind.and_then(|kind| next_step(kind, is_tcp_port)) {
         Some(step) => format!("{text}: {step}"),
         None => text,
     }
@@ -47,13 +50,21 @@ mod tests {
         let user = rustix::process::geteuid().as_raw().to_string();
         for (kind, context, step) in [
             (ErrorKind::PermissionDenied, "cannot create /data", user.as_str()),
-            (ErrorKind::PermissionDenied, "cannot listen on :443", "CAP_NET_BIND_SERVICE"),
             (ErrorKind::AddrInUse, "cannot listen on :5000", "ss -ltnp"),
             (ErrorKind::NotFound, "/certs/domain.crt", "mount it"),
         ] {
             let said = error(kind, context);
             assert!(said.starts_with(&format!("{context}: ")) && said.contains(step), "{said}");
         }
+        let denied = || io::Error::from(ErrorKind::PermissionDenied);
+        let public =
+            explain(&anyhow::Error::new(denied()).context(CannotListen(":443".to_owned())).context("http.addr"));
+        assert!(
+            public.starts_with("http.addr: cannot listen on :443: ") && public.contains("CAP_NET_BIND_SERVICE"),
+            "{public}"
+        );
+        let cluster = explain(&raft::Error::Listen { address: ":443".to_owned(), source: denied() }.into());
+        assert!(cluster.contains("CAP_NET_BIND_SERVICE"), "{cluster}");
         let socket = explain(&Err::<(), _>(Errno::ACCESS).context("cannot listen at /run/registry.sock").unwrap_err());
         assert!(socket.contains(&format!("chown -R {user}")), "{socket}");
         assert_eq!(explain(&anyhow::anyhow!("a reason")), "a reason");

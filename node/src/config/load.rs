@@ -9,7 +9,9 @@ use super::{
     overrides,
     sections::stateless,
     value,
+    yaml::YamlFix,
 };
+use crate::frozen_text::internal::KEY_UNKNOWN;
 use flotilla_client::text;
 use serde_json::Value;
 use std::{
@@ -89,7 +91,8 @@ pub(super) fn inspect_among(
         None => String::new(),
     };
     let path = file.clone().unwrap_or_default();
-    let document = value::document(&text).map_err(|error| unusable(&path, error.to_string(), remedy(&text, &error)))?;
+    let document = value::document(&text)
+        .map_err(|error| unusable(&path, error.to_string(), YamlFix::for_syntax_error(&text, &error).advice()))?;
     let inspected = from_document(document, env).map_err(|mut mistakes| {
         let driver = mistakes.0.iter_mut().find(|mistake| mistake.key == "storage" && mistake.value.is_none());
         if let (None, Some(driver)) = (&file, driver) {
@@ -109,32 +112,10 @@ pub fn from_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>) ->
 /// Like [`inspect`], from YAML text.
 pub fn inspect_yaml(text: &str, env: impl IntoIterator<Item = (String, String)>) -> Result<Inspected, Mistakes> {
     let document = value::document(text).map_err(|error| {
-        let (key, fix) = ("configuration".to_owned(), remedy(text, &error).to_owned());
+        let (key, fix) = ("configuration".to_owned(), YamlFix::for_syntax_error(text, &error).advice().to_owned());
         Mistakes(vec![Mistake { key, value: None, problem: error.to_string(), fix }])
     })?;
     from_document(document, env)
-}
-
-/// Parses YAML within the limits of a configuration, and refuses parts that would have no effect. Fails with a problem and its fix.
-pub fn whole_yaml(text: &str) -> Result<Value, (String, &'static str)> {
-    let document = value::document(text).map_err(|error| (error.to_string(), remedy(text, &error)))?;
-    match document.repeated.first() {
-        Some(key) => Err((format!("`{key}` is there more than once"), "join the two")),
-        None if document.more => Err(("a line `---` begins a second document".to_owned(), "remove this line")),
-        None => Ok(document.value),
-    }
-}
-
-/// Suggestion to fix a text that is no valid YAML.
-fn remedy(text: &str, error: &serde_yaml_ng::Error) -> &'static str {
-    let line = error.location().and_then(|at| text.lines().nth(at.line().saturating_sub(1)));
-    let has_tab = line.is_some_and(|line| line[..line.len() - line.trim_start().len()].contains('\t'));
-    match () {
-        () if has_tab => "indent this line with spaces: YAML does not allow tabs there",
-        () if text.contains('\u{a0}') => "the file has no-break spaces (U+00A0): replace them by ordinary ones",
-        () if text.lines().any(|line| line.starts_with("```")) => "remove the lines that begin with ```",
-        () => "correct the YAML; values with special characters need quotes",
-    }
 }
 
 fn from_document(
@@ -266,7 +247,7 @@ impl Loader {
                 }
             },
             None if key::first(path) == LENIENT && !section => {
-                let notice = Notice::ignored(path, format!("{}{}", Notice::UNKNOWN, self.origin(path)));
+                let notice = Notice::ignored(path, format!("{}{}", KEY_UNKNOWN, self.origin(path)));
                 self.notices.borrow_mut().push(notice.warning());
             }
             None if our_sections().contains(key::first(path)) && (!path.contains('.') || !section) => {
@@ -278,7 +259,7 @@ impl Loader {
                 let variable = self.origins.iter().find(|(origin, ..)| origin == path || is_below(path, origin));
                 let from = variable.map(|(_, name, _)| format!(" (variable {name})")).unwrap_or_default();
                 let nested = if path.ends_with('"') { "; write nested sections, without dots" } else { "" };
-                ignored(&format!("{}{from}{nested}", Notice::UNKNOWN));
+                ignored(&format!("{}{from}{nested}", KEY_UNKNOWN));
             }
         }
     }
@@ -315,7 +296,7 @@ impl Loader {
     /// The keys of the file that are ignored because they are unknown, and have no warning yet.
     pub(super) fn unknown_keys(&self) -> Vec<String> {
         let notices = self.notices.borrow();
-        let unknown = notices.iter().filter(|notice| notice.text.ends_with(Notice::UNKNOWN) && !notice.is_warning);
+        let unknown = notices.iter().filter(|notice| notice.text.ends_with(KEY_UNKNOWN) && !notice.is_warning);
         unknown.map(|notice| notice.key.clone()).collect()
     }
 

@@ -1,5 +1,6 @@
 //! Mistakes that prevent the start, and notices about settings that have no effect or another one than written.
 
+use crate::frozen_text::internal::{KEY_MISSPELT, KEY_REPEATED, KEY_UNKNOWN};
 use serde_json::Value;
 use std::fmt;
 
@@ -55,11 +56,6 @@ pub struct Notice {
 }
 
 impl Notice {
-    pub(super) const UNKNOWN: &str = "unknown setting";
-    /// End of the warning about a key that resembles a section.
-    pub(super) const MISSPELT: &str = "correct its spelling or indentation";
-    const REPEATED: &str = "is there more than once: the last value counts";
-
     /// A notice that is no warning.
     pub(super) fn new(key: impl Into<String>, text: impl Into<String>) -> Self {
         Self { key: key.into(), text: text.into(), is_warning: false }
@@ -77,17 +73,17 @@ impl Notice {
 
     /// A key that is there more than once.
     pub(super) fn repeated(key: impl Into<String>) -> Self {
-        Self::new(key, Self::REPEATED)
+        Self::new(key, KEY_REPEATED)
     }
 
     /// True for a key that is unknown or repeated.
     pub(super) fn is_slip(&self) -> bool {
-        self.text.contains(Self::UNKNOWN) || self.text == Self::REPEATED || self.is_misspelt()
+        self.text.contains(KEY_UNKNOWN) || self.text == KEY_REPEATED || self.is_misspelt()
     }
 
     /// True for a key that is ignored, but resembles a section.
     pub(super) fn is_misspelt(&self) -> bool {
-        self.text.ends_with(Self::MISSPELT)
+        self.text.ends_with(KEY_MISSPELT)
     }
 }
 

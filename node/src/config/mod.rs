@@ -26,11 +26,12 @@ mod suites;
 #[cfg(test)]
 mod tests;
 mod value;
+mod yaml;
 
 pub use docs::manual;
 pub use inspect::{Inspected, Setting, Source};
 pub use kind::size;
-pub use load::{DEFAULT_FILES, Loaded, from_yaml, inspect, inspect_yaml, load, whole_yaml};
+pub use load::{DEFAULT_FILES, Loaded, from_yaml, inspect, inspect_yaml, load};
 pub use mistake::{Mistake, Mistakes, Notice};
 pub use network::Network;
 pub use reload::{Reloadable, Reloaded};
@@ -63,6 +64,8 @@ pub use sections::{
 };
 pub use shared::Fingerprints;
 pub use signing::SigningAlgorithm;
+pub use yaml::whole_yaml;
+pub(crate) use yaml::{YamlFix, read_yaml};
 
 use std::path::PathBuf;
 

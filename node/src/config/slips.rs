@@ -2,10 +2,11 @@
 //! leave the registry open, or turn off a feature like the second store.
 
 use super::{
-    Config, Notice,
+    Config,
     key::{self, Rule, is_below, join},
     load::Loader,
 };
+use crate::frozen_text::internal::KEY_MISSPELT;
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 
@@ -90,7 +91,7 @@ impl Loader {
     }
 
     fn warn_of_slip(&self, path: &str, section: &str, effect: &str) {
-        self.warn(path, format!("is ignored, {effect}: if it means `{section}`, {}", Notice::MISSPELT));
+        self.warn(path, format!("is ignored, {effect}: if it means `{section}`, {KEY_MISSPELT}"));
     }
 
     /// True if `value` is the section `access` or its rules.

@@ -11,6 +11,7 @@ use crate::metadata::{
     query::{Order, Repository, RepositoryId},
     state::holds::Hold,
 };
+use crate::warning::Warning;
 use flotilla_client::words::{count, size};
 use flotilla_proto::{
     admin::{
@@ -31,27 +32,24 @@ const LISTED_MAX: usize = 20_000;
 const OTHERS_MAX: usize = 1_000;
 /// A tag with a recorded pull within this time is probably in use. The record may be a day older than the last pull.
 const RECENT_MS: u64 = 48 * HOUR_MS;
-/// A warning about all rules together, which no single change causes.
-pub(crate) const UNTAGGED_STAY: &str =
-    "no rule has `untagged`: the images that moved tags leave will count for the quotas after `undo`";
 
 impl Rules {
     /// The tags that retention removes if it runs now, and warnings. Reads all tags of the repositories that its rules name.
     /// The rules of a namespace give the result for that namespace, and those of a policy for all, with their documents.
-    pub fn forecast(&self, view: &View) -> Result<(Option<Removals>, Vec<String>), Error> {
-        let (cluster, mut warnings) = (view.cluster()?, Vec::new());
+    pub(crate) fn plan(&self, view: &View) -> Result<(Option<Removals>, Vec<Warning>), Error> {
+        let (cluster, mut warnings) = (view.cluster()?, Vec::<Warning>::new());
         let own = self.document.as_ref().map(|document| document.namespace.as_str());
         let folder = own.map(|name| format!("{name}/")).unwrap_or_default();
         for (namespace, limit) in self.quotas.iter().filter(|(path, _)| format!("{path}/").starts_with(&folder)) {
             let used = view.usage(namespace)?.bytes;
             if used >= *limit {
-                warnings.push(full_at_once(namespace, used));
+                warnings.push(full_at_once(namespace, used).into());
             } else if used == 0 {
-                warnings.push(format!("the namespace {namespace} has no images yet"));
+                warnings.push(format!("the namespace {namespace} has no images yet").into());
             }
         }
         if own.is_none() {
-            warnings.extend(self.above_default_quota(view)?);
+            warnings.extend(self.above_default_quota(view)?.into_iter().map(Warning::Other));
         }
         for (number, set) in (1..).zip(&self.immutable) {
             let rule = self.immutable_origin(number);
@@ -60,14 +58,14 @@ impl Rules {
                     .list_repositories(Order::Name, &folder, &[], 1, &|name| matches_any(&set.repositories, name))?
                     .is_empty()
             {
-                warnings.push(format!("immutable {rule} matches no existing repository"));
+                warnings.push(format!("immutable {rule} matches no existing repository").into());
             }
         }
         if self.retention.is_empty() && (own.is_some() || !self.has_any_retention(&cluster)) {
             return Ok((None, warnings));
         }
-        warnings.extend(self.obstacle(&cluster).map(str::to_owned));
-        warnings.extend(self.untagged_risk(cluster.feature_level, view.gc()?.0.untagged_ms > 0).map(str::to_owned));
+        warnings.extend(self.obstacle(&cluster).map(Warning::from));
+        warnings.extend(self.untagged_risk(cluster.feature_level, view.gc()?.0.untagged_ms > 0));
         let mut removals = Removals::default();
         let mut after_takeover = TakeoverPlan::default();
         let mut idle: BTreeSet<usize> =
@@ -93,7 +91,8 @@ impl Rules {
                 let merged = if own.is_none() { documents.get(view, &cluster, name.as_str(), merge)? } else { None };
                 let rules = merged.as_deref().unwrap_or(self);
                 let fates = rules.all_fates(view, (name.as_str(), &repository))?;
-                warnings.extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX));
+                warnings
+                    .extend(doubt(name.as_str(), &fates).filter(|_| warnings.len() < OTHERS_MAX).map(Warning::Other));
                 if let Some(overridden) = &mut overridden {
                     overridden.add(view, (name.as_str(), &repository), &fates)?;
                 }
@@ -101,14 +100,15 @@ impl Rules {
                 add(&mut removals, rules, view, (name.as_str(), &repository), fates)?;
             }
         }
-        warnings.extend(overridden.iter().flat_map(Overridden::warnings));
+        warnings.extend(overridden.iter().flat_map(Overridden::warnings).map(Warning::Other));
         removals.needs_number = removals.now() * 10 > removals.all_tags;
         // It goes first, because a plan shows only its first warnings.
         if let Some(text) = after_takeover.removals() {
-            warnings.insert(0, format!("this site is a replica; after a takeover, {text}"));
+            warnings.insert(0, format!("this site is a replica; after a takeover, {text}").into());
         }
         warnings.extend(
-            idle.iter().map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number))),
+            idle.iter()
+                .map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number)).into()),
         );
         Ok((Some(removals), warnings))
     }
@@ -135,13 +135,14 @@ impl Rules {
         Ok(warnings)
     }
 
-    fn untagged_risk(&self, level: u32, has_delete_untagged: bool) -> Option<&'static str> {
+    fn untagged_risk(&self, level: u32, has_delete_untagged: bool) -> Option<Warning> {
         if level < REMOVAL_LEVEL {
-            return has_delete_untagged
-                .then_some("gc.deleteuntagged ignores `pulled` and has no trash until flotillactl cluster upgrade");
+            return has_delete_untagged.then(|| {
+                "gc.deleteuntagged ignores `pulled` and has no trash until flotillactl cluster upgrade".into()
+            });
         }
         let are_removed = has_delete_untagged || self.retention.iter().any(|rule| rule.untagged_ms > 0);
-        (!are_removed && !self.quotas.is_empty()).then_some(UNTAGGED_STAY)
+        (!are_removed && !self.quotas.is_empty()).then_some(Warning::UntaggedImagesStay)
     }
 }
 

@@ -85,10 +85,10 @@ pub(crate) async fn bind(address: &str) -> anyhow::Result<TcpSocket> {
             Err(error) if ![io::ErrorKind::AddrInUse, io::ErrorKind::PermissionDenied].contains(&error.kind()) => {
                 failure = error; // IPv6 may be missing
             }
-            taken => return taken.with_context(|| format!("cannot listen on {address}")),
+            taken => return taken.with_context(|| CannotListen(address.to_owned())),
         }
     }
-    Err(failure).with_context(|| format!("cannot listen on {address}"))
+    Err(failure).with_context(|| CannotListen(address.to_owned()))
 }
 
 fn take(address: SocketAddr) -> io::Result<TcpSocket> {
@@ -135,6 +135,11 @@ fn connections(wanted: usize) -> usize {
     }
     most.min(wanted)
 }
+
+/// The context of an error of [`bind`].
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {0}")]
+pub(crate) struct CannotListen(pub(crate) String);
 
 #[cfg(test)]
 mod tests {

@@ -25,6 +25,7 @@ mod policy;
 mod quotas;
 mod rehearsal;
 mod replication;
+mod reply;
 mod repositories;
 mod robots;
 mod running;
@@ -42,10 +43,11 @@ pub use desk::Desk;
 pub(crate) use desk::IfPresent;
 pub use metrics::StateMetrics;
 pub use rehearsal::Rehearsal;
+pub(crate) use reply::Reply;
 pub(crate) use robots::{ChangedRobot, RobotAuthority};
 pub use status::Reporter;
 pub use trust::ScannerMetrics;
-pub(crate) use users::User;
+pub(crate) use users::{ExplainObstacle, User};
 
 #[doc(hidden)]
 pub use crate::released::operator::*;
@@ -81,8 +83,8 @@ use flotilla_proto::{
         ask::{
             AcceptTag, Ask, DeleteImage, DeleteRepository, Explain, FindAffected, GetAuditMarks, GetBackup,
             GetCollection, GetEvents, GetProxy, GetStatus, GetTrash, GetVerification, GetWorkers, Inspect, ListImages,
-            ListRepositories, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, Request, SetCollection, SetVoters,
-            TakeStore, TransferLeader, Undelete, UpgradeCluster, YieldStore,
+            ListRepositories, PromoteNode, PurgeProxy, RemoveNode, ReplaceNode, SetCollection, SetVoters, TakeStore,
+            TransferLeader, Undelete, UpgradeCluster, YieldStore,
         },
         certificate::RetryCertificate,
         findings::SearchFindings,
@@ -92,11 +94,10 @@ use flotilla_proto::{
         load::GetLoad,
         namespaces::{
             AddWebhook, ApplyNamespace, DeleteWebhook, GetActivity, GetNamespace, ListNamespaces, ListWebhooks,
-            PlanNamespace, TestWebhook,
+            TestWebhook,
         },
         overview::{DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity},
         own_access::GetOwnAccess,
-        ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
@@ -106,6 +107,7 @@ use flotilla_proto::{
 };
 use http::StatusCode;
 use parking_lot::RwLock;
+use reply::{is_refusal, reply};
 use std::{
     net::IpAddr,
     sync::{Arc, OnceLock},
@@ -237,13 +239,14 @@ impl Operators {
         let Ok(place) = self.places.clone().try_acquire_owned() else {
             return refusal(StatusCode::SERVICE_UNAVAILABLE, "too many concurrent operator requests; try again later");
         };
-        match self.execute(Sender::Operator(from), ask, Box::new(place)).await {
+        let reply = self.execute(Sender::Operator(from), ask, Box::new(place)).await;
+        match reply.and_then(|reply| Ok(reply.into_json()?)) {
             Ok(json) => (StatusCode::OK.as_u16(), json),
             Err(error) => refusal(status_of(&error), &format!("{error:#}")),
         }
     }
 
-    async fn execute(self: Arc<Self>, from: Sender, ask: Ask, place: Place) -> anyhow::Result<Bytes> {
+    async fn execute(self: Arc<Self>, from: Sender, ask: Ask, place: Place) -> anyhow::Result<Reply> {
         let is_from_user = matches!(from, Sender::User(_));
         let this = self.clone();
         let work = Box::pin(async move {
@@ -273,7 +276,7 @@ impl Operators {
         answer.await.and_then(|finished| finished).context("the request failed; see the node's log")?
     }
 
-    async fn run(&self, from: &Sender, ask: Ask) -> anyhow::Result<Bytes> {
+    async fn run(&self, from: &Sender, ask: Ask) -> anyhow::Result<Reply> {
         let desk = match from {
             Sender::Operator(asker) => self.desk.clone().for_request(asker.request()),
             Sender::User(user) if user.has_role_for(ask.operation()) => {
@@ -297,12 +300,12 @@ impl Operators {
             Ask::GetNamespace(GetNamespace { namespace }) => reply::<GetNamespace>(
                 self.steward()?.namespace(namespaces::checked(&namespace)?).await.map_err(refused)?,
             ),
-            Ask::PlanNamespace(asked) => reply::<PlanNamespace>(self.plan_namespace(&desk, asked).await?),
+            Ask::PlanNamespace(asked) => Ok(Reply::Plan(Box::new(self.plan_namespace(&desk, asked).await?))),
             Ask::ApplyNamespace(asked) => reply::<ApplyNamespace>(self.apply_namespace(&desk, asked).await?),
-            Ask::CreateNamespace(asked) => reply::<CreateNamespace>(self.create_namespace(&desk, asked).await?),
-            Ask::TransferNamespace(asked) => reply::<TransferNamespace>(self.transfer_namespace(&desk, asked).await?),
-            Ask::DeleteNamespace(asked) => reply::<DeleteNamespace>(self.delete_namespace(&desk, asked).await?),
-            Ask::SetNamespaceQuota(asked) => reply::<SetNamespaceQuota>(self.set_namespace_quota(&desk, asked).await?),
+            Ask::CreateNamespace(asked) => Ok(Reply::Ownership(self.create_namespace(&desk, asked).await?)),
+            Ask::TransferNamespace(asked) => Ok(Reply::Ownership(self.transfer_namespace(&desk, asked).await?)),
+            Ask::DeleteNamespace(asked) => Ok(Reply::Ownership(self.delete_namespace(&desk, asked).await?)),
+            Ask::SetNamespaceQuota(asked) => Ok(Reply::Ownership(self.set_namespace_quota(&desk, asked).await?)),
             Ask::GetActivity(GetActivity { namespace, cursor }) => {
                 reply::<GetActivity>(desk.activity(SearchActivity { namespace, cursor, ..Default::default() }).await?)
             }
@@ -397,7 +400,9 @@ impl Operators {
             }
             Ask::GetEvents(asked) => reply::<GetEvents>(events::events(&*self.raft, asked).await?),
             Ask::GetPolicy(_) => reply::<GetPolicy>(self.steward()?.policy().await.map_err(refused)?),
-            Ask::PlanPolicy(PlanPolicy { text }) => reply::<PlanPolicy>(self.plan_policy(from, &desk, &text).await?),
+            Ask::PlanPolicy(PlanPolicy { text }) => {
+                Ok(Reply::Plan(Box::new(self.plan_policy(from, &desk, &text).await?)))
+            }
             Ask::ApplyPolicy(ApplyPolicy { text, replaces, removes }) => reply::<ApplyPolicy>(
                 self.steward()?.apply_as(desk.actor(), &text, replaces, removes).await.map_err(refused)?,
             ),
@@ -470,18 +475,13 @@ impl Operators {
 }
 
 fn status_of(error: &anyhow::Error) -> StatusCode {
-    if error.is::<Refused>() {
+    if is_refusal(error) {
         StatusCode::CONFLICT
     } else if error.is::<tokio::task::JoinError>() {
         StatusCode::INTERNAL_SERVER_ERROR
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     }
-}
-
-/// Encodes the answer to a request, which must have the type that clients expect.
-fn reply<R: Request>(answer: R::Answer) -> anyhow::Result<Bytes> {
-    Ok(serde_json::to_vec(&answer)?.into())
 }
 
 /// Answer to a request that is invalid, or that this version does not know.

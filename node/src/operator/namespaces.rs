@@ -2,7 +2,7 @@
 
 use super::{Desk, Operators, access::refused, names::repository_name};
 use crate::{
-    auth::{Author, Right, Scope, suspension},
+    auth::{Author, Right, Scope, plan::DocumentPlan, suspension},
     events::namespace as webhooks,
     metadata::{View, query::Order},
 };
@@ -40,7 +40,7 @@ pub(super) fn checked(namespace: &str) -> Result<&str> {
 }
 
 impl Operators {
-    pub(super) async fn plan_namespace(&self, desk: &Desk, asked: PlanNamespace) -> Result<Plan> {
+    pub(super) async fn plan_namespace(&self, desk: &Desk, asked: PlanNamespace) -> Result<DocumentPlan> {
         let name = checked(&asked.namespace)?;
         let planned = self.steward()?.plan_namespace(name, &asked.text, desk.author()).await.map_err(refused)?;
         desk.with_trust(planned.plan, Some(name), planned.record).await

@@ -6,17 +6,21 @@ use super::{
     repositories::REPORTED_MAX,
 };
 use crate::{
-    auth::OwnershipChange,
+    auth::{
+        Obstacle, OwnershipChange,
+        plan::{Change, OwnershipEffects},
+    },
     config,
     metadata::{View, query::Order},
     registry::{self, Registry},
+    warning::Warning,
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use flotilla_client::words::{count, size};
 use flotilla_proto::{
     admin::{
         Refused,
-        ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
+        ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
     },
     wire::metadata as wire,
 };
@@ -29,18 +33,18 @@ const PAGE: usize = 32;
 const LISTED_MAX: usize = 1_000;
 
 impl Operators {
-    pub(super) async fn create_namespace(&self, desk: &Desk, asked: CreateNamespace) -> Result<NamespaceChange> {
+    pub(super) async fn create_namespace(&self, desk: &Desk, asked: CreateNamespace) -> Result<OwnershipEffects> {
         let quota_bytes = asked.quota.as_deref().map_or(Ok(0), parse_quota)?;
         self.change_ownership(desk, &asked.namespace, OwnershipChange::Create { owners: asked.owners, quota_bytes })
             .await
     }
 
-    pub(super) async fn set_namespace_quota(&self, desk: &Desk, asked: SetNamespaceQuota) -> Result<NamespaceChange> {
+    pub(super) async fn set_namespace_quota(&self, desk: &Desk, asked: SetNamespaceQuota) -> Result<OwnershipEffects> {
         let quota_bytes = parse_quota(&asked.quota)?;
         self.change_ownership(desk, &asked.namespace, OwnershipChange::SetQuota { quota_bytes }).await
     }
 
-    pub(super) async fn transfer_namespace(&self, desk: &Desk, asked: TransferNamespace) -> Result<NamespaceChange> {
+    pub(super) async fn transfer_namespace(&self, desk: &Desk, asked: TransferNamespace) -> Result<OwnershipEffects> {
         let change = OwnershipChange::Transfer { owners: asked.owners, keep_team: asked.keep_team };
         if asked.dry_run {
             return self.preview_ownership(&asked.namespace, change).await;
@@ -49,7 +53,7 @@ impl Operators {
     }
 
     /// This takes many entries of the log. The name stays in use until the last one, and a repeated request does the rest.
-    pub(super) async fn delete_namespace(&self, desk: &Desk, asked: DeleteNamespace) -> Result<NamespaceChange> {
+    pub(super) async fn delete_namespace(&self, desk: &Desk, asked: DeleteNamespace) -> Result<OwnershipEffects> {
         let namespace = &asked.namespace;
         let mut report = self.preview_ownership(namespace, OwnershipChange::Delete).await?;
 
@@ -59,10 +63,10 @@ impl Operators {
             tokio::task::spawn_blocking(move || survey(&registry, &folder)).await.context("the query failed")??;
         let only_warns = asked.force || asked.dry_run;
         if !only_warns && let Some(running) = content.running.first() {
-            bail!(Refused(format!("{running}: stop them first, or add --force")));
+            bail!(Obstacle::ImagesRun { running: running.clone() });
         }
         report.changes.extend(content.changes);
-        report.warnings.extend(content.running);
+        report.warnings.extend(content.running.into_iter().map(Warning::Other));
         if asked.dry_run {
             return Ok(report);
         }
@@ -75,11 +79,16 @@ impl Operators {
         Ok(report)
     }
 
-    async fn preview_ownership(&self, namespace: &str, change: OwnershipChange) -> Result<NamespaceChange> {
+    async fn preview_ownership(&self, namespace: &str, change: OwnershipChange) -> Result<OwnershipEffects> {
         Ok(self.steward()?.plan_ownership(checked(namespace)?, change).await.map_err(refused)?.report)
     }
 
-    async fn change_ownership(&self, desk: &Desk, namespace: &str, change: OwnershipChange) -> Result<NamespaceChange> {
+    async fn change_ownership(
+        &self,
+        desk: &Desk,
+        namespace: &str,
+        change: OwnershipChange,
+    ) -> Result<OwnershipEffects> {
         let steward = self.steward()?;
         let plan = steward.plan_ownership(checked(namespace)?, change).await.map_err(refused)?;
         steward.apply_ownership(plan, desk.actor()).await.map_err(refused)
@@ -99,7 +108,7 @@ fn parse_quota(text: &str) -> Result<u64, Refused> {
 #[derive(Default)]
 struct Content {
     /// One line for each repository.
-    changes: Vec<String>,
+    changes: Vec<Change>,
     /// The repositories whose images are reported to run.
     running: Vec<String>,
 }
@@ -123,18 +132,18 @@ fn survey(registry: &Registry, folder: &str) -> Result<Content> {
                 content.running.push(format!("images of {name} run in {}", sources.join(", ")));
             }
             if content.changes.len() < LISTED_MAX {
-                content.changes.push(format!(
-                    "- repository {name} ({}, {})",
+                content.changes.push(Change::removes(format!(
+                    "repository {name} ({}, {})",
                     count(repository.tags, "tag"),
                     size(repository.bytes)
-                ));
+                )));
             } else {
                 unlisted += 1;
             }
         }
     }
 
-    content.changes.extend((unlisted > 0).then(|| format!("- and {unlisted} more repositories")));
+    content.changes.extend((unlisted > 0).then(|| Change::removes(format!("and {unlisted} more repositories"))));
     Ok(content)
 }
 

@@ -1,21 +1,18 @@
 //! The plan of a policy, and its earlier versions.
 
 use super::{Desk, Operators, Sender, access::refused};
-use crate::auth::{Policy, Role};
+use crate::auth::{Policy, Role, plan::DocumentPlan};
 use anyhow::Result;
-use flotilla_proto::{
-    admin::{access::Plan, overview::PolicyVersion},
-    metadata::POLICY_VERSIONS,
-};
+use flotilla_proto::{admin::overview::PolicyVersion, metadata::POLICY_VERSIONS};
 
 impl Operators {
-    pub(super) async fn plan_policy(&self, from: &Sender, desk: &Desk, text: &str) -> Result<Plan> {
+    pub(super) async fn plan_policy(&self, from: &Sender, desk: &Desk, text: &str) -> Result<DocumentPlan> {
         let (mut plan, record) = self.steward()?.plan_with_record(text).await.map_err(refused)?;
         if let (Sender::User(user), Some(next)) = (from, &record)
             && user.policy.role(&user.caller) == Role::Admin
             && Policy::role_under(next.clone(), &user.caller) != Role::Admin
         {
-            plan.warnings.insert(0, "you will no longer be an admin, so you cannot take this change back".to_owned());
+            plan.warnings.insert(0, "you will no longer be an admin, so you cannot take this change back".into());
         }
         desk.with_trust(plan, None, record).await
     }

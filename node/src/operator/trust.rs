@@ -2,11 +2,13 @@
 
 use super::Desk;
 use crate::{
+    auth::plan::DocumentPlan,
     metadata::{View, query::Order},
     registry::Registry,
     trust::{self, InForce},
+    warning::Warning,
 };
-use flotilla_proto::{admin::access::Plan, metadata::HOUR_MS, oci::Digest, wire::metadata as wire};
+use flotilla_proto::{metadata::HOUR_MS, oci::Digest, wire::metadata as wire};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric as _},
@@ -28,10 +30,10 @@ impl Desk {
     /// Adds what the trust rules in a document do to the present images. Without a namespace, it is the policy.
     pub(crate) async fn with_trust(
         &self,
-        mut plan: Plan,
+        mut plan: DocumentPlan,
         namespace: Option<&str>,
         document: Option<wire::Policy>,
-    ) -> anyhow::Result<Plan> {
+    ) -> anyhow::Result<DocumentPlan> {
         let Some(document) = document else { return Ok(plan) };
         let next = document.trust.clone().unwrap_or_default();
         let folder = namespace.map(|name| format!("{name}/")).unwrap_or_default();
@@ -43,6 +45,7 @@ impl Desk {
         plan.blocks = self.registry().trust().forecast_blocks(&folder, &in_force).await?;
         let view = self.registry().metadata().view()?;
         let now = view.cluster()?;
+        let mut warnings: Vec<String> = Vec::new();
         for (number, rule) in (1..).zip(&next.rules) {
             let is_named = |name: &str| trust::names(&rule.repositories, name);
             let is_cached = |name: &str| {
@@ -53,7 +56,7 @@ impl Desk {
                 rule.repositories.iter().any(|pattern| is_cached(&pattern.replace("**", "a/a").replace('*', "a")))
                     || !view.list_repositories(Order::Name, &folder, &[], 1, &is_cached)?.is_empty();
             if names_cache && !rule.warns {
-                plan.warnings.push(format!("trust rule {number} names cached repositories, {FALLBACK}"));
+                warnings.push(format!("trust rule {number} names cached repositories, {FALLBACK}"));
             }
             let flaw = if view.list_repositories(Order::Name, &folder, &[], 1, &is_named)?.is_empty() {
                 "matches no existing repository"
@@ -64,24 +67,25 @@ impl Desk {
             } else {
                 continue;
             };
-            plan.warnings.push(format!("trust rule {number} {flaw}"));
+            warnings.push(format!("trust rule {number} {flaw}"));
         }
         let has_upstreams = self.registry().settings().upstreams.as_ref().is_some_and(|names| !names.is_empty());
         if namespace.is_none() && !next.blocked.is_empty() && has_upstreams {
-            plan.warnings.push(format!("`blocked` also applies to cached repositories, {FALLBACK}"));
+            warnings.push(format!("`blocked` also applies to cached repositories, {FALLBACK}"));
         }
         let present = self.registry().trust().rules(&view, &folder)?;
         let added = next.blocked.iter().filter(|blocked| !present.sets().any(|(_, set)| set.blocked.contains(blocked)));
         for digest in added.filter_map(|blocked| Digest::from_bytes(&blocked.digest)).take(DIGESTS_MAX) {
-            plan.warnings.extend(block_warning(&view, &folder, &next, digest)?);
+            warnings.extend(block_warning(&view, &folder, &next, digest)?);
         }
         for (number, exception) in (1..).zip(&next.exceptions) {
             match exception.until_wall.saturating_sub(now.wall) {
-                0 => plan.warnings.push(format!("exception {number} has ended")),
-                LONG_MS.. => plan.warnings.push(format!("exception {number} lasts for more than a year")),
+                0 => warnings.push(format!("exception {number} has ended")),
+                LONG_MS.. => warnings.push(format!("exception {number} lasts for more than a year")),
                 _ => {}
             }
         }
+        plan.warnings.extend(warnings.into_iter().map(Warning::Other));
         Ok(plan)
     }
 }

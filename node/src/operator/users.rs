@@ -1,17 +1,15 @@
 //! Requests that arrive at the public port. `User::authorize` checks the row of each in the table of requests. After that, a
 //! caller without a role acts with the permissions that the policy gives it, as in `/v2/`.
 
-use super::{Operators, Place, RobotAuthority, Sender};
+use super::{Operators, Place, Reply, RobotAuthority, Sender, is_refusal};
 use crate::{
     admission::Class,
-    auth::{Caller, Delete, Policy, Pull, Push, Role},
+    auth::{Caller, Delete, Obstacle, Policy, Pull, Push, Role},
     metadata::{self, MetadataStore as _, RequestInfo},
     registry::Error,
 };
-use bytes::Bytes;
 use flotilla_proto::{
     admin::{
-        Refused,
         ask::Ask,
         namespaces::namespace_of,
         operations::{Need, Operation},
@@ -28,6 +26,9 @@ pub(crate) struct User {
     /// For the audit log.
     pub(crate) auth: &'static str,
 }
+
+/// Puts an obstacle into words, with the next step for the CLI or for a form.
+pub(crate) type ExplainObstacle = fn(&Obstacle) -> String;
 
 /// The repositories that a text can mean, as a repository and as an image.
 fn repositories(subject: &str) -> Vec<RepositoryName> {
@@ -76,7 +77,7 @@ impl User {
                 Need::Own => on_all(&|name| namespace_of(name.as_str()).is_some_and(|namespace| self.owns(namespace)))?,
                 Need::OwnNamespace => self.owns(&subject),
                 Need::OwnRun => {
-                    operators.raft.catch_up().await.map_err(typed)?;
+                    operators.raft.catch_up().await.map_err(|error| typed(error, Obstacle::to_string))?;
                     let view = operators.raft.view()?;
                     let number = subject.parse().unwrap_or(0);
                     let namespace = view.run(number)?.unwrap_or_default().namespace;
@@ -94,8 +95,13 @@ impl User {
 }
 
 impl Operators {
-    /// Answers a request at the public port with JSON. [`Error::Forbidden`] means that the caller lacks a right.
-    pub(crate) async fn answer_user(self: &Arc<Self>, user: User, ask: Ask) -> Result<Bytes, Error> {
+    /// Answers a request at the public port. [`Error::Forbidden`] means that the caller lacks a right.
+    pub(crate) async fn answer_user(
+        self: &Arc<Self>,
+        user: User,
+        ask: Ask,
+        explain: ExplainObstacle,
+    ) -> Result<Reply, Error> {
         let has_role = user.has_role_for(ask.operation());
         if !has_role {
             user.authorize(self, &ask).await?;
@@ -110,7 +116,8 @@ impl Operators {
         let must_exist = subject
             .filter(|_| !matches!(ask, Ask::UndeleteRepository(_)))
             .and_then(|(_, text)| repositories(&text).pop());
-        match (self.clone().execute(Sender::User(Arc::new(user)), ask, place).await.map_err(typed), must_exist) {
+        let reply = self.clone().execute(Sender::User(Arc::new(user)), ask, place).await;
+        match (reply.map_err(|error| typed(error, explain)), must_exist) {
             // The advice for operators names other repositories.
             (Err(Error::Conflict(_)), Some(name)) if !has_role && self.raft.view()?.repository(&name)?.is_none() => {
                 Err(Error::NameUnknown(name))
@@ -120,9 +127,11 @@ impl Operators {
     }
 }
 
-fn typed(error: anyhow::Error) -> Error {
-    if error.is::<Refused>() {
-        return Error::Conflict(format!("{error:#}"));
+fn typed(error: anyhow::Error, explain: ExplainObstacle) -> Error {
+    // As released, operations answer every refusal with 409.
+    if is_refusal(&error) {
+        let causes = error.chain().map(|cause| cause.downcast_ref().map_or_else(|| cause.to_string(), explain));
+        return Error::Conflict(causes.collect::<Vec<String>>().join(": "));
     }
     let known = error.downcast::<Error>().or_else(|error| error.downcast::<metadata::Error>().map(Error::from));
     known.unwrap_or_else(|error| Error::Internal(format!("{error:#}")))

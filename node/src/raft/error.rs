@@ -1,6 +1,6 @@
 //! Errors of the Raft part of a node.
 
-use crate::metadata;
+use crate::{frozen_text::released::node_removed, metadata};
 use std::{io, path::PathBuf, sync::Arc};
 
 /// Error that prevents the Raft part of a node from starting or running.
@@ -117,15 +117,10 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
     error.raw_os_error().is_none() && !excuses.contains(&error.kind()) && !is_newer(error)
 }
 
-/// Answer to a node that was removed.
-pub fn removed(node: u64) -> String {
-    format!("node {node} was removed from the cluster")
-}
-
 /// Failure with which a node stops when it learns that it was removed.
 pub fn removal(node: u64) -> Failure {
     let reason =
-        format!("{}: to let it join as a new node, empty its data directory, or delete its volume", removed(node));
+        format!("{}: to let it join as a new node, empty its data directory, or delete its volume", node_removed(node));
     Failure { reason, lasts: true }
 }
 

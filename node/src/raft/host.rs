@@ -25,6 +25,7 @@ use crate::{
     admission::Admission,
     clock::millis,
     config,
+    frozen_text::released::node_removed,
     problems::{Finding, Problems, kinds},
 };
 use flotilla_proto::{
@@ -319,7 +320,7 @@ impl Host {
         let rejoins = self.cluster.as_ref().is_some_and(|cluster| cluster.forget_after.is_some());
         let Failure { reason, lasts } = match rejoins.then(|| Aside::Removed.request(&self.dir)) {
             Some(Ok(_)) => Failure {
-                reason: format!("{}: its next start joins as a new node", error::removed(node_id)),
+                reason: format!("{}: its next start joins as a new node", node_removed(node_id)),
                 lasts: false,
             },
             Some(Err(_)) | None => error::removal(node_id),

@@ -4,6 +4,7 @@
 use super::{Error, Inner, Registry};
 use crate::{
     auth::{Grant, Pull},
+    frozen_text::internal::DEGRADED_MISS,
     metadata::{self, View},
 };
 use flotilla_proto::wire::metadata as wire;
@@ -12,8 +13,6 @@ use tokio::time::{Instant, sleep};
 
 /// Time between two looks of a waiting read at the node's decision to serve without a leader.
 const POLL: Duration = Duration::from_millis(100);
-/// Reason of the error for content that a state without a leader lacks.
-const MISS: &str = "the last known state lacks the content";
 
 /// A value that was read, and how old it may be.
 #[derive(Clone, Debug)]
@@ -75,7 +74,7 @@ impl Registry {
         // Boxed, so that the futures of all other requests stay small.
         match Box::pin(self.await_state(read, began + settings.patience)).await? {
             None => look(None),
-            degraded => look(degraded)?.map(Some).ok_or_else(|| no_leader(MISS)),
+            degraded => look(degraded)?.map(Some).ok_or_else(|| no_leader(DEGRADED_MISS)),
         }
     }
 
@@ -118,7 +117,7 @@ impl Registry {
 impl Error {
     /// True if a pull has failed only because the state without a leader lacks the content.
     pub(crate) fn is_degraded_miss(&self) -> bool {
-        matches!(self, Self::Metadata(metadata::Error::NoQuorum(reason)) if reason == MISS)
+        matches!(self, Self::Metadata(metadata::Error::NoQuorum(reason)) if reason == DEGRADED_MISS)
     }
 }
 

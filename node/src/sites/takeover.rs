@@ -3,6 +3,7 @@
 
 use super::Sites;
 use crate::{
+    frozen_text::released::LOST_HOME,
     metadata::{
         View,
         state::sites::{applies_to, has_ended, is_home, is_own},
@@ -21,13 +22,10 @@ const LOG_TARGET: &str = "flotilla_node::registry::sites::takeover";
 
 /// Longest reason for a pause, in bytes. The state takes 1,024.
 const REASON_BYTES_MAX: usize = 1_000;
-/// Part of the reason of each such pause. The state has no other record of its cause, so this text must not change.
-const NEXT_STEP: &str =
-    "see with `flotillactl policy plan` what goes without the home, then run `flotillactl gc resume`";
 
 /// True if collection is paused because a home has stopped to protect this site's images.
 pub(crate) fn is_paused_for_lost_home(gc: &wire::Gc) -> bool {
-    gc.mode() != GcMode::On && gc.reason.contains(NEXT_STEP)
+    gc.mode() != GcMode::On && gc.reason.contains(LOST_HOME)
 }
 
 /// True if the other site decides what the repositories of this pairing keep.
@@ -99,7 +97,7 @@ impl Sites {
         };
         let Some(removals) = self.plan_without_home(loses_protection).await?.removals() else { return Ok(()) };
 
-        let mut reason = format!("{cause}: {NEXT_STEP}; {removals}");
+        let mut reason = format!("{cause}: {LOST_HOME}; {removals}");
         // One `gc resume` ends both pauses, so the operator must see both reasons.
         let gc = self.registry.view().await?.cluster()?.gc.unwrap_or_default();
         if gc.mode() != GcMode::On && !gc.reason.is_empty() {

@@ -205,7 +205,7 @@ pub(super) fn tab(text: impl Render, path: &str, is_current: bool) -> Markup {
 
 /// The reason why a form had no effect.
 pub(super) fn alert(failure: Option<&str>) -> Markup {
-    html! { @if let Some(failure) = failure { p.note.bad role="alert" { "That did not work: " (super::sentences::refusal(failure)) "." } } }
+    html! { @if let Some(failure) = failure { p.note.bad role="alert" { "That did not work: " (super::sentences::message(failure)) "." } } }
 }
 
 /// The warning about a quota that is nearly used up.

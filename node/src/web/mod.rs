@@ -22,7 +22,7 @@ mod plan;
 pub(crate) mod ranking;
 pub(crate) mod repository;
 pub mod robots;
-mod sentences;
+pub(crate) mod sentences;
 mod slots;
 pub mod trust;
 mod words;

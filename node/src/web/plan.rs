@@ -4,17 +4,18 @@ use super::{
     sentences,
     words::{ago, count, short, size, until},
 };
-use flotilla_proto::admin::{
-    access::Plan,
-    keeping::{Removal, Removals},
+use crate::{
+    auth::plan::{Change, DocumentPlan},
+    warning::Warning,
 };
+use flotilla_proto::admin::keeping::{Removal, Removals};
 use maud::{Markup, html};
 
 /// Number of items in each list.
 const SHOWN_MAX: usize = 200;
 
 /// It belongs into the form that applies the plan, because it has the field that confirms the removals.
-pub(super) fn effects(plan: &Plan) -> Markup {
+pub(super) fn effects(plan: &DocumentPlan) -> Markup {
     html! {
         (changes(&plan.changes, &plan.warnings))
         @if let Some(removals) = &plan.removals { (removed(removals)) }
@@ -27,12 +28,12 @@ pub(super) fn effects(plan: &Plan) -> Markup {
     }
 }
 
-pub(super) fn changes(lines: &[String], warnings: &[String]) -> Markup {
+pub(super) fn changes(changes: &[Change], warnings: &[Warning]) -> Markup {
     html! {
-        @for warning in warnings { p.note.warn { (sentences::message(warning)) } }
+        @for warning in warnings { p.note.warn { (sentences::message(&warning.to_string())) } }
         section.card { h2 { "Changes" } ul.plain {
-            @for line in lines { li { span { (sentences::rule(line)) } } }
-            @if lines.is_empty() { li { "No setting changes." } }
+            @for change in changes { li { span { (sentences::change(change)) } } }
+            @if changes.is_empty() { li { "No setting changes." } }
         } }
     }
 }

@@ -1,127 +1,26 @@
-//! Rules in sentences. Plans, activities and lists of access name a rule by one line of YAML, like `+ retention {…}`.
+//! Rules, changes and obstacles in the words of the web UI.
 
-use crate::config::whole_yaml;
+use crate::{
+    auth::{
+        Obstacle,
+        document::{Item, bytes, span},
+        plan::Change,
+    },
+    keeping,
+};
 use flotilla_client::text::visible;
+use flotilla_proto::{oci::Digest, time::rfc3339, trust::Severity, wire::metadata as wire};
 use maud::{Markup, html};
-use serde_json::Value;
 
-/// For each kind of rule, its keys in the order of the sentence. `{}` stands for the value. A phrase without it is for a
-/// switch, which a line has only if it differs from the default.
-const PHRASES: [(&str, &[(&str, &str)]); 7] = [
-    (
-        "rule",
-        &[
-            ("users", "{}"),
-            ("rights", " may {}"),
-            ("repositories", " in {}"),
-            ("tags", ", but change only the tags {}"),
-            ("except", " except {}"),
-        ],
-    ),
-    (
-        "immutable",
-        &[("repositories", "In {}"), ("tags", ", nobody can move or delete the tags {}"), ("except", " except {}")],
-    ),
-    (
-        "retention",
-        &[
-            ("repositories", "In {}"),
-            ("tags", ", remove the tags {}"),
-            ("except", " except {}"),
-            ("last", "; keep the newest {}"),
-            ("lastimages", "; keep those of the newest {} images"),
-            ("lastpulled", "; keep those of the last {} pulled images"),
-            ("pushed", "; keep those pushed within {}"),
-            ("pulled", "; keep those pulled within {}"),
-            ("wholeimages", "; an image that stays keeps all its tags"),
-            ("untagged", "; remove untagged images after {}"),
-        ],
-    ),
-    ("quotas", &[("namespace", "{}"), ("bytes", " has a quota of {}")]),
-    (
-        "trust",
-        &[
-            ("repositories", "In {}, check each image"),
-            ("severity", "; it fails with a finding that is {} or worse"),
-            ("fixable", ", counting only those with a fix"),
-            ("newfindings", "; new findings count after {}"),
-            ("unscanned", "; images without a scan pass"),
-            ("uncovered", "; the scanner must cover the system"),
-            ("endoflife", "; the system must still get updates"),
-            ("signedby", "; it must be signed by one of: {}"),
-            ("exempt", "; exempt: {}"),
-            ("mode", "; a failure only warns"),
-        ],
-    ),
-    (
-        "exceptions",
-        &[
-            ("repositories", "In {}"),
-            ("finding", ", {} does not count"),
-            ("digest", ", the image {} passes"),
-            ("until", " until {}"),
-            ("reason", ": {}"),
-        ],
-    ),
-    ("blocked", &[("digest", "The image {} is blocked"), ("reason", ": {}")]),
-];
-
-/// Advice that operations give in the words of the command line, each with the words of the forms.
-const FORM_ADVICE: [(&str, &str); 7] = [
-    (": see flotillactl account list", ""),
-    (
-        "`flotillactl access test` shows the name of a user, and --force blocks a name that nobody has yet",
-        "to block it anyway, tick “Even if nobody has this name yet”",
-    ),
-    ("or add --force", "or tick “Even if some of its images run”"),
-    (", with --owner", ", in “Owners”"),
-    ("with `flotillactl namespace transfer`", "under “Manage”"),
-    (": see `flotillactl namespace list` and `namespace create`", ""),
-    (", or run `flotillactl namespace plan` and add its `--remove`", ""),
-];
-
-/// A user of a rule, with the two that stand for many in words.
-fn subject(name: &str) -> &str {
-    match name {
-        "$all" => "Everybody, even without a login,",
-        "$authenticated" => "Everybody who has logged in",
-        other => other,
+pub(super) fn change(change: &Change) -> Markup {
+    match change {
+        Change::Adds(added) => html! { span.tag.good { "adds" } " " (item(added)) },
+        Change::Removes(removed) => html! { span.tag.bad { "removes" } " " (item(removed)) },
     }
 }
 
-/// A value, or the items of a list.
-pub(super) fn words(value: &Value) -> String {
-    match value {
-        Value::Array(items) => items.iter().map(words).collect::<Vec<_>>().join(", "),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
-/// `None` if the line is of another kind, or has a key without a phrase: a sentence must leave nothing out.
-fn sentence(line: &str) -> Option<String> {
-    let (kind, yaml) = line.split_once(' ')?;
-    let (_, phrases) = PHRASES.iter().find(|(known, _)| *known == kind)?;
-    let Value::Object(mut fields) = whole_yaml(yaml).ok()? else { return None };
-
-    let mut text = String::new();
-    for (key, phrase) in *phrases {
-        let Some(value) = fields.remove(*key).map(|value| words(&value)).filter(|value| !value.is_empty()) else {
-            continue;
-        };
-        text += &phrase.replace("{}", if *key == "users" { subject(&value) } else { &value });
-    }
-    fields.is_empty().then_some(text)
-}
-
-/// A rule, or with `+` or `-` before it a change.
-pub(super) fn rule(line: &str) -> Markup {
-    let (mark, fact) = match line.split_at_checked(2) {
-        Some(("+ ", fact)) => (html! { span.tag.good { "adds" } " " }, fact),
-        Some(("- ", fact)) => (html! { span.tag.bad { "removes" } " " }, fact),
-        _ => (html! {}, line),
-    };
-    html! { (mark) (visible(sentence(fact).as_deref().unwrap_or(fact))) }
+pub(super) fn item(item: &Item) -> Markup {
+    html! { (visible(&sentence(item))) }
 }
 
 /// A message, with its parts in backticks as code.
@@ -131,9 +30,124 @@ pub(super) fn message(text: &str) -> Markup {
     } }
 }
 
-/// The reason why a form was refused.
-pub(super) fn refusal(text: &str) -> Markup {
-    message(&FORM_ADVICE.iter().fold(text.to_owned(), |text, (of_command, of_form)| text.replace(of_command, of_form)))
+/// The reason why a form was refused, and what to change in it.
+pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
+    const FORCE_BLOCK: &str = "to block it anyway, tick “Even if nobody has this name yet”";
+    match obstacle {
+        Obstacle::UnknownAccount { hint } => format!("no account has this name{hint}"),
+        Obstacle::UnknownAccountToBlock { hint } => format!("no account has this name{hint}; {FORCE_BLOCK}"),
+        Obstacle::UnknownDirectoryUserToBlock { reason } => format!("{reason}; {FORCE_BLOCK}"),
+        Obstacle::NameNotBound => "no such name is bound".to_owned(),
+        Obstacle::UnknownNamespace(name) => format!("there is no namespace {name}"),
+        Obstacle::NamespaceInUse(name) => {
+            format!(
+                "{name} has repositories or settings already: give it to its owners under “Manage”, or delete it first"
+            )
+        }
+        Obstacle::NoOwner(name) => {
+            format!("nobody would own {name}: name a user, or a group that has members, in “Owners”")
+        }
+        Obstacle::ImagesRun { running } => {
+            format!("{running}: stop them first, or tick “Even if some of its images run”")
+        }
+        Obstacle::UnconfirmedRemovals { now, later } => {
+            format!("retention would remove {now} now and {later} later, which needs a confirmation: preview it again")
+        }
+    }
+}
+
+/// A sentence must leave nothing out. The patterns below name all fields, so that a new field does not compile without its phrase.
+fn sentence(item: &Item) -> String {
+    let digest_text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string());
+    match item {
+        Item::Rule(rule) => access_rule(rule),
+        Item::Immutable(set) => tag_set(set, "nobody can move or delete"),
+        Item::Retention(rule) => retention_rule(rule),
+        Item::Quota(wire::Quota { namespace, bytes: limit }) => format!("{namespace} has a quota of {}", bytes(*limit)),
+        Item::Trust(rule) => trust_rule(rule),
+        Item::Exception(wire::TrustException { repositories, finding, digest, until_wall, reason }) => {
+            let effect = match digest_text(digest) {
+                Some(digest) => format!("the image {digest} passes"),
+                None => format!("{finding} does not count"),
+            };
+            format!("In {}, {effect} until {}: {reason}", repositories.join(", "), rfc3339(*until_wall))
+        }
+        Item::Blocked(wire::BlockedDigest { digest, reason }) => {
+            format!("The image {} is blocked: {reason}", digest_text(digest).unwrap_or_default())
+        }
+        Item::Other(text) => text.clone(),
+    }
+}
+
+/// `None` for an empty list.
+fn listing(lead: &str, items: &[String]) -> Option<String> {
+    (!items.is_empty()).then(|| format!("{lead} {}", items.join(", ")))
+}
+
+fn joined<const N: usize>(phrases: [Option<String>; N]) -> String {
+    phrases.into_iter().flatten().collect()
+}
+
+fn access_rule(wire::PolicyRule { repositories, users, rights, tags, except }: &wire::PolicyRule) -> String {
+    let subject = match users.join(", ").as_str() {
+        "$all" => "Everybody, even without a login,".to_owned(),
+        "$authenticated" => "Everybody who has logged in".to_owned(),
+        names => names.to_owned(),
+    };
+    joined([
+        Some(subject),
+        listing(" may", rights),
+        listing(" in", repositories),
+        listing(", but change only the tags", tags),
+        listing(" except", except),
+    ])
+}
+
+fn tag_set(wire::TagSet { repositories, tags, except }: &wire::TagSet, verb: &str) -> String {
+    joined([listing("In", repositories), listing(&format!(", {verb} the tags"), tags), listing(" except", except)])
+}
+
+fn retention_rule(rule: &wire::RetentionRule) -> String {
+    let wire::RetentionRule { set, pushed_ms, pulled_ms, untagged_ms, last: _, counts: _ } = rule;
+    let wire::KeptCounts { tags, images, pulled_images, whole_images } = keeping::counts(rule);
+    joined([
+        set.as_ref().map(|set| tag_set(set, "remove")),
+        (tags > 0).then(|| format!("; keep the newest {tags}")),
+        (images > 0).then(|| format!("; keep those of the newest {images} images")),
+        (pulled_images > 0).then(|| format!("; keep those of the last {pulled_images} pulled images")),
+        (*pushed_ms > 0).then(|| format!("; keep those pushed within {}", span(*pushed_ms))),
+        (*pulled_ms > 0).then(|| format!("; keep those pulled within {}", span(*pulled_ms))),
+        whole_images.then(|| "; an image that stays keeps all its tags".to_owned()),
+        (*untagged_ms > 0).then(|| format!("; remove untagged images after {}", span(*untagged_ms))),
+    ])
+}
+
+fn trust_rule(rule: &wire::TrustRule) -> String {
+    let wire::TrustRule {
+        repositories,
+        severity,
+        fixable,
+        new_findings_ms,
+        allows_unscanned,
+        blocks_uncovered,
+        blocks_end_of_life,
+        signed_by,
+        exempt,
+        warns,
+    } = rule;
+    let severity = severity.map(|number| Severity::numbered(number as usize));
+    joined([
+        Some(format!("In {}, check each image", repositories.join(", "))),
+        severity.map(|severity| format!("; it fails with a finding that is {severity} or worse")),
+        fixable.then(|| ", counting only those with a fix".to_owned()),
+        (*new_findings_ms > 0).then(|| format!("; new findings count after {}", span(*new_findings_ms))),
+        allows_unscanned.then(|| "; images without a scan pass".to_owned()),
+        blocks_uncovered.then(|| "; the scanner must cover the system".to_owned()),
+        blocks_end_of_life.then(|| "; the system must still get updates".to_owned()),
+        listing("; it must be signed by one of:", signed_by),
+        listing("; exempt:", exempt),
+        warns.then(|| "; a failure only warns".to_owned()),
+    ])
 }
 
 #[cfg(test)]
@@ -151,10 +165,16 @@ mod tests {
                 r#"retention {repositories: ["a/b"], tags: ["pr-*"], last: 3}"#,
                 "In a/b, remove the tags pr-*; keep the newest 3",
             ),
+            (
+                r#"trust {repositories: ["a/b"], severity: high, fixable: true, mode: warn}"#,
+                "In a/b, check each image; it fails with a finding that is high or worse, counting only those with a fix; \
+                 a failure only warns",
+            ),
+            (r#"quotas {namespace: "a", bytes: 2GiB}"#, "a has a quota of 2GiB"),
             ("quotas {namespace: a, bytes: 1kB, soft: true}", "quotas {namespace: a, bytes: 1kB, soft: true}"),
             ("group ops: bob", "group ops: bob"),
         ] {
-            assert_eq!(rule(line).0, expected);
+            assert_eq!(item(&Item::from_line(line)).0, expected);
         }
     }
 }

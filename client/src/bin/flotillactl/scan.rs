@@ -167,7 +167,8 @@ impl Scanner<'_> {
         let (registry, _) = self.connect().await?;
         let path = format!("/api/v1/scans/{image}");
         match post(&registry, &path, report).await {
-            // Nodes of release 3461b62 refuse `system`.
+            // Nodes of release 3461b62 refuse `system`, with no error code of its own. Nothing else in the client matches on a
+            // message of ours.
             Err(error) if has_status(&error, 400) && format!("{error:#}").contains("expected a body like") => {
                 let mut plain = report.clone();
                 plain.system = None;

@@ -1,6 +1,6 @@
 //! The keys of the policy about what is kept.
 
-use super::{Reader, Template, is_pattern, list};
+use super::{Item, Reader, Template, is_pattern, list};
 use crate::{config, keeping};
 use flotilla_proto::{
     admin::namespaces::EACH_NAMESPACE,
@@ -30,7 +30,7 @@ fn in_unit(number: u64, units: &[(u64, &str)]) -> String {
     format!("{}{unit}", number / size)
 }
 
-pub(super) fn span(ms: u64) -> String {
+pub(crate) fn span(ms: u64) -> String {
     in_unit(ms, &[(DAY_MS, "d"), (3_600_000, "h"), (60_000, "m"), (1_000, "s")])
 }
 
@@ -40,47 +40,64 @@ pub(super) fn tag_fields(tags: &[String], except: &[String]) -> String {
     fields.fold(String::new(), |text, (key, patterns)| format!("{text}, {key}: {}", list(patterns)))
 }
 
+/// A size as a document has it, like `500GiB`.
+pub(crate) fn bytes(number: u64) -> String {
+    let units = [
+        (1 << 40, "TiB"),
+        (1_000_000_000_000, "TB"),
+        (1 << 30, "GiB"),
+        (1_000_000_000, "GB"),
+        (1 << 20, "MiB"),
+        (1_000_000, "MB"),
+        (1 << 10, "KiB"),
+        (1, "B"),
+    ];
+    in_unit(number, &units)
+}
+
+fn set_fields(set: &wire::TagSet) -> String {
+    format!("repositories: {}{}", list(&set.repositories), tag_fields(&set.tags, &set.except))
+}
+
+pub(super) fn immutable_line(set: &wire::TagSet) -> String {
+    format!("{{{}}}", set_fields(set))
+}
+
+pub(super) fn retention_line(rule: &wire::RetentionRule) -> String {
+    let counts = keeping::counts(rule);
+    let values = [
+        ("last", counts.tags),
+        ("lastimages", counts.images),
+        ("lastpulled", counts.pulled_images),
+        ("pushed", rule.pushed_ms),
+        ("pulled", rule.pulled_ms),
+        ("untagged", rule.untagged_ms),
+    ]
+    .into_iter();
+    let add = |text, (key, value): (&str, u64)| match (key, value) {
+        (_, 0) => text,
+        (key, count) if COUNT_KEYS.contains(&key) => format!("{text}, {key}: {count}"),
+        (key, ms) => format!("{text}, {key}: {}", span(ms)),
+    };
+    let whole_images = if counts.whole_images { ", wholeimages: true" } else { "" };
+    format!("{{{}{whole_images}}}", values.fold(rule.set.as_ref().map(set_fields).unwrap_or_default(), add))
+}
+
+pub(super) fn quota_line(quota: &wire::Quota) -> String {
+    format!("{{namespace: \"{}\", bytes: {}}}", quota.namespace, bytes(quota.bytes))
+}
+
+fn ignored_pulls(keep: &wire::KeepRules) -> impl Iterator<Item = String> {
+    keep.ignore_pulls.iter().map(|name| Value::from(name.as_str()).to_string())
+}
+
 /// The keys that have a value, each with its items in one line.
 fn sections(keep: &wire::KeepRules) -> [(&'static str, Vec<String>); 4] {
-    let set =
-        |set: &wire::TagSet| format!("repositories: {}{}", list(&set.repositories), tag_fields(&set.tags, &set.except));
-    let retention = |rule: &wire::RetentionRule| {
-        let counts = keeping::counts(rule);
-        let values = [
-            ("last", counts.tags),
-            ("lastimages", counts.images),
-            ("lastpulled", counts.pulled_images),
-            ("pushed", rule.pushed_ms),
-            ("pulled", rule.pulled_ms),
-            ("untagged", rule.untagged_ms),
-        ]
-        .into_iter();
-        let add = |text, (key, value): (&str, u64)| match (key, value) {
-            (_, 0) => text,
-            (key, count) if COUNT_KEYS.contains(&key) => format!("{text}, {key}: {count}"),
-            (key, ms) => format!("{text}, {key}: {}", span(ms)),
-        };
-        let whole_images = if counts.whole_images { ", wholeimages: true" } else { "" };
-        format!("{{{}{whole_images}}}", values.fold(rule.set.as_ref().map(set).unwrap_or_default(), add))
-    };
-    let quota = |quota: &wire::Quota| {
-        let units = [
-            (1 << 40, "TiB"),
-            (1_000_000_000_000, "TB"),
-            (1 << 30, "GiB"),
-            (1_000_000_000, "GB"),
-            (1 << 20, "MiB"),
-            (1_000_000, "MB"),
-            (1 << 10, "KiB"),
-            (1, "B"),
-        ];
-        format!("{{namespace: \"{}\", bytes: {}}}", quota.namespace, in_unit(quota.bytes, &units))
-    };
     [
-        ("immutable", keep.immutable.iter().map(|rule| format!("{{{}}}", set(rule))).collect()),
-        ("retention", keep.retention.iter().map(retention).collect()),
-        ("quotas", keep.quotas.iter().map(quota).collect()),
-        ("ignorepulls", keep.ignore_pulls.iter().map(|name| Value::from(name.as_str()).to_string()).collect()),
+        ("immutable", keep.immutable.iter().map(immutable_line).collect()),
+        ("retention", keep.retention.iter().map(retention_line).collect()),
+        ("quotas", keep.quotas.iter().map(quota_line).collect()),
+        ("ignorepulls", ignored_pulls(keep).collect()),
     ]
 }
 
@@ -95,10 +112,12 @@ pub(super) fn write(keep: &wire::KeepRules) -> String {
     sections.chain(undo(keep)).map(|text| text + "\n").collect()
 }
 
-/// One line for each item.
-pub(super) fn facts(keep: &wire::KeepRules) -> impl Iterator<Item = String> {
-    let lines = |(key, items): (&'static str, Vec<String>)| items.into_iter().map(move |item| format!("{key} {item}"));
-    sections(keep).into_iter().flat_map(lines).chain(undo(keep))
+pub(super) fn items(keep: &wire::KeepRules) -> impl Iterator<Item = Item> {
+    let immutable = keep.immutable.iter().cloned().map(Item::Immutable);
+    let retention = keep.retention.iter().cloned().map(Item::Retention);
+    let quotas = keep.quotas.iter().cloned().map(Item::Quota);
+    let others = ignored_pulls(keep).map(|name| format!("ignorepulls {name}")).chain(undo(keep));
+    immutable.chain(retention).chain(quotas).chain(others.map(Item::Other))
 }
 
 impl Reader {
@@ -187,7 +206,7 @@ impl Reader {
         repositories
     }
 
-    fn tag_set(&mut self, place: &str, rule: &Value) -> wire::TagSet {
+    pub(super) fn tag_set(&mut self, place: &str, rule: &Value) -> wire::TagSet {
         let (repositories, (tags, except)) = (self.repositories(place, rule), self.tags(place, rule));
         wire::TagSet { repositories, tags, except }
     }
@@ -202,7 +221,7 @@ impl Reader {
         ms
     }
 
-    fn retention(&mut self, place: &str, rule: &Value) -> wire::RetentionRule {
+    pub(super) fn retention(&mut self, place: &str, rule: &Value) -> wire::RetentionRule {
         let keeps_tags = ["last", "lastimages", "pushed", "pulled"].iter().any(|key| rule.get(key).is_some());
         let selects_tags = rule.get("except").is_some() || rule.get("tags").is_some_and(|tags| *tags != json!(["*"]));
         let is_only_untagged = rule.get("untagged").is_some() && !keeps_tags && !selects_tags;
@@ -252,7 +271,7 @@ impl Reader {
         count
     }
 
-    fn quota(&mut self, place: &str, quota: &Value) -> wire::Quota {
+    pub(super) fn quota(&mut self, place: &str, quota: &Value) -> wire::Quota {
         let namespace = quota["namespace"].as_str().unwrap_or_default();
         if namespace != EACH_NAMESPACE && namespace.parse::<RepositoryName>().is_err() {
             self.note(

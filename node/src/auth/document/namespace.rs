@@ -49,7 +49,7 @@ impl Document {
         self.trust.keys.clear();
         self.trust.roots.clear();
         self.trust.blocked.clear();
-        keep::facts(&self.keep).chain(trust::facts(&self.trust)).collect()
+        keep::items(&self.keep).chain(trust::items(&self.trust)).map(|item| item.to_string()).collect()
     }
 }
 

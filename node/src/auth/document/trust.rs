@@ -1,6 +1,6 @@
 //! The keys of the policy about the images that may be pulled.
 
-use super::{Reader, keep::span, list, nearest};
+use super::{Item, Reader, keep::span, list, nearest};
 use crate::trust::{
     keyless::read_root,
     signatures::{read_key, write_key},
@@ -52,7 +52,7 @@ pub(super) fn needs_reports(trust: &wire::TrustRules) -> Option<(&'static str, &
     parts.into_iter().find_map(|(is_used, part)| is_used.then_some(part))
 }
 
-fn rule_line(rule: &wire::TrustRule) -> String {
+pub(super) fn rule_line(rule: &wire::TrustRule) -> String {
     let names = |key: &str, names: &[String]| (!names.is_empty()).then(|| format!("{key}: {}", list(names)));
     let fields = [
         names("repositories", &rule.repositories),
@@ -69,15 +69,16 @@ fn rule_line(rule: &wire::TrustRule) -> String {
     format!("{{{}}}", fields.into_iter().flatten().collect::<Vec<_>>().join(", "))
 }
 
-/// The keys that have a value, each with the start of its items in YAML, and the items in one line.
-fn sections(
-    trust: &wire::TrustRules,
-    show_root: fn(&[u8]) -> String,
-) -> impl Iterator<Item = (&'static str, &'static str, Vec<String>)> {
-    let quoted = |text: &str| Value::from(text);
-    let digest = |bytes: &[u8]| Digest::from_bytes(bytes).map(|digest| format!("digest: \"{digest}\""));
-    let root = |root: &wire::TrustedRoot| format!("{}: {}", quoted(&root.name), quoted(&show_root(&root.json)));
-    let key = |key: &wire::SigningKey| match &key.keyless {
+fn quoted(text: &str) -> Value {
+    Value::from(text)
+}
+
+fn digest_field(bytes: &[u8]) -> Option<String> {
+    Digest::from_bytes(bytes).map(|digest| format!("digest: \"{digest}\""))
+}
+
+fn key_line(key: &wire::SigningKey) -> String {
+    match &key.keyless {
         Some(wire::KeylessSigner { root, issuer, identity, source_repository, source_ref }) => {
             let fields = KEYLESS_KEYS.into_iter().zip([root, issuer, identity, source_repository, source_ref]);
             let set =
@@ -85,41 +86,52 @@ fn sections(
             format!("{}: {{{}}}", quoted(&key.name), set.collect::<Vec<_>>().join(", "))
         }
         None => format!("{}: {}", quoted(&key.name), quoted(&write_key(&key.der))),
-    };
-    let exception = |exception: &wire::TrustException| {
-        let subject = digest(&exception.digest).unwrap_or_else(|| format!("finding: {}", quoted(&exception.finding)));
-        let until = time::rfc3339(exception.until_wall);
-        format!(
-            "{{repositories: {}, {subject}, until: \"{until}\", reason: {}}}",
-            list(&exception.repositories),
-            quoted(&exception.reason)
-        )
-    };
-    let block = |block: &wire::BlockedDigest| {
-        format!("{{{}, reason: {}}}", digest(&block.digest).unwrap_or_default(), quoted(&block.reason))
-    };
-    let all: [(_, _, Vec<String>); 5] = [
-        ("roots", "", trust.roots.iter().map(root).collect()),
-        ("keys", "", trust.keys.iter().map(key).collect()),
-        ("trust", "- ", trust.rules.iter().map(rule_line).collect()),
-        ("exceptions", "- ", trust.exceptions.iter().map(exception).collect()),
-        ("blocked", "- ", trust.blocked.iter().map(block).collect()),
-    ];
-    all.into_iter().filter(|(.., items)| !items.is_empty())
+    }
+}
+
+pub(super) fn exception_line(exception: &wire::TrustException) -> String {
+    let subject = digest_field(&exception.digest).unwrap_or_else(|| format!("finding: {}", quoted(&exception.finding)));
+    let until = time::rfc3339(exception.until_wall);
+    format!(
+        "{{repositories: {}, {subject}, until: \"{until}\", reason: {}}}",
+        list(&exception.repositories),
+        quoted(&exception.reason)
+    )
+}
+
+pub(super) fn block_line(block: &wire::BlockedDigest) -> String {
+    format!("{{{}, reason: {}}}", digest_field(&block.digest).unwrap_or_default(), quoted(&block.reason))
 }
 
 /// These keys as YAML.
 pub(super) fn write(trust: &wire::TrustRules) -> String {
+    let root =
+        |root: &wire::TrustedRoot| format!("{}: {}", quoted(&root.name), quoted(&String::from_utf8_lossy(&root.json)));
+    // Each key with the start of its items, and the items.
+    let all: [(&str, &str, Vec<String>); 5] = [
+        ("roots", "", trust.roots.iter().map(root).collect()),
+        ("keys", "", trust.keys.iter().map(key_line).collect()),
+        ("trust", "- ", trust.rules.iter().map(rule_line).collect()),
+        ("exceptions", "- ", trust.exceptions.iter().map(exception_line).collect()),
+        ("blocked", "- ", trust.blocked.iter().map(block_line).collect()),
+    ];
     let section = |(key, start, items): (&str, &str, Vec<String>)| {
         format!("{key}:\n  {start}{}\n", items.join(&format!("\n  {start}")))
     };
-    sections(trust, |json| String::from_utf8_lossy(json).into_owned()).map(section).collect()
+    all.into_iter().filter(|(.., items)| !items.is_empty()).map(section).collect()
 }
 
-/// One line for each item.
-pub(super) fn facts(trust: &wire::TrustRules) -> impl Iterator<Item = String> {
-    sections(trust, |json| Digest::of(Algorithm::Sha256, json).to_string())
-        .flat_map(|(key, _, items)| items.into_iter().map(move |item| format!("{key} {item}")))
+pub(super) fn items(trust: &wire::TrustRules) -> impl Iterator<Item = Item> {
+    // A root is too long for a line, so its digest stands for it.
+    let root = |root: &wire::TrustedRoot| {
+        format!("roots {}: \"{}\"", quoted(&root.name), Digest::of(Algorithm::Sha256, &root.json))
+    };
+    let keys = trust.keys.iter().map(|key| format!("keys {}", key_line(key)));
+    let signers = trust.roots.iter().map(root).chain(keys).map(Item::Other);
+
+    let rules = trust.rules.iter().cloned().map(Item::Trust);
+    let exceptions = trust.exceptions.iter().cloned().map(Item::Exception);
+    signers.chain(rules).chain(exceptions).chain(trust.blocked.iter().cloned().map(Item::Blocked))
 }
 
 impl Reader {
@@ -137,7 +149,7 @@ impl Reader {
         let rules = self.items(document, ("trust", "trust rule"), &RULE_KEYS, RULE, Self::trust_rule);
         let known: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
         for (number, rule) in (1..).zip(&rules) {
-            let room = super::MISTAKES_MAX.saturating_sub(self.0.len());
+            let room = super::MISTAKES_MAX.saturating_sub(self.mistakes.len());
             for name in rule.signed_by.iter().filter(|name| !known.contains(&name.as_str())).take(room) {
                 let fix = if known.is_empty() { "add it to `keys`".to_owned() } else { nearest(name, &known) };
                 self.note(&format!("trust rule {number}"), format!("`keys` has no `{name}`"), fix);
@@ -222,7 +234,7 @@ impl Reader {
         digest.map(|digest| digest.to_bytes().into()).unwrap_or_default()
     }
 
-    fn block(&mut self, place: &str, block: &Value) -> wire::BlockedDigest {
+    pub(super) fn block(&mut self, place: &str, block: &Value) -> wire::BlockedDigest {
         let reason = self.required_text(place, block, "reason", BLOCK);
         if reason.len() > REASON_BYTES_MAX {
             self.note(place, format!("`reason` has more than {REASON_BYTES_MAX} bytes"), "shorten it");
@@ -256,7 +268,7 @@ impl Reader {
         position
     }
 
-    fn trust_rule(&mut self, place: &str, rule: &Value) -> wire::TrustRule {
+    pub(super) fn trust_rule(&mut self, place: &str, rule: &Value) -> wire::TrustRule {
         let severity = self.choice(place, rule, "severity", &Severity::ALL.map(Severity::as_str));
         let read = wire::TrustRule {
             repositories: self.repositories(place, rule),
@@ -294,7 +306,7 @@ impl Reader {
         read
     }
 
-    fn exception(&mut self, place: &str, exception: &Value) -> wire::TrustException {
+    pub(super) fn exception(&mut self, place: &str, exception: &Value) -> wire::TrustException {
         let has_digest = exception.get("digest").is_some();
         if has_digest && exception.get("finding").is_some() {
             self.note(place, "it has both `finding` and `digest`", "remove one: a digest passes with all its findings");

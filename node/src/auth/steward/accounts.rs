@@ -1,6 +1,6 @@
 //! `flotillactl account`: shows and blocks the accounts of people, and releases their names.
 
-use super::{Steward, source_of};
+use super::{Obstacle, Steward, StewardError, source_of};
 use crate::{
     auth::{
         NotVerified, People,
@@ -58,7 +58,7 @@ impl Steward<'_> {
     }
 
     /// The account with this name or id.
-    pub(crate) async fn account(&self, name: &str) -> Result<Details, Error> {
+    pub(crate) async fn account(&self, name: &str) -> Result<Details, StewardError> {
         let account = self.find(name).await?;
         let is_in_file = self.access.is_in_file(&account.key).await;
         let view = self.records.metadata.view()?;
@@ -92,28 +92,23 @@ impl Steward<'_> {
         Ok(details)
     }
 
-    pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, Error> {
+    pub(crate) async fn block(&self, asked: BlockAccount) -> Result<Details, StewardError> {
         self.records.view().await?;
         self.records.ensure_level(ACCOUNTS_LEVEL)?;
         if asked.reason.len() > TEXT_BYTES_MAX {
-            return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")));
+            return Err(Error::Invalid(format!("the reason has more than {TEXT_BYTES_MAX} bytes")).into());
         }
         let name = self.normal_name(&asked.account);
         let key = match self.find(&name).await {
             Ok(account) => account.key,
-            Err(Error::Unknown(_)) if self.could_log_in(&name) && asked.force => name,
-            Err(Error::Unknown(unknown)) if self.could_log_in(&name) => {
-                let found = if self.is_from_directory(&name) {
-                    self.access.people().find_user(&name).await
+            Err(StewardError::Obstacle(Obstacle::UnknownAccount { hint })) if self.could_log_in(&name) => {
+                if asked.force {
+                    name
+                } else if self.is_from_directory(&name) {
+                    self.register_from_directory(&name).await?
                 } else {
-                    Ok(Err(unknown))
-                };
-                let person = found.unwrap_or_else(|error| Err(format!("the directory cannot be asked: {error:#}"))).map_err(|reason| {
-                    Error::Unknown(format!("{reason}; `flotillactl access test` shows the name of a user, and --force blocks a name that nobody has yet"))
-                })?;
-                // With an id, the block follows a rename.
-                self.records.register(&person, false).await?;
-                person.key
+                    return Err(Obstacle::UnknownAccountToBlock { hint }.into());
+                }
             }
             Err(error) => return Err(error),
         };
@@ -123,6 +118,16 @@ impl Steward<'_> {
             self.end_secrets(&self.find(&key).await?).await?;
         }
         self.account(&key).await
+    }
+
+    /// Returns the key of the new account. With an id, its block follows a rename.
+    async fn register_from_directory(&self, name: &str) -> Result<String, StewardError> {
+        let found = self.access.people().find_user(name).await;
+        let found = found.unwrap_or_else(|error| Err(format!("the directory cannot be asked: {error:#}")));
+        let person = found.map_err(|reason| Obstacle::UnknownDirectoryUserToBlock { reason })?;
+
+        self.records.register(&person, false).await?;
+        Ok(person.key)
     }
 
     async fn end_secrets(&self, account: &Account) -> Result<(), Error> {
@@ -140,14 +145,14 @@ impl Steward<'_> {
         Ok(())
     }
 
-    pub(crate) async fn unblock(&self, name: &str) -> Result<Details, Error> {
+    pub(crate) async fn unblock(&self, name: &str) -> Result<Details, StewardError> {
         let key = self.find(name).await?.key;
         self.records.change(wire::BlockAccount { account: key.clone(), block: None }).await?;
         self.account(&key).await
     }
 
     /// Releases a name, or those of a source. Returns their number.
-    pub(crate) async fn release(&self, name: &str) -> Result<u64, Error> {
+    pub(crate) async fn release(&self, name: &str) -> Result<u64, StewardError> {
         let name = self.normal_name(name);
         let names = match name.strip_suffix(":*").map(str::to_owned) {
             Some(source) => {
@@ -158,7 +163,7 @@ impl Steward<'_> {
                 let account = self.find(&name).await?;
                 if self.access.is_in_file(&name).await {
                     let next = "remove the line first; if it belongs to the successor already, use `account unblock`";
-                    return Err(Error::Conflict(format!("the password file still has {name}: {next}")));
+                    return Err(Error::Conflict(format!("the password file still has {name}: {next}")).into());
                 }
                 // Afterwards, nothing would tell this person's secrets from those of the successor.
                 if account.id().is_none()
@@ -166,7 +171,8 @@ impl Steward<'_> {
                 {
                     return Err(Error::Conflict(format!(
                         "{name} has received robot secrets that still work: rotate or end them first"
-                    )));
+                    ))
+                    .into());
                 }
                 if account.id() == Some(&name) { account.record.names } else { vec![name] }
             }
@@ -176,11 +182,7 @@ impl Steward<'_> {
         for some in names.chunks(WORK_MAX / 10) {
             count += self.records.change(wire::ReleaseNames { names: some.to_vec() }).await?;
         }
-        if count == 0 {
-            Err(Error::Unknown("no such name is bound: see flotillactl account list".to_owned()))
-        } else {
-            Ok(count)
-        }
+        if count == 0 { Err(Obstacle::NameNotBound.into()) } else { Ok(count) }
     }
 
     /// True if a source of this node could give the name to a person.
@@ -193,7 +195,7 @@ impl Steward<'_> {
     }
 
     /// A user of the password file needs no record, and neither does somebody who is only known by what they have left behind.
-    async fn find(&self, name: &str) -> Result<Account, Error> {
+    async fn find(&self, name: &str) -> Result<Account, StewardError> {
         let name = self.normal_name(name);
         let is_in_file = self.access.is_in_file(&name).await;
         let view = self.records.view().await?;
@@ -208,15 +210,16 @@ impl Steward<'_> {
         if was_in_file && !left_behind::of_account(&view, self.access.policy().rules(), &account)?.is_empty() {
             return Ok(account);
         }
-        Err(Error::Unknown(match source_of(&account.key) {
+        let reason = match source_of(&account.key) {
             Some("robot") => "a robot has no account: use flotillactl robot".to_owned(),
             Some(source) if self.access.workloads().has(source) => {
                 "a job has no account: change the policy, and use flotillactl login end".to_owned()
             }
             Some(source) if !self.has_source(source) => format!("`auth` of this node has no source named {source}"),
-            Some(_) => "no account has this name: see flotillactl account list".to_owned(),
-            None => format!("no account has this name: see flotillactl account list{}", self.prefix_advice()),
-        }))
+            Some(_) => return Err(Obstacle::UnknownAccount { hint: String::new() }.into()),
+            None => return Err(Obstacle::UnknownAccount { hint: self.prefix_advice() }.into()),
+        };
+        Err(Error::Unknown(reason).into())
     }
 }
 

@@ -1,11 +1,12 @@
 //! Reads, plans and applies the document of a namespace.
 
-use super::{Steward, WARNINGS_MAX, compare, warnings::loss};
+use super::{Obstacle, Steward, StewardError, WARNINGS_MAX, compare, warnings::loss};
 use crate::{
     auth::{
         Caller,
         confirmation::{retention, weigh},
         document::Document,
+        plan::{Change, DocumentPlan},
         records::Error,
         rules::{ANYONE, Rules},
         suspension,
@@ -14,6 +15,7 @@ use crate::{
     config::whole_yaml,
     keeping,
     metadata::{self, View},
+    warning::Warning,
 };
 use flotilla_proto::{
     admin::{
@@ -44,7 +46,7 @@ pub(crate) enum Author<'a> {
 
 /// A plan, and what it was made from.
 pub(crate) struct Planned {
-    pub(crate) plan: Plan,
+    pub(crate) plan: DocumentPlan,
     /// The next version; `None` if there are mistakes.
     pub(crate) record: Option<wire::Policy>,
     policy_version: u64,
@@ -97,10 +99,12 @@ impl Steward<'_> {
         drop(view);
 
         let policy_version = policy.version;
-        let refuse = |plan| Ok(Planned { plan: Plan { is_new: false, ..plan }, record: None, policy_version });
+        let refuse = |plan| Ok(Planned { plan: DocumentPlan { is_new: false, ..plan }, record: None, policy_version });
         let document = match Document::read_for(Some(name), text) {
             Ok(document) => document,
-            Err(mistakes) => return refuse(Plan { version: in_force.version, mistakes, ..Plan::default() }),
+            Err(mistakes) => {
+                return refuse(DocumentPlan { version: in_force.version, mistakes, ..DocumentPlan::default() });
+            }
         };
         let warnings = self.warnings(&document).await?;
         let needs_level_6 = document.needs_level_6();
@@ -110,7 +114,7 @@ impl Steward<'_> {
         }
         record.assignment =
             in_force.assignment.clone().map(|assignment| wire::Assignment { deleted: false, ..assignment });
-        plan.warnings = suspended.into_iter().chain(warnings).collect();
+        plan.warnings = suspended.map(Warning::Other).into_iter().chain(warnings).collect();
         if matches!(author, Author::Owner { may_delete: false, .. }) {
             plan.mistakes.extend(refuse_retention(&in_force, &record));
         }
@@ -137,7 +141,7 @@ impl Steward<'_> {
         asked: ApplyNamespace,
         actor: Option<wire::Actor>,
         author: Author<'_>,
-    ) -> Result<Plan, Error> {
+    ) -> Result<Plan, StewardError> {
         let ApplyNamespace { namespace: name, text, replaces, removes } = asked;
         let Planned { plan, record, policy_version } = self.plan_namespace(&name, &text, author).await?;
         let late = || {
@@ -146,23 +150,19 @@ impl Steward<'_> {
             ))
         };
         if plan.version != replaces {
-            return Err(late());
+            return Err(late().into());
         }
         if let Some(Mistake { place, problem, fix }) = plan.mistakes.first() {
-            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")));
+            return Err(Error::Invalid(format!("{place}: {problem}; {fix}")).into());
         }
-        let Some(record) = record.filter(|_| plan.is_new) else { return Ok(plan) };
+        let Some(record) = record.filter(|_| plan.is_new) else { return Ok(plan.into()) };
         if let Author::Owner { .. } = author {
             self.records.ensure_users_may_change_access()?;
         }
         if let Some(removals) =
             plan.removals.as_ref().filter(|removals| removals.needs_number && removals.number != removes)
         {
-            return Err(Error::Conflict(format!(
-                "retention would remove {} now and {} later, which needs a confirmation: preview it again, or run `flotillactl namespace plan` and add its `--remove`",
-                removals.now(),
-                removals.later
-            )));
+            return Err(Obstacle::UnconfirmedRemovals { now: removals.now(), later: removals.later }.into());
         }
 
         let summary = summarize(&format!("applied version {}", record.version), &plan.changes);
@@ -172,8 +172,8 @@ impl Steward<'_> {
             .change_by(actor, wire::SetNamespace { name: name.clone(), document, policy_version, summary })
             .await?
         {
-            0 => Err(late()),
-            _ => Ok(Plan { version: replaces + 1, ..plan }),
+            0 => Err(late().into()),
+            _ => Ok(Plan { version: replaces + 1, ..plan.into() }),
         }
     }
 }
@@ -201,8 +201,8 @@ pub(super) fn quota(policy: &wire::Policy, name: &str, document: &wire::Policy) 
 }
 
 /// The entry of a change in the activity.
-pub(super) fn summarize(headline: &str, changes: &[String]) -> String {
-    let mut summary = changes.iter().fold(headline.to_owned(), |text, line| text + "\n" + line);
+pub(super) fn summarize(headline: &str, changes: &[Change]) -> String {
+    let mut summary = changes.iter().fold(headline.to_owned(), |text, change| text + "\n" + &change.to_string());
     if summary.len() > SUMMARY_BYTES_MAX {
         summary.replace_range(summary.floor_char_boundary(SUMMARY_BYTES_MAX).., "…");
     }
@@ -210,14 +210,14 @@ pub(super) fn summarize(headline: &str, changes: &[String]) -> String {
 }
 
 /// Compares a document with `owners`. A rule from before an operator has forbidden it does not hold up other changes.
-fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Policy, plan: &mut Plan) {
+fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Policy, plan: &mut DocumentPlan) {
     let limits = policy.owners.clone().unwrap_or_default();
     let problem = "the policy does not let owners make repositories public";
     for (number, rule) in
         (1..).zip(&next.rules).filter(|(_, rule)| !limits.public && rule.users.iter().any(|user| user == ANYONE))
     {
         if in_force.rules.contains(rule) {
-            plan.warnings.push(format!("`$all` in rule {number} has no effect: {problem}"));
+            plan.warnings.push(Warning::about_name(ANYONE, format!("in rule {number} has no effect: {problem}")));
         } else {
             plan.mistakes.push(Mistake {
                 place: format!("rule {number}"),
@@ -230,7 +230,7 @@ fn check_limits(policy: &wire::Policy, in_force: &wire::Policy, next: &wire::Pol
         if !limits.exceptions || !exception.digest.is_empty() {
             plan.warnings.push(format!(
                 "exception {number} applies only to the trust rules of this document, not to those of the policy; only exceptions for a finding can, with `owners.exceptions`"
-            ));
+            ).into());
         }
     }
 }
@@ -283,10 +283,10 @@ fn forecast(
     name: &str,
     in_force: &wire::Policy,
     next: &wire::Policy,
-    plan: &mut Plan,
+    plan: &mut DocumentPlan,
 ) -> Result<(), metadata::Error> {
     let record = wire::Namespace { applied_mono: view.mono()?, ..Default::default() };
-    let (removals, warnings) = keeping::Latest::default().of(view)?.with(name, record, next.clone()).forecast(view)?;
+    let (removals, warnings) = keeping::Latest::default().of(view)?.with(name, record, next.clone()).plan(view)?;
     plan.removals = removals.map(|removals| {
         let mut removals = weigh(
             removals,
@@ -306,15 +306,17 @@ fn robot_losses(
     name: &str,
     policy: &wire::Policy,
     documents: [wire::Policy; 2],
-) -> Result<Vec<String>, metadata::Error> {
+) -> Result<Vec<Warning>, metadata::Error> {
     let [before, after] = documents.map(|document| {
         let mut rules = Rules::of_policy(policy.clone());
         rules.add_document(name.to_owned(), rules.prepare(name, document));
         rules
     });
     let robots = view.robots()?.into_iter().filter(|(robot, _)| namespace_of(robot) == Some(name));
-    let losses = robots.filter_map(|(name, robot)| loss(&before, &after, &name, &robot));
-    Ok(losses
-        .map(|loss| format!("{loss}; to keep it working, a maintainer who stays must rotate its secret"))
-        .collect())
+    let warning = |(name, robot): (String, wire::Robot)| {
+        let loss =
+            loss(&before, &after, &robot)? + "; to keep it working, a maintainer who stays must rotate its secret";
+        Some(Warning::RobotLosesRights { name, loss })
+    };
+    Ok(robots.filter_map(warning).collect())
 }

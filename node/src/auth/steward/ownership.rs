@@ -6,26 +6,25 @@
 mod robots;
 
 use super::{
-    Steward,
+    Obstacle, Steward, StewardError,
     namespaces::{ensure_room_for_document, exists, quota, required_policy, summarize},
 };
 use crate::{
     auth::{
         confirmation::retention,
-        document::{self, Document},
+        document::{self, Document, Item},
         lookup::has_left,
+        plan::{Change, OwnershipEffects},
         records::Error,
         rules::Rules,
     },
     clock,
     metadata::View,
+    warning::Warning,
 };
 use flotilla_client::words::size;
 use flotilla_proto::{
-    admin::{
-        namespaces::namespace_of,
-        ownership::{NamespaceChange, OWNERS_MAX},
-    },
+    admin::{namespaces::namespace_of, ownership::OWNERS_MAX},
     metadata::OWNERSHIP_LEVEL,
     wire::metadata as wire,
 };
@@ -122,7 +121,7 @@ impl OwnershipChange {
 
 /// A change that has passed all checks.
 pub(crate) struct OwnershipPlan {
-    pub(crate) report: NamespaceChange,
+    pub(crate) report: OwnershipEffects,
     command: wire::SetNamespace,
     change: OwnershipChange,
     passing_robots: Vec<(String, wire::Robot)>,
@@ -133,7 +132,7 @@ impl Steward<'_> {
         &self,
         namespace: &str,
         change: OwnershipChange,
-    ) -> Result<OwnershipPlan, Error> {
+    ) -> Result<OwnershipPlan, StewardError> {
         self.records.view().await?;
         self.records.ensure_level(OWNERSHIP_LEVEL)?;
         self.records.ensure_users_may_change_access()?;
@@ -155,7 +154,7 @@ impl Steward<'_> {
         &self,
         plan: OwnershipPlan,
         actor: Option<wire::Actor>,
-    ) -> Result<NamespaceChange, Error> {
+    ) -> Result<OwnershipEffects, Error> {
         let admin = actor.clone().filter(|actor| actor.kind() == wire::ActorKind::User).unwrap_or_default().name;
 
         let namespace = plan.command.name.clone();
@@ -195,7 +194,7 @@ impl Steward<'_> {
     }
 
     /// Checks the names like the `users` of a rule. Returns warnings about those that mean nobody.
-    async fn check_owners(&self, namespace: &str, owners: &[String]) -> Result<Vec<String>, Error> {
+    async fn check_owners(&self, namespace: &str, owners: &[String]) -> Result<Vec<Warning>, Error> {
         if owners.is_empty() {
             return Ok(Vec::new());
         }
@@ -216,7 +215,7 @@ impl Steward<'_> {
     }
 }
 
-fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<OwnershipPlan, Error> {
+fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<OwnershipPlan, StewardError> {
     let policy = required_policy(view)?;
     let in_force = view.document(namespace)?;
     let next = change.next_document(namespace, &in_force, view.cluster()?.wall);
@@ -228,33 +227,39 @@ fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<Owners
     check_existence(namespace, change, is_in_use)?;
     ensure_room_for_document(view, &in_force)?;
 
-    let mut report = NamespaceChange::default();
-    let before = facts(&in_force);
-    let after = facts(&next);
-    report.changes.extend(before.iter().filter(|fact| !after.contains(fact)).map(|fact| format!("- {fact}")));
-    report.changes.extend(after.iter().filter(|fact| !before.contains(fact)).map(|fact| format!("+ {fact}")));
+    let mut report = OwnershipEffects::default();
+    let before = items(&in_force);
+    let after = items(&next);
+    report.changes.extend(before.iter().filter(|item| !after.contains(item)).cloned().map(Change::Removes));
+    report.changes.extend(after.iter().filter(|item| !before.contains(item)).cloned().map(Change::Adds));
     if change.ends_team() {
-        report.changes.extend(webhooks.iter().map(|(_, name, _)| format!("- webhook {name}")));
-        report
-            .changes
-            .extend(robots.ending.iter().map(|(name, robot)| format!("- robot {name}: {}", robot.allow.join(" "))));
+        report.changes.extend(webhooks.iter().map(|(_, name, _)| Change::removes(format!("webhook {name}"))));
+        report.changes.extend(
+            robots
+                .ending
+                .iter()
+                .map(|(name, robot)| Change::removes(format!("robot {name}: {}", robot.allow.join(" ")))),
+        );
     }
     let passing_robots = passing_robots(view, namespace, change)?;
     report.changes.extend(
-        passing_robots.iter().map(|(name, _)| format!("+ robot {name} passes to the new owners, with its secret")),
+        passing_robots
+            .iter()
+            .map(|(name, _)| Change::adds(format!("robot {name} passes to the new owners, with its secret"))),
     );
 
-    report.warnings = lasting_rights(&policy, namespace, change, &next)?;
+    let mut warnings = lasting_rights(&policy, namespace, change, &next)?;
     for owner in next.assignment.iter().flat_map(|assignment| &assignment.owners) {
         if view.account(owner)?.as_ref().is_some_and(has_left) {
-            report.warnings.push(format!("the owner {owner} is blocked or has left, and cannot log in"));
+            warnings.push(format!("the owner {owner} is blocked or has left, and cannot log in"));
         }
     }
-    report.warnings.extend(robots.warnings);
-    report.warnings.extend(quota_warning(view, &policy, namespace, &next)?);
+    warnings.extend(robots.warnings);
+    warnings.extend(quota_warning(view, &policy, namespace, &next)?);
+    report.warnings = warnings.into_iter().map(Warning::Other).collect();
 
     // Whoever gets a deleted name can read the activity, and must not learn the former settings there.
-    let details: &[String] = if matches!(change, OwnershipChange::Delete) { &[] } else { &report.changes };
+    let details: &[Change] = if matches!(change, OwnershipChange::Delete) { &[] } else { &report.changes };
     let command = wire::SetNamespace {
         name: namespace.to_owned(),
         document: Some(next),
@@ -264,27 +269,23 @@ fn plan(view: &View, namespace: &str, change: &OwnershipChange) -> Result<Owners
     Ok(OwnershipPlan { report, command, change: change.clone(), passing_robots })
 }
 
-fn check_existence(namespace: &str, change: &OwnershipChange, is_in_use: bool) -> Result<(), Error> {
+fn check_existence(namespace: &str, change: &OwnershipChange, is_in_use: bool) -> Result<(), Obstacle> {
     let creates = matches!(change, OwnershipChange::Create { .. });
     if creates && is_in_use {
-        return Err(Error::Conflict(format!(
-            "{namespace} has repositories or settings already: give it to its owners with `flotillactl namespace transfer`, or delete it first"
-        )));
+        return Err(Obstacle::NamespaceInUse(namespace.to_owned()));
     }
     if !creates && !is_in_use {
-        return Err(Error::Unknown(format!(
-            "there is no namespace {namespace}: see `flotillactl namespace list` and `namespace create`"
-        )));
+        return Err(Obstacle::UnknownNamespace(namespace.to_owned()));
     }
     Ok(())
 }
 
-/// A document with its assignment, one line for each setting.
-fn facts(document: &wire::Policy) -> Vec<String> {
+/// The settings of a document and of its assignment.
+fn items(document: &wire::Policy) -> Vec<Item> {
     let assignment = document.assignment.clone().unwrap_or_default();
     let owners = assignment.owners.iter().map(|owner| format!("owner {owner}"));
     let quota = (assignment.quota_bytes > 0).then(|| format!("quota {}", size(assignment.quota_bytes)));
-    owners.chain(quota).chain(Document::of_record(document.clone()).facts()).collect()
+    owners.chain(quota).map(Item::Other).chain(Document::of_record(document.clone()).items().into_values()).collect()
 }
 
 /// Warnings about the rules that a change does not touch. Fails if a namespace would be given to nobody.
@@ -293,16 +294,14 @@ fn lasting_rights(
     namespace: &str,
     change: &OwnershipChange,
     next: &wire::Policy,
-) -> Result<Vec<String>, Error> {
+) -> Result<Vec<String>, Obstacle> {
     let rules = Rules::of_policy(policy.clone());
     match change {
         OwnershipChange::SetQuota { .. } => return Ok(Vec::new()),
         OwnershipChange::Create { owners, .. } | OwnershipChange::Transfer { owners, .. }
             if rules.owners(namespace, owners).all.is_empty() =>
         {
-            return Err(Error::Invalid(format!(
-                "nobody would own {namespace}: name a user, or a group that has members, with --owner"
-            )));
+            return Err(Obstacle::NoOwner(namespace.to_owned()));
         }
         _ => {}
     }

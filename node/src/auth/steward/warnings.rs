@@ -12,6 +12,7 @@ use crate::{
         rules::{Identity, Rules},
     },
     metadata::{self, View},
+    warning::Warning,
 };
 use flotilla_client::words::{count, duration};
 use flotilla_proto::{metadata::HOUR_MS, wire::metadata as wire};
@@ -26,7 +27,7 @@ const PARALLEL: usize = 8;
 const ROBOT_WARNINGS_MAX: usize = 50;
 
 impl Steward<'_> {
-    pub(super) async fn warnings(&self, document: &Document) -> Result<Vec<String>, Error> {
+    pub(super) async fn warnings(&self, document: &Document) -> Result<Vec<Warning>, Error> {
         let exempt = document.trust.rules.iter().flat_map(|rule| &rule.exempt);
         let ignored =
             document.keep.ignore_pulls.iter().chain(exempt).chain(document.rates.iter().flat_map(|rate| &rate.users));
@@ -38,12 +39,12 @@ impl Steward<'_> {
             .chain(&document.admins)
             .chain(&document.auditors);
         let names: BTreeSet<&String> = users.chain(document.groups.iter().flat_map(|group| &group.members)).collect();
-        let mut warnings = Vec::from_iter(
+        let mut warnings: Vec<Warning> = Vec::from_iter(
             (document.rules.is_empty() && document.namespace.is_none())
-                .then(|| "without rules, only the robots of operators have access".to_owned()),
+                .then(|| "without rules, only the robots of operators have access".into()),
         );
         if self.access.has_external_tokens() {
-            warnings.push("the policy does not apply to the tokens of auth.token".to_owned());
+            warnings.push("the policy does not apply to the tokens of auth.token".into());
         }
         for (number, rule) in (1..).zip(&document.keep.retention) {
             let short = [rule.pushed_ms, rule.pulled_ms, rule.untagged_ms]
@@ -51,7 +52,7 @@ impl Steward<'_> {
                 .filter(|ms| (60_000..HOUR_MS).contains(ms))
                 .min();
             warnings.extend(
-                short.map(|ms| format!("retention rule {number} has only {}: `m` means minutes", duration(ms))),
+                short.map(|ms| format!("retention rule {number} has only {}: `m` means minutes", duration(ms)).into()),
             );
         }
         let policy = document.namespace.as_ref().map(|_| self.records.metadata.view()?.policy()).transpose()?.flatten();
@@ -81,14 +82,15 @@ impl Steward<'_> {
                 }
             };
             match flaw {
-                Some(flaw) => warnings.push(format!("`{name}` means nobody: {flaw}")),
+                Some(flaw) => warnings.push(Warning::about_name(name, format!("means nobody: {flaw}"))),
                 None if template.as_literal().is_some()
                     && source.is_some_and(|source| self.access.people().has(source)) =>
                 {
                     people.push(name)
                 }
-                None if name.ends_with("/{any}") && name.contains("refs/") => warnings.push(format!(
-                    "`{name}` matches no name with a slash or a capital letter: write `**` in place of `{{any}}`"
+                None if name.ends_with("/{any}") && name.contains("refs/") => warnings.push(Warning::about_name(
+                    name,
+                    "matches no name with a slash or a capital letter: write `**` in place of `{any}`",
                 )),
                 None => {}
             }
@@ -103,7 +105,7 @@ impl Steward<'_> {
     }
 
     /// Warnings about the users and groups of the directory and of the provider among `names`.
-    async fn people_warnings(&self, names: Vec<&String>) -> Result<Vec<String>, Error> {
+    async fn people_warnings(&self, names: Vec<&String>) -> Result<Vec<Warning>, Error> {
         if names.is_empty() {
             return Ok(Vec::new());
         }
@@ -114,24 +116,28 @@ impl Steward<'_> {
         let lookups: Vec<_> = of_directory.iter().map(|name| self.look_up(name)).collect();
         let answers: Vec<_> = stream::iter(lookups).buffered(PARALLEL).take_until(sleep(LOOKUP_LIMIT)).collect().await;
         let unanswered = of_directory.len() - answers.iter().flatten().count();
-        let mut warnings: Vec<String> = answers.into_iter().flatten().flatten().collect();
+        let mut warnings: Vec<Warning> = answers.into_iter().flatten().flatten().collect();
         if unanswered > 0 {
-            warnings.push(format!("the directory has not answered about {} in time", count(unanswered as u64, "name")));
+            warnings.push(
+                format!("the directory has not answered about {} in time", count(unanswered as u64, "name")).into(),
+            );
         }
         warnings.extend(
-            of_provider.iter().map(|name| format!("`{name}` may mean nobody: no active account has signed in with it")),
+            of_provider
+                .iter()
+                .map(|name| Warning::about_name(name, "may mean nobody: no active account has signed in with it")),
         );
         Ok(warnings)
     }
 
-    async fn look_up(&self, name: &str) -> anyhow::Result<Option<String>> {
+    async fn look_up(&self, name: &str) -> anyhow::Result<Option<Warning>> {
         let people = self.access.people();
         let flaw = match name.strip_prefix('@') {
             Some(group) => (people.count_groups(group).await? == 0)
                 .then(|| "the directory has no such group that counts".to_owned()),
             None => people.find_user(name).await?.err(),
         };
-        Ok(flaw.map(|flaw| format!("`{name}` means nobody: {flaw}")))
+        Ok(flaw.map(|flaw| Warning::about_name(name, format!("means nobody: {flaw}"))))
     }
 
     /// Warnings about the robots that lose rights by the next policy, or that exceed it.
@@ -139,7 +145,7 @@ impl Steward<'_> {
         &self,
         in_force: wire::Policy,
         next: wire::Policy,
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<Warning>, Error> {
         let find = move |view: &View| {
             let mut before = Rules::of_policy(in_force);
             let mut after = Rules::of_policy(next);
@@ -152,7 +158,8 @@ impl Steward<'_> {
             let mut losses = Vec::new();
             let mut excesses = Vec::new();
             for (name, robot) in view.robots()? {
-                losses.extend(loss(&before, &after, &name, &robot));
+                let loss = loss(&before, &after, &robot);
+                losses.extend(loss.map(|loss| Warning::RobotLosesRights { name: name.clone(), loss }));
                 excesses.extend(excess(view, &after, &name, &robot)?);
                 if let Some(limit) = after.secret_life_ms
                     && robot.secret.iter().any(|secret| !robots::has_ended(secret, mono + limit))
@@ -161,12 +168,12 @@ impl Steward<'_> {
                         .push(format!("the secret of robot:{name} lasts longer than `maxlife`, until it is rotated"));
                 }
             }
-            Ok([losses, excesses].concat())
+            Ok(Vec::from_iter(losses.into_iter().chain(excesses.into_iter().map(Warning::Other))))
         };
         let mut warnings = self.records.scan(find).await?;
         if warnings.len() > ROBOT_WARNINGS_MAX {
             let rest = warnings.split_off(ROBOT_WARNINGS_MAX);
-            warnings.push(format!("and {} about robots", count(rest.len() as u64, "further warning")));
+            warnings.push(format!("and {} about robots", count(rest.len() as u64, "further warning")).into());
         }
         Ok(warnings)
     }
@@ -185,8 +192,8 @@ fn names_in_use(view: &View) -> Result<BTreeSet<String>, metadata::Error> {
     Ok(names)
 }
 
-/// The warning about a team's robot for which the rules become stricter.
-pub(super) fn loss(before: &Rules, after: &Rules, name: &str, robot: &wire::Robot) -> Option<String> {
+/// What a team's robot loses if the rules become stricter.
+pub(super) fn loss(before: &Rules, after: &Rules, robot: &wire::Robot) -> Option<String> {
     let team = Identity::of_team(robot.team.as_ref()?);
     let is_lost = |right: Right, pattern: &str| {
         let kept = after.given(team, right, pattern);
@@ -203,7 +210,7 @@ pub(super) fn loss(before: &Rules, after: &Rules, name: &str, robot: &wire::Robo
     let entry = Allowed::of(robot)
         .into_iter()
         .find(|entry| entry.rights.iter().any(|right| is_lost(*right, &entry.pattern)))?;
-    Some(format!("robot:{name} loses all or a part of {entry}, because its team does"))
+    Some(format!("loses all or a part of {entry}, because its team does"))
 }
 
 /// The warning about a robot that a user has created below feature level 5, and that no rule limits.

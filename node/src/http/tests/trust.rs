@@ -58,7 +58,7 @@ impl Site {
     async fn plan(&self, keys: &str) -> Plan {
         let (cluster, text) = (&self.stage.cluster, format!("{OPEN}\n{keys}"));
         let (plan, record) = cluster.access.steward().unwrap().plan_with_record(&text).await.unwrap();
-        Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap()
+        Desk::new(cluster.registries[0].clone()).with_trust(plan, None, record).await.unwrap().into()
     }
 
     async fn push(&self, name: &str, tag: &str) -> Digest {

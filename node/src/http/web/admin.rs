@@ -2,7 +2,10 @@
 
 use super::operations::Page;
 use crate::{
-    auth::{self, Role},
+    auth::{
+        self, Role,
+        plan::{DocumentPlan, OwnershipEffects},
+    },
     http::{body::Body, error::Error},
     registry,
     web::{
@@ -13,12 +16,12 @@ use crate::{
 };
 use flotilla_proto::admin::{
     Event,
-    access::{ApplyPolicy, GetPolicy, Plan, PlanPolicy},
+    access::{ApplyPolicy, GetPolicy, PlanPolicy},
     accounts::{BlockAccount, Details, ListAccounts, ShowAccount, UnblockAccount},
     ask::{GetCollection, GetEvents, GetProxy, PurgeProxy, SetCollection},
     namespaces::GetNamespace,
     overview::{DescribeNamespaces, GetPolicyHistory, NamespaceTable},
-    ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace},
+    ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
     replication::{GetReplication, Order, SteerReplication},
 };
 use http::Response;
@@ -85,7 +88,7 @@ impl Page<'_> {
         };
         let mut error = None;
         if self.is_post {
-            match self.ask(creation.clone()).await {
+            match self.ask_for_effects(creation.clone()).await {
                 Ok(change) => return self.show_changed(creation.namespace, change).await,
                 Err(refusal) => error = Some(refusal),
             }
@@ -101,7 +104,7 @@ impl Page<'_> {
         self.show(error, move |frame, failure| table::page(frame, &text, &found, creation.as_ref(), failure)).await
     }
 
-    async fn show_changed(&self, name: String, change: NamespaceChange) -> Answer {
+    async fn show_changed(&self, name: String, change: OwnershipEffects) -> Answer {
         self.show_section(Section::Ownership, None, move |page| page.changed_ownership(&name, &change)).await
     }
 
@@ -126,13 +129,15 @@ impl Page<'_> {
         self.show_section(Section::Ownership, error, move |page| page.ownership(&settings)).await
     }
 
-    async fn change_ownership(&self, namespace: String, dry_run: bool) -> Result<NamespaceChange, Error> {
+    async fn change_ownership(&self, namespace: String, dry_run: bool) -> Result<OwnershipEffects, Error> {
         match self.field("action").as_str() {
-            "quota" => self.ask(SetNamespaceQuota { namespace, quota: self.field("quota") }).await,
-            "delete" => self.ask(DeleteNamespace { namespace, force: self.is_ticked("force"), dry_run }).await,
+            "quota" => self.ask_for_effects(SetNamespaceQuota { namespace, quota: self.field("quota") }).await,
+            "delete" => {
+                self.ask_for_effects(DeleteNamespace { namespace, force: self.is_ticked("force"), dry_run }).await
+            }
             "transfer" => {
                 let keep_team = self.is_ticked("keep_team");
-                self.ask(TransferNamespace { namespace, owners: self.owners(), keep_team, dry_run }).await
+                self.ask_for_effects(TransferNamespace { namespace, owners: self.owners(), keep_team, dry_run }).await
             }
             _ => Err(INCOMPLETE),
         }
@@ -247,19 +252,19 @@ impl Page<'_> {
     }
 
     /// If somebody else has changed the policy meanwhile, the plan shows what the draft would take back.
-    async fn plan_policy(&self, draft: &mut Draft) -> Result<Plan, Error> {
-        let plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
+    async fn plan_policy(&self, draft: &mut Draft) -> Result<DocumentPlan, Error> {
+        let plan = self.ask_for_plan(PlanPolicy { text: draft.text.clone() }).await?;
         if plan.version == draft.replaces {
             return Ok(plan);
         }
 
         draft.text = based_on(&draft.text, plan.version);
-        let mut plan = self.ask(PlanPolicy { text: draft.text.clone() }).await?;
+        let mut plan = self.ask_for_plan(PlanPolicy { text: draft.text.clone() }).await?;
         let warning = format!(
             "Version {} was applied while you were editing. Check that these changes do not undo it.",
             plan.version
         );
-        plan.warnings.insert(0, warning);
+        plan.warnings.insert(0, warning.into());
         Ok(plan)
     }
 

@@ -7,7 +7,10 @@ use super::{
     ui::AUTH,
 };
 use crate::{
-    auth::{self, Caller, Role},
+    auth::{
+        self, Caller, Obstacle, Role,
+        plan::{DocumentPlan, OwnershipEffects},
+    },
     http::{
         audit::Act,
         body::Body,
@@ -17,14 +20,15 @@ use crate::{
         request_info,
         v2::endpoint::PathError,
     },
-    operator::User,
+    operator::{ExplainObstacle, Reply, User},
     registry,
-    web::{Frame, Markup},
+    web::{Frame, Markup, sentences},
 };
-use bytes::Bytes;
 use flotilla_proto::admin::{
+    access::Plan,
     ask::{Ask, Request},
     operations::Operation,
+    ownership::NamespaceChange,
 };
 use http::{Response, StatusCode};
 use serde_json::{Map, Value};
@@ -39,6 +43,10 @@ pub(super) fn gives_secret(operation: Operation) -> bool {
     matches!(operation.name, "CreateRobot" | "RotateRobot")
 }
 
+fn internal(cause: impl ToString) -> Error {
+    registry::Error::Internal(cause.to_string()).into()
+}
+
 impl Call<'_> {
     pub(super) async fn operation_as_json(
         &self,
@@ -50,7 +58,8 @@ impl Call<'_> {
         fields.insert("ask".to_owned(), operation.name.into());
         let ask = serde_json::from_value(fields.into())
             .map_err(|error| auth::Error::Invalid(format!("invalid request: {:.300}", error.to_string())))?;
-        Ok(headers::json(self.operate(caller, ask, None).await?))
+        let reply = self.operate(caller, ask, None, Obstacle::to_string).await?;
+        Ok(headers::json(reply.into_json().map_err(internal)?))
     }
 
     /// The caller of an operation, with the newest policy.
@@ -75,12 +84,18 @@ impl Call<'_> {
         })
     }
 
-    async fn operate(&self, caller: &Caller, ask: Ask, auth: Option<&'static str>) -> Result<Bytes, Error> {
+    async fn operate(
+        &self,
+        caller: &Caller,
+        ask: Ask,
+        auth: Option<&'static str>,
+        explain: ExplainObstacle,
+    ) -> Result<Reply, Error> {
         let operators = self.front.operators().ok_or(PathError::NotFound)?;
         let access = self.front.access();
         let is_anonymous = *caller == Caller::Anonymous;
         let user = self.sender_of(caller, &ask, auth).await?;
-        match operators.answer_user(user, ask).await {
+        match operators.answer_user(user, ask, explain).await {
             Err(registry::Error::Forbidden(_)) if is_anonymous && access.checks_credentials() => {
                 Err(Error::Unauthenticated)
             }
@@ -110,13 +125,35 @@ pub(super) struct Page<'a> {
 }
 
 impl Page<'_> {
-    pub(super) async fn ask<R: Request>(&self, request: R) -> Result<R::Answer, Error> {
-        let ask: Ask = request.into();
+    async fn operate(&self, ask: Ask) -> Result<Reply, Error> {
         if ask.changes() && !self.is_post {
             return Err(Error::Method { allow: "POST" });
         }
-        let json = self.call.operate(self.caller, ask, AUTH).await?;
-        Ok(serde_json::from_slice(&json).map_err(|error| registry::Error::Internal(error.to_string()))?)
+        self.call.operate(self.caller, ask, AUTH, sentences::obstacle).await
+    }
+
+    pub(super) async fn ask<R: Request>(&self, request: R) -> Result<R::Answer, Error> {
+        let json = self.operate(request.into()).await?.into_json().map_err(internal)?;
+        serde_json::from_slice(&json).map_err(internal)
+    }
+
+    /// Like [`Page::ask`], but returns the typed plan.
+    pub(super) async fn ask_for_plan(&self, request: impl Request<Answer = Plan>) -> Result<DocumentPlan, Error> {
+        match self.operate(request.into()).await? {
+            Reply::Plan(plan) => Ok(*plan),
+            _ => Err(internal("the operation has no typed plan")),
+        }
+    }
+
+    /// Like [`Page::ask`], but returns the typed effects.
+    pub(super) async fn ask_for_effects(
+        &self,
+        request: impl Request<Answer = NamespaceChange>,
+    ) -> Result<OwnershipEffects, Error> {
+        match self.operate(request.into()).await? {
+            Reply::Ownership(effects) => Ok(effects),
+            _ => Err(internal("the operation has no typed effects")),
+        }
     }
 
     /// A field of the form, without the spaces at its ends.

@@ -16,12 +16,12 @@ mod seats;
 pub(super) use seats::ELASTIC_MIN;
 
 use super::{
-    error::removed,
     quorum::{self, was_removed},
     replica::{Replica, handover, propose, upkeep},
     storage::state_machine::compaction,
     types::{DiskId, NodeInfo, StoredMembership, TypeConfig},
 };
+use crate::frozen_text::released::node_removed;
 use crate::{
     config::{self, Voters},
     metadata::{Command, Outcome},
@@ -433,7 +433,7 @@ async fn join(replica: &Replica, caller: NodeInfo, node_id: u64) -> Result<Optio
         return Ok(is_settled(&metrics).then_some(*id));
     }
     if known.is_none() && node_id != 0 && was_removed(&metrics.committed_membership_config, node_id) {
-        return Err(removed(node_id));
+        return Err(node_removed(node_id));
     }
     if node_at(replica, &caller).await.is_none() {
         let NodeInfo { disk_id, address, .. } = caller;

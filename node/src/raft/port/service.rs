@@ -4,8 +4,8 @@
 mod outage;
 mod snapshot;
 
+use crate::frozen_text::released::node_removed;
 use crate::raft::{
-    error,
     host::Host,
     net::peers::{Envelope, LocalNode, MESSAGE_BYTES_MAX},
     quorum,
@@ -136,7 +136,7 @@ impl Peer {
             Some(info) if info.disk_id == envelope.from_disk => {}
             Some(info) => return Err(refuse(format!("node {from} votes with disk {}", info.disk_id))),
             None if strangers == Strangers::Welcome => {}
-            None if quorum::was_removed(members, from) => return Err(refuse(error::removed(from))),
+            None if quorum::was_removed(members, from) => return Err(refuse(node_removed(from))),
             None => {}
         }
         Ok((replica.clone(), from))

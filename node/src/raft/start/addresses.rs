@@ -1,8 +1,8 @@
 //! Keeps a cluster together whose nodes have new addresses.
 
 use super::discovery::{POLL_SLOW, ask, ask_to_join, is_empty};
+use crate::frozen_text::released::node_removed;
 use crate::raft::{
-    error,
     host::Host,
     quorum::was_removed,
     replica::{Replica, compare},
@@ -81,7 +81,7 @@ pub async fn announce(host: Arc<Host>, replica: Arc<Replica>) {
             for address in addresses {
                 match ask_to_join(&host, &address, &me).await {
                     Some(Answer::Joined(_)) => break,
-                    Some(Answer::Refused(reason)) if waits && reason == error::removed(node_id) => {
+                    Some(Answer::Refused(reason)) if waits && reason == node_removed(node_id) => {
                         return host.fail_as_removed(node_id);
                     }
                     Some(Answer::Refused(reason)) => {

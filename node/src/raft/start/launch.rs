@@ -87,12 +87,12 @@ async fn watch_for_failure(host: Arc<Host>, replica: Arc<Replica>, opened: Arc<O
         tracing::error!(%error, "cannot save the state, so the changes since the last checkpoint are lost on this node");
     }
 
-    if let Some(Failure { reason, lasts }) = failure {
+    if let Some(failure) = failure {
         match replica.state.refusal() {
             // The refusal is more specific than openraft's error.
             Some(refusal) => host.fail(format!("{refusal}; see docs/damage.md"), true),
-            None if reason == error::removal(replica.me.node_id).reason => host.fail_as_removed(replica.me.node_id),
-            None => host.fail(reason, lasts),
+            None if failure == error::removal(replica.me.node_id) => host.fail_as_removed(replica.me.node_id),
+            None => host.fail(failure.reason, failure.lasts),
         }
     }
 }

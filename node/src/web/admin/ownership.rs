@@ -1,12 +1,13 @@
 //! The quota of a namespace, its transfer and its deletion.
 
 use super::AdminPage;
+use crate::auth::plan::OwnershipEffects;
 use crate::web::{
     namespace::{self, table::owners_field},
     plan,
     words::size,
 };
-use flotilla_proto::admin::{namespaces::Settings, ownership::NamespaceChange};
+use flotilla_proto::admin::namespaces::Settings;
 use maud::{Markup, html};
 
 impl AdminPage<'_> {
@@ -45,7 +46,7 @@ impl AdminPage<'_> {
     }
 
     /// Shows what a form would do, and sends its `fields` again with the confirmation.
-    pub(crate) fn confirm_ownership(&self, name: &str, fields: &[(&str, String)], change: &NamespaceChange) -> Markup {
+    pub(crate) fn confirm_ownership(&self, name: &str, fields: &[(&str, String)], change: &OwnershipEffects) -> Markup {
         let hidden: Vec<(&str, &str)> = fields.iter().map(|(field, value)| (*field, value.as_str())).collect();
         let content = html! {
             (plan::changes(&change.changes, &change.warnings))
@@ -58,7 +59,7 @@ impl AdminPage<'_> {
     }
 
     /// Shows a change that was made, with its warnings.
-    pub(crate) fn changed_ownership(&self, name: &str, change: &NamespaceChange) -> Markup {
+    pub(crate) fn changed_ownership(&self, name: &str, change: &OwnershipEffects) -> Markup {
         let content = html! {
             (plan::changes(&change.changes, &change.warnings))
             div.buttons { a.btn.main href=(self.frame.path(namespace::PATH)) { "All namespaces" } }

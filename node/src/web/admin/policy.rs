@@ -1,12 +1,12 @@
 //! The policy: its text, the plan of a change, and its earlier versions.
 
 use super::AdminPage;
-use crate::web::{plan, sentences, words::ago};
-use flotilla_client::text::visible;
-use flotilla_proto::admin::{
-    access::{Mistake, Plan},
-    overview::PolicyVersion,
+use crate::{
+    auth::plan::DocumentPlan,
+    web::{plan, sentences, words::ago},
 };
+use flotilla_client::text::visible;
+use flotilla_proto::admin::{access::Mistake, overview::PolicyVersion};
 use maud::{Markup, html};
 
 /// The text in the editor.
@@ -50,7 +50,7 @@ impl AdminPage<'_> {
         )
     }
 
-    pub(crate) fn policy_plan(&self, text: &str, planned: &Plan) -> Markup {
+    pub(crate) fn policy_plan(&self, text: &str, planned: &DocumentPlan) -> Markup {
         let content = html! {
             (plan::effects(planned))
             div.buttons {

@@ -4,8 +4,8 @@ use super::{
     Tab,
     sections::{self, Kind, ROLES, Section},
 };
-use crate::{keeping::forecast::UNTAGGED_STAY, web::Frame};
-use flotilla_proto::admin::access::{Mistake, Plan};
+use crate::{auth::plan::DocumentPlan, warning::Warning, web::Frame};
+use flotilla_proto::admin::access::Mistake;
 use maud::{Markup, html};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -151,7 +151,7 @@ impl Form {
     }
 
     /// Reduces a plan to what this form causes. Returns false if a member is added or removed without a warning.
-    pub(crate) fn needs_preview(&self, plan: &mut Plan) -> bool {
+    pub(crate) fn needs_preview(&self, plan: &mut DocumentPlan) -> bool {
         if self.get("action") == "contact" {
             return false;
         }
@@ -160,14 +160,16 @@ impl Form {
         if !matches!(tab, Some(Tab::Retention | Tab::Immutable)) {
             plan.removals = None;
         }
-        if matches!(tab, Some(Tab::Members | Tab::Visibility)) {
-            let is_about_user =
-                |warning: &str| self.users().iter().any(|user| warning.starts_with(&format!("`{user}`")));
-            plan.warnings.retain(|warning| is_about_user(warning) || warning.starts_with("robot:"));
-        }
-        plan.warnings.retain(|warning| warning != UNTAGGED_STAY);
+
+        let is_about_access = matches!(tab, Some(Tab::Members | Tab::Visibility));
+        plan.warnings.retain(|warning| match warning {
+            Warning::Name { name, .. } => !is_about_access || self.users().contains(&name.as_str()),
+            Warning::RobotLosesRights { .. } => true,
+            Warning::UntaggedImagesStay => false,
+            Warning::Other(_) => !is_about_access,
+        });
         for warning in &mut plan.warnings {
-            *warning = self.with_labels(std::mem::take(warning));
+            *warning = self.with_labels(warning.to_string()).into();
         }
         tab != Some(Tab::Members) || self.is_edit() || !plan.warnings.is_empty()
     }
@@ -184,7 +186,7 @@ fn withdraw_role(rules: &mut Vec<Value>, new: &Value) {
 }
 
 /// Shows what a form would do, and sends it again with the confirmation.
-pub(crate) fn preview(frame: &Frame, page: &str, form: &Form, plan: &Plan) -> Markup {
+pub(crate) fn preview(frame: &Frame, page: &str, form: &Form, plan: &DocumentPlan) -> Markup {
     let content = html! {
         div.head { div { h1 { "Preview" } p.facts { "Nothing has changed yet." } } }
         @if form.users().contains(&"$all") { p.note.warn { "Everybody who reaches the registry will be able to pull these images." } }
@@ -195,4 +197,25 @@ pub(crate) fn preview(frame: &Frame, page: &str, form: &Form, plan: &Plan) -> Ma
         }
     };
     frame.page("Preview", &content)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_member_needs_a_preview_only_for_warnings_that_it_causes() {
+        let fields = [("action", sections::ALL[0].id.to_owned()), ("users", "ann".to_owned())];
+        let form = Form(fields.into());
+        for (warning, is_shown) in [
+            (Warning::about_name("ann", "has any wording"), true),
+            (Warning::RobotLosesRights { name: "pay/ci".to_owned(), loss: "has any wording".to_owned() }, true),
+            (Warning::about_name("bob", "means nobody"), false),
+            (Warning::UntaggedImagesStay, false),
+            ("`ann` only looks like a warning about a name".into(), false),
+        ] {
+            let mut plan = DocumentPlan { warnings: vec![warning.clone()], ..DocumentPlan::default() };
+            assert_eq!(form.needs_preview(&mut plan), is_shown, "{warning}");
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! The parts of a namespace's pages that are not in its document: all members, robots, removals, webhooks and the activity.
 
 use super::Page;
+use crate::auth::{document::Item, plan::Change};
 use crate::web::{
     robots, sentences,
     words::{ago, count, sentence, until},
@@ -151,7 +152,7 @@ impl Page<'_> {
                         @let mut lines = entry.text.lines();
                         div {
                             b { (visible(&entry.by)) } " " (visible(lines.next().unwrap_or_default()))
-                            @for line in lines { small { (sentences::rule(line)) } }
+                            @for line in lines { small { (stored_change(line)) } }
                         }
                         span.soft { (ago(entry.at)) }
                     } }
@@ -166,6 +167,11 @@ impl Page<'_> {
     }
 }
 
+/// A line of an entry in the activity.
+fn stored_change(line: &str) -> Markup {
+    Change::from_line(line).map_or_else(|| html! { (visible(line)) }, |change| sentences::change(&change))
+}
+
 /// The source of somebody's rights.
 fn origin(entry: &AccessEntry) -> Markup {
     html! {
@@ -174,7 +180,7 @@ fn origin(entry: &AccessEntry) -> Markup {
             (None, Some(_)) => "Named as an owner by an admin",
             (Some(_), namespace) => {
                 @if namespace.is_some() { "By these settings: " } @else { "By the policy: " }
-                (sentences::rule(&format!("rule {}", entry.rule)))
+                (sentences::item(&Item::from_line(&format!("rule {}", entry.rule))))
             }
         }
         @if let Some(group) = &entry.group { " (through @" (visible(group)) ")" }

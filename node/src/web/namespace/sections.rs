@@ -1,7 +1,7 @@
 //! The lists of a document, each with the form that adds to it. The names of the fields are the keys of the document.
 
 use super::{Page, Tab};
-use crate::web::sentences::{self, words};
+use crate::{auth::document::Item, web::sentences};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -250,7 +250,8 @@ impl Page<'_> {
     pub(super) fn section(&self, section: &Section) -> Markup {
         let items = section.items(&self.settings.document);
         let version = &self.settings.version.to_string();
-        let of_policy = self.settings.policy.iter().filter(|line| line.starts_with(section.key));
+        let of_policy = self.settings.policy.iter().map(|line| Item::from_line(line));
+        let of_policy = of_policy.filter(|item| item.key() == Some(section.key));
         let edited =
             Some(self.form.get("replace")).filter(|at| !at.is_empty() && self.form.get("action") == section.id);
         let limits = &self.settings.limits;
@@ -268,7 +269,7 @@ impl Page<'_> {
                         (self.button("Remove", &title, &[("action", section.id), ("remove", position), ("version", version)]))
                     } }
                     @if items.is_empty() { li { "This namespace has none of its own." } }
-                    @for line in of_policy { li { div { (sentences::rule(line)) small { "From the policy of the registry" } } } }
+                    @for item in of_policy { li { div { (sentences::item(&item)) small { "From the policy of the registry" } } } }
                     li.soft { span {
                         (section.note)
                         @if section.tab == Tab::Visibility && !limits.public { " The policy does not let owners allow pulls without a login." }
@@ -320,5 +321,14 @@ impl Page<'_> {
                 @if !hint.is_empty() { small { (hint) } }
             }
         }
+    }
+}
+
+/// A value, or the items of a list.
+fn words(value: &Value) -> String {
+    match value {
+        Value::Array(items) => items.iter().map(words).collect::<Vec<_>>().join(", "),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
     }
 }

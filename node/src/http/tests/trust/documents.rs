@@ -123,7 +123,7 @@ impl Site {
         effects
     }
 
-    async fn apply_document(&self, text: String) -> Result<Plan, crate::auth::Error> {
+    async fn apply_document(&self, text: String) -> Result<Plan, crate::auth::StewardError> {
         let steward = self.stage.cluster.access.steward().unwrap();
         let plan = steward.plan_namespace("prod", &text, Author::Operator).await.unwrap().plan;
         let removes = plan.removals.and_then(|removals| removals.number);
@@ -262,6 +262,6 @@ async fn a_plan_says_which_rule_of_the_policy_overrides_that_of_an_owner() {
     for (keeps, expected) in [("last: 1", Some("rule 1 of the policy keeps 3 tags")), ("last: 20", None)] {
         let warnings = steward.plan_namespace("prod", &rule(keeps), Author::Operator).await.unwrap().plan.warnings;
         assert_eq!(warnings.len(), usize::from(expected.is_some()), "{warnings:?}");
-        assert!(expected.is_none_or(|words| warnings[0].contains(words)), "{warnings:?}");
+        assert!(expected.is_none_or(|words| warnings[0].to_string().contains(words)), "{warnings:?}");
     }
 }

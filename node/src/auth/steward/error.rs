@@ -1,0 +1,52 @@
+//! Errors of the operations on accounts and namespaces.
+
+use crate::{auth::records, metadata};
+
+/// A refusal whose next step differs between the CLI and the web UI. `Display` gives the text for the CLI and the API, and
+/// `web::sentences::obstacle` the text for a form.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    /// `hint` is empty, or a clause about the prefix of names.
+    #[error("no account has this name: see flotillactl account list{hint}")]
+    UnknownAccount { hint: String },
+    #[error("no account has this name: see flotillactl account list{hint}; {FORCE_BLOCK}")]
+    UnknownAccountToBlock { hint: String },
+    #[error("{reason}; {FORCE_BLOCK}")]
+    UnknownDirectoryUserToBlock { reason: String },
+    #[error("no such name is bound: see flotillactl account list")]
+    NameNotBound,
+    #[error("there is no namespace {0}: see `flotillactl namespace list` and `namespace create`")]
+    UnknownNamespace(String),
+    #[error(
+        "{0} has repositories or settings already: give it to its owners with `flotillactl namespace transfer`, or delete it first"
+    )]
+    NamespaceInUse(String),
+    #[error("nobody would own {0}: name a user, or a group that has members, with --owner")]
+    NoOwner(String),
+    /// `running` says which images run where.
+    #[error("{running}: stop them first, or add --force")]
+    ImagesRun { running: String },
+    #[error(
+        "retention would remove {now} now and {later} later, which needs a confirmation: preview it again, or run \
+         `flotillactl namespace plan` and add its `--remove`"
+    )]
+    UnconfirmedRemovals { now: u64, later: u64 },
+}
+
+const FORCE_BLOCK: &str =
+    "`flotillactl access test` shows the name of a user, and --force blocks a name that nobody has yet";
+
+/// The released [`records::Error`] cannot get a variant for obstacles.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StewardError {
+    #[error(transparent)]
+    Obstacle(#[from] Obstacle),
+    #[error(transparent)]
+    Other(#[from] records::Error),
+}
+
+impl From<metadata::Error> for StewardError {
+    fn from(error: metadata::Error) -> Self {
+        Self::Other(error.into())
+    }
+}

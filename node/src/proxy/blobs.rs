@@ -90,7 +90,7 @@ impl Proxy {
             let mut phase = self.download(image, digest);
             let asked = phase.wait_for(|phase| !matches!(phase, Phase::Asked)).await.map(|phase| phase.clone());
             match asked {
-                Ok(Phase::Arriving(size, spool)) => {
+                Ok(Phase::Arriving(size, spool) | Phase::NotStored(size, spool, _)) => {
                     let (proxy, grant, spool) = (self.clone(), grant.clone(), Arc::downgrade(&spool));
                     return Ok(Blob::Arriving(Arriving {
                         proxy,
@@ -135,9 +135,10 @@ impl Arriving {
     /// Waits until the registry has the blob.
     pub(super) async fn stored(&self) -> Result<(), Error> {
         let mut phase = self.phase.clone();
-        let ended = phase.wait_for(|phase| matches!(phase, Phase::Stored | Phase::Failed(_))).await;
+        let ended =
+            phase.wait_for(|phase| matches!(phase, Phase::Stored | Phase::NotStored(..) | Phase::Failed(_))).await;
         match ended.map(|phase| phase.clone()) {
-            Ok(Phase::Failed(error)) => Err(error),
+            Ok(Phase::NotStored(_, _, error) | Phase::Failed(error)) => Err(error),
             Ok(_) => Ok(()),
             Err(_) => Err(registry::Error::Internal("the download has ended early".to_owned()).into()),
         }

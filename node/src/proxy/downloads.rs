@@ -36,6 +36,9 @@ pub(super) enum Phase {
     Arriving(u64, Arc<Spool>),
     /// The registry has the blob.
     Stored,
+    /// All bytes have arrived in the file and are verified, but the registry could not store them. A client that has not seen
+    /// `Arriving`, because a small blob passes it within a moment, still gets them.
+    NotStored(u64, Arc<Spool>, Error),
     /// The download has failed.
     Failed(Error),
 }
@@ -69,18 +72,27 @@ impl Proxy {
         let (proxy, image) = (self.clone(), image.clone());
         self.0.parts.lifecycle.spawn(async move {
             let entry = Entry { proxy: &proxy, key };
-            let mut download = Download { proxy: &proxy, image: &image, digest, phase: &sender, begun: None };
+            let mut download =
+                Download { proxy: &proxy, image: &image, digest, phase: &sender, begun: None, is_complete: false };
             let end = match download.run().await {
                 Ok(()) => Phase::Stored,
                 Err(error) => {
                     debug!("the download of blob {digest} of {} failed: {error}", image.repository());
-                    Phase::Failed(error)
+                    match sender.borrow().clone() {
+                        Phase::Arriving(size, spool) if download.is_complete => Phase::NotStored(size, spool, error),
+                        _ => Phase::Failed(error),
+                    }
                 }
             };
             drop(download);
-            let _file = sender.send_replace(end);
+            let _file = sender.send_replace(end.clone());
             drop(entry);
             _ = tokio::time::timeout(LINGER, sender.closed()).await;
+
+            // Slow clients must not keep the file.
+            if let Phase::NotStored(_, _, error) = end {
+                sender.send_replace(Phase::Failed(error));
+            }
         });
         receiver
     }
@@ -108,6 +120,8 @@ struct Download<'a> {
     digest: Digest,
     phase: &'a watch::Sender<Phase>,
     begun: Option<Begun>,
+    /// True once the upstream has sent all bytes, and they have the right digest.
+    is_complete: bool,
 }
 
 /// The part that has arrived.
@@ -169,6 +183,7 @@ impl Download<'_> {
         // Without its writer, the file ends here: an incomplete upload fails.
         self.begun = None;
         received?;
+        self.is_complete = true;
         let stored = match upload {
             Some(upload) => upload.await.unwrap_or_else(|error| Err(registry::Error::Internal(error.to_string()))),
             None => Err(registry::Error::Internal("its first bytes were lost".to_owned())),

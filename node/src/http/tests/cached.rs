@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::{
-    config,
+    auth::Grant,
+    blobstore, config,
     proxy::{self, Eviction, Limits, Names, Nodes, Parts, Proxy, Tagging},
     raft::{Content, Handler},
     workers::{Worker, pulls::LastPulls},
@@ -105,8 +106,12 @@ impl World {
     }
 
     fn open(&self, me: u64) -> Proxy {
+        self.open_over(me, registry(&self.cache, Some(Names::new(&self.config))))
+    }
+
+    fn open_over(&self, me: u64, registry: Registry) -> Proxy {
         let parts = Parts {
-            registry: registry(&self.cache, Some(Names::new(&self.config))),
+            registry,
             metadata: self.cache.metadata.clone(),
             nodes: Arc::new(Wires { me, handlers: self.handlers.clone() }),
             lifecycle: self.cache.lifecycle.clone(),
@@ -545,4 +550,33 @@ async fn a_report_protects_the_cached_images_of_short_and_full_names() {
     for name in ["library/nginx", "org/app", "redis"] {
         assert_eq!(view.sources_in(&format!("{}/{name}", world.prefix), 1).unwrap(), ["host"], "{name}");
     }
+}
+
+#[tokio::test]
+async fn a_client_that_is_slower_than_the_download_gets_a_blob_that_cannot_be_stored() {
+    let world = World::start(0, "").await;
+    world.upstream.push_image("team/app", "v1", b"layer").await;
+    let (root, lifecycle) = (world.folder.path().join("store"), world.cache.lifecycle.clone());
+    let store =
+        blobstore::fs::Filesystem::open(root.clone(), lifecycle.clone(), blobstore::Metrics::default()).await.unwrap();
+    std::fs::remove_dir_all(&root).unwrap();
+    std::fs::write(&root, "a file in place of the store").unwrap();
+    let proxy = world
+        .open_over(0, Registry::new(world.cache.metadata.clone(), Arc::new(store), lifecycle, Settings::default()));
+
+    let proxy::Place::Upstream(image) = proxy.names().find(&"team/app".parse().unwrap(), None) else { panic!() };
+    let (grant, digest) = (Grant::of_operator(image.repository().clone(), None), digest_of(b"layer"));
+    let mut slow = Box::pin(proxy.blob(&grant, &image, digest));
+    assert!((&mut slow).now_or_never().is_none());
+
+    // A second transfer only begins after the first download has ended.
+    let mut transfers = 0;
+    while transfers < 2 {
+        _ = proxy.blob(&grant, &image, digest).await;
+        transfers += world.transfers().len();
+        tokio::task::yield_now().await;
+    }
+
+    let proxy::Blob::Arriving(blob) = slow.await.unwrap() else { panic!("the blob was stored") };
+    assert_eq!(blob.read(0..5).next().await.unwrap().unwrap(), "layer");
 }

@@ -98,7 +98,6 @@ struct Inner {
     admission: Arc<Admission>,
     cluster_id: Option<String>,
     operators: Option<Arc<Operators>>,
-    sites: Sites,
     /// Random first half of this process's request ids. The second half is a counter.
     process: u32,
     requests: AtomicU64,
@@ -121,7 +120,6 @@ impl Front {
         let remotes = Remotes { proxy: setup.proxy.take(), pulls: setup.pulls.take() };
         Self(
             Arc::new(Inner {
-                sites: Sites::new(setup.registry.clone()),
                 setup,
                 cluster_id,
                 operators,
@@ -169,8 +167,8 @@ impl Front {
         &self.0.setup.registry
     }
 
-    pub(super) fn sites(&self) -> &Sites {
-        &self.0.sites
+    pub(super) fn sites(&self) -> Sites {
+        Sites::new(self.registry().clone())
     }
 
     /// True if the caller has access to anything. If the registry uses tokens, anonymous callers are always refused first:

@@ -7,9 +7,9 @@
 //! - A push is committed in `uploads` (a blob) and `manifests` (a manifest with its tags). `write`, `guards` and `quotas` have the
 //!   rules that refuse one.
 //! - A pull is served by `manifests` and `blobs`. `read` explains its consistency, and `trust` may block it.
-//! - A delete (`deletion`, `trash`) only changes the metadata. The bytes are deleted later, by `crate::gc`.
+//! - A delete (`blobs`, `deletion`, `trash`) only changes the metadata. The bytes are deleted later, by `crate::gc`.
 //!
-//! Four services keep their own state, and all clones of a [`Registry`] share them: `trust`, `pulls`, `missed` and `merge`.
+//! `trust`, `pulls`, `missed`, `merge` and `store_check` each keep their own state, which all clones of a [`Registry`] share.
 
 mod blobs;
 pub(crate) mod broken;
@@ -34,6 +34,7 @@ mod receive;
 mod referrers;
 mod session;
 mod settings;
+pub(crate) mod store_check;
 mod tags;
 pub(crate) mod threads;
 mod trash;
@@ -74,6 +75,7 @@ use merge::Merges;
 use missed::Misses;
 use pulls::PullTracker;
 use std::sync::{Arc, atomic::AtomicU64};
+use store_check::StoreCheck;
 use threads::Threads;
 use tokio::sync::Semaphore;
 use trust::TrustService;
@@ -101,6 +103,7 @@ struct Inner {
     threads: Threads,
     pulls: PullTracker,
     misses: Misses,
+    store_check: StoreCheck,
     trust: Arc<trust::State>,
 }
 
@@ -138,6 +141,7 @@ impl Registry {
             threads: Threads::new(),
             pulls: PullTracker::default(),
             misses,
+            store_check: StoreCheck::default(),
             trust: Arc::default(),
         }))
     }
@@ -170,6 +174,10 @@ impl Registry {
 
     pub(crate) fn misses(&self) -> &Misses {
         &self.0.misses
+    }
+
+    pub(crate) fn store_check(&self) -> &StoreCheck {
+        &self.0.store_check
     }
 
     pub(crate) fn merges(&self) -> Merges<'_> {

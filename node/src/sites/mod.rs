@@ -1,10 +1,13 @@
 //! Pairs this registry with other Flotilla sites, and answers the requests of `site.proto`.
 //!
+//! The *home* is the site that takes the pushes to some repositories. A *replica* has copies of them, and a *standby* is a replica
+//! that can become the home.
+//!
 //! A replication rule sends those requests to both of its ends, so the same code answers for this site and for the other one.
 //!
 //! The state of each site has three things (`metadata::state::sites`):
 //!
-//! - A **pairing** has the site's role and an epoch. Apply refuses the pushes of clients at a standby, and the changes
+//! - A **pairing** has the site's role and an epoch. The state machine refuses the pushes of clients at a standby, and the changes
 //!   of a rule with another epoch. So a planned move can wait for the last push (`pairing`).
 //! - A replica **holds** everything that a pairing names, until a comparison releases what the home lacks. So nothing
 //!   is removed while the home is silent.
@@ -21,12 +24,11 @@ mod deleted_namespace;
 mod inventory;
 mod names;
 pub(crate) mod pairing;
-mod store_check;
 mod survey;
 mod takeover;
 
+pub(crate) use crate::registry::store_check::Depth;
 pub(crate) use access::{drop_level_6_fields, hash as access_hash};
-pub(crate) use store_check::Depth;
 pub(crate) use takeover::is_paused_for_lost_home;
 
 use crate::{
@@ -50,8 +52,7 @@ use flotilla_proto::{
     },
 };
 use prost::Message as _;
-use std::{str::FromStr, sync::Arc};
-use store_check::StoreCheck;
+use std::str::FromStr;
 
 pub(crate) const PATH: &str = "/v2/_flotilla/site";
 /// Largest request or answer.
@@ -63,7 +64,6 @@ const MALFORMED: Error = Error::Invalid("the request of the other site is not va
 #[derive(Clone)]
 pub(crate) struct Sites {
     registry: Registry,
-    store_check: Arc<StoreCheck>,
 }
 
 /// The sender of a request.
@@ -175,11 +175,16 @@ fn source_name(site: &str, name: &str) -> String {
 
 impl Sites {
     pub(crate) fn new(registry: Registry) -> Self {
-        Self { registry, store_check: Arc::default() }
+        Self { registry }
     }
 
     pub(crate) fn registry(&self) -> &Registry {
         &self.registry
+    }
+
+    /// Says why this site cannot use its blob store, if it cannot.
+    pub(crate) async fn store_problem(&self, depth: Depth) -> Option<&'static str> {
+        self.registry.store_check().problem(&self.registry, depth).await
     }
 
     /// Returns the encoded answer.

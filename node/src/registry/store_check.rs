@@ -1,6 +1,6 @@
 //! Tells if this site can use its blob store. A replica that cannot is not up to date, and must not become the home.
 
-use super::Sites;
+use super::Registry;
 use crate::stores::marker;
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ const CANNOT_WRITE: &str = "cannot write to its blob store";
 
 /// This node's last result.
 #[derive(Default)]
-pub(super) struct StoreCheck(Mutex<LastCheck>);
+pub(crate) struct StoreCheck(Mutex<LastCheck>);
 
 #[derive(Clone, Copy, Default)]
 enum LastCheck {
@@ -41,49 +41,49 @@ pub(crate) enum Depth {
     Full,
 }
 
-impl Sites {
+impl StoreCheck {
     /// The problem of this site, like `cannot read its blob store`. The other site gets this text, so the cause is only logged.
-    pub(crate) async fn store_problem(&self, depth: Depth) -> Option<&'static str> {
-        let last = *self.store_check.0.lock();
+    pub(crate) async fn problem(&self, registry: &Registry, depth: Depth) -> Option<&'static str> {
+        let last = *self.0.lock();
         let has_recent_write = matches!(last, LastCheck::Written(at) if at.elapsed() < WRITE_LIFE);
-        let needs_write = !self.registry.settings().read_only && (depth == Depth::Full || !has_recent_write);
+        let needs_write = !registry.settings().read_only && (depth == Depth::Full || !has_recent_write);
 
-        let mut checked = within_limit(self.read_own_marker()).await.map_err(|cause| (CANNOT_READ, cause));
+        let mut checked = within_limit(read_own_marker(registry)).await.map_err(|cause| (CANNOT_READ, cause));
         if checked.is_ok() && needs_write {
-            checked = within_limit(self.write_proof()).await.map_err(|cause| (CANNOT_WRITE, cause));
+            checked = within_limit(write_proof(registry)).await.map_err(|cause| (CANNOT_WRITE, cause));
         }
 
         let Err((problem, cause)) = checked else {
             if needs_write {
-                *self.store_check.0.lock() = LastCheck::Written(Instant::now());
+                *self.0.lock() = LastCheck::Written(Instant::now());
             }
             return None;
         };
-        *self.store_check.0.lock() = LastCheck::Failed;
+        *self.0.lock() = LastCheck::Failed;
         if !matches!(last, LastCheck::Failed) {
             warn!(target: LOG_TARGET, "this site {problem}, so it is not up to date with its home: {cause:#}");
         }
         Some(problem)
     }
+}
 
-    async fn read_own_marker(&self) -> anyhow::Result<()> {
-        let is_ours = marker::is_ours(&**self.registry.metadata(), self.registry.blob_store()).await?;
-        anyhow::ensure!(is_ours, "the store does not have the marker flotilla.json of this cluster");
-        Ok(())
-    }
+async fn read_own_marker(registry: &Registry) -> anyhow::Result<()> {
+    let is_ours = marker::is_ours(&**registry.metadata(), registry.blob_store()).await?;
+    anyhow::ensure!(is_ours, "the store does not have the marker flotilla.json of this cluster");
+    Ok(())
+}
 
-    async fn write_proof(&self) -> anyhow::Result<()> {
-        let store = self.registry.metadata().view()?.cluster()?.store.unwrap_or_default();
-        let key = marker::proof_key(&store, rand::random())?;
+async fn write_proof(registry: &Registry) -> anyhow::Result<()> {
+    let store = registry.metadata().view()?.cluster()?.store.unwrap_or_default();
+    let key = marker::proof_key(&store, rand::random())?;
 
-        let mut writer = self.registry.blob_store().writer(key.clone()).await?;
-        writer.write(Bytes::from_static(b"\n")).await?;
-        writer.finish().await?;
+    let mut writer = registry.blob_store().writer(key.clone()).await?;
+    writer.write(Bytes::from_static(b"\n")).await?;
+    writer.finish().await?;
 
-        // If this fails, one byte stays in the store.
-        self.registry.blob_store().delete(vec![key]).await;
-        Ok(())
-    }
+    // If this fails, one byte stays in the store.
+    registry.blob_store().delete(vec![key]).await;
+    Ok(())
 }
 
 async fn within_limit(request: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {

@@ -1,7 +1,7 @@
 //! The only messages of our own that code may match on. All other messages can be reworded freely.
 //!
 //! Each of them stands in for an error code, because a release has stored or sent it in a field that only takes text, or because a
-//! released type cannot get another field. Use a typed value for anything new.
+//! public Rust type cannot get another field. Use a typed value for anything new.
 
 /// Texts that earlier releases have stored, or still send. They must never change.
 pub(crate) mod released {
@@ -22,7 +22,7 @@ pub(crate) mod released {
     }
 }
 
-/// Texts in released types. They never leave the process, so they may be reworded here.
+/// Texts in public Rust types of earlier releases. Only this process matches on them, so these constants may be reworded.
 pub(crate) mod internal {
     /// In `metadata::Error::NoQuorum`: a pull has failed only because the state without a leader lacks the content.
     pub(crate) const DEGRADED_MISS: &str = "the last known state lacks the content";

@@ -1,4 +1,4 @@
-//! The warnings of a plan: parts of a policy or a document that are valid, but probably not meant.
+//! The warnings of a plan: parts of a policy or a document that are valid, but probably unintended.
 
 /// A warning has its own variant if a form of the web UI needs to tell it from the others. `Display` gives the text for the CLI
 /// and the API.

@@ -40,17 +40,17 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Adds something that is no part of a document, like a robot.
+    /// Adds something that is not part of a document, like a robot.
     pub(crate) fn adds(description: String) -> Self {
         Self::Adds(Item::Other(description))
     }
 
-    /// Removes something that is no part of a document.
+    /// Removes something that is not part of a document.
     pub(crate) fn removes(description: String) -> Self {
         Self::Removes(Item::Other(description))
     }
 
-    /// Reads a line that the activity of a namespace has stored.
+    /// Reads a line that the activity log of a namespace has stored.
     pub(crate) fn from_line(line: &str) -> Option<Self> {
         match line.split_at_checked(2)? {
             ("+ ", item) => Some(Self::Adds(Item::from_line(item))),

@@ -3,8 +3,8 @@
 //! permission first.
 //!
 //! A `reader` holds the blocks that it needs next, and starts a `fetch` for those that nobody holds. A `push` adds blocks, too.
-//! `ranking` decides which blocks stay without a reader. Whenever a copy fails, the caller continues with the store, so copies may be
-//! lost or damaged at any time.
+//! `write_behind` writes them to the disk. [`Hot`] is the cache itself: `Hot::keep` adds a block, and `ranking` decides which blocks
+//! stay without a reader. Whenever a copy fails, the caller continues with the store, so copies may be lost or damaged at any time.
 
 mod block;
 mod fetch;

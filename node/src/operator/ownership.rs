@@ -63,7 +63,7 @@ impl Operators {
             tokio::task::spawn_blocking(move || survey(&registry, &folder)).await.context("the query failed")??;
         let only_warns = asked.force || asked.dry_run;
         if !only_warns && let Some(running) = content.running.first() {
-            bail!(Obstacle::ImagesRun { running: running.clone() });
+            bail!(Obstacle::ImagesRunning { running: running.clone() });
         }
         report.changes.extend(content.changes);
         report.warnings.extend(content.running.into_iter().map(Warning::Other));

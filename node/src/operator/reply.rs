@@ -7,7 +7,7 @@ use crate::auth::{
 use bytes::Bytes;
 use flotilla_proto::admin::{Refused, access::Plan, ask::Request, ownership::NamespaceChange};
 
-/// Plans stay typed, because their JSON has only lines of text, from which the web UI could not build its forms.
+/// The answer to an operation. Most are JSON already. Plans stay typed, because their JSON has only lines of text.
 pub(crate) enum Reply {
     Json(Bytes),
     Plan(Box<DocumentPlan>),

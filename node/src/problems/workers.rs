@@ -19,7 +19,7 @@ pub(crate) struct Record {
     is_reported: bool,
 }
 
-/// Consecutive failures.
+/// Consecutive failures, for the backoff. `Worker::failures` differs: it counts only those that can become a problem.
 struct Streak {
     since: Instant,
     last_cause: String,

@@ -47,7 +47,7 @@ pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
         Obstacle::NoOwner(name) => {
             format!("nobody would own {name}: name a user, or a group that has members, in “Owners”")
         }
-        Obstacle::ImagesRun { running } => {
+        Obstacle::ImagesRunning { running } => {
             format!("{running}: stop them first, or tick “Even if some of its images run”")
         }
         Obstacle::UnconfirmedRemovals { now, later } => {
@@ -56,7 +56,7 @@ pub(crate) fn obstacle(obstacle: &Obstacle) -> String {
     }
 }
 
-/// A sentence must leave nothing out. The patterns below name all fields, so that a new field does not compile without its phrase.
+/// A sentence must leave nothing out. The patterns below have no `..`, so that a new field does not compile unnoticed.
 fn sentence(item: &Item) -> String {
     let digest_text = |digest: &[u8]| Digest::from_bytes(digest).map(|digest| digest.to_string());
     match item {

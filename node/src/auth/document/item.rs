@@ -1,7 +1,7 @@
 //! One rule or setting of a document, as plans compare and show it.
 //!
 //! Its one-line form is a key and the item's YAML, like `quotas {namespace: "pay", bytes: 1GiB}`. That form is a released format:
-//! the API returns it, and the activity of a namespace stores it.
+//! the API returns it, and the activity log of a namespace stores it.
 
 use super::{Reader, keep, line, trust};
 use crate::config::whole_yaml;
@@ -36,8 +36,8 @@ impl Item {
         })
     }
 
-    /// The item as it stands in a list of the document.
-    pub(super) fn yaml(&self) -> String {
+    /// The rest of the one-line form.
+    fn value(&self) -> String {
         match self {
             Self::Rule(rule) => line(rule),
             Self::Immutable(set) => keep::immutable_line(set),
@@ -59,7 +59,7 @@ impl Item {
         let (key, yaml) = line.split_once(' ')?;
         let fields = whole_yaml(yaml).ok().filter(serde_json::Value::is_object)?;
 
-        // Its mistakes do not matter: the item was valid in its own document.
+        // The mistakes that the reader collects do not matter: the item was valid in its own document.
         let mut reader = Reader::default();
         Some(match key {
             "rule" => Self::Rule(reader.rule(key, &fields)),
@@ -77,8 +77,8 @@ impl Item {
 impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.key() {
-            Some(key) => write!(f, "{key} {}", self.yaml()),
-            None => f.write_str(&self.yaml()),
+            Some(key) => write!(f, "{key} {}", self.value()),
+            None => f.write_str(&self.value()),
         }
     }
 }

@@ -25,7 +25,7 @@ pub(crate) enum Obstacle {
     NoOwner(String),
     /// `running` says which images run where.
     #[error("{running}: stop them first, or add --force")]
-    ImagesRun { running: String },
+    ImagesRunning { running: String },
     #[error(
         "retention would remove {now} now and {later} later, which needs a confirmation: preview it again, or run \
          `flotillactl namespace plan` and add its `--remove`"

@@ -6,7 +6,8 @@
 //! - `image_state` combines the verdicts of all platforms of an image, for the web UI and the CLI.
 //! - `survey` judges all images, for the plan of a policy and for the events about blocks.
 //!
-//! Pushes and pulls do not call this service. It calls them, to read signatures and to store reports.
+//! The HTTP handler asks this service before it sends a manifest. The methods of `Registry` never call it; it calls them, to read
+//! signatures and to store reports.
 
 mod gate;
 pub(crate) mod image_state;

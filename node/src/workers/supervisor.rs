@@ -176,7 +176,7 @@ mod tests {
     /// Sends the time of each pass.
     struct Timed {
         fails: bool,
-        passes: mpsc::UnboundedSender<Instant>,
+        passes: mpsc::Sender<Instant>,
     }
 
     #[async_trait]
@@ -184,7 +184,7 @@ mod tests {
         const NAME: &'static str = "timed";
 
         async fn pass(&mut self, _stop: &CancellationToken) -> anyhow::Result<Report> {
-            self.passes.send(Instant::now())?;
+            self.passes.send(Instant::now()).await?;
             anyhow::ensure!(!self.fails, "it fails");
             Ok(Report::default())
         }
@@ -193,7 +193,7 @@ mod tests {
     /// The pauses of a worker with an interval of 1 s that is woken after each pass.
     async fn pauses_despite_wake_ups(fails: bool) -> Vec<Duration> {
         let supervisor = Supervisor::new(Lifecycle::new(), Arc::new(|| true), &mut Registry::default());
-        let (sender, mut passes) = mpsc::unbounded_channel();
+        let (sender, mut passes) = mpsc::channel(1);
         let wake_up = Arc::new(Notify::new());
         supervisor.run_with_wake_up(Timed { fails, passes: sender }, Duration::from_secs(1), wake_up.clone());
 

@@ -1,6 +1,6 @@
-//! Upload sessions. A session is recorded in the metadata before its first byte is written to the store. Each request writes its
-//! own object. After the last byte of the body, a separate task does the remaining work, so that it completes even if the client
-//! disconnects.
+//! Upload sessions, and the commit of a pushed blob. A session is recorded in the metadata before its first byte is written to the
+//! store. Each request writes its own object. After the last byte of the body, a separate task does the remaining work, so that it
+//! completes even if the client disconnects.
 
 use super::{
     Body, Error, Registry,

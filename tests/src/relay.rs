@@ -50,6 +50,17 @@ struct Traffic {
     breaks: Vec<u64>,
     /// Value of `bytes` at which the line becomes silent.
     hold: Option<u64>,
+    /// Bytes per second of all connections together, and the time until which the line is busy.
+    rate: Option<(u64, Instant)>,
+}
+
+impl Traffic {
+    /// Queues a piece behind all others. Returns the time at which it has passed, if the line has a rate.
+    fn queue(&mut self, bytes: usize) -> Option<Instant> {
+        let (per_second, busy_until) = self.rate.as_mut()?;
+        *busy_until = Instant::now().max(*busy_until) + Duration::from_secs_f64(bytes as f64 / *per_second as f64);
+        Some(*busy_until)
+    }
 }
 
 impl Relay {
@@ -109,6 +120,11 @@ impl Relay {
         .await;
     }
 
+    /// Lets all connections share this many bytes per second.
+    pub fn limit(&self, bytes_per_second: u64) {
+        self.traffic.lock().rate = Some((bytes_per_second, Instant::now()));
+    }
+
     /// Changes the line, also for open connections.
     pub fn set(&self, line: Line) {
         self.line.send_replace(line);
@@ -138,8 +154,12 @@ async fn carry(
                 sleep_until(sent + delay).await;
             }
             ensure!(now != Line::Cut, "the line is cut");
+            let passed = traffic.lock().queue(piece.len());
+            if let Some(passed) = passed {
+                sleep_until(passed).await;
+            }
             {
-                let Traffic { bytes, breaks, hold } = &mut *traffic.lock();
+                let Traffic { bytes, breaks, hold, .. } = &mut *traffic.lock();
                 *bytes += piece.len() as u64;
                 ensure!(breaks.pop_if(|at| at <= bytes).is_none(), "the line breaks");
                 if hold.take_if(|at| at <= bytes).is_some() {

@@ -5,7 +5,7 @@ use super::{
     Hot, SMALL_MAX,
     block::{Block, Content, Failure, Id},
     folder::{CacheFile, Need},
-    source::Source,
+    source::{Admitted, Source},
 };
 use crate::{
     admission::{CONNECTION_BYTES, Charge, Pass},
@@ -60,11 +60,18 @@ pub(super) struct Fetch {
     charge: Option<Charge>,
     /// The request that has started it. It is charged for the blocks that a slow disk leaves in memory.
     pass: Weak<Pass>,
+    admitted: Option<Admitted>,
 }
 
 impl Fetch {
     /// A fetch that begins at the offset `start`, still without blocks. `None` if it would only read ahead, and memory is scarce.
-    pub(super) fn new(hot: &Arc<Hot>, segment: &wire::Segment, start: u64, need: Need) -> Option<Self> {
+    pub(super) fn new(
+        hot: &Arc<Hot>,
+        segment: &wire::Segment,
+        start: u64,
+        need: Need,
+        admitted: Admitted,
+    ) -> Option<Self> {
         let are_plenty = hot.fetches.available_permits() > TURNS / 2;
         let turn = if are_plenty { hot.fetches.clone().try_acquire_owned().ok() } else { None };
         let charge = if turn.is_none() { Pass::take_spare(FETCH_BYTES) } else { None };
@@ -77,6 +84,7 @@ impl Fetch {
             turn,
             charge,
             pass: Pass::current().as_ref().map_or_else(Weak::new, Arc::downgrade),
+            admitted: Some(admitted),
         })
     }
 
@@ -112,6 +120,8 @@ impl Fetch {
         let segment = self.segment.clone();
         let damaged = || source.report_damage(&segment).map(|()| Err(Failure::Other));
         let mut stream = source.read(&self.segment, rest.clone()).await?;
+        // A remote source has delivered its block. The reader that this wakes must find room for the next one.
+        self.admitted = None;
         let mut buffer = Vec::new();
         let mut frame = Bytes::new();
         for mut room in std::mem::take(&mut self.rooms) {

@@ -21,7 +21,7 @@ mod write_behind;
 
 pub(crate) use push::Copier;
 pub(crate) use reader::Reader;
-pub(crate) use source::RemoteBlocks;
+pub(crate) use source::{Admitted, RemoteBlocks};
 
 use crate::{
     blobstore::pieces::{PIECE, Pieces},
@@ -177,10 +177,16 @@ impl Hot {
     fn forget(&self, damaged: &Block, segments: &[wire::Segment]) {
         // Otherwise another reader has done this, and the present copies are new.
         if damaged.is_listed() {
-            for id in segments.iter().flat_map(ids) {
-                self.index.lock().remove(&id);
-                let _evicted = self.disk.lock().remove(id);
-            }
+            self.evict(segments);
+        }
+    }
+
+    /// Drops all copies of a blob. Readers keep the blocks that they hold.
+    pub(crate) fn evict(&self, segments: &[wire::Segment]) {
+        for id in segments.iter().flat_map(ids) {
+            self.index.lock().remove(&id);
+            let _from_memory = self.memory.lock().remove(id);
+            let _from_disk = self.disk.lock().remove(id);
         }
     }
 }

@@ -28,7 +28,8 @@ const PARTS_MAX: u64 = 8;
 /// Number of blocks in a part. A short range has small parts, so that it uses several connections, too.
 const PART_BLOCKS_MIN: u64 = 2;
 const PART_BLOCKS_MAX: u64 = 8;
-/// Number of blocks in the window of a remote source. Each is a part, because each may come from another server.
+/// Number of blocks in the window of a remote source, as far as that admits them. Each is a part, because each may come from
+/// another server.
 const REMOTE_BLOCKS: u64 = 32;
 
 pub(crate) struct Reader {
@@ -182,9 +183,11 @@ impl Reader {
                 block
             } else {
                 let need = if self.window.is_empty() { Need::Now } else { Need::Later };
+                // First, because finding room may evict other blocks.
+                let admitted = self.source.admit(need == Need::Now)?;
                 let room = Room::find(&self.hot, segment, id, length, need)?;
                 if fetches.last().is_none_or(|fetch| fetch.end() != start) {
-                    fetches.push(Fetch::new(&self.hot, segment, start, need)?);
+                    fetches.push(Fetch::new(&self.hot, segment, start, need, admitted)?);
                 }
                 let fetch = fetches.last_mut()?;
                 let block = Block::new(id, length, &self.hot.index);

@@ -10,9 +10,16 @@ use std::{ops::Range, sync::Arc};
 /// Gets single blocks from other servers.
 #[async_trait]
 pub(crate) trait RemoteBlocks: Send + Sync {
+    /// Admits the fetch of one block, which holds the result until it ends. `None` if enough blocks are on their way; that never
+    /// happens to a block that a reader waits for.
+    fn admit(&self, is_awaited: bool) -> Option<Admitted>;
+
     /// The bytes of the block that has the offsets `block` in the object of `segment`.
     async fn fetch(&self, segment: &wire::Segment, block: Range<u64>) -> Result<Vec<Bytes>, blobstore::Error>;
 }
+
+/// Counts a fetch as running until it is dropped.
+pub(crate) type Admitted = Box<dyn Send + Sync>;
 
 #[derive(Clone)]
 pub(super) enum Source {
@@ -21,6 +28,14 @@ pub(super) enum Source {
 }
 
 impl Source {
+    /// See [`RemoteBlocks::admit`]. A store admits everything.
+    pub(super) fn admit(&self, is_awaited: bool) -> Option<Admitted> {
+        match self {
+            Self::Store(_) => Some(Box::new(())),
+            Self::Remote(remote) => remote.admit(is_awaited),
+        }
+    }
+
     /// Reads whole blocks of an object. A remote source must be asked for one at a time.
     pub(super) async fn read(
         &self,

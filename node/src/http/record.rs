@@ -8,8 +8,11 @@ use super::{
     metrics::{Answered, InFlight, Metrics},
     route::Route,
 };
-use crate::telemetry::spans;
-use http::request::Parts;
+use crate::{
+    stateless::protocol::{PEER, STATELESS},
+    telemetry::spans,
+};
+use http::{StatusCode, request::Parts};
 use tokio::time::Instant;
 use tracing::{Instrument as _, Span, field::Empty, info_span};
 
@@ -21,6 +24,8 @@ pub(super) struct Record<'a> {
     who: &'a Who,
     id: &'a str,
     endpoint: &'static str,
+    /// True for the readiness probe of a stateless node.
+    is_node_probe: bool,
     began: Instant,
     log_span: Span,
     trace_span: Span,
@@ -45,6 +50,8 @@ impl<'a> Record<'a> {
             who,
             id,
             endpoint: route.label(),
+            is_node_probe: matches!(route, Route::Probe(_))
+                && [STATELESS, PEER].iter().any(|name| head.headers.contains_key(name)),
             began: Instant::now(),
             log_span: info_span!("request", request.id = %id, http.method = %head.method, oci.repository = repository),
             trace_span: trace_span(head, route, id),
@@ -71,6 +78,11 @@ impl<'a> Record<'a> {
 
         self.trace_span.record("http.response.status_code", i64::from(status));
         self.trace_span.record("otel.status_code", (status >= 500).then_some("error"));
+
+        // Each stateless node probes each member once a second.
+        if self.is_node_probe && status == StatusCode::OK {
+            return;
+        }
 
         let client = head.extensions.get::<Client>().map(|client| client.0);
         let entry = Entry { id, head, client, user: self.who.verified(), status, bytes: sent, took };

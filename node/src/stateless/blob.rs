@@ -11,12 +11,13 @@ use crate::{
     blobstore::{self, ByteStream},
 };
 use bytes::Bytes;
+use flotilla_proto::oci::Hasher;
 use futures_util::{StreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, header};
 use quick_cache::{Weighter, sync::Cache};
 use std::{ops::Range, sync::Arc, time::Duration};
 use tokio::time::Instant;
-use tracing::debug;
+use tracing::{debug, warn};
 
 /// Time for which a ticket is accepted from peers after a member has confirmed it.
 const CONFIRMATION_LIFE: Duration = Duration::from_secs(30);
@@ -123,8 +124,10 @@ impl RemoteBlob {
     /// become the status of the response.
     pub(crate) async fn read(&self, range: Range<u64>) -> Result<ByteStream, blobstore::Error> {
         let source = Source::Cache(Box::new(self.cache_reader(range.clone())));
+        let is_whole_pull = self.client_request.is_some() && range == (0..self.layout.size());
+        let hasher = if is_whole_pull { self.node.verifier.begin(&self.layout.digest) } else { None };
         let mut reader =
-            BlobReader { blob: self.clone(), rest: range, source, cache_failed_at: None, renewed_at: None };
+            BlobReader { hasher, blob: self.clone(), rest: range, source, cache_failed_at: None, renewed_at: None };
         let first = reader.next_piece().await?;
 
         let others = stream::try_unfold(reader, async |mut reader| match reader.rest.is_empty() {
@@ -165,6 +168,8 @@ struct BlobReader {
     cache_failed_at: Option<u64>,
     /// The offset at which the layout was last asked for again.
     renewed_at: Option<u64>,
+    /// Set if this download verifies the blob.
+    hasher: Option<Hasher>,
 }
 
 enum Source {
@@ -193,9 +198,26 @@ impl BlobReader {
                 },
             };
             self.rest.start += piece.len() as u64;
+            self.verify(&piece)?;
             self.blob.node.metrics.count_sent(self.blob.client_request.is_some(), piece.len() as u64);
             return Ok(piece);
         }
+    }
+
+    /// Fails in place of the last piece if the blob has another digest, so that no client gets a complete wrong response.
+    fn verify(&mut self, piece: &[u8]) -> Result<(), blobstore::Error> {
+        self.hasher.iter_mut().for_each(|hasher| hasher.update(piece));
+        let Some(hasher) = self.hasher.take_if(|_| self.rest.is_empty()) else { return Ok(()) };
+
+        let RemoteBlob { node, layout, .. } = &self.blob;
+        if node.verifier.finish(layout.digest, hasher) {
+            return Ok(());
+        }
+        node.hot.evict(&layout.objects);
+        node.metrics.digest_mismatches.inc();
+        let context = format!("the copy of blob {} does not match its digest", layout.digest);
+        warn!("{context}: it is dropped, and the next pull fetches it without peers");
+        Err(blobstore::Error::Unavailable { context, source: None })
     }
 
     /// The cache gets a second try at each offset, because it has dropped a damaged copy by then.

@@ -1,15 +1,18 @@
 //! Gets one block that this node lacks: from a peer, else from the bucket, else from a member. A source that sends wrong bytes only
 //! costs time, because each block is compared with the member's checksum.
+//!
+//! No request is given up while it makes progress. If a peer is much slower than usual, the next source is asked, too, and the first
+//! answer counts. `congestion` decides when, and how many blocks are fetched at once.
 
 use super::{
     Error, StatelessNode,
     members::{AnswerBody, MemberAnswer, MemberRequest, in_current_trace},
     metrics::ByteSource,
     protocol::{BlocksTarget, Layout, STATELESS, Wants, range_header, ticket_header},
-    server::{AVOIDANCE_MAX, Server, content_length, read_pieces},
+    server::{AVOIDANCE_MAX, Server, content_length, unless_stalled},
 };
 use crate::{
-    blobcache::RemoteBlocks,
+    blobcache::{Admitted, RemoteBlocks},
     blobstore,
     checksums::{BLOCK, Check},
     telemetry::spans,
@@ -17,20 +20,19 @@ use crate::{
 use async_trait::async_trait;
 use bytes::Bytes;
 use flotilla_client::http::{Body, Reply};
-use flotilla_proto::wire::metadata as wire;
+use flotilla_proto::{oci::Digest, wire::metadata as wire};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
-use std::{net::SocketAddr, ops::Range, sync::Arc, time::Duration};
-use tokio::time::timeout;
+use std::{future::pending, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{Instrument as _, debug};
 
 /// Number of peers that are asked for one block.
 const PEERS_MAX: usize = 3;
-/// Longest wait for a block from a peer that answers its probes. The peer may have to fetch the block first.
-const PEER_BLOCK_MAX: Duration = Duration::from_secs(20);
-/// Time for which a peer is avoided after it was late for the first time. It is short, because the peer may have waited for another.
-const LATE_PEER_AVOIDANCE: Duration = Duration::from_secs(10);
-/// Longest wait for a block from members. Behind a load balancer, one may be gone although the probes are answered.
-const MEMBER_BLOCK_MAX: Duration = Duration::from_secs(60);
+/// Time for which a peer is avoided after it was slow for the first time. It is short, because the peer may have waited for another.
+const SLOW_PEER_AVOIDANCE: Duration = Duration::from_secs(10);
+/// Time between two checks whether a request to a peer needs a hedge.
+const HEDGE_POLL: Duration = Duration::from_millis(100);
 /// Longest wait for the head of the bucket's response, and for each further piece.
 const BUCKET_STALL_MAX: Duration = Duration::from_secs(10);
 /// Time for which the bytes come from members after the bucket has failed for the first time.
@@ -42,8 +44,22 @@ pub(super) struct BlockFetcher {
     pub(super) layout: Arc<Layout>,
 }
 
+/// Takes up a place in the node's window until it is dropped.
+struct InFlight(Arc<StatelessNode>);
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        self.0.congestion.lock().end(Instant::now());
+    }
+}
+
 #[async_trait]
 impl RemoteBlocks for BlockFetcher {
+    fn admit(&self, is_awaited: bool) -> Option<Admitted> {
+        let may_begin = self.node.congestion.lock().try_begin(is_awaited, Instant::now());
+        may_begin.then(|| Box::new(InFlight(self.node.clone())) as Admitted)
+    }
+
     async fn fetch(&self, segment: &wire::Segment, block: Range<u64>) -> Result<Vec<Bytes>, blobstore::Error> {
         let Layout { repository, digest, ticket, .. } = &*self.layout;
         let target =
@@ -52,7 +68,8 @@ impl RemoteBlocks for BlockFetcher {
         headers.extend(ticket_header(ticket).map(|value| (header::AUTHORIZATION, value)));
 
         let span = spans::step!("fetch block", offset = block.start);
-        let request = BlockRequest { node: &self.node, object: segment, block, path: target.path(), headers };
+        let request =
+            BlockRequest { node: &self.node, digest: *digest, object: segment, block, path: target.path(), headers };
         request.run().instrument(span).await.map_err(|error| blobstore::Error::Unavailable {
             context: format!("fetching a block of {digest}: {error}"),
             source: None,
@@ -63,6 +80,7 @@ impl RemoteBlocks for BlockFetcher {
 /// The request for one block. Peers and members take the same one.
 struct BlockRequest<'a> {
     node: &'a StatelessNode,
+    digest: Digest,
     object: &'a wire::Segment,
     /// Its offsets in the object.
     block: Range<u64>,
@@ -72,10 +90,97 @@ struct BlockRequest<'a> {
 
 impl BlockRequest<'_> {
     async fn run(&self) -> Result<Vec<Bytes>, Error> {
-        if let Some(pieces) = self.ask_peers().await {
-            return Ok(pieces);
-        }
+        let began = Instant::now();
+        let pieces = self.race_sources().await?;
 
+        // The time of a short block says little about the links.
+        if self.length() == BLOCK {
+            self.node.congestion.lock().measure(began.elapsed());
+        }
+        Ok(pieces)
+    }
+
+    /// Each round asks one more source, because a request has failed or the newest one straggles. The last source is the origin.
+    async fn race_sources(&self) -> Result<Vec<Bytes>, Error> {
+        let mut attempts = FuturesUnordered::new();
+        let mut tried: Vec<SocketAddr> = Vec::new();
+        // The peers whose requests still run, the oldest first.
+        let mut awaited: Vec<Arc<Server>> = Vec::new();
+        let mut has_asked_origin = false;
+        let mut origin_error = Error::NoMember;
+
+        loop {
+            let mut newest_peer = None;
+            if !has_asked_origin {
+                newest_peer = self.next_peer(&tried);
+                has_asked_origin = newest_peer.is_none();
+                tried.extend(newest_peer.iter().map(|peer| peer.address));
+                awaited.extend(newest_peer.clone());
+                attempts.push(self.attempt(newest_peer.clone()));
+            }
+
+            let finished = tokio::select! {
+                biased;
+                finished = attempts.next() => finished,
+                () = self.needs_hedge(newest_peer.as_deref()) => continue,
+            };
+            let Some((source, result)) = finished else { return Err(origin_error) };
+            let is_source = |peer: &Arc<Server>| source.as_ref().is_some_and(|source| Arc::ptr_eq(source, peer));
+            match result {
+                Ok(pieces) => {
+                    // These had a head start, and have still lost.
+                    for overtaken in awaited.iter().take_while(|peer| !is_source(peer)) {
+                        self.note_failure(overtaken, &Error::Overtaken);
+                    }
+                    return Ok(pieces);
+                }
+                Err(error) if source.is_none() => origin_error = error,
+                Err(_) => awaited.retain(|peer| !is_source(peer)),
+            }
+        }
+    }
+
+    /// `None` if this node has to fetch the block from the origin.
+    fn next_peer(&self, tried: &[SocketAddr]) -> Option<Arc<Server>> {
+        let peers = self.node.peers.as_ref()?;
+        if tried.len() >= PEERS_MAX || peers.is_isolated() || self.node.verifier.distrusts_peers(&self.digest) {
+            return None;
+        }
+        peers.parent(&self.object.key, self.block.start, tried)
+    }
+
+    /// Returns when the request to `peer` should get a second one beside it.
+    async fn needs_hedge(&self, peer: Option<&Server>) {
+        let Some((peer, peers)) = peer.zip(self.node.peers.as_ref()) else { return pending().await };
+        let began = Instant::now();
+        loop {
+            sleep(HEDGE_POLL).await;
+            // It costs nothing of the budget if a new request would not go to this peer either.
+            let is_passed_over = !peer.is_ready() || peers.is_isolated();
+            if is_passed_over || self.node.congestion.lock().try_hedge(began.elapsed()) {
+                self.node.metrics.hedges.inc();
+                return;
+            }
+        }
+    }
+
+    /// Asks a peer, or without one the origin. Returns that source with the result.
+    async fn attempt(&self, peer: Option<Arc<Server>>) -> (Option<Arc<Server>>, Result<Vec<Bytes>, Error>) {
+        let Some(peer) = peer else { return (None, self.ask_origin().await) };
+
+        let result = self.count(ByteSource::Peer, self.ask_peer(&peer).await);
+        match &result {
+            Ok(_) => {
+                peer.avoidance.note_success();
+                self.node.verifier.note_block_from_peer(&self.digest);
+            }
+            Err(error) => self.note_failure(&peer, error),
+        }
+        (Some(peer), result)
+    }
+
+    /// Gets the block from outside the group: from the bucket, or else from a member.
+    async fn ask_origin(&self) -> Result<Vec<Bytes>, Error> {
         let wants = if self.node.bucket_avoidance.is_active() { Wants::Bytes } else { Wants::Redirect };
         let mut answer = self.ask_member(wants).await;
         if let Some(url) = answer.as_ref().ok().and_then(redirect) {
@@ -97,39 +202,20 @@ impl BlockRequest<'_> {
         self.count(ByteSource::Member, pieces)
     }
 
-    /// `None` if this node has to fetch the block from outside.
-    async fn ask_peers(&self) -> Option<Vec<Bytes>> {
-        let peers = self.node.peers.as_ref()?;
-        let mut tried: Vec<SocketAddr> = Vec::new();
-        while tried.len() < PEERS_MAX {
-            let peer = peers.parent(&self.object.key, self.block.start, &tried)?;
-            match self.count(ByteSource::Peer, self.ask_peer(&peer).await) {
-                Ok(pieces) => {
-                    peer.avoidance.note_success();
-                    return Some(pieces);
-                }
-                Err(error) => self.note_failure(&peer, &error),
-            }
-            tried.push(peer.address);
-        }
-        None
-    }
-
     async fn ask_peer(&self, peer: &Server) -> Result<Vec<Bytes>, Error> {
         let exchange = async {
             let headers = in_current_trace(self.headers.clone());
-            let mut reply = peer.send(Method::GET, &self.path, headers, Body::empty()).await?;
+            let mut reply = unless_stalled(peer.send(Method::GET, &self.path, headers, Body::empty())).await?;
             self.check_head(&reply)?;
-            self.verify(read_pieces(&mut reply, BLOCK as usize).await?)
+            self.verify(peer.read_pieces(&mut reply, BLOCK as usize).await?)
         };
-        let in_time = timeout(PEER_BLOCK_MAX, peer.unless_silent(Duration::ZERO, exchange)).await;
-        in_time.unwrap_or(Err(Error::Late))
+        peer.unless_silent(Duration::ZERO, exchange).await
     }
 
     /// Probes find a peer that is dead or silent. One that is wrong or slow passes them, so it is avoided for a while.
     fn note_failure(&self, peer: &Server, error: &Error) {
         let (time, reason) = match error {
-            Error::Late => (LATE_PEER_AVOIDANCE, error.to_string()),
+            Error::Stalled | Error::Overtaken => (SLOW_PEER_AVOIDANCE, error.to_string()),
             Error::WrongAnswer(_) => (AVOIDANCE_MAX, error.to_string()),
             Error::Status(StatusCode::MISDIRECTED_REQUEST) => {
                 (AVOIDANCE_MAX, "the node at this address has another one in stateless.advertise".to_owned())
@@ -144,7 +230,7 @@ impl BlockRequest<'_> {
         let mut headers = self.headers.clone();
         headers.insert(STATELESS, wants.header_value());
         let request = MemberRequest::get(self.path.clone(), headers);
-        timeout(MEMBER_BLOCK_MAX, self.node.members.send(&request, BLOCK)).await.unwrap_or(Err(Error::Late))
+        self.node.members.send(&request, BLOCK).await
     }
 
     async fn ask_bucket(&self, url: &HeaderValue) -> Result<Vec<Bytes>, Error> {

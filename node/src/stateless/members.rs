@@ -4,7 +4,7 @@ use super::{
     Error,
     pool::{LOOKUP_INTERVAL, Pool},
     protocol::{BLOCKS_PATH, LAYOUT, LAYOUT_BYTES_MAX, STATELESS, Wants},
-    server::{Health, PROBE_INTERVAL, Server, content_length, read_pieces},
+    server::{GONE_AFTER, Health, PROBE_INTERVAL, Server, content_length, unless_stalled},
 };
 use crate::{config::Host, telemetry::spans};
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use tracing::debug;
 
 /// Number of members that one request is sent to at most.
 const ATTEMPTS_MAX: usize = 4;
-/// Time after which a request gives up on a silent member. It is long, because a push cannot go on at another one.
+/// Time after which a push gives up on a silent member. It is long, because the push cannot go on at another one.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Largest response without a `Content-Length`. Only a proxy before the members would send one.
 const UNSIZED_BYTES_MAX: usize = 16 << 20;
@@ -58,7 +58,11 @@ impl MemberRequest {
 
     /// False for a request that this node makes itself, for blocks or for the rest of a body.
     fn is_clients_own(&self) -> bool {
-        Wants::of(&self.headers) == Some(Wants::Layout) && !self.target.starts_with(BLOCKS_PATH)
+        Wants::of(&self.headers) == Some(Wants::Layout) && !self.is_for_blocks()
+    }
+
+    fn is_for_blocks(&self) -> bool {
+        self.target.starts_with(BLOCKS_PATH)
     }
 
     fn is_repeatable(&self) -> bool {
@@ -136,10 +140,16 @@ impl Members {
         }
     }
 
-    /// The members in the order in which the next request tries them: ready ones in turn, and then the others.
+    /// The members in the order in which the next request tries them: ready ones in turn, and then the others. Those that
+    /// are gone are left out, so that without any member a client can turn to its next host at once.
     fn in_order(&self) -> Vec<Arc<Server>> {
-        let (mut members, mut others): (Vec<_>, Vec<_>) =
-            self.pool.servers().iter().cloned().partition(|member| member.is_ready());
+        let (mut members, mut others): (Vec<_>, Vec<_>) = self
+            .pool
+            .servers()
+            .iter()
+            .filter(|member| !member.is_gone())
+            .cloned()
+            .partition(|member| member.is_ready());
         if !members.is_empty() {
             let first = self.turn.fetch_add(1, Ordering::Relaxed) % members.len();
             members.rotate_left(first);
@@ -216,7 +226,9 @@ async fn attempt(member: Arc<Server>, request: &MemberRequest, buffered_max: u64
 
     let exchange = async {
         let headers = in_current_trace(request.headers.clone());
-        let mut reply = member.send(request.method.clone(), &request.target, headers, body).await?;
+        let head = member.send(request.method.clone(), &request.target, headers, body);
+        // A client has its own timeout, and may wait for an upstream or a rate limit.
+        let mut reply = if request.is_for_blocks() { unless_stalled(head).await? } else { head.await? };
         if reply.status == StatusCode::LOOP_DETECTED {
             return Err(Error::Loop);
         }
@@ -232,15 +244,16 @@ async fn attempt(member: Arc<Server>, request: &MemberRequest, buffered_max: u64
         let status = reply.status;
         let headers = std::mem::take(&mut reply.headers);
         let body = match length {
-            _ if is_layout => AnswerBody::Received(read_pieces(&mut reply, LAYOUT_BYTES_MAX).await?),
+            _ if is_layout => AnswerBody::Received(member.read_pieces(&mut reply, LAYOUT_BYTES_MAX).await?),
             Some(length) if length > buffered_max => {
                 AnswerBody::Arriving { reply: Box::new(reply), length, member: member.clone() }
             }
-            Some(_) | None => AnswerBody::Received(read_pieces(&mut reply, UNSIZED_BYTES_MAX).await?),
+            Some(_) | None => AnswerBody::Received(member.read_pieces(&mut reply, UNSIZED_BYTES_MAX).await?),
         };
         Ok(MemberAnswer { status, headers, body })
     };
-    member.unless_silent(SILENCE_MAX, exchange).await
+    let patience = if request.is_repeatable() { GONE_AFTER } else { SILENCE_MAX };
+    member.unless_silent(patience, exchange).await
 }
 
 /// Makes the current span the parent of the other server's.

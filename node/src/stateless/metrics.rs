@@ -27,6 +27,8 @@ pub(super) struct Metrics {
     failures: [Counter; 4],
     sent_to_clients: Counter,
     sent_to_peers: Counter,
+    pub(super) hedges: Counter,
+    pub(super) digest_mismatches: Counter,
 }
 
 impl Metrics {
@@ -40,7 +42,15 @@ impl Metrics {
         let help = "Bytes of blobs that this node has sent";
         let [sent_to_clients, sent_to_peers] =
             counters(registry, "flotilla_stateless_sent_bytes", help, "to", ["client", "peer"]);
-        Self { fetched_bytes, failures, sent_to_clients, sent_to_peers }
+
+        let hedges = Counter::default();
+        let help = "Requests for a block that were sent beside one to a slow peer";
+        registry.register("flotilla_stateless_hedged_requests", help, hedges.clone());
+        let digest_mismatches = Counter::default();
+        let help = "Downloads that were broken off because this node's copy did not match the digest";
+        registry.register("flotilla_stateless_digest_mismatches", help, digest_mismatches.clone());
+
+        Self { fetched_bytes, failures, sent_to_clients, sent_to_peers, hedges, digest_mismatches }
     }
 
     pub(super) fn count_fetched(&self, source: ByteSource, bytes: u64) {

@@ -4,13 +4,14 @@
 //! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request,
 //! and `relay` passes a response on. `blob` reads through the `blobcache`, for which `fetch` gets the
 //! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
-//! `pool` has all that a setting names.
+//! `pool` has all that a setting names. `congestion` paces the fetches, and `verify` checks the digests of whole blobs.
 //!
 //! `node::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
 //! `http::stateless`. A member answers the `GET` of a blob with a layout: the checksums of its blocks, and a ticket.
 //! Peers and members have the same route for blocks; a peer asks a member to verify the ticket.
 
 mod blob;
+mod congestion;
 mod fetch;
 mod members;
 mod metrics;
@@ -19,6 +20,7 @@ mod pool;
 pub(crate) mod protocol;
 mod relay;
 mod server;
+mod verify;
 
 pub(crate) use blob::RemoteBlob;
 pub(crate) use members::{MemberRequest, RequestContent};
@@ -26,16 +28,19 @@ pub(crate) use relay::{Relayed, RelayedBody};
 
 use crate::{blobcache::Hot, config, telemetry::Throttle};
 use anyhow::Context as _;
+use congestion::Congestion;
 use flotilla_client::{
     http::{Client, Settings},
     text,
 };
 use members::Members;
 use metrics::Metrics;
+use parking_lot::Mutex;
 use peers::Peers;
 use prometheus_client::registry::Registry;
 use server::Avoidance;
 use std::{convert::Infallible, sync::Arc, time::Duration};
+use verify::Verifier;
 
 /// Longest wait for a connection to a member or a peer. There are usually others.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -43,14 +48,16 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Reason why no answer has come from another server.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    #[error("stateless.members has no address")]
+    #[error("no address in stateless.members answers")]
     NoMember,
     #[error("stateless.members leads to a stateless node: it must name only members")]
     Loop,
     #[error("the server has stopped answering")]
     Silent,
-    #[error("the answer takes too long")]
-    Late,
+    #[error("the transfer has stalled")]
+    Stalled,
+    #[error("a request that began later was answered first")]
+    Overtaken,
     #[error("the member is of an earlier release")]
     OldMember,
     #[error("the server has answered with status {0}")]
@@ -71,6 +78,8 @@ pub(crate) struct StatelessNode {
     /// Set after the bucket has failed, for example because a firewall lets only members through.
     bucket_avoidance: Avoidance,
     confirmed_tickets: blob::ConfirmedTickets,
+    congestion: Mutex<Congestion>,
+    verifier: Verifier,
     metrics: Metrics,
     failure_warnings: Throttle,
 }
@@ -98,6 +107,8 @@ impl StatelessNode {
             bucket: Client::new(Settings { connect_timeout: CONNECT_MAX, ..Settings::default() })?,
             bucket_avoidance: Avoidance::default(),
             confirmed_tickets: blob::ConfirmedTickets::default(),
+            congestion: Mutex::default(),
+            verifier: Verifier::default(),
             metrics,
             failure_warnings: Throttle::default(),
         }))

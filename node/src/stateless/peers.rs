@@ -6,6 +6,9 @@
 //!
 //! Nodes need not agree on who is alive. A node asks only one that is before itself, so the requests for a block never form a
 //! circle.
+//!
+//! Finding out that a peer is silent takes seconds. So a node probes a sample of them, and stops sharing while most are silent, as
+//! behind a firewall.
 
 use super::{
     pool::{LOOKUP_INTERVAL, Pool},
@@ -18,26 +21,39 @@ use crate::{
 };
 use anyhow::Context as _;
 use flotilla_client::http::Client;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{StreamExt as _, future::join_all, stream};
 use http::{HeaderMap, HeaderValue};
+use rand::seq::IndexedRandom as _;
 use sha2::{Digest as _, Sha256};
 use std::{
     convert::Infallible,
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 use tokio::time::sleep;
+use tracing::{info, warn};
 
 /// Number of nodes that ask the same parent for a block. With more, the trees are lower, and the load is less even.
 const FAN_OUT: usize = 4;
 /// Number of failed peers that are probed at once.
 const PROBES_MAX: usize = 64;
+/// Number of peers in a sample, at most and at least. In a smaller group, passing over each silent peer is quick enough.
+const SAMPLE_MAX: usize = 16;
+const SAMPLE_MIN: usize = 3;
+/// Time between two samples while some peer is silent.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Peers {
     /// All but this node.
     pool: Arc<Pool>,
     own_address: SocketAddr,
     client: Client,
+    /// True while most peers of the last sample were silent.
+    is_isolated: AtomicBool,
 }
 
 impl Peers {
@@ -52,7 +68,7 @@ impl Peers {
 
         let host = |authority: &String| Host { scheme, authority: authority.clone(), path: String::new() };
         let hosts: Vec<Host> = config.peers.iter().map(host).collect();
-        Ok(Self { pool: Pool::new(&hosts), own_address, client: client.clone() })
+        Ok(Self { pool: Pool::new(&hosts), own_address, client: client.clone(), is_isolated: AtomicBool::new(false) })
     }
 
     pub(super) fn pool(&self) -> Arc<Pool> {
@@ -68,6 +84,7 @@ impl Peers {
         tokio::select! {
             never = self.follow_addresses() => never,
             never = self.probe_failed() => never,
+            never = self.detect_isolation() => never,
         }
     }
 
@@ -76,7 +93,7 @@ impl Peers {
             // With IPv4 and IPv6, a name has two addresses for each node.
             let is_other_node = address != self.own_address && address.is_ipv4() == self.own_address.is_ipv4();
             let headers = HeaderMap::from_iter([(PEER, HeaderValue::from_str(&address.to_string()).ok()?)]);
-            // A peer counts as ready until a request fails. So idle peers exchange nothing.
+            // A peer counts as ready until a request fails. So idle peers exchange nothing after their first sample.
             is_other_node.then(|| Server::new(address, base_url, &self.client, headers, Health::Ready))
         };
         let warnings = Throttle::default();
@@ -96,6 +113,40 @@ impl Peers {
             let failed: Vec<_> = peers.iter().filter(|peer| peer.health() != Health::Ready).cloned().collect();
             stream::iter(failed).for_each_concurrent(PROBES_MAX, async |peer| drop(peer.probe().await)).await;
         }
+    }
+
+    async fn detect_isolation(&self) -> Infallible {
+        let mut has_sampled = false;
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let peers = self.pool.servers();
+            let has_silent_peer = peers.iter().any(|peer| matches!(peer.health(), Health::Silent(_)));
+            let is_due = !has_sampled && peers.len() >= SAMPLE_MIN || has_silent_peer || self.is_isolated();
+            if !is_due {
+                continue;
+            }
+
+            // A peer that refuses the connection may only be starting, so the answers change no peer's health.
+            let sample: Vec<&Arc<Server>> = peers.choose_multiple(&mut rand::rng(), SAMPLE_MAX).collect();
+            let answers = join_all(sample.iter().map(|peer| peer.ask_health())).await;
+            let silent = answers.iter().filter(|health| matches!(health, Health::Silent(_))).count();
+            let is_isolated = sample.len() >= SAMPLE_MIN && silent * 2 > sample.len();
+            match (self.is_isolated.swap(is_isolated, Ordering::Relaxed), is_isolated) {
+                (false, true) => warn!(
+                    "{silent} of {} probed peers do not answer, so this node asks no peer for blocks: check that no firewall \
+                     blocks the port in stateless.peers",
+                    sample.len()
+                ),
+                (true, false) => info!("most peers answer again, so this node shares blocks again"),
+                _ => {}
+            }
+            has_sampled = true;
+            sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
+    pub(super) fn is_isolated(&self) -> bool {
+        self.is_isolated.load(Ordering::Relaxed)
     }
 
     /// The peer to ask for the block at `offset` of an object, without those that were `tried`. `None` if this node is its owner.

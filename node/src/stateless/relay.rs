@@ -184,7 +184,8 @@ impl Download {
         let patience = if self.repeat.is_some() { Duration::ZERO } else { SILENCE_MAX };
 
         loop {
-            let next = connection.member.unless_silent(patience, async { Ok(connection.reply.chunk().await?) }).await?;
+            let next =
+                connection.member.unless_silent(patience, connection.member.next_piece(&mut connection.reply)).await?;
             let mut piece = next.ok_or(Error::WrongAnswer("its body is too short"))?;
 
             let skipped = connection.unwanted.min(piece.len() as u64);

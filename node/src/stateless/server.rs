@@ -1,7 +1,8 @@
 //! One address of a member or a peer: its connections, and what is known about its health.
 //!
 //! A slow answer does not show that a server has failed: it may wait for a rate, an upstream or the bucket. So a request that has to
-//! wait asks the server's `/readyz` beside it, and only gives up if that stays silent, too.
+//! wait asks the server's `/readyz` beside it, and only gives up if that stays silent, too. Any byte from the server counts
+//! as an answer, because on a congested link a probe may wait behind the blocks.
 
 use super::Error;
 use bytes::Bytes;
@@ -22,6 +23,11 @@ const PROBE_MAX: Duration = Duration::from_secs(3);
 /// Longest time for which a source is avoided, and the factor by which that time grows.
 pub(super) const AVOIDANCE_MAX: Duration = Duration::from_secs(300);
 const AVOIDANCE_GROWTH: u32 = 4;
+/// Silence after which a server counts as gone. It takes two probes, so that one lost packet is not enough.
+pub(super) const GONE_AFTER: Duration = Duration::from_secs(6);
+/// Longest time without progress of a transfer from a server that answers its probes. A peer may first have to fetch the block over
+/// a slow link. But behind a load balancer, a member may be gone although the probes are answered.
+const STALL_MAX: Duration = Duration::from_secs(60);
 /// Longest answer to a probe.
 const PROBE_BYTES_MAX: usize = 4 << 10;
 
@@ -74,6 +80,8 @@ pub(super) struct Server {
     /// Added to each request that does not have them.
     headers: HeaderMap,
     health: Mutex<Health>,
+    /// The last sign of life, or else the moment at which this node has learned the address.
+    last_heard: Mutex<Instant>,
     last_probe: Mutex<Option<Probe>>,
 }
 
@@ -98,6 +106,7 @@ impl Server {
             client: client.pinned_to(address),
             headers,
             health: Mutex::new(health),
+            last_heard: Mutex::new(Instant::now()),
             last_probe: Mutex::default(),
         }
     }
@@ -108,6 +117,15 @@ impl Server {
 
     pub(super) fn is_ready(&self) -> bool {
         *self.health.lock() == Health::Ready && !self.avoidance.is_active()
+    }
+
+    /// True if nothing has come from the server for [`GONE_AFTER`], although it was asked.
+    pub(super) fn is_gone(&self) -> bool {
+        matches!(*self.health.lock(), Health::Silent(_)) && self.last_heard.lock().elapsed() >= GONE_AFTER
+    }
+
+    fn note_sign_of_life(&self) {
+        *self.last_heard.lock() = Instant::now();
     }
 
     /// Sends a request for `target`, a path with its query, and waits for the head of the response.
@@ -124,7 +142,30 @@ impl Server {
         if let Err(error @ flotilla_client::Error::Connect { .. }) = &result {
             *self.health.lock() = health_after(error);
         }
-        Ok(result?)
+        let reply = result?;
+        self.note_sign_of_life();
+        Ok(reply)
+    }
+
+    /// The next piece of a response of this server.
+    pub(super) async fn next_piece(&self, reply: &mut Reply) -> Result<Option<Bytes>, Error> {
+        let piece = reply.chunk().await?;
+        self.note_sign_of_life();
+        Ok(piece)
+    }
+
+    /// Reads a whole body of at most `bytes_max`, in the pieces in which it arrives. It may take any time while it makes progress.
+    pub(super) async fn read_pieces(&self, reply: &mut Reply, bytes_max: usize) -> Result<Vec<Bytes>, Error> {
+        let mut pieces = Vec::new();
+        let mut length = 0;
+        while let Some(piece) = unless_stalled(self.next_piece(reply)).await? {
+            length += piece.len();
+            if length > bytes_max {
+                return Err(Error::WrongAnswer("its body is too long"));
+            }
+            pieces.push(piece);
+        }
+        Ok(pieces)
     }
 
     fn request(
@@ -145,6 +186,14 @@ impl Server {
 
     /// Asks the server if it is ready, and records the answer.
     pub(super) async fn probe(&self) -> Health {
+        let health = self.ask_health().await;
+        self.health.lock().clone_from(&health);
+        health
+    }
+
+    /// The same without an effect on the choice of servers.
+    pub(super) async fn ask_health(&self) -> Health {
+        let began = Instant::now();
         let result = {
             let mut last_probe = self.last_probe.lock();
             last_probe.take_if(|probe| probe.began.elapsed() >= PROBE_INTERVAL);
@@ -155,9 +204,17 @@ impl Server {
             probe.result.clone()
         };
 
-        let health = result.await;
-        self.health.lock().clone_from(&health);
-        health
+        match result.await {
+            Health::Silent(_) if *self.last_heard.lock() > began => match self.health() {
+                Health::Silent(_) => Health::Ready,
+                known => known,
+            },
+            silent @ Health::Silent(_) => silent,
+            answer => {
+                self.note_sign_of_life();
+                answer
+            }
+        }
     }
 
     /// Returns when the server has answered no probe for `patience`. With zero, that is after the first silent probe: an
@@ -219,16 +276,7 @@ pub(super) fn content_length(reply: &Reply) -> Option<u64> {
     reply.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
-/// Reads a whole body of at most `bytes_max`, in the pieces in which it arrives.
-pub(super) async fn read_pieces(reply: &mut Reply, bytes_max: usize) -> Result<Vec<Bytes>, Error> {
-    let mut pieces = Vec::new();
-    let mut length = 0;
-    while let Some(piece) = reply.chunk().await? {
-        length += piece.len();
-        if length > bytes_max {
-            return Err(Error::WrongAnswer("its body is too long"));
-        }
-        pieces.push(piece);
-    }
-    Ok(pieces)
+/// Waits for the next step of a transfer: the head of a response, or a piece of its body.
+pub(super) async fn unless_stalled<T>(step: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    timeout(STALL_MAX, step).await.unwrap_or(Err(Error::Stalled))
 }

@@ -1,6 +1,8 @@
-//! Stateless nodes: where their bytes come from, and that the members decide each request. `failures` has what can go wrong.
+//! Stateless nodes: where their bytes come from, and that the members decide each request. `failures` has what can go wrong,
+//! and `networks` slow links and bad peers.
 
 mod failures;
+mod networks;
 
 use crate::{
     access::{apply, basic},
@@ -86,29 +88,6 @@ async fn pull(node: &Node, path: &str) {
 
 async fn get(node: &Node, path: &str, headers: &[(&str, &str)]) -> Response {
     node.client().send_body(Method::GET, path, headers, empty()).await.unwrap()
-}
-
-#[tokio::test]
-#[ignore = "needs garage"]
-async fn the_bucket_sends_a_layer_once_for_all_nodes() {
-    let mut store = garage().await;
-    let mut cluster = on_garage(&store).await.nodes(1).redirects().prepare().unwrap();
-    cluster.nodes[0].environment.push(("REGISTRY_STORAGE_REDIRECT_MERGERATE".to_owned(), "off".to_owned()));
-    cluster.restart(0).await.unwrap();
-    let stateless = Stateless::start(&cluster.addresses(), 7).await.unwrap();
-
-    // Two objects, and the first one ends within a block.
-    let layer = Bytes::from_iter((0..9 * MIB).map(|offset| (offset % 251) as u8));
-    let path = push_in_chunks(&stateless.client(), &layer, 6_000_000).await;
-    join_all(stateless.nodes.iter().map(|node| pull(node, &path))).await;
-    let sources = join_all(["bucket", "peer", "member", "relay"].map(|source| stateless.fetched(source))).await;
-    assert_eq!(sources, [9 * MIB, 6 * 9 * MIB, 0, 0]);
-
-    store.process().kill();
-    for node in &stateless.nodes {
-        let part = get(node, &path, &[("range", "bytes=5999990-6000009")]).await.expect(206).unwrap();
-        assert_eq!(part.body, layer.slice(5_999_990..6_000_010));
-    }
 }
 
 #[tokio::test]
@@ -245,4 +224,32 @@ async fn dev_puts_stateless_nodes_before_its_members() {
         wait_for_cached_blocks(&data.join(node).join("cache"), 1).await;
     }
     dev.stop().await.unwrap();
+}
+
+/// On a busy machine, a peer would be slow enough for a hedge, which fetches a block twice.
+mod deadlines {
+    use super::*;
+
+    #[tokio::test]
+    #[ignore = "needs garage"]
+    async fn the_bucket_sends_a_layer_once_for_all_nodes() {
+        let mut store = garage().await;
+        let mut cluster = on_garage(&store).await.nodes(1).redirects().prepare().unwrap();
+        cluster.nodes[0].environment.push(("REGISTRY_STORAGE_REDIRECT_MERGERATE".to_owned(), "off".to_owned()));
+        cluster.restart(0).await.unwrap();
+        let stateless = Stateless::start(&cluster.addresses(), 7).await.unwrap();
+
+        // Two objects, and the first one ends within a block.
+        let layer = Bytes::from_iter((0..9 * MIB).map(|offset| (offset % 251) as u8));
+        let path = push_in_chunks(&stateless.client(), &layer, 6_000_000).await;
+        join_all(stateless.nodes.iter().map(|node| pull(node, &path))).await;
+        let sources = join_all(["bucket", "peer", "member", "relay"].map(|source| stateless.fetched(source))).await;
+        assert_eq!(sources, [9 * MIB, 6 * 9 * MIB, 0, 0]);
+
+        store.process().kill();
+        for node in &stateless.nodes {
+            let part = get(node, &path, &[("range", "bytes=5999990-6000009")]).await.expect(206).unwrap();
+            assert_eq!(part.body, layer.slice(5_999_990..6_000_010));
+        }
+    }
 }

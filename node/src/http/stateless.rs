@@ -24,7 +24,7 @@ use crate::{
     registry,
     stateless::{
         self, MemberRequest, Relayed, RelayedBody, RemoteBlob, RequestContent, StatelessNode,
-        protocol::{self, BlocksTarget, PEER, STATELESS},
+        protocol::{self, ASKER, BlocksTarget, PEER, REFERRAL, STATELESS},
     },
 };
 use bytes::Bytes;
@@ -193,8 +193,18 @@ impl StatelessFront {
 
         let found =
             protocol::find_segment(&blob.layout().objects, |object| target.object_id.as_ref() == Some(&object.key));
-        let (_, in_blob) = found.ok_or_else(unknown)?;
-        let wanted = ObjectRange::of(&head.headers, in_blob)?;
+        let (object, in_blob) = found.ok_or_else(unknown)?;
+        let wanted = ObjectRange::of(&head.headers, in_blob.clone())?;
+
+        let offset = wanted.in_blob().start - in_blob.start;
+        let asker = protocol::address_in(&head.headers, &ASKER);
+        if let Some(parent) = asker.and_then(|asker| self.node.refer(&object.key, offset, asker)) {
+            let mut referral = Response::new(Body::Empty);
+            *referral.status_mut() = StatusCode::TEMPORARY_REDIRECT;
+            referral.headers_mut().insert(REFERRAL, headers::value(parent.to_string()));
+            return Ok(referral);
+        }
+
         let stream = blob.read(wanted.in_blob()).await.map_err(registry::Error::from)?;
         Ok(wanted.respond(stream))
     }

@@ -8,8 +8,9 @@ use super::{
     Error, StatelessNode,
     members::{AnswerBody, MemberAnswer, MemberRequest, in_current_trace},
     metrics::ByteSource,
-    protocol::{BlocksTarget, Layout, STATELESS, Wants, range_header, ticket_header},
+    protocol::{ASKER, BlocksTarget, Layout, REFERRAL, STATELESS, Wants, address_in, range_header, ticket_header},
     server::{AVOIDANCE_MAX, Server, content_length, unless_stalled},
+    tree::BlockName,
 };
 use crate::{
     blobcache::{Admitted, RemoteBlocks},
@@ -77,6 +78,26 @@ impl RemoteBlocks for BlockFetcher {
     }
 }
 
+/// The peers that have been asked for one block.
+#[derive(Default)]
+struct Search {
+    tried: Vec<SocketAddr>,
+    /// The peer to ask next.
+    referral: Option<SocketAddr>,
+    was_referred: bool,
+}
+
+impl Search {
+    /// If the parent fails, the owner is asked again, and then has to send the block itself. A further referral counts as a failure.
+    fn follow_referral(&mut self, owner: SocketAddr, parent: SocketAddr) {
+        if !self.was_referred {
+            self.tried.retain(|peer| *peer != owner);
+            self.referral = Some(parent);
+            self.was_referred = true;
+        }
+    }
+}
+
 /// The request for one block. Peers and members take the same one.
 struct BlockRequest<'a> {
     node: &'a StatelessNode,
@@ -102,8 +123,8 @@ impl BlockRequest<'_> {
 
     /// Each round asks one more source, because a request has failed or the newest one straggles. The last source is the origin.
     async fn race_sources(&self) -> Result<Vec<Bytes>, Error> {
+        let mut search = Search::default();
         let mut attempts = FuturesUnordered::new();
-        let mut tried: Vec<SocketAddr> = Vec::new();
         // The peers whose requests still run, the oldest first.
         let mut awaited: Vec<Arc<Server>> = Vec::new();
         let mut has_asked_origin = false;
@@ -112,11 +133,10 @@ impl BlockRequest<'_> {
         loop {
             let mut newest_peer = None;
             if !has_asked_origin {
-                newest_peer = self.next_peer(&tried);
+                newest_peer = self.next_peer(&mut search);
                 has_asked_origin = newest_peer.is_none();
-                tried.extend(newest_peer.iter().map(|peer| peer.address));
                 awaited.extend(newest_peer.clone());
-                attempts.push(self.attempt(newest_peer.clone()));
+                attempts.push(self.attempt(newest_peer.clone(), !search.was_referred));
             }
 
             let finished = tokio::select! {
@@ -126,27 +146,34 @@ impl BlockRequest<'_> {
             };
             let Some((source, result)) = finished else { return Err(origin_error) };
             let is_source = |peer: &Arc<Server>| source.as_ref().is_some_and(|source| Arc::ptr_eq(source, peer));
-            match result {
-                Ok(pieces) => {
+            match (result, &source) {
+                (Ok(pieces), _) => {
                     // These had a head start, and have still lost.
                     for overtaken in awaited.iter().take_while(|peer| !is_source(peer)) {
                         self.note_failure(overtaken, &Error::Overtaken);
                     }
                     return Ok(pieces);
                 }
-                Err(error) if source.is_none() => origin_error = error,
-                Err(_) => awaited.retain(|peer| !is_source(peer)),
+                (Err(Error::Referred(parent)), Some(owner)) => search.follow_referral(owner.address, parent),
+                (Err(_), Some(_)) => {}
+                (Err(error), None) => origin_error = error,
             }
+            awaited.retain(|peer| !is_source(peer));
         }
     }
 
     /// `None` if this node has to fetch the block from the origin.
-    fn next_peer(&self, tried: &[SocketAddr]) -> Option<Arc<Server>> {
+    fn next_peer(&self, search: &mut Search) -> Option<Arc<Server>> {
         let peers = self.node.peers.as_ref()?;
-        if tried.len() >= PEERS_MAX || peers.is_isolated() || self.node.verifier.distrusts_peers(&self.digest) {
+        if search.tried.len() >= PEERS_MAX || peers.is_isolated() || self.node.verifier.distrusts_peers(&self.digest) {
             return None;
         }
-        peers.parent(&self.object.key, self.block.start, tried)
+
+        let block = BlockName { object_id: self.object.key.clone(), offset: self.block.start };
+        let referred = search.referral.take().and_then(|parent| peers.referred(&block, parent));
+        let peer = referred.or_else(|| peers.owner(&block, &search.tried))?;
+        search.tried.push(peer.address);
+        Some(peer)
     }
 
     /// Returns when the request to `peer` should get a second one beside it.
@@ -165,10 +192,14 @@ impl BlockRequest<'_> {
     }
 
     /// Asks a peer, or without one the origin. Returns that source with the result.
-    async fn attempt(&self, peer: Option<Arc<Server>>) -> (Option<Arc<Server>>, Result<Vec<Bytes>, Error>) {
+    async fn attempt(
+        &self,
+        peer: Option<Arc<Server>>,
+        accepts_referral: bool,
+    ) -> (Option<Arc<Server>>, Result<Vec<Bytes>, Error>) {
         let Some(peer) = peer else { return (None, self.ask_origin().await) };
 
-        let result = self.count(ByteSource::Peer, self.ask_peer(&peer).await);
+        let result = self.count(ByteSource::Peer, self.ask_peer(&peer, accepts_referral).await);
         match &result {
             Ok(_) => {
                 peer.avoidance.note_success();
@@ -202,10 +233,17 @@ impl BlockRequest<'_> {
         self.count(ByteSource::Member, pieces)
     }
 
-    async fn ask_peer(&self, peer: &Server) -> Result<Vec<Bytes>, Error> {
+    async fn ask_peer(&self, peer: &Server, accepts_referral: bool) -> Result<Vec<Bytes>, Error> {
         let exchange = async {
-            let headers = in_current_trace(self.headers.clone());
+            let mut headers = in_current_trace(self.headers.clone());
+            let asker =
+                self.node.peers.as_ref().filter(|_| accepts_referral).map(|peers| peers.own_address().to_string());
+            headers.extend(asker.and_then(|asker| HeaderValue::from_str(&asker).ok()).map(|value| (ASKER, value)));
+
             let mut reply = unless_stalled(peer.send(Method::GET, &self.path, headers, Body::empty())).await?;
+            if let Some(parent) = address_in(&reply.headers, &REFERRAL) {
+                return Err(Error::Referred(parent));
+            }
             self.check_head(&reply)?;
             self.verify(peer.read_pieces(&mut reply, BLOCK as usize).await?)
         };
@@ -281,6 +319,7 @@ impl BlockRequest<'_> {
     fn count(&self, source: ByteSource, result: Result<Vec<Bytes>, Error>) -> Result<Vec<Bytes>, Error> {
         match &result {
             Ok(_) => self.node.metrics.count_fetched(source, self.length()),
+            Err(Error::Referred(_)) => {}
             Err(_) => self.node.metrics.count_failure(source),
         }
         result

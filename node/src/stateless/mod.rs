@@ -4,7 +4,8 @@
 //! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request,
 //! and `relay` passes a response on. `blob` reads through the `blobcache`, for which `fetch` gets the
 //! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
-//! `pool` has all that a setting names. `congestion` paces the fetches, and `verify` checks the digests of whole blobs.
+//! `pool` has all that a setting names. `tree` says which peer to ask, `congestion` paces the fetches, and `verify` checks
+//! the digests of whole blobs.
 //!
 //! `node::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
 //! `http::stateless`. A member answers the `GET` of a blob with a layout: the checksums of its blocks, and a ticket.
@@ -20,6 +21,7 @@ mod pool;
 pub(crate) mod protocol;
 mod relay;
 mod server;
+mod tree;
 mod verify;
 
 pub(crate) use blob::RemoteBlob;
@@ -39,7 +41,8 @@ use parking_lot::Mutex;
 use peers::Peers;
 use prometheus_client::registry::Registry;
 use server::Avoidance;
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use tree::BlockName;
 use verify::Verifier;
 
 /// Longest wait for a connection to a member or a peer. There are usually others.
@@ -58,6 +61,8 @@ pub(crate) enum Error {
     Stalled,
     #[error("a request that began later was answered first")]
     Overtaken,
+    #[error("the owner of the block refers to {0}")]
+    Referred(SocketAddr),
     #[error("the member is of an earlier release")]
     OldMember,
     #[error("the server has answered with status {0}")]
@@ -126,6 +131,11 @@ impl StatelessNode {
             never = self.members.watch(report) => never,
             never = watch_peers => never,
         }
+    }
+
+    /// The peer from which `asker` should get the block at `offset` of an object; `None` if this node should send it.
+    pub(crate) fn refer(&self, object_id: &str, offset: u64, asker: SocketAddr) -> Option<SocketAddr> {
+        self.peers.as_ref()?.refer(BlockName { object_id: object_id.to_owned(), offset }, asker)
     }
 
     /// True if this node has the address that a peer believes it to have.

@@ -1,11 +1,6 @@
 //! The stateless nodes that share blocks, and which of them to ask for a block.
 //!
-//! For each block, rendezvous hashing puts the live nodes in an order. The first is the block's owner, and only it fetches the block
-//! from outside. The others form a tree below it, in that order, and each asks its parent. So no node sends a block more than
-//! [`FAN_OUT`] times, and since each block has another tree, all nodes send about as much as they receive.
-//!
-//! Nodes need not agree on who is alive. A node asks only one that is before itself, so the requests for a block never form a
-//! circle.
+//! A node asks the owner of a block, which may refer it to another node that wants the block. `tree` has these rules.
 //!
 //! Finding out that a peer is silent takes seconds. So a node probes a sample of them, and stops sharing while most are silent, as
 //! behind a firewall.
@@ -14,6 +9,7 @@ use super::{
     pool::{LOOKUP_INTERVAL, Pool},
     protocol::PEER,
     server::{Health, PROBE_INTERVAL, Server},
+    tree::{BlockName, Tree},
 };
 use crate::{
     config::{self, Host, address},
@@ -23,22 +19,21 @@ use anyhow::Context as _;
 use flotilla_client::http::Client;
 use futures_util::{StreamExt as _, future::join_all, stream};
 use http::{HeaderMap, HeaderValue};
+use parking_lot::Mutex;
+use quick_cache::sync::Cache;
 use rand::seq::IndexedRandom as _;
-use sha2::{Digest as _, Sha256};
 use std::{
     convert::Infallible,
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-/// Number of nodes that ask the same parent for a block. With more, the trees are lower, and the load is less even.
-const FAN_OUT: usize = 4;
 /// Number of failed peers that are probed at once.
 const PROBES_MAX: usize = 64;
 /// Number of peers in a sample, at most and at least. In a smaller group, passing over each silent peer is quick enough.
@@ -46,6 +41,9 @@ const SAMPLE_MAX: usize = 16;
 const SAMPLE_MIN: usize = 3;
 /// Time between two samples while some peer is silent.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of blocks for which an owner remembers who has asked, and for how long. Later, those nodes may have evicted the block.
+const TREES_MAX: usize = 256;
+const TREE_LIFE: Duration = Duration::from_secs(60);
 
 pub(super) struct Peers {
     /// All but this node.
@@ -54,6 +52,8 @@ pub(super) struct Peers {
     client: Client,
     /// True while most peers of the last sample were silent.
     is_isolated: AtomicBool,
+    /// The blocks that this node owns and was recently asked for, each with the time of its first request.
+    trees: Cache<BlockName, (Instant, Arc<Mutex<Tree>>)>,
 }
 
 impl Peers {
@@ -68,7 +68,13 @@ impl Peers {
 
         let host = |authority: &String| Host { scheme, authority: authority.clone(), path: String::new() };
         let hosts: Vec<Host> = config.peers.iter().map(host).collect();
-        Ok(Self { pool: Pool::new(&hosts), own_address, client: client.clone(), is_isolated: AtomicBool::new(false) })
+        Ok(Self {
+            pool: Pool::new(&hosts),
+            own_address,
+            client: client.clone(),
+            is_isolated: AtomicBool::new(false),
+            trees: Cache::new(TREES_MAX),
+        })
     }
 
     pub(super) fn pool(&self) -> Arc<Pool> {
@@ -149,84 +155,35 @@ impl Peers {
         self.is_isolated.load(Ordering::Relaxed)
     }
 
-    /// The peer to ask for the block at `offset` of an object, without those that were `tried`. `None` if this node is its owner.
-    pub(super) fn parent(&self, object_id: &str, offset: u64, tried: &[SocketAddr]) -> Option<Arc<Server>> {
+    /// The owner of a block among the live peers, without those that were `tried`. `None` if that is this node.
+    pub(super) fn owner(&self, block: &BlockName, tried: &[SocketAddr]) -> Option<Arc<Server>> {
         let peers = self.pool.servers();
-        let live: Vec<&Arc<Server>> =
-            peers.iter().filter(|peer| peer.is_ready() && !tried.contains(&peer.address)).collect();
-
-        let addresses = live.iter().map(|peer| peer.address);
-        let parent = parent_among(addresses, self.own_address, object_id, offset)?;
-        live.into_iter().find(|peer| peer.address == parent).cloned()
-    }
-}
-
-fn parent_among(
-    others: impl Iterator<Item = SocketAddr>,
-    own_address: SocketAddr,
-    object_id: &str,
-    offset: u64,
-) -> Option<SocketAddr> {
-    let own_score = score(own_address, object_id, offset);
-    let scored = others.map(|address| (score(address, object_id, offset), address));
-    let mut before: Vec<_> = scored.filter(|(score, _)| *score < own_score).collect();
-    before.sort_unstable();
-
-    // The tree is stored like a heap: the owner has the rank 0, and its children have the ranks 1 to `FAN_OUT`.
-    let own_rank = before.len();
-    let parent_rank = own_rank.checked_sub(1)? / FAN_OUT;
-    Some(before[parent_rank].1)
-}
-
-/// The place of a node in the order of a block. All versions must compute the same.
-fn score(node: SocketAddr, object_id: &str, offset: u64) -> [u8; 32] {
-    let ip = match node.ip() {
-        IpAddr::V4(ip) => ip.to_ipv6_mapped(),
-        IpAddr::V6(ip) => ip,
-    };
-    let hash = Sha256::new().chain_update(ip.octets()).chain_update(node.port().to_be_bytes());
-    hash.chain_update(offset.to_be_bytes()).chain_update(object_id).finalize().into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::collections::HashMap;
-
-    fn nodes(count: u16) -> Vec<SocketAddr> {
-        (0..count).map(|number| SocketAddr::from(([10, 0, 0, 1], 5000 + number))).collect()
+        let live = peers.iter().filter(|peer| peer.is_ready() && !tried.contains(&peer.address));
+        let first = live.min_by_key(|peer| block.rank(peer.address))?;
+        self.may_ask(block, first).then(|| first.clone())
     }
 
-    fn parent_of(node: SocketAddr, alive: &[SocketAddr], block: u64) -> Option<SocketAddr> {
-        parent_among(alive.iter().copied().filter(|other| *other != node), node, "object", block << 20)
+    /// The peer to which an owner has referred this node, if it may be asked.
+    pub(super) fn referred(&self, block: &BlockName, address: SocketAddr) -> Option<Arc<Server>> {
+        self.find(address).filter(|peer| peer.is_ready() && self.may_ask(block, peer))
     }
 
-    #[test]
-    fn each_block_has_one_owner_and_the_load_is_even() {
-        let nodes = nodes(24);
-        let mut sent = HashMap::<SocketAddr, u64>::new();
-        for block in 0..200 {
-            let parents: Vec<_> = nodes.iter().filter_map(|node| parent_of(*node, &nodes, block)).collect();
-            assert_eq!(parents.len(), nodes.len() - 1);
-            for parent in &parents {
-                assert!(parents.iter().filter(|other| *other == parent).count() <= FAN_OUT);
-                *sent.entry(*parent).or_default() += 1;
-            }
-        }
-        assert!(sent.values().all(|blocks| *blocks < 300), "{sent:?}");
+    /// As the owner of a block: the peer that `asker` should get it from. `None` if this node should send it.
+    pub(super) fn refer(&self, block: BlockName, asker: SocketAddr) -> Option<SocketAddr> {
+        // The asker only claims its address, so others must never be sent to one that is not a peer's.
+        self.find(asker)?;
+
+        self.trees.remove_if(&block, |(planted, _)| planted.elapsed() >= TREE_LIFE);
+        let plant = || Ok::<_, Infallible>((Instant::now(), Arc::default()));
+        let Ok((_, tree)) = self.trees.get_or_insert_with(&block, plant);
+        tree.lock().place(asker, block.rank(asker))
     }
 
-    #[test]
-    fn nodes_that_disagree_on_who_is_alive_never_wait_in_a_circle() {
-        let nodes = nodes(12);
-        let view_of = |node: SocketAddr| -> Vec<SocketAddr> {
-            nodes.iter().copied().filter(|other| !(other.port() + node.port()).is_multiple_of(3)).collect()
-        };
-        for block in 0..50 {
-            for first in &nodes {
-                let path = std::iter::successors(Some(*first), |node| parent_of(*node, &view_of(*node), block));
-                assert!(path.take(nodes.len() + 1).count() <= nodes.len());
-            }
-        }
+    fn may_ask(&self, block: &BlockName, peer: &Server) -> bool {
+        block.rank(peer.address) < block.rank(self.own_address)
+    }
+
+    fn find(&self, address: SocketAddr) -> Option<Arc<Server>> {
+        self.pool.servers().iter().find(|peer| peer.address == address).cloned()
     }
 }

@@ -3,7 +3,7 @@
 //! 1. A stateless node passes a client's request on, with the header [`STATELESS`].
 //! 2. The member decides it as usual. In place of the bytes of a blob, it may answer with a [`Layout`].
 //! 3. With the ticket of the layout, the node asks a peer or a member for each block that it lacks ([`BlocksTarget`]). A member may
-//!    redirect it to the bucket.
+//!    redirect it to the bucket. A peer may refer it to another peer, if the request has the header [`ASKER`].
 //!
 //! A member of an earlier release ignores the header. Its answer to a client is passed on, and for blocks the node asks another
 //! member. So the versions need not match.
@@ -17,7 +17,7 @@ use flotilla_proto::{
 use http::{HeaderMap, HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::{ops::Range, sync::Arc};
+use std::{net::SocketAddr, ops::Range, sync::Arc};
 
 /// Marks each request of a stateless node to a member. Its value says what the node [`Wants`] in place of a blob. A
 /// member that knows this protocol repeats the header in its response.
@@ -26,6 +26,10 @@ pub(crate) const STATELESS: HeaderName = HeaderName::from_static("flotilla-state
 pub(crate) const LAYOUT: HeaderName = HeaderName::from_static("flotilla-layout");
 /// In a request to a peer: the address that the sender has for it.
 pub(crate) const PEER: HeaderName = HeaderName::from_static("flotilla-peer");
+/// In a request to the owner of a block: the sender's address. It says that the sender accepts a referral, and passes the block on.
+pub(crate) const ASKER: HeaderName = HeaderName::from_static("flotilla-asker");
+/// In a referral, which has status 307: the address of the peer to ask.
+pub(crate) const REFERRAL: HeaderName = HeaderName::from_static("flotilla-referral");
 /// Start of the paths of blocks. They never have `http.prefix`, which stateless nodes do not know.
 pub(crate) const BLOCKS_PATH: &str = "/v2/_flotilla/blocks/";
 /// Largest layout. That is enough for a blob of 1 TiB.
@@ -175,6 +179,11 @@ pub(crate) fn find_segment(
         start += segment.length;
     }
     None
+}
+
+/// The value of [`ASKER`] or [`REFERRAL`].
+pub(crate) fn address_in(headers: &HeaderMap, name: &HeaderName) -> Option<SocketAddr> {
+    headers.get(name)?.to_str().ok()?.parse().ok()
 }
 
 /// The value of `Range` for offsets that are not empty.

@@ -252,4 +252,16 @@ mod deadlines {
             assert_eq!(part.body, layer.slice(5_999_990..6_000_010));
         }
     }
+
+    #[tokio::test]
+    async fn machines_that_pull_nothing_carry_one_copy_at_most() {
+        let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+        let stateless = Stateless::start(&cluster.addresses(), 12).await.unwrap();
+        let (puller, others) = stateless.nodes.split_first().unwrap();
+        pull(puller, &push(&cluster.client(), 1, 16 * MIB).await).await;
+
+        let fetched = join_all(others.iter().map(|node| node.metric("flotilla_stateless_fetched_bytes_total"))).await;
+        assert!(fetched.iter().sum::<f64>() <= (16 * MIB) as f64, "{fetched:?}");
+        assert_eq!(stateless.fetched("member").await, 16 * MIB);
+    }
 }

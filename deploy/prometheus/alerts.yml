@@ -149,3 +149,26 @@ groups:
         annotations:
           summary: The registry reports a problem ({{ $labels.source }}). `flotillactl status` names it and the next step.
           runbook_url: docs/monitoring.md#problems
+  # Each group of peers should have a `job` of its own.
+  - name: flotilla-stateless
+    rules:
+      - alert: FlotillaStatelessPoolDown
+        expr: >-
+          count by (namespace, job) (max_over_time(flotilla_stateless_servers[1d]))
+          unless count by (namespace, job) (flotilla_readiness{state="ready"} == 1)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No stateless node of this group is ready.
+          runbook_url: docs/monitoring.md#flotillastatelesspooldown
+      - alert: FlotillaPeersDoNotShare
+        expr: >-
+          sum by (namespace, job) (increase(flotilla_stateless_fetched_bytes_total{source="peer"}[1h]))
+          / sum by (namespace, job) (increase(flotilla_stateless_fetched_bytes_total{source!="relay"}[1h])) < 0.1
+          and sum by (namespace, job) (increase(flotilla_stateless_fetched_bytes_total{source!="relay"}[1h])) > 1e9
+          and max by (namespace, job) (sum without (state) (flotilla_stateless_servers{kind="peer"})) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The stateless nodes of this group get almost no bytes from each other.
+          runbook_url: docs/monitoring.md#flotillapeersdonotshare

@@ -189,3 +189,33 @@ tests:
       - expr: ALERTS{alertname="FlotillaProblem", alertstate="firing"}
         eval_time: 10m
         exp_samples: [{labels: 'ALERTS{alertname="FlotillaProblem", alertstate="firing", severity="critical", job="fires", source="store"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_stateless_servers{job="fires"}', values: 1 1 stale}
+      - {series: 'flotilla_readiness{job="fires", state="ready"}', values: 1 1 stale}
+      - {series: 'flotilla_stateless_servers{job="one-left"}', values: 1+0x5}
+      - {series: 'flotilla_readiness{job="one-left", instance="a", state="ready"}', values: 0+0x5}
+      - {series: 'flotilla_readiness{job="one-left", instance="b", state="ready"}', values: 1+0x5}
+      - {series: 'flotilla_readiness{job="members", state="ready"}', values: 0+0x5}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaStatelessPoolDown", alertstate="firing"}
+        eval_time: 5m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaStatelessPoolDown", alertstate="firing", severity="critical", job="fires"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="fires", source="peer"}', values: 0+9e6x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="fires", source="member"}', values: 0+91e6x60}
+      - {series: 'flotilla_stateless_servers{job="fires", kind="peer", state="failed"}', values: 3+0x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="nearly", source="peer"}', values: 0+11e6x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="nearly", source="member"}', values: 0+89e6x60}
+      - {series: 'flotilla_stateless_servers{job="nearly", kind="peer", state="ready"}', values: 3+0x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="quiet", source="peer"}', values: 0+0x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="quiet", source="member"}', values: 0+1e6x60}
+      - {series: 'flotilla_stateless_servers{job="quiet", kind="peer", state="ready"}', values: 3+0x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="no-peers", source="peer"}', values: 0+0x60}
+      - {series: 'flotilla_stateless_fetched_bytes_total{job="no-peers", source="member"}', values: 0+1e8x60}
+      - {series: 'flotilla_stateless_servers{job="no-peers", kind="peer", state="ready"}', values: 0+0x60}
+    promql_expr_test:
+      - expr: ALERTS{alertname="FlotillaPeersDoNotShare", alertstate="firing"}
+        eval_time: 60m
+        exp_samples: [{labels: 'ALERTS{alertname="FlotillaPeersDoNotShare", alertstate="firing", severity="warning", job="fires"}', value: 1}]

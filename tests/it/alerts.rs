@@ -84,7 +84,7 @@ async fn each_alert_fires_at_its_limit_and_has_a_runbook() {
     run(Command::new("promtool").args(["test", "rules", &tests]), LIMIT).await.unwrap();
     let [rules, tests] = [rules, tests].map(|file| std::fs::read_to_string(file).unwrap());
     let rules: Value = serde_yaml_ng::from_str(&rules).unwrap();
-    for rule in rules["groups"][0]["rules"].as_array().unwrap() {
+    for rule in rules["groups"].as_array().unwrap().iter().flat_map(|group| group["rules"].as_array().unwrap()) {
         assert!(tests.contains(&format!("alertname={}", rule["alert"])), "{rule}");
         let link = rule["annotations"]["runbook_url"].as_str().unwrap();
         let (page, anchor) = link.split_once('#').unwrap_or((link, ""));

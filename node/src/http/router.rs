@@ -144,6 +144,9 @@ impl Front {
                 _ => Err(Error::Method { allow: route.methods() }),
             },
             Route::Probe(path) => {
+                if let Some(operators) = self.operators() {
+                    operators.fleet().note(&head.headers);
+                }
                 let Setup { readiness, health, .. } = self.setup();
                 ops::probe(path, readiness, health).ok_or(PathError::NotFound.into())
             }

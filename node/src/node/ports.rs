@@ -102,7 +102,7 @@ impl Node {
         // Retention must also learn of pulls during an outage.
         self.record_pulls();
         self.health.run(checks, &self.lifecycle);
-        let web = self.web(&cluster_id);
+        let web = self.web(&cluster_id, operators.clone());
         self.run_access(cluster_id.clone(), web.logins.as_ref().map(|logins| logins.issuer()));
         let limits = listen::limits(&self.config.limits);
         let headers = self.config.http.headers.clone();

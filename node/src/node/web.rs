@@ -1,10 +1,17 @@
 //! Creates the web page and its API from the configuration.
 
 use super::Node;
-use crate::{auth::Logins, browse::Browser, config::Config, http, operator::Desk};
+use crate::{
+    auth::Logins,
+    browse::Browser,
+    config::Config,
+    http,
+    operator::{Desk, Operators},
+};
+use std::sync::Arc;
 
 impl Node {
-    pub(super) fn web(&self, cluster_id: &str) -> http::Web {
+    pub(super) fn web(&self, cluster_id: &str, operators: Arc<Operators>) -> http::Web {
         let Config { web, htpasswd, token, .. } = &self.config;
         let is_external = !self.config.has_people() && token.is_some();
         if web.ui && is_external {
@@ -12,7 +19,6 @@ impl Node {
                 "the web page is off: users of auth.token cannot sign in, because only their server knows them"
             );
         }
-        let reporter = self.reporter();
         http::Web {
             ui: web.ui && !is_external,
             api: web.api,
@@ -21,8 +27,8 @@ impl Node {
             observers: web.observers.clone(),
             desk: Desk::new(self.registry.clone()),
             status: Box::new(move || {
-                let reporter = reporter.clone();
-                Box::pin(async move { reporter.status(false).await })
+                let operators = operators.clone();
+                Box::pin(async move { operators.status(false).await })
             }),
         }
     }

@@ -65,6 +65,7 @@ use crate::{
     proxy::Proxy,
     raft::{self, RaftStore},
     registry::broken,
+    stateless::FleetReports,
     stores::{archive, ownership::Ownership, secondary::SecondaryStore},
 };
 use access::refused;
@@ -72,7 +73,7 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use flotilla_proto::{
     admin::{
-        Collect, Decided, Verify,
+        Collect, Decided, Status, Verify,
         access::{
             ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ImportRobot,
             ListLogins, ListRobots, PlanPolicy, TestAccess,
@@ -180,6 +181,7 @@ pub struct Operators {
     addresses: OnceLock<Addresses>,
     secondary: OnceLock<Arc<SecondaryStore>>,
     slow_parts: overview::SlowParts,
+    fleet: FleetReports,
 }
 
 impl Operators {
@@ -212,6 +214,7 @@ impl Operators {
             addresses: OnceLock::new(),
             secondary: OnceLock::new(),
             slow_parts: Default::default(),
+            fleet: FleetReports::default(),
         })
     }
 
@@ -223,6 +226,15 @@ impl Operators {
     /// Sets the part of the node that answers requests about its stores, once.
     pub(crate) fn set_secondary(&self, secondary: Arc<SecondaryStore>) {
         self.secondary.get_or_init(|| secondary);
+    }
+
+    pub(crate) fn fleet(&self) -> &FleetReports {
+        &self.fleet
+    }
+
+    /// Like [`Reporter::status`], with the stateless nodes.
+    pub(crate) async fn status(&self, hash: bool) -> anyhow::Result<Status> {
+        Ok(Status { stateless: self.fleet.summary(), ..self.reporter.status(hash).await? })
     }
 
     fn secondary(&self) -> anyhow::Result<&SecondaryStore> {
@@ -321,7 +333,7 @@ impl Operators {
             Ask::GetStatus(GetStatus { hash: true }) if matches!(from, Sender::User(_)) => {
                 Err(Refused("the hash reads the whole state, so it needs the socket of a node".to_owned()).into())
             }
-            Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.reporter.status(hash).await?),
+            Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.status(hash).await?),
             Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
             Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),

@@ -116,6 +116,7 @@ fn assemble(
         notes: Vec::new(),
         problems: Vec::new(),
         drills,
+        stateless: None,
     };
     let rules = store.view().and_then(|view| keeping::Latest::default().of(&view)).unwrap_or_default();
     let retention = rules.obstacle(&cluster).map(str::to_owned);

@@ -2,8 +2,9 @@
 
 use super::{
     Error,
+    fleet::NodeReport,
     pool::{LOOKUP_INTERVAL, Pool},
-    protocol::{BLOCKS_PATH, LAYOUT, LAYOUT_BYTES_MAX, STATELESS, Wants},
+    protocol::{BLOCKS_PATH, LAYOUT, LAYOUT_BYTES_MAX, REPORT, STATELESS, Wants},
     server::{GONE_AFTER, Health, PROBE_INTERVAL, Server, content_length, unless_stalled},
 };
 use crate::{config::Host, telemetry::spans};
@@ -106,7 +107,12 @@ impl Members {
     }
 
     /// Follows the addresses of the members, and probes them. `report` learns if any is ready, or else why none is.
-    pub(super) async fn watch(&self, report: impl Fn(Result<(), String>)) -> Infallible {
+    /// `describe_node` gives the content of each probe.
+    pub(super) async fn watch(
+        &self,
+        report: impl Fn(Result<(), String>),
+        describe_node: impl Fn() -> NodeReport,
+    ) -> Infallible {
         let create = |address, base_url| {
             let headers = HeaderMap::from_iter([(STATELESS, Wants::Bytes.header_value())]);
             let health = Health::Unready("not asked yet".to_owned());
@@ -122,8 +128,11 @@ impl Members {
                 next_lookup = Instant::now() + LOOKUP_INTERVAL;
             }
 
-            // The first ready member is reported at once, whatever time a silent one takes.
             let members = self.pool.servers();
+            let headers = HeaderMap::from_iter(describe_node().to_header().map(|value| (REPORT, value)));
+            members.iter().for_each(|member| member.probe_headers.lock().clone_from(&headers));
+
+            // The first ready member is reported at once, whatever time a silent one takes.
             let mut probes: FuturesUnordered<_> = members.iter().map(|member| member.probe()).collect();
             has_ready_member = false;
             while let Some(health) = probes.next().await {

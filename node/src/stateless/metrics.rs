@@ -57,6 +57,10 @@ impl Metrics {
         self.fetched_bytes[source as usize].inc_by(bytes);
     }
 
+    pub(super) fn fetched(&self, source: ByteSource) -> u64 {
+        self.fetched_bytes[source as usize].get()
+    }
+
     pub(super) fn count_failure(&self, source: ByteSource) {
         self.failures[source as usize].inc();
     }

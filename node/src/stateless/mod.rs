@@ -5,7 +5,7 @@
 //! and `relay` passes a response on. `blob` reads through the `blobcache`, for which `fetch` gets the
 //! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
 //! `pool` has all that a setting names. `tree` says which peer to ask, `congestion` paces the fetches, and `verify` checks
-//! the digests of whole blobs.
+//! the digests of whole blobs. `fleet` tells the members about the node.
 //!
 //! `node::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
 //! `http::stateless`. A member answers the `GET` of a blob with a layout: the checksums of its blocks, and a ticket.
@@ -14,6 +14,7 @@
 mod blob;
 mod congestion;
 mod fetch;
+mod fleet;
 mod members;
 mod metrics;
 mod peers;
@@ -25,18 +26,20 @@ mod tree;
 mod verify;
 
 pub(crate) use blob::RemoteBlob;
+pub(crate) use fleet::FleetReports;
 pub(crate) use members::{MemberRequest, RequestContent};
 pub(crate) use relay::{Relayed, RelayedBody};
 
 use crate::{blobcache::Hot, config, telemetry::Throttle};
 use anyhow::Context as _;
 use congestion::Congestion;
+use fleet::NodeReport;
 use flotilla_client::{
     http::{Client, Settings},
     text,
 };
 use members::Members;
-use metrics::Metrics;
+use metrics::{ByteSource, Metrics};
 use parking_lot::Mutex;
 use peers::Peers;
 use prometheus_client::registry::Registry;
@@ -127,9 +130,26 @@ impl StatelessNode {
                 None => std::future::pending().await,
             }
         };
+        let id = rand::random();
         tokio::select! {
-            never = self.members.watch(report) => never,
+            never = self.members.watch(report, || self.describe(id)) => never,
             never = watch_peers => never,
+        }
+    }
+
+    fn describe(&self, id: u64) -> NodeReport {
+        let peers = self.peers.as_ref().map(|peers| peers.pool().servers()).unwrap_or_default();
+        let origins = [ByteSource::Bucket, ByteSource::Member, ByteSource::Relay];
+        NodeReport {
+            id,
+            address: self.peers.as_ref().map(Peers::own_address),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            bytes_from_peers: self.metrics.fetched(ByteSource::Peer),
+            bytes_from_origin: origins.into_iter().map(|source| self.metrics.fetched(source)).sum(),
+            peers: peers.len() as u64,
+            failed_peers: peers.iter().filter(|peer| !peer.is_ready()).count() as u64,
+            is_isolated: self.peers.as_ref().is_some_and(Peers::is_isolated),
+            digest_mismatches: self.metrics.digest_mismatches.get(),
         }
     }
 

@@ -30,6 +30,8 @@ pub(crate) const PEER: HeaderName = HeaderName::from_static("flotilla-peer");
 pub(crate) const ASKER: HeaderName = HeaderName::from_static("flotilla-asker");
 /// In a referral, which has status 307: the address of the peer to ask.
 pub(crate) const REFERRAL: HeaderName = HeaderName::from_static("flotilla-referral");
+/// In a probe of a member: what the node says about itself, as JSON.
+pub(super) const REPORT: HeaderName = HeaderName::from_static("flotilla-report");
 /// Start of the paths of blocks. They never have `http.prefix`, which stateless nodes do not know.
 pub(crate) const BLOCKS_PATH: &str = "/v2/_flotilla/blocks/";
 /// Largest layout. That is enough for a blob of 1 TiB.

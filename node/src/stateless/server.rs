@@ -83,6 +83,8 @@ pub(super) struct Server {
     /// The last sign of life, or else the moment at which this node has learned the address.
     last_heard: Mutex<Instant>,
     last_probe: Mutex<Option<Probe>>,
+    /// Added to each probe.
+    pub(super) probe_headers: Mutex<HeaderMap>,
 }
 
 /// A probe whose result all who ask within [`PROBE_INTERVAL`] share.
@@ -108,6 +110,7 @@ impl Server {
             health: Mutex::new(health),
             last_heard: Mutex::new(Instant::now()),
             last_probe: Mutex::default(),
+            probe_headers: Mutex::default(),
         }
     }
 
@@ -198,7 +201,7 @@ impl Server {
             let mut last_probe = self.last_probe.lock();
             last_probe.take_if(|probe| probe.began.elapsed() >= PROBE_INTERVAL);
             let probe = last_probe.get_or_insert_with(|| {
-                let request = self.request(Method::GET, "/readyz", HeaderMap::new(), Body::empty());
+                let request = self.request(Method::GET, "/readyz", self.probe_headers.lock().clone(), Body::empty());
                 Probe { began: Instant::now(), result: ask_readiness(self.client.clone(), request).boxed().shared() }
             });
             probe.result.clone()

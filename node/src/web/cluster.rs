@@ -7,7 +7,7 @@ use super::{
 };
 use flotilla_proto::{
     admin::{
-        Collection, Delays, Member, Problem, Severity, Status,
+        Collection, Delays, Fleet, Member, Problem, Severity, Status,
         replication::{Rule, Site},
     },
     browse::Stamp,
@@ -38,6 +38,8 @@ pub struct Cluster {
     queues: Vec<Queue>,
     replication: Vec<Rule>,
     sites: Vec<Site>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    stateless: Option<Fleet>,
 }
 
 #[derive(Serialize)]
@@ -113,6 +115,7 @@ impl Cluster {
             freed_limit: collection.day_bytes_max,
             replication,
             sites: Vec::new(),
+            stateless: status.stateless,
         }
     }
 
@@ -180,6 +183,12 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                 p { b { (number(cluster.blobs)) } "blobs" }
                 p { b { (number(cluster.uploads)) } "uploads now" }
                 p { b { (number(cluster.damaged_blobs)) } "damaged blobs" }
+            }
+            @if let Some(fleet) = &cluster.stateless {
+                section.card { h2 { "Stateless nodes" } ul.plain {
+                    li { (fleet.summary()) }
+                    @for outlier in &fleet.outliers { li.bad { (outlier) } }
+                } }
             }
             @for rule in &cluster.replication { (replication(rule, &commands_for(rule))) }
             @for pairing in &cluster.sites { (site(pairing)) }

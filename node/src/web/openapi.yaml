@@ -750,6 +750,7 @@ components:
       properties:
         replication: {type: array, items: {$ref: '#/components/schemas/ReplicationRule'}}
         sites: {type: array, items: {$ref: '#/components/schemas/SiteRole'}}
+        stateless: {$ref: '#/components/schemas/OpFleet'}
         seen_by: {type: [integer, 'null'], description: 'Id of this node.'}
         problem: {type: [string, 'null'], description: 'The most important problem and its remedy.'}
         problems: {type: array, items: {$ref: '#/components/schemas/Problem'}}

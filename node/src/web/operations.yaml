@@ -1127,6 +1127,38 @@ components:
       - images
       - running
       type: object
+    OpFleet:
+      description: The stateless nodes that have recently probed a member. Anybody can send such a report, so it never changes the cluster's health.
+      properties:
+        nodes:
+          description: Number of nodes.
+          format: uint64
+          minimum: 0
+          type: integer
+        outliers:
+          description: One line for each node that needs attention, for at most ten.
+          items:
+            type: string
+          type: array
+        percent_from_peers:
+          description: Percentage of the fetched bytes that came from peers, since each node's start. Absent before the first byte.
+          format: uint64
+          minimum: 0
+          type:
+          - integer
+          - 'null'
+        versions:
+          additionalProperties:
+            format: uint64
+            minimum: 0
+            type: integer
+          description: Number of nodes with each version.
+          type: object
+      required:
+      - nodes
+      - versions
+      - outliers
+      type: object
     OpFolder:
       properties:
         more:
@@ -3366,6 +3398,11 @@ components:
           - $ref: '#/components/schemas/OpStateHash'
           - type: 'null'
           description: Hash of the whole state, if it was requested.
+        stateless:
+          anyOf:
+          - $ref: '#/components/schemas/OpFleet'
+          - type: 'null'
+          description: The stateless nodes that probe this node, if there are any.
         term:
           description: Raft term.
           format: uint64

@@ -1,4 +1,4 @@
-use super::{LastDrill, Problem};
+use super::{Fleet, LastDrill, Problem};
 use serde::{Deserialize, Serialize};
 
 /// State of a node and its cluster.
@@ -62,6 +62,9 @@ pub struct Status {
     /// The last drill of each store that has had one. Only known while the cluster has a leader.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub drills: Vec<LastDrill>,
+    /// The stateless nodes that probe this node, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stateless: Option<Fleet>,
 }
 
 /// A member of the cluster.

@@ -188,6 +188,29 @@ async fn the_headers_of_a_blob_are_those_of_a_member() {
 }
 
 #[tokio::test]
+async fn the_status_and_the_web_ui_show_the_fleet() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let member = &cluster.nodes[0];
+    let stateless = Stateless::start(&cluster.addresses(), 2).await.unwrap();
+    let blob = push(&cluster.client(), 1, MIB).await;
+    join_all(stateless.nodes.iter().map(|node| pull(node, &blob))).await;
+
+    let expected = format!("2 (2 × {}) · 50 % of the bytes came from peers", env!("CARGO_PKG_VERSION"));
+    wait_for("the reports", PATIENCE, || async { member.ask(&["status"]).await.contains(&expected).then_some(()) })
+        .await;
+    let page = member.client().get("/ui/-/cluster").await.unwrap();
+    assert!(String::from_utf8_lossy(&page.body).contains(&expected), "{page:?}");
+
+    let invented = r#"{"version": "<b>", "is_isolated": true}"#;
+    get(member, "/readyz", &[("flotilla-report", invented)]).await.expect(200).unwrap();
+    let page = member.client().get("/ui/-/cluster").await.unwrap();
+    let page = String::from_utf8_lossy(&page.body);
+    assert!(page.contains("1 × &lt;b&gt;") && page.contains("cannot reach most of its peers"), "{page}");
+    let status: Value = serde_json::from_str(&member.ask(&["status", "--json"]).await).unwrap();
+    assert!(status["stateless"]["nodes"] == 3 && !status["problems"].to_string().contains("peers"), "{status}");
+}
+
+#[tokio::test]
 async fn a_node_that_reaches_itself_says_so() {
     let mut stateless = Stateless::prepare(&[], 1, |config| {
         config["stateless"]["members"] = format!("http://{}", config["http"]["addr"].as_str().unwrap()).into();

@@ -97,6 +97,10 @@ fn status(status: &Status, broken_images: &[String]) -> anyhow::Result<()> {
         let result = if drill.has_passed { "passed" } else { "failed" };
         line(&format!("last drill of the {store} store: {result} at {}", flotilla_proto::time::rfc3339(drill.wall)))?;
     }
+    if let Some(fleet) = &status.stateless {
+        line(&format!("stateless nodes: {}", fleet.summary()))?;
+        lines("  ", &fleet.outliers)?;
+    }
     let me = status.members.iter().find(|member| Some(member.id) == status.node_id);
     if let Some(expiry) = me.and_then(|member| member.certificate_expiry) {
         line(&format!("certificate: {}", expires(expiry)))?;

@@ -36,7 +36,7 @@ stage_shellcheck() {
     needs shellcheck
     shellcheck --external-sources --check-sourced .ci/run tests/lib/rustc.sh tests/run.sh tests/lib/released-paths.sh \
         benches/report.sh benches/secure.sh benches/rollout.sh benches/features.sh \
-        deploy/package.sh deploy/compose/setup.sh deploy/compose/upgrade-garage.sh
+        deploy/package.sh deploy/compose/setup.sh deploy/compose/upgrade-garage.sh deploy/helm/flotilla/files/write-hosts.sh
 }
 
 # check_advisories CONFIG: fetches the advisory database, a git repository, and checks the dependencies against it.

@@ -117,10 +117,16 @@ stateless:
   hostPort: 5050 # of a DaemonSet, on 127.0.0.1 of each machine
   config: {} # further keys of their configuration, like blobcache.disk and http.trustedproxies
   fileSecrets: [] # become files in /secrets/NAME, for http.tls and stateless.ca
-  resources:
-    requests: {cpu: 500m, memory: 256Mi}
+  resources: {} # by default it requests 500m and 256Mi in a Deployment, and 50m and 128Mi in a DaemonSet
   nodeSelector: {}
-  tolerations: []
+  tolerations: [] # without any, a DaemonSet tolerates all taints
+  priorityClassName: "" # by default that of the members
+  # For a DaemonSet: one group of peers for each of these values of topology.kubernetes.io/zone. Other machines get no node.
+  zones: []
+  # For a DaemonSet: an init container, which runs as root, makes the node containerd's mirror for these registries.
+  containerd:
+    registries: [] # like registry.example.com or docker.io
+    configPath: /etc/containerd/certs.d
 
 # Scans images with Trivy (docs/trust.md).
 scanner:

@@ -64,8 +64,16 @@ impl Release {
     async fn runs_a_pod_from(&self, address: &str, hosts: &str) {
         let script = format!(
             "mkdir -p $WORK/kube/hosts/{address}
-            echo '{hosts}' >$WORK/kube/hosts/{address}/hosts.toml
-            kubectl run app --image {address}/team/app:v1 --image-pull-policy Always --restart Never -- --version
+            echo '{hosts}' >$WORK/kube/hosts/{address}/hosts.toml"
+        );
+        self.kube.sh(&script).await;
+        self.runs_a_pod_as_configured(address).await;
+    }
+
+    /// The same with containerd's present settings.
+    async fn runs_a_pod_as_configured(&self, address: &str) {
+        let script = format!(
+            "kubectl run app --image {address}/team/app:v1 --image-pull-policy Always --restart Never -- --version
             kubectl wait pod/app --for jsonpath={{.status.phase}}=Succeeded --timeout 120s >&2
             kubectl logs app
             kubectl delete pod app"
@@ -185,12 +193,17 @@ async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
     release.kube.until(&format!("curl -sf -m 5 http://{}/v2/", release.address)).await;
     release.runs_a_pod().await;
 
-    // The mirror of the manual. The cluster has no route out, so only the mirror can answer for this name.
-    release.kube.sh(&format!("{UPGRADE} --set stateless.kind=DaemonSet")).await;
+    // The DaemonSet of a zone makes itself the mirror. The cluster has no route out, so only the mirror can answer for this name.
+    let script = format!(
+        "kubectl label node --all topology.kubernetes.io/zone=a
+        mkdir -p $WORK/kube/hosts/own.example.com && echo '# mine' >$WORK/kube/hosts/own.example.com/hosts.toml
+        {UPGRADE} --set stateless.kind=DaemonSet --set 'stateless.zones={{a,b}}' --set stateless.containerd.configPath=$WORK/kube/hosts \
+            --set 'stateless.containerd.registries={{registry.example.com,own.example.com}}'"
+    );
+    release.kube.sh(&script).await;
     release.kube.until("curl -sf -m 5 http://127.0.0.1:5050/readyz").await;
-    let (_, from_example) = include_str!("../../../docs/stateless.md").split_once("```toml\n").unwrap();
-    let (hosts, _) = from_example.split_once("```").unwrap();
-    release.runs_a_pod_from("registry.example.com", hosts).await;
+    release.runs_a_pod_as_configured("registry.example.com").await;
+    assert_eq!(release.kube.sh("cat $WORK/kube/hosts/own.example.com/hosts.toml").await.trim(), "# mine");
 }
 
 #[tokio::test]
@@ -264,6 +277,17 @@ async fn whole_single_node_keeps_its_images_on_its_volume() {
     release.evict(0).await;
     release.is_healthy(1).await;
     release.runs_a_pod().await;
+    // The DaemonSet of a zone makes itself the mirror. The cluster has no route out, so only the mirror can answer for this name.
+    let script = format!(
+        "kubectl label node --all topology.kubernetes.io/zone=a
+        mkdir -p $WORK/kube/hosts/own.example.com && echo '# mine' >$WORK/kube/hosts/own.example.com/hosts.toml
+        {UPGRADE} --set stateless.kind=DaemonSet --set 'stateless.zones={{a,b}}' --set stateless.containerd.configPath=$WORK/kube/hosts \
+            --set 'stateless.containerd.registries={{registry.example.com,own.example.com}}'"
+    );
+    release.kube.sh(&script).await;
+    release.kube.until("curl -sf -m 5 http://127.0.0.1:5050/readyz").await;
+    release.runs_a_pod_as_configured("registry.example.com").await;
+    assert_eq!(release.kube.sh("cat $WORK/kube/hosts/own.example.com/hosts.toml").await.trim(), "# mine");
 }
 
 #[tokio::test]

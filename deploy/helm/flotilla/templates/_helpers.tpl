@@ -14,6 +14,17 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 app.kubernetes.io/name: {{ include "flotilla.name" . }}-stateless
 {{- end }}
 
+{{/* The groups of stateless peers as a JSON list. Each has the `name` of its objects, and its `zone` or an empty one. */}}
+{{- define "flotilla.statelessGroups" -}}
+{{- $name := print (include "flotilla.name" .) "-stateless" }}
+{{- $groups := list }}
+{{- if (.Values.stateless).kind }}
+{{- range .Values.stateless.zones }}{{ $groups = append $groups (dict "name" (print $name "-" .) "zone" .) }}{{ end }}
+{{- $groups = $groups | default (list (dict "name" $name "zone" "")) }}
+{{- end }}
+{{- toJson $groups }}
+{{- end }}
+
 {{- define "flotilla.labels" -}}
 {{- $own := dict "app.kubernetes.io/version" .Chart.AppVersion "app.kubernetes.io/managed-by" .Release.Service }}
 {{- include "flotilla.texts" (merge (fromYaml (include "flotilla.selector" .)) $own (.Values.commonLabels | default dict)) | fromJson | toYaml }}

@@ -30,5 +30,14 @@ metadata:
 {{- range (first $alerts.groups).rules }}
 {{- $_ := set . "expr" (printf "(%s) and on (namespace, job) %s" .expr $own) }}
 {{- end }}
+{{- /* The job of stateless nodes is the Service of their group. */}}
+{{- $groups := list }}
+{{- range include "flotilla.statelessGroups" . | fromJsonArray }}
+{{- $groups = append $groups (printf `label_replace(label_replace(vector(1), "namespace", %q, "", ""), "job", %q, "", "")` $.Release.Namespace .name) }}
+{{- end }}
+{{- range (last $alerts.groups).rules }}
+{{- $_ := set . "expr" (printf "(%s) and on (namespace, job) (%s)" .expr (join " or " $groups)) }}
+{{- end }}
+{{- if not $groups }}{{ $_ := set $alerts "groups" (initial $alerts.groups) }}{{ end }}
 spec: {{- toYaml $alerts | nindent 2 }}
 {{- end }}

@@ -1,10 +1,19 @@
 {{- if (.Values.stateless).kind }}
 {{- /* `helm upgrade --reuse-values` does not bring the defaults of keys that an older chart lacked. */}}
 {{- $defaults := dict "minReplicas" 2 "maxReplicas" 20 "cpuPercent" 70 "hostPort" 5050 "resources" (dict "requests" (dict "cpu" "500m" "memory" "256Mi")) }}
+{{- $_ := set $defaults "containerd" (dict "configPath" "/etc/containerd/certs.d") }}
+{{- if eq .Values.stateless.kind "DaemonSet" }}
+{{- /* It runs on every machine, also on those with taints, and is idle most of the time. */}}
+{{- $_ = set $defaults "resources" (dict "requests" (dict "cpu" "50m" "memory" "128Mi")) }}
+{{- $_ = set $defaults "tolerations" (list (dict "operator" "Exists")) }}
+{{- end }}
 {{- $values := merge (deepCopy .Values.stateless) $defaults }}
 {{- $name := print (include "flotilla.name" .) "-stateless" }}
 {{- $selector := fromYaml (include "flotilla.statelessSelector" .) }}
 {{- $isDeployment := eq $values.kind "Deployment" }}
+{{- if and $isDeployment (or $values.zones $values.containerd.registries) }}
+{{- fail "stateless.zones and stateless.containerd.registries need stateless.kind: DaemonSet" }}
+{{- end }}
 
 {{- $membersHaveTls := not (empty (fromJson (include "flotilla.tls" .))) }}
 {{- if and $membersHaveTls $isDeployment (not (($values.config).http).tls) }}
@@ -14,18 +23,6 @@
 {{- /* The addresses of the pods let a request go on at another member. The Service works while DNS still has old addresses. */}}
 {{- $scheme := ternary "https" "http" $membersHaveTls }}
 {{- $members := list (printf "%s://%s:5000" $scheme (include "flotilla.peers" .)) (printf "%s://%s-members.%s.svc:5000" $scheme (include "flotilla.name" .) .Release.Namespace) }}
-{{- $section := dict "members" $members "peers" (printf "%s.%s.svc:5000" $name .Release.Namespace) }}
-{{- $config := mergeOverwrite (dict "version" 0.1 "log" (dict "formatter" "json") "stateless" $section) (deepCopy ($values.config | default dict)) }}
-{{- $config = mergeOverwrite $config (fromYaml "{http: {addr: ':5000', debug: {addr: ':5001'}}, stateless: {directory: /var/cache/flotilla}}") }}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "flotilla.labels" . | nindent 4 }}
-data:
-  config.yml: {{ toYaml $config | quote }}
----
 apiVersion: v1
 kind: Service
 metadata:
@@ -36,6 +33,29 @@ spec:
   selector: {{- include "flotilla.selector" . | nindent 4 }}
   ports:
     - {name: registry, port: 5000}
+
+{{- range $group := include "flotilla.statelessGroups" . | fromJsonArray }}
+{{- with $ }}
+{{- $name := $group.name }}
+{{- if gt (len $name) 63 }}{{ fail (print "the name of the Service " $name " has more than 63 characters: shorten the release's name") }}{{ end }}
+{{- $selector := deepCopy $selector }}
+{{- $nodeSelector := deepCopy ($values.nodeSelector | default dict) }}
+{{- if $group.zone }}
+{{- $_ := set $selector "flotilla/zone" $group.zone }}
+{{- $_ = set $nodeSelector "topology.kubernetes.io/zone" $group.zone }}
+{{- end }}
+{{- $section := dict "members" $members "peers" (printf "%s.%s.svc:5000" $name .Release.Namespace) }}
+{{- $config := mergeOverwrite (dict "version" 0.1 "log" (dict "formatter" "json") "stateless" $section) (deepCopy ($values.config | default dict)) }}
+{{- $config = mergeOverwrite $config (fromYaml "{http: {addr: ':5000', debug: {addr: ':5001'}}, stateless: {directory: /var/cache/flotilla}}") }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+data:
+  config.yml: {{ toYaml $config | quote }}
 ---
 # The name that has the addresses of all ready peers. The ServiceMonitor finds it by its component.
 apiVersion: v1
@@ -66,11 +86,11 @@ spec:
       annotations: {checksum/config: {{ toYaml $config | sha256sum | quote }}}
     spec:
       {{- $pod := fromYaml (include "flotilla.anyPod" .) }}
-      {{- $_ := set $pod "nodeSelector" ($values.nodeSelector | default dict) }}
+      {{- $_ := set $pod "nodeSelector" $nodeSelector }}
       {{- $_ = set $pod "tolerations" ($values.tolerations | default list) }}
       {{- toYaml $pod | nindent 6 }}
       automountServiceAccountToken: false
-      priorityClassName: {{ quote .Values.priorityClassName }}
+      priorityClassName: {{ $values.priorityClassName | default .Values.priorityClassName | quote }}
       terminationGracePeriodSeconds: {{ include "flotilla.grace" (dict "Values" (dict "config" $config)) }}
       {{- if $isDeployment }}
       topologySpreadConstraints:
@@ -82,6 +102,20 @@ spec:
         {{- range $number, $secret := $values.fileSecrets }}
         - {name: secret-{{ $number }}, secret: {secretName: {{ quote $secret }}}}
         {{- end }}
+      {{- with $values.containerd.registries }}
+        - {name: containerd, hostPath: {path: {{ quote $values.containerd.configPath }}, type: DirectoryOrCreate}}
+      initContainers:
+        - name: configure-containerd
+          image: {{ include "flotilla.image" $ }}
+          imagePullPolicy: {{ $.Values.image.pullPolicy }}
+          command: [sh, -c, {{ $.Files.Get "files/write-hosts.sh" | quote }}, write-hosts]
+          args: {{ concat (list "/hosts" (toString $values.hostPort)) . | toJson }}
+          resources: {{ toJson $values.resources }}
+          # The directory belongs to root.
+          securityContext: {runAsUser: 0, runAsNonRoot: false, readOnlyRootFilesystem: true, allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: containerd, mountPath: /hosts}
+      {{- end }}
       containers:
         - command: [flotilla, serve]
           {{- set (fromYaml (include "flotilla.anyContainer" .)) "resources" $values.resources | toYaml | nindent 10 }}
@@ -107,6 +141,8 @@ spec:
           readinessProbe: {httpGet: {path: /readyz, port: ops}, periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
           # Services and ingresses need a moment to notice that a pod stops.
           lifecycle: {preStop: {exec: {command: [sleep, "3"]}}}
+{{- end }}
+{{- end }}
 {{- if $isDeployment }}
 ---
 apiVersion: autoscaling/v2

@@ -20,7 +20,9 @@ use std::{
     io,
     ops::Range,
     sync::{Arc, Weak},
+    time::Duration,
 };
+use tokio::time::timeout;
 
 /// Number of parts in a window at first, and at most.
 const PARTS_MIN: u64 = 3;
@@ -31,6 +33,8 @@ const PART_BLOCKS_MAX: u64 = 8;
 /// Number of blocks in the window of a remote source, as far as that admits them. Each is a part, because each may come from
 /// another server.
 const REMOTE_BLOCKS: u64 = 32;
+/// Time between two attempts to fill that window while its first block is missing.
+const REFILL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reader {
     hot: Arc<Hot>,
@@ -107,7 +111,15 @@ impl Reader {
         if must_wait && !self.window.is_empty() && self.parts < PARTS_MAX {
             self.parts += 1;
         }
-        while self.window.len() as u64 <= (self.parts - 1) * self.part_blocks && self.plan_part() {}
+        self.fill_window();
+        // A remote source admits further blocks as others arrive, also if the next one is late.
+        while matches!(self.source, Source::Remote(_))
+            && let Some(next) = self.window.front()
+            && timeout(REFILL_INTERVAL, next.block.wait()).await.is_err()
+        {
+            self.fill_window();
+        }
+
         let Some(next) = self.window.front_mut() else {
             self.hot.metrics.count("bypass");
             return Ok(false);
@@ -146,6 +158,10 @@ impl Reader {
                 Ok(None)
             }
         }
+    }
+
+    fn fill_window(&mut self) {
+        while self.window.len() as u64 <= (self.parts - 1) * self.part_blocks && self.plan_part() {}
     }
 
     /// Adds a part to the window, and fetches its missing blocks. False if no further part can be added now.

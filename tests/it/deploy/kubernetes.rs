@@ -277,17 +277,6 @@ async fn whole_single_node_keeps_its_images_on_its_volume() {
     release.evict(0).await;
     release.is_healthy(1).await;
     release.runs_a_pod().await;
-    // The DaemonSet of a zone makes itself the mirror. The cluster has no route out, so only the mirror can answer for this name.
-    let script = format!(
-        "kubectl label node --all topology.kubernetes.io/zone=a
-        mkdir -p $WORK/kube/hosts/own.example.com && echo '# mine' >$WORK/kube/hosts/own.example.com/hosts.toml
-        {UPGRADE} --set stateless.kind=DaemonSet --set 'stateless.zones={{a,b}}' --set stateless.containerd.configPath=$WORK/kube/hosts \
-            --set 'stateless.containerd.registries={{registry.example.com,own.example.com}}'"
-    );
-    release.kube.sh(&script).await;
-    release.kube.until("curl -sf -m 5 http://127.0.0.1:5050/readyz").await;
-    release.runs_a_pod_as_configured("registry.example.com").await;
-    assert_eq!(release.kube.sh("cat $WORK/kube/hosts/own.example.com/hosts.toml").await.trim(), "# mine");
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use super::value;
 use serde_json::Value;
 
-/// How to fix a text that is not valid YAML.
+/// The fix for a text that is not valid YAML.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum YamlFix {
     JoinRepeatedKeys,

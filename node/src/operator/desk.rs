@@ -35,7 +35,7 @@ const ROUNDS: usize = 10;
 /// Approximate maximum number of digests in one answer.
 const LISTED_MAX: usize = 50_000;
 
-/// What an undelete does if the tag or manifest is not in the trash, but in its repository.
+/// The behaviour of an undelete if the tag or manifest is not in the trash, but in its repository.
 #[derive(Clone, Copy)]
 pub(crate) enum IfPresent {
     /// For a list of references, in which a tag may have brought its manifest back already.

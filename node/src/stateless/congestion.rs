@@ -121,7 +121,8 @@ mod tests {
 
     #[test]
     fn the_window_follows_the_link() {
-        let (mut congestion, now) = (Congestion::default(), Instant::now());
+        let mut congestion = Congestion::default();
+        let now = Instant::now();
         assert_eq!(rounds(&mut congestion, now, 1_000.0), [4, 8, 16, 32, 64, 64, 64, 64]);
         assert_eq!(rounds(&mut congestion, now, 2.5), [64, 10, 10, 10, 10, 10, 10, 10]);
         assert_eq!(rounds(&mut congestion, now, 0.1)[1..], [2; 7]);
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn an_awaited_block_begins_although_the_window_is_full() {
-        let (mut congestion, now) = (Congestion::default(), Instant::now());
+        let mut congestion = Congestion::default();
+        let now = Instant::now();
         while congestion.try_begin(false, now) {}
         assert!(congestion.try_begin(true, now));
 

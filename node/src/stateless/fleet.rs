@@ -1,4 +1,4 @@
-//! What stateless nodes say about themselves in their probes, and a member's summary of it.
+//! The reports that stateless nodes send in their probes, and a member's summary of them.
 //!
 //! The reports are not authenticated. So their number and size are limited, and they are only ever shown as text.
 

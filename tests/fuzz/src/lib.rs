@@ -25,10 +25,10 @@ pub mod metadata {
 
 /// Under test: `node/src/config`, under the name by which its own files know it.
 #[path = "../../../node/src/config/mod.rs"]
-#[allow(unused_imports, reason = "it also exports items for the rest of the server")]
+#[expect(unused_imports, reason = "it also exports items for the rest of the server")]
 pub mod config;
 #[path = "../../../node/src/frozen_text.rs"]
-#[allow(dead_code, reason = "the configuration uses only some of the texts")]
+#[expect(dead_code, reason = "the configuration uses only some of the texts")]
 mod frozen_text;
 /// Under test: `node/src/http/v2/endpoint.rs`.
 #[path = "../../../node/src/http/v2/endpoint.rs"]

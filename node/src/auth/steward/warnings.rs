@@ -192,7 +192,7 @@ fn names_in_use(view: &View) -> Result<BTreeSet<String>, metadata::Error> {
     Ok(names)
 }
 
-/// What a team's robot loses if the rules become stricter.
+/// The rights that a team's robot loses if the rules become stricter, in words.
 pub(super) fn loss(before: &Rules, after: &Rules, robot: &wire::Robot) -> Option<String> {
     let team = Identity::of_team(robot.team.as_ref()?);
     let is_lost = |right: Right, pattern: &str| {

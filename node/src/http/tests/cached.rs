@@ -556,7 +556,8 @@ async fn a_report_protects_the_cached_images_of_short_and_full_names() {
 async fn a_client_that_is_slower_than_the_download_gets_a_blob_that_cannot_be_stored() {
     let world = World::start(0, "").await;
     world.upstream.push_image("team/app", "v1", b"layer").await;
-    let (root, lifecycle) = (world.folder.path().join("store"), world.cache.lifecycle.clone());
+    let root = world.folder.path().join("store");
+    let lifecycle = world.cache.lifecycle.clone();
     let store =
         blobstore::fs::Filesystem::open(root.clone(), lifecycle.clone(), blobstore::Metrics::default()).await.unwrap();
     std::fs::remove_dir_all(&root).unwrap();
@@ -565,7 +566,8 @@ async fn a_client_that_is_slower_than_the_download_gets_a_blob_that_cannot_be_st
         .open_over(0, Registry::new(world.cache.metadata.clone(), Arc::new(store), lifecycle, Settings::default()));
 
     let proxy::Place::Upstream(image) = proxy.names().find(&"team/app".parse().unwrap(), None) else { panic!() };
-    let (grant, digest) = (Grant::of_operator(image.repository().clone(), None), digest_of(b"layer"));
+    let grant = Grant::of_operator(image.repository().clone(), None);
+    let digest = digest_of(b"layer");
     let mut slow = Box::pin(proxy.blob(&grant, &image, digest));
     assert!((&mut slow).now_or_never().is_none());
 

@@ -27,8 +27,8 @@ impl Id {
         Self::salted(&segment.key, number, if checksums::has_sums(segment) { 0 } else { *PROCESS })
     }
 
-    /// For a block of a new object. Those always have checksums.
-    pub(super) fn of_new(key: &str, number: u64) -> Self {
+    /// For a block that is known to have a checksum: one of a new object, or one from another server.
+    pub(super) fn of_checked(key: &str, number: u64) -> Self {
         Self::salted(key, number, 0)
     }
 

@@ -140,7 +140,7 @@ impl Fetch {
             }
             if let Room::Passing(_) = room {
                 // The blocks before this one may have evicted others in the meantime.
-                let id = Id::of(&self.segment, rest.start / BLOCK);
+                let id = source.id(&self.segment, rest.start / BLOCK);
                 room = self.hot.folder.reserve(id, length as u64, Need::Now).map_or(room, Room::File);
             }
             rest.start += length as u64;

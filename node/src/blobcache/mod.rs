@@ -1,6 +1,6 @@
 //! The blob cache of a member or a stateless node. It caches the blocks that have checksums: those of small objects in memory, and
-//! the others on disk. A block is found by its object key, which is never reused, so none is ever outdated. Callers check link and
-//! permission first.
+//! the others on disk. A block is found by its object key, which is never reused, so none is ever outdated. A stateless node has
+//! the id of the blob in its place. Callers check link and permission first.
 //!
 //! A `reader` holds the blocks that it needs next, and starts a `fetch` for those that nobody holds. A `push` adds blocks, too.
 //! `write_behind` writes them to the disk. [`Hot`] is the cache itself: `Hot::keep` adds a block, and `ranking` decides which blocks
@@ -38,6 +38,7 @@ use prometheus_client::{
     registry::Registry,
 };
 use ranking::Ranking;
+use source::Source;
 use std::{fmt, ops::Range, path::Path, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 use write_behind::WriteQueue;
@@ -147,6 +148,11 @@ impl Hot {
         ids(segment).all(|id| self.index.lock().contains_key(&id))
     }
 
+    /// The same for a blob that [`Reader::of_remote`] reads.
+    pub(crate) fn has_remote(&self, blob_id: &str, size: u64) -> bool {
+        remote_ids(blob_id, size).all(|id| self.index.lock().contains_key(&id))
+    }
+
     /// True if a small object of this length would not be evicted at once.
     fn fits_in_memory(&self, length: u64) -> bool {
         (length + OVERHEAD) * 2 <= self.config.memory.0
@@ -174,16 +180,23 @@ impl Hot {
     }
 
     /// Drops all copies of a blob, of which one is `damaged`: its cause may have harmed the others, too.
-    fn forget(&self, damaged: &Block, segments: &[wire::Segment]) {
+    fn forget(&self, damaged: &Block, source: &Source, segments: &[wire::Segment]) {
         // Otherwise another reader has done this, and the present copies are new.
         if damaged.is_listed() {
-            self.evict(segments);
+            for segment in segments {
+                self.evict(block_numbers(segment.length).map(|number| source.id(segment, number)));
+            }
         }
     }
 
-    /// Drops all copies of a blob. Readers keep the blocks that they hold.
-    pub(crate) fn evict(&self, segments: &[wire::Segment]) {
-        for id in segments.iter().flat_map(ids) {
+    /// Drops all copies of a blob that [`Reader::of_remote`] has read.
+    pub(crate) fn evict_remote(&self, blob_id: &str, size: u64) {
+        self.evict(remote_ids(blob_id, size));
+    }
+
+    /// Readers keep the blocks that they hold.
+    fn evict(&self, ids: impl Iterator<Item = Id>) {
+        for id in ids {
             self.index.lock().remove(&id);
             let _from_memory = self.memory.lock().remove(id);
             let _from_disk = self.disk.lock().remove(id);
@@ -198,5 +211,13 @@ impl Drop for Hot {
 }
 
 fn ids(segment: &wire::Segment) -> impl Iterator<Item = Id> {
-    (0..segment.length.div_ceil(BLOCK)).map(|number| Id::of(segment, number))
+    block_numbers(segment.length).map(|number| Id::of(segment, number))
+}
+
+fn remote_ids(blob_id: &str, size: u64) -> impl Iterator<Item = Id> {
+    block_numbers(size).map(move |number| Id::of_checked(blob_id, number))
+}
+
+fn block_numbers(length: u64) -> Range<u64> {
+    0..length.div_ceil(BLOCK)
 }

@@ -65,7 +65,7 @@ impl Copier {
 
     fn keep_block(&mut self) {
         let Some((buffer, permit)) = self.block.take() else { return };
-        let id = Id::of_new(self.key.as_str(), (self.length - 1) / BLOCK);
+        let id = Id::of_checked(self.key.as_str(), (self.length - 1) / BLOCK);
         let length = buffer.len() as u64;
 
         let hot = self.hot.clone();

@@ -3,7 +3,7 @@
 
 use super::{
     Hot,
-    block::{Block, Content, Failure, Id},
+    block::{Block, Content, Failure},
     fetch::{Fetch, Room},
     file::OpenFile,
     folder::Need,
@@ -30,10 +30,7 @@ const PARTS_MAX: u64 = 8;
 /// Number of blocks in a part. A short range has small parts, so that it uses several connections, too.
 const PART_BLOCKS_MIN: u64 = 2;
 const PART_BLOCKS_MAX: u64 = 8;
-/// Number of blocks in the window of a remote source, as far as that admits them. Each is a part, because each may come from
-/// another server.
-const REMOTE_BLOCKS: u64 = 32;
-/// Time between two attempts to fill that window while its first block is missing.
+/// Time between two attempts to fill the window of a remote source while its first block is missing.
 const REFILL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reader {
@@ -69,14 +66,20 @@ impl Reader {
         Self { parts: PARTS_MIN, part_blocks, ..Self::with_source(hot, Source::Store(store), segments, ranges) }
     }
 
-    /// A reader that gets missing blocks from other servers.
+    /// A reader that gets missing blocks from other servers. The cache treats the blob as one object, whose key is `blob_id`.
     pub(crate) fn of_remote(
         hot: Arc<Hot>,
         remote: Arc<dyn RemoteBlocks>,
-        segments: Arc<[wire::Segment]>,
+        blob_id: &str,
+        size: u64,
         range: Range<u64>,
     ) -> Self {
-        Self { parts: REMOTE_BLOCKS, ..Self::with_source(hot, Source::Remote(remote), segments, [range].into()) }
+        let segments = [wire::Segment { key: blob_id.to_owned(), length: size, ..wire::Segment::default() }].into();
+        // Each block is a part, because each may come from another server.
+        Self {
+            parts: remote.read_ahead_max(),
+            ..Self::with_source(hot, Source::Remote(remote), segments, [range].into())
+        }
     }
 
     /// A reader whose window has a single block.
@@ -154,7 +157,7 @@ impl Reader {
             Err(error) => {
                 self.hot.folder.report_failed_read(&error);
                 self.hot.metrics.count("failed");
-                self.hot.forget(&next.block, &self.segments);
+                self.hot.forget(&next.block, &self.source, &self.segments);
                 Ok(None)
             }
         }
@@ -191,7 +194,7 @@ impl Reader {
         // For the whole part, or two readers would take turns, and fetch each block with a request of its own.
         let mut index = self.hot.index.lock();
         for number in first..end.div_ceil(BLOCK) {
-            let id = Id::of(segment, number);
+            let id = self.source.id(segment, number);
             let start = number * BLOCK;
             let length = BLOCK.min(segment.length - start);
             let block = if let Some(block) = index.get(&id).and_then(Weak::upgrade) {

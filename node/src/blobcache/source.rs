@@ -1,5 +1,6 @@
 //! Where the cache gets the blocks that it lacks: a member reads its store, and a stateless node asks other servers.
 
+use super::block::Id;
 use crate::blobstore::{self, BlobStore, ByteStream, Key};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -7,15 +8,18 @@ use flotilla_proto::wire::metadata as wire;
 use futures_util::{StreamExt as _, stream};
 use std::{ops::Range, sync::Arc};
 
-/// Gets single blocks from other servers.
+/// Gets single blocks of one blob from other servers.
 #[async_trait]
 pub(crate) trait RemoteBlocks: Send + Sync {
+    /// Number of blocks that a reader may hold, as far as they are admitted.
+    fn read_ahead_max(&self) -> u64;
+
     /// Admits the fetch of one block, which holds the result until it ends. `None` if enough blocks are on their way; that never
     /// happens to a block that a reader waits for.
     fn admit(&self, is_awaited: bool) -> Option<Admitted>;
 
-    /// The bytes of the block that has the offsets `block` in the object of `segment`.
-    async fn fetch(&self, segment: &wire::Segment, block: Range<u64>) -> Result<Vec<Bytes>, blobstore::Error>;
+    /// The bytes of the block that has these offsets in the blob. They have matched their checksum.
+    async fn fetch(&self, block: Range<u64>) -> Result<Vec<Bytes>, blobstore::Error>;
 }
 
 /// Counts a fetch as running until it is dropped.
@@ -28,6 +32,13 @@ pub(super) enum Source {
 }
 
 impl Source {
+    pub(super) fn id(&self, segment: &wire::Segment, number: u64) -> Id {
+        match self {
+            Self::Store(_) => Id::of(segment, number),
+            Self::Remote(_) => Id::of_checked(&segment.key, number),
+        }
+    }
+
     /// See [`RemoteBlocks::admit`]. A store admits everything.
     pub(super) fn admit(&self, is_awaited: bool) -> Option<Admitted> {
         match self {
@@ -44,7 +55,7 @@ impl Source {
     ) -> Result<ByteStream, blobstore::Error> {
         match self {
             Self::Store(store) => store.read(&key_of(segment)?, range).await,
-            Self::Remote(remote) => Ok(stream::iter(remote.fetch(segment, range).await?).map(Ok).boxed()),
+            Self::Remote(remote) => Ok(stream::iter(remote.fetch(range).await?).map(Ok).boxed()),
         }
     }
 

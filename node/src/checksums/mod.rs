@@ -98,6 +98,14 @@ pub(crate) fn has_sums(segment: &wire::Segment) -> bool {
     sums.len() as u64 == segment.length.div_ceil(BLOCK) * SUM as u64
 }
 
+/// The CRC-32C of the bytes `range` of an object. `None` unless they are exactly one block, which has such a checksum.
+pub(crate) fn crc_of(segment: &wire::Segment, range: &Range<u64>) -> Option<u32> {
+    let is_block = range.start.is_multiple_of(BLOCK) && range.end == segment.length.min(range.start + BLOCK);
+    let (sums, _) = segment.crcs.as_chunks::<SUM>();
+    let sum = sums.get(usize::try_from(range.start / BLOCK).ok()?)?;
+    (is_block && has_sums(segment)).then(|| u32::from_be_bytes(*sum))
+}
+
 /// Verifies the checksums of an object while it is read, starting at a block boundary.
 pub(crate) struct Check {
     /// Empty if the object has no checksums; then every read passes.

@@ -12,7 +12,7 @@ use super::{
     route::{Route, is_read},
     v2::{
         blobs::{self, Source},
-        blocks::ObjectRange,
+        blocks,
         endpoint::{Endpoint, PathError},
     },
 };
@@ -24,7 +24,7 @@ use crate::{
     registry,
     stateless::{
         self, MemberRequest, Relayed, RelayedBody, RemoteBlob, RequestContent, StatelessNode,
-        protocol::{self, ASKER, BlocksTarget, PEER, REFERRAL, STATELESS},
+        protocol::{self, ASKER, BlocksTarget, PEER, Part, REFERRAL, STATELESS},
     },
 };
 use bytes::Bytes;
@@ -183,30 +183,28 @@ impl StatelessFront {
             return Err(Error::NotThatPeer);
         }
 
-        let unknown = || Error::from(registry::Error::BlobUnknown(target.digest));
+        // A node of 0.3.0 then asks another source.
+        let Part::Block(block) = &target.part else { return Err(PathError::NotFound.into()) };
+
         let blob = match self.node.blob_for_peer(target, protocol::ticket_of(&head.headers)).await {
             Ok(blob) => blob,
             Err(stateless::Error::Status(StatusCode::UNAUTHORIZED)) => return Err(NotVerified::Wrong.into()),
-            Err(stateless::Error::Status(StatusCode::NOT_FOUND)) => return Err(unknown()),
+            Err(stateless::Error::Status(StatusCode::GONE)) => return Ok(blocks::gone()),
             Err(error) => return Err(without_member(error)),
         };
 
-        let found =
-            protocol::find_segment(&blob.layout().objects, |object| target.object_id.as_ref() == Some(&object.key));
-        let (object, in_blob) = found.ok_or_else(unknown)?;
-        let wanted = ObjectRange::of(&head.headers, in_blob.clone())?;
+        let Some(range) = blob.offer().range_of(block) else { return Ok(blocks::gone()) };
 
-        let offset = wanted.in_blob().start - in_blob.start;
-        let asker = protocol::address_in(&head.headers, &ASKER);
-        if let Some(parent) = asker.and_then(|asker| self.node.refer(&object.key, offset, asker)) {
+        let asker = protocol::value_in(&head.headers, &ASKER);
+        if let Some(parent) = asker.and_then(|asker| self.node.refer(block, asker)) {
             let mut referral = Response::new(Body::Empty);
             *referral.status_mut() = StatusCode::TEMPORARY_REDIRECT;
             referral.headers_mut().insert(REFERRAL, headers::value(parent.to_string()));
             return Ok(referral);
         }
 
-        let stream = blob.read(wanted.in_blob()).await.map_err(registry::Error::from)?;
-        Ok(wanted.respond(stream))
+        let stream = blob.read(range.clone()).await.map_err(registry::Error::from)?;
+        Ok(blocks::block_response(stream, &range))
     }
 }
 
@@ -240,7 +238,7 @@ fn headers_for_member(head: &Parts, origin: &Origin<'_>) -> HeaderMap {
     remove_hop_by_hop(&mut fields);
     // The body states its own length.
     fields.remove(header::CONTENT_LENGTH);
-    // A proxy before the members would compress layouts, and drop the lengths by which a response can be continued.
+    // A proxy before the members would compress offers, and drop the lengths by which a response can be continued.
     fields.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     fields.insert(header::HOST, headers::value(origin.authority));
 
@@ -275,17 +273,17 @@ async fn content_of(head: &Parts, route: &Route, body: &RequestBody) -> Result<R
     Ok(RequestContent::Once(Arc::new(stream)))
 }
 
-/// Sends a blob that a member has allowed. `of_member` are the headers of its response with the layout.
+/// Sends a blob that a member has allowed. `of_member` are the headers of its response with the offer.
 async fn send_blob(head: &Parts, blob: RemoteBlob, mut of_member: HeaderMap) -> Result<Response<Body>, Error> {
-    let size = blob.layout().size();
-    let wanted = blobs::wanted(&head.headers, &blob.layout().digest, size);
+    let size = blob.offer().size;
+    let wanted = blobs::wanted(&head.headers, &blob.offer().digest, size);
     let mut response = match blobs::send(Source::Remote(blob), size, wanted, None, false).await {
         // A browser can read this error only with the member's headers for CORS.
         Err(error @ Error::RangeNotSatisfiable { .. }) => error::respond(&error),
         sent => sent?,
     };
 
-    // The member has added one last value of `Cache-Control`, which is only for the layout.
+    // The member has added one last value of `Cache-Control`, which is only for the offer.
     let mut cache_control: Vec<HeaderValue> = of_member.get_all(header::CACHE_CONTROL).iter().cloned().collect();
     cache_control.pop();
     if !response.status().is_success() {

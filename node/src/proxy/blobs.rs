@@ -37,6 +37,7 @@ pub struct Arriving {
     size: u64,
     pub(super) spool: Weak<Spool>,
     phase: watch::Receiver<Phase>,
+    is_likely_to_stay: bool,
 }
 
 impl Proxy {
@@ -65,6 +66,30 @@ impl Proxy {
         self.patiently(image, || self.open_blob(grant, image, digest)).await
     }
 
+    /// A blob whose blocks a stateless node asks for, one by one. `None` if it is gone.
+    ///
+    /// Another member may have offered it, so this can start a download. But it repeats none that has just ended: if the blob cannot be stored,
+    /// each further block would fetch all of it from the upstream again.
+    pub(crate) async fn blob_for_ticket(
+        &self,
+        grant: &Grant<Pull>,
+        image: &Image,
+        digest: Digest,
+    ) -> Result<Option<Blob>, Error> {
+        if !self.0.downloads.has_just_ended(&(grant.repository().clone(), digest)) {
+            return match self.open_blob(grant, image, digest).await {
+                Err(Error::Absent { .. }) => Ok(None),
+                opened => opened.map(Some),
+            };
+        }
+
+        match self.0.parts.registry.blob(grant, digest).await {
+            Ok(found) => Ok(Some(Blob::Stored(found))),
+            Err(registry::Error::BlobUnknown(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     /// Waits until the registry has a blob. Only then are its bytes verified.
     pub(crate) async fn store_blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<(), Error> {
         match self.open_blob(grant, image, digest).await? {
@@ -76,13 +101,13 @@ impl Proxy {
     /// Like [`Proxy::blob`], but does not wait for an upstream that is away.
     pub(super) async fn open_blob(&self, grant: &Grant<Pull>, image: &Image, digest: Digest) -> Result<Blob, Error> {
         for _ in 0..LOOKS {
-            match self.0.parts.registry.blob(grant, digest).await {
+            let can_store = match self.0.parts.registry.blob(grant, digest).await {
                 Ok(found) => return Ok(Blob::Stored(found)),
                 // A damaged blob is fetched again.
-                Err(registry::Error::BlobUnknown(_) | registry::Error::BlobDamaged(_)) => {}
-                Err(error) if error.is_degraded_miss() => {}
+                Err(registry::Error::BlobUnknown(_) | registry::Error::BlobDamaged(_)) => true,
+                Err(error) if error.is_degraded_miss() => false,
                 Err(error) => return Err(error.into()),
-            }
+            };
             let key = (grant.repository().clone(), digest);
             if let Some(Err(absent @ Error::Absent { .. })) = self.0.sizes.known(&key) {
                 return Err(absent);
@@ -100,6 +125,7 @@ impl Proxy {
                         size,
                         spool,
                         phase,
+                        is_likely_to_stay: can_store && !self.0.downloads.has_just_ended(&key),
                     }));
                 }
                 Ok(Phase::Failed(absent @ Error::Absent { .. })) => {
@@ -120,6 +146,11 @@ impl Arriving {
     /// Size of the blob in bytes.
     pub fn size(&self) -> u64 {
         self.size
+    }
+
+    /// False if the registry will probably not store the blob. Its bytes can then only be read through this value.
+    pub(crate) fn is_likely_to_stay(&self) -> bool {
+        self.is_likely_to_stay
     }
 
     /// Reads the bytes `range`, which must lie within the size. They come while they arrive.

@@ -14,18 +14,22 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use parking_lot::{Mutex, MutexGuard};
+use quick_cache::sync::Cache;
 use std::{
     collections::HashMap,
     sync::{Arc, OnceLock},
     time::Duration,
 };
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle, time::Instant};
 use tracing::{debug, warn};
 
 /// Maximum number of running downloads. Clients that need another one wait.
 const RUNNING_MAX: usize = 256;
 /// Time for which clients can read the file of a download that has ended. Slower ones continue in the store.
 const LINGER: Duration = Duration::from_secs(60);
+/// Number of ended downloads that are remembered, and for how long.
+const ENDED_MAX: usize = 4_096;
+const ENDED_MEMORY: Duration = Duration::from_secs(60);
 
 /// State of a download.
 #[derive(Clone)]
@@ -46,13 +50,26 @@ pub(super) enum Phase {
 type Key = (RepositoryName, Digest);
 type Running = HashMap<Key, watch::Receiver<Phase>>;
 
-/// The running downloads.
-#[derive(Default)]
-pub(super) struct Downloads(Mutex<Running>);
+/// The running downloads, and the times at which the last ones have ended.
+pub(super) struct Downloads {
+    running: Mutex<Running>,
+    ended: Cache<Key, Instant>,
+}
+
+impl Default for Downloads {
+    fn default() -> Self {
+        Self { running: Mutex::default(), ended: Cache::new(ENDED_MAX) }
+    }
+}
 
 impl Downloads {
     fn lock(&self) -> MutexGuard<'_, Running> {
-        self.0.lock()
+        self.running.lock()
+    }
+
+    /// If the registry still lacks such a blob, its download has failed or could not be stored. The next one may fare no better.
+    pub(super) fn has_just_ended(&self, key: &Key) -> bool {
+        self.ended.get(key).is_some_and(|at| at.elapsed() < ENDED_MEMORY)
     }
 }
 
@@ -85,6 +102,7 @@ impl Proxy {
                 }
             };
             drop(download);
+            proxy.0.downloads.ended.insert(entry.key.clone(), Instant::now());
             let _file = sender.send_replace(end.clone());
             drop(entry);
             _ = tokio::time::timeout(LINGER, sender.closed()).await;

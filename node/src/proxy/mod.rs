@@ -165,6 +165,13 @@ impl Proxy {
         &self.0.names
     }
 
+    /// The image that the cache keeps in this repository, for a name from another node.
+    pub(crate) fn image_cached_as(&self, repository: &RepositoryName) -> Option<Image> {
+        let Place::Upstream(image) = self.0.names.find(repository, None) else { return None };
+        // With another configuration, the name can mean another image here.
+        (image.repository() == repository).then_some(image)
+    }
+
     /// Counts a request of a client. `bytes` is the size of the content in its response. `is_hit` is true if the cache had it.
     pub fn served(&self, kind: Kind, bytes: u64, is_hit: bool) {
         self.0.parts.metrics.served(kind, bytes, is_hit);

@@ -1,7 +1,7 @@
 //! Requests between the nodes. For each digest, the nodes have an order, which depends only on their IDs. A node asks the live ones
 //! before it, and only then the upstream. So no node waits for one that waits for it, and usually a single one asks the upstream.
 
-use super::{Blob, Error, Found, Image, Place, Proxy};
+use super::{Blob, Error, Found, Image, Proxy};
 use crate::raft::{Content, Handler, RaftStore};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -172,11 +172,7 @@ impl Proxy {
         let mut parts = path.strip_prefix('/')?.splitn(4, '/');
         let (kind, digest) = (parts.next()?, parts.next()?.parse::<Digest>().ok()?);
         let (from, name) = (parts.next()?.parse::<u64>().ok()?, parts.next()?.parse::<RepositoryName>().ok()?);
-        let Place::Upstream(image) = self.0.names.find(&name, None) else { return None };
-        // With another configuration, the name can mean another image here.
-        if *image.repository() != name {
-            return None;
-        }
+        let image = self.image_cached_as(&name)?;
         match kind {
             BLOBS => Some(self.send_blob(&image, digest, from).await),
             MANIFESTS => Some(self.send_manifest(&image, digest).await),

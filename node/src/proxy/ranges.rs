@@ -18,12 +18,17 @@ const TURN_MAX: Duration = Duration::from_secs(5);
 impl Arriving {
     /// Like [`Arriving::read`], but does not wait for a range that is far ahead. No digest covers its bytes then.
     pub fn read_soon(&self, range: Range<u64>) -> ByteStream {
-        if range.end - range.start > BYTES_MAX || !self.is_far(range.start) {
+        if !self.fetches_ahead(&range) {
             return self.read(range);
         }
         let arriving = self.clone();
         let open = async move { arriving.fetch(range.clone()).await.unwrap_or_else(|| arriving.read(range)) };
         stream::once(open).flatten().boxed()
+    }
+
+    /// True if [`Arriving::read_soon`] would try to fetch this range by itself.
+    pub(crate) fn fetches_ahead(&self, range: &Range<u64>) -> bool {
+        range.end - range.start <= BYTES_MAX && self.is_far(range.start)
     }
 
     fn is_far(&self, at: u64) -> bool {

@@ -106,15 +106,20 @@ impl Registry {
             [] => Ok(None),
             [segment] => self.object_url(segment, client).await,
             _ => {
-                if self.0.settings.may_redirect(client) {
-                    self.merges().enqueue(blob.digest, blob.size);
-                }
+                self.merge_for(blob, client);
                 Ok(None)
             }
         }
     }
 
-    /// The same for one object of a blob.
+    /// Has the objects of a blob merged, if it has several and the client at this address could be redirected to a single one.
+    pub(crate) fn merge_for(&self, blob: &Blob, client: Option<IpAddr>) {
+        if blob.segments.len() > 1 && self.0.settings.may_redirect(client) {
+            self.merges().enqueue(blob.digest, blob.size);
+        }
+    }
+
+    /// Like [`Registry::blob_url`], for one object of a blob.
     pub(crate) async fn object_url(
         &self,
         segment: &wire::Segment,

@@ -13,6 +13,11 @@ const TARGET_LATENCY: Duration = Duration::from_secs(4);
 const WINDOW_START: f64 = 4.0;
 const WINDOW_MIN: f64 = 2.0;
 const WINDOW_MAX: f64 = 64.0;
+/// Number of blocks that should be arriving at once; the others in the window wait for their senders. A few connections fill a link.
+/// Many more overflow its queue, so that packets are sent twice and single connections stall for seconds.
+const ARRIVING_TARGET: f64 = 8.0;
+/// Number of blocks that one download may hold ahead of its client, in flight or arrived.
+pub(super) const READ_AHEAD_MAX: usize = 32;
 /// Time without a transfer after which the measurements say nothing about the links any more.
 const IDLE_RESET: Duration = Duration::from_secs(10);
 
@@ -27,13 +32,24 @@ const HEDGES_MAX: u32 = 4;
 const BLOCKS_PER_HEDGE: u32 = 20;
 /// After this time a straggler is hedged even without a budget. Otherwise a peer that sends a byte now and then could stop a pull.
 const FREE_HEDGE_AFTER: Duration = Duration::from_secs(30);
+/// Time between two checks whether a request needs a hedge.
+pub(super) const HEDGE_POLL: Duration = Duration::from_millis(100);
+
+/// The times of a block that has arrived.
+#[derive(Clone, Copy)]
+pub(super) struct Sample {
+    /// From the first request until the last byte.
+    pub(super) latency: Duration,
+    /// The part of that in which its bytes were arriving.
+    pub(super) transfer: Duration,
+}
 
 pub(super) struct Congestion {
     window: f64,
     in_flight: usize,
     /// The end of the last transfer, while none runs.
     idle_since: Option<Instant>,
-    latencies: VecDeque<Duration>,
+    samples: VecDeque<Sample>,
     /// Each block earns one, and a hedge costs [`BLOCKS_PER_HEDGE`].
     hedge_credits: u32,
 }
@@ -44,7 +60,7 @@ impl Default for Congestion {
             window: WINDOW_START,
             in_flight: 0,
             idle_since: None,
-            latencies: VecDeque::new(),
+            samples: VecDeque::new(),
             hedge_credits: HEDGES_MAX * BLOCKS_PER_HEDGE,
         }
     }
@@ -70,16 +86,23 @@ impl Congestion {
     }
 
     /// Adapts to the time that a whole block has taken.
-    pub(super) fn measure(&mut self, latency: Duration) {
-        // Over one window of blocks, these steps scale it by target / latency, but at most double it.
-        let step = (TARGET_LATENCY.as_secs_f64() / latency.as_secs_f64() - 1.0).min(1.0);
-        self.window = (self.window + step).clamp(WINDOW_MIN, WINDOW_MAX);
-
-        if self.latencies.len() == SAMPLES {
-            self.latencies.pop_front();
+    pub(super) fn measure(&mut self, sample: Sample) {
+        if self.samples.len() == SAMPLES {
+            self.samples.pop_front();
         }
-        self.latencies.push_back(latency);
+        self.samples.push_back(sample);
         self.hedge_credits = (self.hedge_credits + 1).min(HEDGES_MAX * BLOCKS_PER_HEDGE);
+
+        // Over one window of blocks, these steps scale it by target / latency, but at most double it.
+        let step = (TARGET_LATENCY.as_secs_f64() / sample.latency.as_secs_f64() - 1.0).min(1.0);
+        self.window = (self.window + step).min(self.useful_window()).clamp(WINDOW_MIN, WINDOW_MAX);
+    }
+
+    /// The window with which [`ARRIVING_TARGET`] blocks arrive at once, if the next blocks wait as long as the last ones.
+    fn useful_window(&self) -> f64 {
+        let latency: Duration = self.samples.iter().map(|sample| sample.latency).sum();
+        let transfer: Duration = self.samples.iter().map(|sample| sample.transfer).sum();
+        ARRIVING_TARGET * latency.div_duration_f64(transfer)
     }
 
     /// True if a request that has `waited` this long is a straggler, and the budget allows a hedge. That is then paid for.
@@ -93,7 +116,7 @@ impl Congestion {
     }
 
     fn straggler_threshold(&self) -> Duration {
-        let mut latencies = Vec::from(self.latencies.clone());
+        let mut latencies: Vec<Duration> = self.samples.iter().map(|sample| sample.latency).collect();
         latencies.sort_unstable();
         match latencies.get(latencies.len() / 2) {
             Some(typical) => (*typical * STRAGGLER_FACTOR).max(STRAGGLER_MIN),
@@ -106,12 +129,17 @@ impl Congestion {
 mod tests {
     use super::*;
 
-    /// Fills the window again and again, over a link that carries this many blocks a second. Returns the number of blocks in each round.
+    /// A block that has waited for its sender nearly all the time.
+    fn waited(latency: Duration) -> Sample {
+        Sample { latency, transfer: latency / 100 }
+    }
+
+    /// Fills the window again and again, from senders that supply this many blocks a second. Returns the number of blocks in each round.
     fn rounds(congestion: &mut Congestion, now: Instant, blocks_per_second: f64) -> Vec<usize> {
         let round = |_| {
             let blocks = std::iter::repeat_with(|| congestion.try_begin(false, now)).take_while(|began| *began).count();
             for _ in 0..blocks {
-                congestion.measure(Duration::from_secs_f64(blocks as f64 / blocks_per_second));
+                congestion.measure(waited(Duration::from_secs_f64(blocks as f64 / blocks_per_second)));
                 congestion.end(now);
             }
             blocks
@@ -132,6 +160,16 @@ mod tests {
     }
 
     #[test]
+    fn only_the_wait_for_senders_makes_the_window_larger_than_the_link_needs() {
+        let latency = Duration::from_millis(400);
+        for (transfer, window) in [(latency, 8), (latency / 4, 32), (Duration::ZERO, 64)] {
+            let mut congestion = Congestion::default();
+            (0..100).for_each(|_| congestion.measure(Sample { latency, transfer }));
+            assert_eq!((0..100).filter(|_| congestion.try_begin(false, Instant::now())).count(), window);
+        }
+    }
+
+    #[test]
     fn an_awaited_block_begins_although_the_window_is_full() {
         let mut congestion = Congestion::default();
         let now = Instant::now();
@@ -146,13 +184,13 @@ mod tests {
     fn only_stragglers_are_hedged_and_only_within_the_budget() {
         let mut congestion = Congestion::default();
         let second = Duration::from_secs(1);
-        congestion.measure(second);
+        congestion.measure(waited(second));
         assert!(!congestion.try_hedge(3 * second));
 
         let mut hedges = 0;
         for _ in 0..1_000 {
             hedges += u32::from(congestion.try_hedge(4 * second));
-            congestion.measure(second);
+            congestion.measure(waited(second));
         }
         assert_eq!(hedges, 53);
 

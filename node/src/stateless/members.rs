@@ -4,7 +4,7 @@ use super::{
     Error,
     fleet::NodeReport,
     pool::{LOOKUP_INTERVAL, Pool},
-    protocol::{BLOCKS_PATH, LAYOUT, LAYOUT_BYTES_MAX, REPORT, STATELESS, Wants},
+    protocol::{BLOCKS_PATH, OFFER, REPORT, STATELESS, Wants},
     server::{GONE_AFTER, Health, PROBE_INTERVAL, Server, content_length, unless_stalled},
 };
 use crate::{config::Host, telemetry::spans};
@@ -30,6 +30,8 @@ const ATTEMPTS_MAX: usize = 4;
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Largest response without a `Content-Length`. Only a proxy before the members would send one.
 const UNSIZED_BYTES_MAX: usize = 16 << 20;
+/// Largest offer.
+const OFFER_BYTES_MAX: usize = 16 << 10;
 /// Number of members whose failures the readiness names.
 const REASONS_MAX: usize = 3;
 
@@ -59,7 +61,7 @@ impl MemberRequest {
 
     /// False for a request that this node makes itself, for blocks or for the rest of a body.
     fn is_clients_own(&self) -> bool {
-        Wants::of(&self.headers) == Some(Wants::Layout) && !self.is_for_blocks()
+        Wants::of(&self.headers) == Some(Wants::Offer) && !self.is_for_blocks()
     }
 
     fn is_for_blocks(&self) -> bool {
@@ -76,6 +78,8 @@ pub(super) struct MemberAnswer {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: AnswerBody,
+    /// The moment at which its head has arrived.
+    pub(super) began: Instant,
 }
 
 pub(super) enum AnswerBody {
@@ -171,7 +175,7 @@ impl Members {
     }
 
     /// Returns the first answer of a member. A body of up to `buffered_max` bytes is read here, so that another member can still
-    /// take over if it breaks off. So is any layout, and any body without a stated length.
+    /// take over if it breaks off. So is any offer, and any body without a stated length.
     pub(super) async fn send(&self, request: &MemberRequest, buffered_max: u64) -> Result<MemberAnswer, Error> {
         let mut untried = self.in_order().into_iter().peekable();
         let mut attempts = FuturesUnordered::new();
@@ -238,28 +242,31 @@ async fn attempt(member: Arc<Server>, request: &MemberRequest, buffered_max: u64
         let head = member.send(request.method.clone(), &request.target, headers, body);
         // A client has its own timeout, and may wait for an upstream or a rate limit.
         let mut reply = if request.is_for_blocks() { unless_stalled(head).await? } else { head.await? };
+        let began = Instant::now();
         if reply.status == StatusCode::LOOP_DETECTED {
             return Err(Error::Loop);
         }
 
         let knows_protocol = reply.headers.remove(STATELESS).is_some();
-        if !knows_protocol && !reply.status.is_success() && !request.is_clients_own() {
+        let refuses_protocol = !knows_protocol && !reply.status.is_success() && !request.is_clients_own();
+        let lacks_path = request.is_for_blocks() && reply.status == StatusCode::NOT_FOUND;
+        if refuses_protocol || lacks_path {
             return Err(Error::OldMember);
         }
 
-        let is_layout = reply.headers.contains_key(LAYOUT);
+        let is_offer = reply.headers.contains_key(OFFER);
         // The response to a `HEAD` states the length of a body that it does not have.
         let length = content_length(&reply).filter(|_| request.method != Method::HEAD);
         let status = reply.status;
         let headers = std::mem::take(&mut reply.headers);
         let body = match length {
-            _ if is_layout => AnswerBody::Received(member.read_pieces(&mut reply, LAYOUT_BYTES_MAX).await?),
+            _ if is_offer => AnswerBody::Received(member.read_pieces(&mut reply, OFFER_BYTES_MAX).await?),
             Some(length) if length > buffered_max => {
                 AnswerBody::Arriving { reply: Box::new(reply), length, member: member.clone() }
             }
             Some(_) | None => AnswerBody::Received(member.read_pieces(&mut reply, UNSIZED_BYTES_MAX).await?),
         };
-        Ok(MemberAnswer { status, headers, body })
+        Ok(MemberAnswer { status, headers, body, began })
     };
     let patience = if request.is_repeatable() { GONE_AFTER } else { SILENCE_MAX };
     member.unless_silent(patience, exchange).await

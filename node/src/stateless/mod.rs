@@ -4,14 +4,19 @@
 //! `protocol` is what it and the members say to each other; read it first. `members` chooses a member for a request,
 //! and `relay` passes a response on. `blob` reads through the `blobcache`, for which `fetch` gets the
 //! missing blocks: from one of the `peers`, from the bucket, or from a member. `server` is one member or peer, and
-//! `pool` has all that a setting names. `tree` says which peer to ask, `congestion` paces the fetches, and `verify` checks
-//! the digests of whole blobs. `fleet` tells the members about the node.
+//! `pool` has all that a setting names. `verify` checks the digests of whole blobs, and `fleet` tells the members
+//! about the node.
+//!
+//! Four modules make the decisions, without I/O or a clock, so that the simulation in `benches` runs the same code: `tree` and `search`
+//! say which source to ask, `avoidance` which one to leave out, and `congestion` paces the fetches.
 //!
 //! `node::stateless` starts the same HTTP server, admission and cache as a member has, with the handler
-//! `http::stateless`. A member answers the `GET` of a blob with a layout: the checksums of its blocks, and a ticket.
+//! `http::stateless`. A member answers the `GET` of a blob with an offer: its size, and a ticket.
 //! Peers and members have the same route for blocks; a peer asks a member to verify the ticket.
 
+mod avoidance;
 mod blob;
+pub(crate) mod checksum;
 mod congestion;
 mod fetch;
 mod fleet;
@@ -21,6 +26,7 @@ mod peers;
 mod pool;
 pub(crate) mod protocol;
 mod relay;
+mod search;
 mod server;
 mod tree;
 mod verify;
@@ -29,9 +35,11 @@ pub(crate) use blob::RemoteBlob;
 pub(crate) use fleet::FleetReports;
 pub(crate) use members::{MemberRequest, RequestContent};
 pub(crate) use relay::{Relayed, RelayedBody};
+pub(crate) use tree::BlockName;
 
 use crate::{blobcache::Hot, config, telemetry::Throttle};
 use anyhow::Context as _;
+use avoidance::Avoidance;
 use congestion::Congestion;
 use fleet::NodeReport;
 use flotilla_client::{
@@ -43,9 +51,7 @@ use metrics::{ByteSource, Metrics};
 use parking_lot::Mutex;
 use peers::Peers;
 use prometheus_client::registry::Registry;
-use server::Avoidance;
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
-use tree::BlockName;
 use verify::Verifier;
 
 /// Longest wait for a connection to a member or a peer. There are usually others.
@@ -84,7 +90,7 @@ pub(crate) struct StatelessNode {
     /// Reads signed URLs.
     bucket: Client,
     /// Set after the bucket has failed, for example because a firewall lets only members through.
-    bucket_avoidance: Avoidance,
+    bucket_avoidance: Mutex<Avoidance>,
     confirmed_tickets: blob::ConfirmedTickets,
     congestion: Mutex<Congestion>,
     verifier: Verifier,
@@ -113,7 +119,7 @@ impl StatelessNode {
             peers,
             hot,
             bucket: Client::new(Settings { connect_timeout: CONNECT_MAX, ..Settings::default() })?,
-            bucket_avoidance: Avoidance::default(),
+            bucket_avoidance: Mutex::default(),
             confirmed_tickets: blob::ConfirmedTickets::default(),
             congestion: Mutex::default(),
             verifier: Verifier::default(),
@@ -153,9 +159,9 @@ impl StatelessNode {
         }
     }
 
-    /// The peer from which `asker` should get the block at `offset` of an object; `None` if this node should send it.
-    pub(crate) fn refer(&self, object_id: &str, offset: u64, asker: SocketAddr) -> Option<SocketAddr> {
-        self.peers.as_ref()?.refer(BlockName { object_id: object_id.to_owned(), offset }, asker)
+    /// The peer from which `asker` should get a block; `None` if this node should send it.
+    pub(crate) fn refer(&self, block: &BlockName, asker: SocketAddr) -> Option<SocketAddr> {
+        self.peers.as_ref()?.refer(block.clone(), asker)
     }
 
     /// True if this node has the address that a peer believes it to have.

@@ -1,6 +1,4 @@
-//! The stateless nodes that share blocks, and which of them to ask for a block.
-//!
-//! A node asks the owner of a block, which may refer it to another node that wants the block. `tree` has these rules.
+//! The stateless nodes that share blocks with this one, and the trees of the blocks that this node owns.
 //!
 //! Finding out that a peer is silent takes seconds. So a node probes a sample of them, and stops sharing while most are silent, as
 //! behind a firewall.
@@ -155,17 +153,14 @@ impl Peers {
         self.is_isolated.load(Ordering::Relaxed)
     }
 
-    /// The owner of a block among the live peers, without those that were `tried`. `None` if that is this node.
-    pub(super) fn owner(&self, block: &BlockName, tried: &[SocketAddr]) -> Option<Arc<Server>> {
+    /// The peers that may be asked for a block now.
+    pub(super) fn usable(&self) -> Vec<SocketAddr> {
         let peers = self.pool.servers();
-        let live = peers.iter().filter(|peer| peer.is_ready() && !tried.contains(&peer.address));
-        let first = live.min_by_key(|peer| block.rank(peer.address))?;
-        self.may_ask(block, first).then(|| first.clone())
+        peers.iter().filter(|peer| peer.is_ready() && !self.is_isolated()).map(|peer| peer.address).collect()
     }
 
-    /// The peer to which an owner has referred this node, if it may be asked.
-    pub(super) fn referred(&self, block: &BlockName, address: SocketAddr) -> Option<Arc<Server>> {
-        self.find(address).filter(|peer| peer.is_ready() && self.may_ask(block, peer))
+    pub(super) fn is_usable(&self, address: SocketAddr) -> bool {
+        !self.is_isolated() && self.find(address).is_some_and(|peer| peer.is_ready())
     }
 
     /// As the owner of a block: the peer that `asker` should get it from. `None` if this node should send it.
@@ -179,11 +174,9 @@ impl Peers {
         tree.lock().place(asker, block.rank(asker))
     }
 
-    fn may_ask(&self, block: &BlockName, peer: &Server) -> bool {
-        block.rank(peer.address) < block.rank(self.own_address)
-    }
-
-    fn find(&self, address: SocketAddr) -> Option<Arc<Server>> {
-        self.pool.servers().iter().find(|peer| peer.address == address).cloned()
+    pub(super) fn find(&self, address: SocketAddr) -> Option<Arc<Server>> {
+        let peers = self.pool.servers();
+        let position = peers.binary_search_by_key(&address, |peer| peer.address).ok()?;
+        Some(peers[position].clone())
     }
 }

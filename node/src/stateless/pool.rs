@@ -43,6 +43,7 @@ impl Pool {
         Arc::new(Self { names: hosts.iter().map(name).collect(), servers: RwLock::default() })
     }
 
+    /// In the order of their addresses.
     pub(super) fn servers(&self) -> Arc<[Arc<Server>]> {
         self.servers.read().clone()
     }

@@ -6,7 +6,7 @@ use super::{
     Error, RemoteBlob, StatelessNode,
     members::{AnswerBody, MemberAnswer, MemberRequest, SILENCE_MAX},
     metrics::ByteSource,
-    protocol::{LAYOUT, Layout, STATELESS, Wants, range_header},
+    protocol::{OFFER, Offer, STATELESS, Wants, range_header},
     server::Server,
 };
 use crate::{
@@ -51,14 +51,14 @@ impl StatelessNode {
     }
 
     async fn ask_members(self: &Arc<Self>, mut request: MemberRequest) -> Result<Relayed, Error> {
-        request.headers.insert(STATELESS, Wants::Layout.header_value());
-        let MemberAnswer { status, mut headers, body } = self.members.send(&request, FREE_BYTES_MAX).await?;
+        request.headers.insert(STATELESS, Wants::Offer.header_value());
+        let MemberAnswer { status, mut headers, body, .. } = self.members.send(&request, FREE_BYTES_MAX).await?;
 
-        let is_layout = headers.remove(LAYOUT).is_some();
+        let is_offer = headers.remove(OFFER).is_some();
         let body = match body {
-            AnswerBody::Received(pieces) if is_layout => {
-                let layout = Layout::from_json(&pieces.concat()).ok_or(Error::WrongAnswer("it is no layout"))?;
-                RelayedBody::Blob(self.blob_for_client(layout, request))
+            AnswerBody::Received(pieces) if is_offer => {
+                let offer = Offer::from_json(&pieces.concat()).ok_or(Error::WrongAnswer("it is no offer"))?;
+                RelayedBody::Blob(self.blob_for_client(offer, request))
             }
             AnswerBody::Received(mut pieces) if pieces.len() == 1 => RelayedBody::Whole(pieces.remove(0)),
             AnswerBody::Received(pieces) => RelayedBody::Whole(pieces.concat().into()),

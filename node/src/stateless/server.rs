@@ -4,7 +4,7 @@
 //! wait asks the server's `/readyz` beside it, and only gives up if that stays silent, too. Any byte from the server counts
 //! as an answer, because on a congested link a probe may wait behind the blocks.
 
-use super::Error;
+use super::{Error, avoidance::Avoidance};
 use bytes::Bytes;
 use flotilla_client::http::{Body, Client, Reply};
 use futures_util::{
@@ -20,9 +20,6 @@ use tokio::time::{Instant, sleep, timeout};
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Longest wait for the answer to a probe.
 const PROBE_MAX: Duration = Duration::from_secs(3);
-/// Longest time for which a source is avoided, and the factor by which that time grows.
-pub(super) const AVOIDANCE_MAX: Duration = Duration::from_secs(300);
-const AVOIDANCE_GROWTH: u32 = 4;
 /// Silence after which a server counts as gone. It takes two probes, so that one lost packet is not enough.
 pub(super) const GONE_AFTER: Duration = Duration::from_secs(6);
 /// Longest time without progress of a transfer from a server that answers its probes. A peer may first have to fetch the block over
@@ -40,40 +37,9 @@ pub(super) enum Health {
     Silent(String),
 }
 
-/// A time in which a source of blocks is not asked, although it may answer probes. It grows with each failure in a row.
-#[derive(Default)]
-pub(super) struct Avoidance(Mutex<AvoidanceState>);
-
-#[derive(Default)]
-struct AvoidanceState {
-    end: Option<Instant>,
-    /// Length of the last one; zero after a success.
-    length: Duration,
-}
-
-impl Avoidance {
-    /// Begins to avoid the source for at least `shortest`. Failures of requests that were already running do not count again.
-    pub(super) fn begin(&self, shortest: Duration) {
-        let mut state = self.0.lock();
-        let now = Instant::now();
-        if state.end.is_none_or(|end| end <= now) {
-            state.length = (state.length * AVOIDANCE_GROWTH).clamp(shortest, AVOIDANCE_MAX);
-            state.end = Some(now + state.length);
-        }
-    }
-
-    pub(super) fn note_success(&self) {
-        self.0.lock().length = Duration::ZERO;
-    }
-
-    pub(super) fn is_active(&self) -> bool {
-        self.0.lock().end.is_some_and(|end| Instant::now() < end)
-    }
-}
-
 pub(super) struct Server {
     pub(super) address: SocketAddr,
-    pub(super) avoidance: Avoidance,
+    pub(super) avoidance: Mutex<Avoidance>,
     /// Scheme and host, as configured. The certificate must be valid for this host.
     base_url: String,
     client: Client,
@@ -103,7 +69,7 @@ impl Server {
     ) -> Self {
         Self {
             address,
-            avoidance: Avoidance::default(),
+            avoidance: Mutex::default(),
             base_url,
             client: client.pinned_to(address),
             headers,
@@ -119,7 +85,7 @@ impl Server {
     }
 
     pub(super) fn is_ready(&self) -> bool {
-        *self.health.lock() == Health::Ready && !self.avoidance.is_active()
+        *self.health.lock() == Health::Ready && !self.avoidance.lock().is_active(Instant::now())
     }
 
     /// True if nothing has come from the server for [`GONE_AFTER`], although it was asked.

@@ -6,7 +6,7 @@
 //! tree, so in a rollout all nodes send about as much as they receive.
 //!
 //! Nodes need not agree on who is alive. A node only ever asks one with a lower rank, so the requests for a block never form a
-//! cycle. Nodes of earlier releases follow the same rule.
+//! cycle.
 
 use sha2::{Digest as _, Sha256};
 use std::net::{IpAddr, SocketAddr};
@@ -19,10 +19,11 @@ const NODES_MAX: usize = 1_024;
 /// The first half of a SHA-256.
 pub(super) type Rank = u128;
 
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct BlockName {
-    pub(super) object_id: String,
-    pub(super) offset: u64,
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct BlockName {
+    /// The id of the blob's offer.
+    pub(crate) blob_id: String,
+    pub(crate) offset: u64,
 }
 
 impl BlockName {
@@ -33,7 +34,7 @@ impl BlockName {
             IpAddr::V6(ip) => ip,
         };
         let hash = Sha256::new().chain_update(ip.octets()).chain_update(node.port().to_be_bytes());
-        let hash = hash.chain_update(self.offset.to_be_bytes()).chain_update(&self.object_id).finalize();
+        let hash = hash.chain_update(self.offset.to_be_bytes()).chain_update(&self.blob_id).finalize();
         Rank::from_be_bytes(std::array::from_fn(|at| hash[at]))
     }
 }
@@ -82,7 +83,7 @@ mod tests {
 
     /// The owner of a block, and its tree after all other nodes have asked.
     fn grow(nodes: u16, offset: u64) -> (SocketAddr, Tree) {
-        let block = BlockName { object_id: "object".to_owned(), offset };
+        let block = BlockName { blob_id: "blob".to_owned(), offset };
         let addresses = (0..nodes).map(|number| SocketAddr::from(([10, 0, 0, 1], 5000 + number)));
         let owner = addresses.clone().min_by_key(|address| block.rank(*address)).unwrap();
 

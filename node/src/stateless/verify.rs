@@ -1,9 +1,8 @@
-//! Checks the digest of a blob the first time that this node sends it whole.
+//! Remembers which copies have matched their digests. `blob` checks a digest the first time that this node sends the blob whole.
 //!
-//! The CRC of a block only finds accidents, so a peer can plant a wrong copy. Clients would refuse it on every pull. After a
-//! mismatch, the node drops its copy and fetches the blob without peers, so that only one pull fails.
+//! The CRC of a block only finds accidents, so a peer can plant a wrong copy, and so can an upstream. Clients would refuse it on
+//! every pull. After a mismatch, the node drops its copy and fetches the blob without peers, so that only one pull fails.
 
-use flotilla_proto::oci::{Digest, Hasher};
 use quick_cache::sync::Cache;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,10 +13,11 @@ const VERIFIED_MAX: usize = 50_000;
 const DISTRUSTED_MAX: usize = 1_000;
 const DISTRUST: Duration = Duration::from_secs(3_600);
 
+/// It knows blobs by the ids of their offers, as the cache does.
 pub(super) struct Verifier {
-    verified: Cache<Digest, ()>,
+    verified: Cache<String, ()>,
     /// The time of each blob's last mismatch.
-    mismatches: Cache<Digest, Instant>,
+    mismatches: Cache<String, Instant>,
 }
 
 impl Default for Verifier {
@@ -27,29 +27,25 @@ impl Default for Verifier {
 }
 
 impl Verifier {
-    /// The hasher for a download of the whole blob; `None` if this node's copy is known to be right.
-    pub(super) fn begin(&self, digest: &Digest) -> Option<Hasher> {
-        self.verified.get(digest).is_none().then(|| Hasher::new(digest.algorithm()))
+    pub(super) fn is_verified(&self, blob_id: &str) -> bool {
+        self.verified.get(blob_id).is_some()
     }
 
-    /// True if the hasher has got the right bytes.
-    pub(super) fn finish(&self, digest: Digest, hasher: Hasher) -> bool {
-        let is_right = hasher.finish() == digest;
-        if is_right {
-            self.verified.insert(digest, ());
-        } else {
-            self.verified.remove(&digest);
-            self.mismatches.insert(digest, Instant::now());
-        }
-        is_right
+    pub(super) fn note_match(&self, blob_id: &str) {
+        self.verified.insert(blob_id.to_owned(), ());
+    }
+
+    pub(super) fn note_mismatch(&self, blob_id: &str) {
+        self.verified.remove(blob_id);
+        self.mismatches.insert(blob_id.to_owned(), Instant::now());
     }
 
     /// The block may replace one that was evicted after the blob had been verified.
-    pub(super) fn note_block_from_peer(&self, digest: &Digest) {
-        self.verified.remove(digest);
+    pub(super) fn note_new_block(&self, blob_id: &str) {
+        self.verified.remove(blob_id);
     }
 
-    pub(super) fn distrusts_peers(&self, digest: &Digest) -> bool {
-        self.mismatches.get(digest).is_some_and(|at| at.elapsed() < DISTRUST)
+    pub(super) fn distrusts_peers(&self, blob_id: &str) -> bool {
+        self.mismatches.get(blob_id).is_some_and(|at| at.elapsed() < DISTRUST)
     }
 }

@@ -10,10 +10,7 @@ use flotilla_tests::{
     stateless::Stateless,
 };
 use http::Method;
-use std::{
-    future::pending,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::future::pending;
 use tokio::sync::watch;
 
 const LAYER_BYTES: u64 = 7 << 20;
@@ -40,18 +37,20 @@ async fn a_merged_blob_is_redirected_copied_and_restored() {
     let layer = Bytes::from_iter((0..LAYER_BYTES).map(|offset| (offset % 251) as u8));
     let path = push_in_chunks(&member.client(), &layer, 3_000_000).await;
 
-    // The stateless node gets the layout of the chunks, and a signed URL for one of them, which it uses after the swap. Its
-    // requests for the other chunks arrive after the swap.
+    // One stateless node has the blob before the swap.
+    let early = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+    assert!(early.client().get(&path).await.unwrap().body == layer);
+
+    // Another gets a signed URL for the first block, which it uses after the swap. Its other requests arrive after the swap.
     let (signed, is_signed) = watch::channel(None);
     let (swapped, is_swapped) = watch::channel(false);
     let is_for_block = |asked: &Asked| asked.uri().path().contains("_flotilla/blocks");
     let address = member.http.clone();
-    let has_asked = AtomicBool::new(false);
     let hold_blocks = move |asked: Asked| {
         let mut is_swapped = is_swapped.clone();
         let address = address.clone();
         let signed = signed.clone();
-        let is_first = is_for_block(&asked) && !has_asked.swap(true, Ordering::Relaxed);
+        let is_first = is_for_block(&asked) && asked.uri().path().ends_with(".0");
         async move {
             if is_for_block(&asked) && !is_first {
                 is_swapped.wait_for(|is_swapped| *is_swapped).await.unwrap();
@@ -71,13 +70,16 @@ async fn a_merged_blob_is_redirected_copied_and_restored() {
         member.ask(&["gc", "resume"]).await;
         wait_for_redirect(member, &path).await;
         let chunk = Client::new([store.s3.clone()]).get(&url_of_chunk).await.unwrap().body;
-        assert!(layer.chunks(3_000_000).any(|pushed| chunk == pushed));
+        assert!(chunk == layer.slice(..3_000_000));
         swapped.send_replace(true);
     };
     let client = stateless.client();
     let (answer, ()) = tokio::join!(client.get(&path), merge);
     assert!(answer.unwrap().body == layer);
     assert_eq!(stateless.fetched("relay").await, 0);
+
+    assert!(early.client().get(&path).await.unwrap().body == layer);
+    assert_eq!(early.nodes[0].metric("flotilla_stateless_fetched_bytes_total").await, LAYER_BYTES as f64);
 
     // The store would answer these in another way.
     let etag = format!("\"{}\"", digest_of(&layer));

@@ -90,7 +90,7 @@ async fn pulls_survive_two_failures_at_once_and_the_loss_of_the_majority() {
 #[tokio::test]
 async fn wrong_peers_and_damaged_copies_cause_no_wrong_byte() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let liar = Mock::start(|_| async { reply(206, &[], vec![7; MIB as usize]) }).await.unwrap();
+    let liar = Mock::start(|_| async { reply(200, &[], vec![7; MIB as usize + 4]) }).await.unwrap();
     let add_liar = |config: &mut Value| config["stateless"]["peers"].as_array_mut().unwrap().push(json!(liar.address));
     let mut stateless = Stateless::prepare(&cluster.addresses(), 1, add_liar).unwrap();
     stateless.start_all().await.unwrap();
@@ -120,25 +120,35 @@ async fn wrong_peers_and_damaged_copies_cause_no_wrong_byte() {
 #[tokio::test]
 async fn members_of_an_earlier_release_do_not_disturb_the_blocks_of_a_new_one() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
-    let address = cluster.nodes[0].http.clone();
-    let as_earlier_release = move |mut asked: Asked| {
-        let knows_path = !asked.uri().path().contains("_flotilla/blocks");
-        asked.headers_mut().remove("flotilla-stateless");
-        let answer = forward(address.clone(), asked);
-        async move { if knows_path { answer.await } else { reply(404, &[], "") } }
-    };
-    let old = Mock::start(as_earlier_release).await.unwrap();
-    let stateless = Stateless::start(&[old.address.clone(), cluster.nodes[0].http.clone()], 1).await.unwrap();
-    let node = &stateless.nodes[0];
-
     let blob = push(&cluster.client(), 1, 4 * MIB).await;
-    wait_for("a pull with each member", PATIENCE, || async {
-        pull(node, &blob).await;
-        (stateless.fetched("member").await > 0 && stateless.fetched("relay").await > 0).then_some(())
-    })
-    .await;
-    assert_eq!(stateless.fetched("member").await, 4 * MIB);
-    assert_eq!(node.metric("flotilla_stateless_failures_total").await, 0.0);
+
+    // 0.3.0 takes an unknown wish for one for bytes, and earlier releases ignore the header.
+    for knows_header in [true, false] {
+        let address = cluster.nodes[0].http.clone();
+        let as_earlier_release = move |mut asked: Asked| {
+            let knows_path = !asked.uri().path().contains("_flotilla/blocks");
+            asked.headers_mut().remove("flotilla-stateless");
+            let answer = forward(address.clone(), asked);
+            async move {
+                let mut answer = if knows_path { answer.await } else { reply(404, &[], "") };
+                if knows_header {
+                    answer.headers_mut().insert("flotilla-stateless", "bytes".parse().unwrap());
+                }
+                answer
+            }
+        };
+        let old = Mock::start(as_earlier_release).await.unwrap();
+        let stateless = Stateless::start(&[old.address.clone(), cluster.nodes[0].http.clone()], 1).await.unwrap();
+        let node = &stateless.nodes[0];
+
+        wait_for("a pull with each member", PATIENCE, || async {
+            pull(node, &blob).await;
+            (stateless.fetched("member").await > 0 && stateless.fetched("relay").await > 0).then_some(())
+        })
+        .await;
+        assert_eq!(stateless.fetched("member").await, 4 * MIB);
+        assert_eq!(node.metric("flotilla_stateless_failures_total").await, 0.0);
+    }
 }
 
 #[tokio::test]
@@ -153,8 +163,7 @@ async fn a_download_whose_ticket_ends_gets_a_new_one_or_the_rest_from_a_member()
             if asked.uri().path().contains("/blobs/") {
                 tickets.fetch_add(1, Ordering::SeqCst);
             }
-            let is_later_use =
-                asked.uri().path().contains("_flotilla/blocks") && !header(&asked, "range").starts_with("bytes=0-");
+            let is_later_use = asked.uri().path().contains("_flotilla/blocks") && !asked.uri().path().ends_with(".0");
             if is_later_use && tickets.load(Ordering::SeqCst) <= ending_tickets {
                 asked.headers_mut().insert("authorization", "Bearer ended".parse().unwrap());
             }
@@ -179,8 +188,8 @@ async fn a_proxy_before_the_members_is_not_asked_to_compress() {
 
     let blob = push(&cluster.client(), 1, 1_000).await;
     get(&stateless.nodes[0], &blob, &[("accept-encoding", "gzip")]).await.expect(200).unwrap();
-    let for_layout = proxy.seen().into_iter().find(|asked| asked.uri().path() == blob).unwrap();
-    assert_eq!(header(&for_layout, "accept-encoding"), "identity");
+    let for_offer = proxy.seen().into_iter().find(|asked| asked.uri().path() == blob).unwrap();
+    assert_eq!(header(&for_offer, "accept-encoding"), "identity");
 }
 
 #[tokio::test]

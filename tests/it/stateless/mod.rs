@@ -1,8 +1,9 @@
 //! Stateless nodes: where their bytes come from, and that the members decide each request. `failures` has what can go wrong,
-//! and `networks` slow links and bad peers.
+//! `networks` slow links and bad peers, `upstreams` the pull-through cache, and `simulation` large groups.
 
 mod failures;
 mod networks;
+mod upstreams;
 
 use crate::{
     access::{apply, basic},
@@ -82,7 +83,7 @@ pub async fn push_in_chunks(client: &Client, layer: &Bytes, chunk_bytes: usize) 
     format!("/v2/team/app/blobs/{}", digest_of(layer))
 }
 
-async fn pull(node: &Node, path: &str) {
+pub async fn pull(node: &Node, path: &str) {
     assert!(path.ends_with(&digest_of(&node.client().get(path).await.unwrap().body)), "{path}");
 }
 
@@ -119,27 +120,38 @@ async fn a_node_that_has_the_bytes_refuses_what_the_members_refuse() {
     upload.unwrap().expect(401).unwrap();
 
     // A peer, or a member, gives a block only for the ticket of that blob.
-    let layout_of = async |path: &str| -> Value {
-        let answer = get(member, path, &[("authorization", &ann), ("flotilla-stateless", "layout")]).await;
+    let answer_for = async |wants: &str, path: &str| -> Value {
+        let answer = get(member, path, &[("authorization", &ann), ("flotilla-stateless", wants)]).await;
         serde_json::from_slice(&answer.body).unwrap()
     };
-    let layout = layout_of(&blob).await;
-    let other_layout = layout_of(&other_blob).await;
+    let offer = answer_for("offer", &blob).await;
+    let other_offer = answer_for("offer", &other_blob).await;
     let text = |value: &Value| value.as_str().unwrap().to_owned();
-    let block =
-        format!("/v2/_flotilla/blocks/team/app/{}/{}", text(&layout["digest"]), text(&layout["objects"][0]["id"]));
-    let [ticket, other_ticket] = [&layout, &other_layout].map(|layout| format!("Bearer {}", text(&layout["ticket"])));
+    let part = |last: &str| format!("/v2/_flotilla/blocks/team/app/{}/{last}", text(&offer["digest"]));
+    let block = |offer: &Value, offset: u64| part(&format!("{}.{offset}", text(&offer["id"])));
+    let [ticket, other_ticket] = [&offer, &other_offer].map(|offer| format!("Bearer {}", text(&offer["ticket"])));
+    let ask = async |server: &Node, path: &str, credentials: &str| {
+        let headers = [("authorization", credentials), ("flotilla-peer", &node.http), ("range", "bytes=0-9")];
+        get(server, path, &headers).await.status.as_u16()
+    };
     get(node, &other_blob, &[("authorization", &ann)]).await.expect(200).unwrap();
     for server in [node, member] {
-        for (credentials, status) in [(ticket.as_str(), 206), (&other_ticket, 401), (&ann, 401), ("Bearer x", 401)] {
-            let headers = [("authorization", credentials), ("flotilla-peer", &node.http), ("range", "bytes=0-9")];
-            get(server, &block, &headers).await.expect(status).unwrap();
+        for (credentials, status) in [(ticket.as_str(), 200), (&other_ticket, 401), (&ann, 401), ("Bearer x", 401)] {
+            assert_eq!(ask(server, &block(&offer, MIB), credentials).await, status);
+        }
+        for no_block in [block(&other_offer, 0), block(&offer, 1), block(&offer, 2 * MIB)] {
+            assert_eq!(ask(server, &no_block, &ticket).await, 410, "{no_block}");
         }
     }
+
+    // Nodes of 0.3.0 ask for ranges of objects. Only members serve those.
+    let object = part(&text(&answer_for("layout", &blob).await["objects"][0]["id"]));
+    assert_eq!([ask(member, &object, &ticket).await, ask(member, &object, &other_ticket).await], [206, 401]);
+    assert_eq!(ask(node, &object, &ticket).await, 404);
     assert_eq!(status(&ticket, &blob).await, 401);
 
     member.ask(&["repository", "delete", "--yes", "--purge", "team/app"]).await;
-    assert_eq!(status(&ann, &blob).await, 404);
+    assert_eq!([status(&ann, &blob).await, ask(member, &block(&offer, 0), &ticket).await], [404, 410]);
 }
 
 #[tokio::test]
@@ -182,9 +194,11 @@ async fn the_headers_of_a_blob_are_those_of_a_member() {
 
     get(&stateless.nodes[0], &blob, &[("range", "bytes=5000-")]).await.expect(416).unwrap();
 
-    // Whatever is configured, no cache may take a layout for the blob.
-    let layout = get(member, &blob, &[("flotilla-stateless", "layout")]).await;
-    assert!(layout.headers.get_all("cache-control").iter().any(|value| value == "no-store"));
+    // Whatever is configured, no cache may take these for the blob.
+    for wants in ["offer", "layout"] {
+        let answer = get(member, &blob, &[("flotilla-stateless", wants)]).await;
+        assert!(answer.headers.get_all("cache-control").iter().any(|value| value == "no-store"));
+    }
 }
 
 #[tokio::test]
@@ -255,19 +269,19 @@ mod deadlines {
 
     #[tokio::test]
     #[ignore = "needs garage"]
-    async fn the_bucket_sends_a_layer_once_for_all_nodes() {
+    async fn the_bucket_and_the_members_send_a_layer_once_for_all_nodes() {
         let mut store = garage().await;
         let mut cluster = on_garage(&store).await.nodes(1).redirects().prepare().unwrap();
         cluster.nodes[0].environment.push(("REGISTRY_STORAGE_REDIRECT_MERGERATE".to_owned(), "off".to_owned()));
         cluster.restart(0).await.unwrap();
         let stateless = Stateless::start(&cluster.addresses(), 7).await.unwrap();
 
-        // Two objects, and the first one ends within a block.
+        // Two objects. The first one ends within a block, so from there on no stored checksum fits a block of the blob.
         let layer = Bytes::from_iter((0..9 * MIB).map(|offset| (offset % 251) as u8));
         let path = push_in_chunks(&stateless.client(), &layer, 6_000_000).await;
         join_all(stateless.nodes.iter().map(|node| pull(node, &path))).await;
         let sources = join_all(["bucket", "peer", "member", "relay"].map(|source| stateless.fetched(source))).await;
-        assert_eq!(sources, [9 * MIB, 6 * 9 * MIB, 0, 0]);
+        assert_eq!(sources, [5 * MIB, 6 * 9 * MIB, 4 * MIB, 0]);
 
         store.process().kill();
         for node in &stateless.nodes {

@@ -8,7 +8,10 @@ use flotilla_tests::{
 };
 use http_body_util::BodyExt as _;
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::{
+    sync::atomic::{AtomicBool, Ordering},
+    time::{Duration, Instant},
+};
 use tokio::io::AsyncReadExt as _;
 
 const HEDGES: &str = "flotilla_stateless_hedged_requests_total";
@@ -32,13 +35,45 @@ async fn on_a_slow_link_the_first_blocks_do_not_wait_for_those_that_are_read_ahe
     link.limit(2 * MIB);
     let begin = async |layer: &String| {
         let mut connection = crate::crowds::send(&stateless.nodes[0].http, 1, &format!("GET {layer}"), "").await;
-        let mut status = [0; 12];
-        connection.read_exact(&mut status).await.unwrap();
-        assert_eq!(&status, b"HTTP/1.1 200");
+        let mut head_and_first_bytes = [0; 4_096];
+        connection.read_exact(&mut head_and_first_bytes).await.unwrap();
+        assert!(head_and_first_bytes.starts_with(b"HTTP/1.1 200"));
         connection
     };
     let _downloads = join_all(layers.iter().map(begin)).await;
     assert!(link.bytes() < 18 * MIB, "{} of 36 MiB came before the first bytes", link.bytes() / MIB);
+}
+
+#[tokio::test]
+async fn the_head_of_a_response_does_not_wait_for_a_late_block() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let member = cluster.nodes[0].http.clone();
+    let hold_blocks = move |asked: Asked| {
+        let is_for_block = asked.uri().path().contains("_flotilla/blocks");
+        let answer = forward(member.clone(), asked);
+        async move { if is_for_block { std::future::pending().await } else { answer.await } }
+    };
+    let member = Mock::start(hold_blocks).await.unwrap();
+    let stateless = Stateless::start(std::slice::from_ref(&member.address), 1).await.unwrap();
+    let blob = push(&cluster.client(), 1, MIB).await;
+
+    let mut connection = crate::crowds::send(&stateless.nodes[0].http, 1, &format!("GET {blob}"), "").await;
+    let mut status = [0; 12];
+    let head = tokio::time::timeout(in_time(Duration::from_secs(5)), connection.read_exact(&mut status));
+    head.await.expect("the head is late").unwrap();
+    assert_eq!(&status, b"HTTP/1.1 200");
+}
+
+#[tokio::test]
+async fn a_peer_of_an_earlier_release_is_passed_over() {
+    let cluster = Cluster::builder().nodes(1).start().await.unwrap();
+    let knows_no_block = async |asked: Asked| reply(if asked.uri().path() == "/readyz" { 200 } else { 404 }, &[], "");
+    let peer = Mock::start(knows_no_block).await.unwrap();
+    let stateless = node_among(&cluster.addresses(), std::slice::from_ref(&peer.address)).await;
+    let node = &stateless.nodes[0];
+
+    pull(node, &push(&cluster.client(), 1, 32 * MIB).await).await;
+    node.wait_log("it is of an earlier release").await;
 }
 
 #[tokio::test]
@@ -100,22 +135,36 @@ async fn a_node_that_reaches_no_member_does_not_hold_its_clients() {
 async fn a_forged_copy_fails_one_pull_and_is_replaced() {
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
     let member = cluster.nodes[0].http.clone();
+    let forges = Arc::new(AtomicBool::new(false));
+    let is_forging = forges.clone();
     let forge = move |asked: Asked| {
+        let is_forging = is_forging.load(Ordering::SeqCst);
         let answer = forward(member.clone(), asked);
         async move {
             let (head, body) = answer.await.into_parts();
             let mut bytes = body.collect().await.unwrap().to_bytes().to_vec();
             // Adding the polynomial of CRC-32C leaves the checksum as it is.
-            bytes.iter_mut().zip([0xf1, 0x76, 0xec, 0x05, 0x01]).for_each(|(byte, change)| *byte ^= change);
+            if is_forging {
+                bytes.iter_mut().zip([0xf1, 0x76, 0xec, 0x05, 0x01]).for_each(|(byte, change)| *byte ^= change);
+            }
             reply(head.status.as_u16(), &[], bytes)
         }
     };
     let forger = Mock::start(forge).await.unwrap();
-    let stateless = node_among(&cluster.addresses(), std::slice::from_ref(&forger.address)).await;
+    let with_small_cache = |config: &mut Value| {
+        config["stateless"]["peers"] = json!([forger.address]);
+        config["blobcache"] = json!({"disk": "16MiB"});
+    };
+    let mut stateless = Stateless::prepare(&cluster.addresses(), 1, with_small_cache).unwrap();
+    stateless.start_all().await.unwrap();
     let node = &stateless.nodes[0];
 
-    // The forger owns about half of the blocks.
+    // A blob that was verified once is verified again, because the node has to fetch half of it again.
     let blob = push(&cluster.client(), 1, 32 * MIB).await;
+    pull(node, &blob).await;
+
+    // The forger owns about half of the blocks.
+    forges.store(true, Ordering::SeqCst);
     assert!(node.client().get(&blob).await.is_err(), "a wrong response was completed");
     assert_eq!(node.metric("flotilla_stateless_digest_mismatches_total").await, 1.0);
 

@@ -84,7 +84,7 @@ async fn get_cached(
         // The client reads it from the store.
         _ if response.status() == StatusCode::TEMPORARY_REDIRECT => size,
         // A stateless node sends it.
-        _ if blocks::is_layout(&response) => size,
+        _ if blocks::is_in_place_of_blob(&response) => size,
         _ => 0,
     };
     proxy.served(Kind::Blob, bytes, is_hit);
@@ -108,6 +108,14 @@ pub(in crate::http) enum Source {
 }
 
 impl Source {
+    pub(super) fn size(&self) -> u64 {
+        match self {
+            Self::Store(_, blob) => blob.size,
+            Self::Upstream(arriving) => arriving.size(),
+            Self::Remote(blob) => blob.offer().size,
+        }
+    }
+
     async fn url(&self, wanted: &Wanted, client: Option<IpAddr>) -> Result<Option<String>, registry::Error> {
         let is_small_part = |registry: &Registry| matches!(wanted, Wanted::Part(part) if part.end - part.start <= registry.settings().redirect_above);
         match self {
@@ -119,7 +127,7 @@ impl Source {
         }
     }
 
-    async fn read(self, range: Range<u64>) -> Result<ByteStream, registry::Error> {
+    pub(super) async fn read(self, range: Range<u64>) -> Result<ByteStream, registry::Error> {
         match self {
             Self::Store(registry, blob) => registry.read_blob(blob, range).await,
             Self::Upstream(arriving) => Ok(arriving.read_soon(range)),
@@ -161,11 +169,12 @@ async fn respond(
         let mut response = empty(StatusCode::NOT_MODIFIED);
         response.headers_mut().insert(header::CACHE_CONTROL, headers::CACHE_FOR_EVER);
         response
-    } else if let Some(Source::Store(_, blob)) = &source
-        && Wants::of(fields) == Some(Wants::Layout)
-        && let Some(layout) = Box::pin(blocks::offer_layout(request.front, grant, blob)).await
+    } else if let Some(source) = &source
+        && Wants::of(fields).is_some()
+        && let Some(offer) =
+            Box::pin(blocks::offer(request, grant, *digest, source, &wanted(fields, digest, size))).await
     {
-        layout
+        offer
     } else if let Some(source) = source {
         let client = request.head.extensions.get::<Client>().map(|client| client.0);
         // The address of a proxy says nothing about the network of its client.

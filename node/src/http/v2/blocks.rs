@@ -1,37 +1,83 @@
-//! A member's answers to stateless nodes: the layout of a blob, and its blocks. `stateless::protocol` describes the exchange.
+//! A member's answers to stateless nodes: the offer of a blob, and its blocks. `stateless::protocol` describes the exchange.
 
-use super::{blobs, empty};
+use super::{
+    Context,
+    blobs::Source,
+    empty,
+    layouts::{self, LAYOUT},
+};
 use crate::{
     auth::{Grant, Pull},
     blobstore::ByteStream,
-    http::{
-        Client, Front, admission,
-        body::Body,
-        error::Error,
-        headers,
-        range::{self, Wanted},
-        v2::endpoint::PathError,
-    },
+    checksums,
+    http::{Client, Front, admission, body::Body, error::Error, headers, range::Wanted, v2::endpoint::PathError},
+    proxy,
     registry::{self, Blob},
-    stateless::protocol::{self, BlocksTarget, LAYOUT, LAYOUT_BYTES_MAX, Layout, STATELESS, Wants},
+    stateless::{
+        BlockName, checksum,
+        protocol::{self, BlocksTarget, CHECKSUM, OBJECT_OFFSET, OFFER, Offer, Part, STATELESS, Sharing, Wants},
+    },
 };
-use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header, request::Parts};
-use std::ops::Range;
+use flotilla_proto::{
+    oci::{Digest, ErrorCode},
+    wire::metadata as wire,
+};
+use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use std::{net::IpAddr, ops::Range};
 use tracing::debug;
 
-/// The layout with a ticket, for a pull that has been allowed. `None` if this node has to send the bytes.
-pub(super) async fn offer_layout(front: &Front, grant: &Grant<Pull>, blob: &Blob) -> Option<Response<Body>> {
-    let ticket = front.access().block_tickets()?.issue(grant, blob.digest).await;
-    let ticket = ticket.inspect_err(|error| debug!("cannot give a stateless node a ticket: {error}")).ok()?;
-    layout_response(&Layout::of(grant.repository(), blob.digest, &blob.segments, ticket)?)
+/// The answer with a ticket, for a pull that has been allowed. `None` if this node has to send the bytes.
+pub(super) async fn offer(
+    request: &Context<'_>,
+    grant: &Grant<Pull>,
+    digest: Digest,
+    source: &Source,
+    wanted: &Wanted,
+) -> Option<Response<Body>> {
+    let new_ticket = async || {
+        let ticket = request.front.access().block_tickets()?.issue(grant, digest).await;
+        ticket.inspect_err(|error| debug!("cannot give a stateless node a ticket: {error}")).ok()
+    };
+
+    match (Wants::of(&request.head.headers)?, source) {
+        (Wants::Offer, _) if is_worth_sharing(source, wanted) => {
+            let sharing = if request.cached().is_some() { Sharing::OneRepository } else { Sharing::AllRepositories };
+            let offer = describe(grant, digest, source, sharing, new_ticket().await?);
+            Some(in_place_of_blob(OFFER, offer.to_json()))
+        }
+        (Wants::Layout, Source::Store(_, blob)) => layouts::layout(grant, blob, &new_ticket().await?),
+        _ => None,
+    }
 }
 
-fn layout_response(layout: &Layout) -> Option<Response<Body>> {
-    let json = Some(layout.to_json()).filter(|json| json.len() <= LAYOUT_BYTES_MAX)?;
+/// An arriving blob is only offered if it will probably be stored, and only for a read that follows the download. A lazy pull gets
+/// a range far ahead sooner from the upstream.
+fn is_worth_sharing(source: &Source, wanted: &Wanted) -> bool {
+    let Source::Upstream(arriving) = source else { return true };
+    let follows_download = match wanted {
+        Wanted::Whole => true,
+        Wanted::Part(part) => !arriving.fetches_ahead(part),
+        Wanted::Parts(_) | Wanted::Nothing => false,
+    };
+    follows_download && arriving.is_likely_to_stay()
+}
+
+fn describe(grant: &Grant<Pull>, digest: Digest, source: &Source, sharing: Sharing, ticket: String) -> Offer {
+    let repository = grant.repository().clone();
+    let size = source.size();
+    Offer { id: sharing.id(&repository, digest, size), repository, digest, size, ticket }
+}
+
+/// A response with an offer or a layout, which has the header `marker`.
+pub(super) fn in_place_of_blob(marker: HeaderName, json: Vec<u8>) -> Response<Body> {
     let mut response = headers::json(json);
-    response.headers_mut().insert(LAYOUT, HeaderValue::from_static("1"));
+    response.headers_mut().insert(marker, HeaderValue::from_static("1"));
     response.headers_mut().insert(header::CACHE_CONTROL, headers::CACHE_FOR_EVER);
-    Some(response)
+    response
+}
+
+pub(super) fn is_in_place_of_blob(response: &Response<Body>) -> bool {
+    response.headers().contains_key(OFFER) || response.headers().contains_key(LAYOUT)
 }
 
 /// Adds the last headers to any response to a stateless node, after the configured ones.
@@ -39,14 +85,10 @@ pub(in crate::http) fn finish_for_stateless_node(head: &Parts, response: &mut Re
     let Some(wants) = Wants::of(&head.headers) else { return };
     response.headers_mut().insert(STATELESS, wants.header_value());
 
-    // A cache between the nodes must not take a layout for the blob. The values before this one are for the blob.
-    if is_layout(response) {
+    // A cache between the nodes must not take an offer for the blob. The values before this one are for the blob.
+    if is_in_place_of_blob(response) {
         response.headers_mut().append(header::CACHE_CONTROL, headers::NO_STORE);
     }
-}
-
-pub(super) fn is_layout(response: &Response<Body>) -> bool {
-    response.headers().contains_key(LAYOUT)
 }
 
 /// Answers a request with a ticket. It is no pull of its own, so it has no event and no rate.
@@ -63,56 +105,133 @@ pub(in crate::http) async fn answer(
     let grant = tickets.verify(ticket, &target.repository, target.digest).await?;
     admission::enter_by_address(head, Some(target.repository.as_str()));
 
-    let registry = front.registry();
-    let blob = registry.blob(&grant, target.digest).await?.value;
-    let unknown = || registry::Error::BlobUnknown(target.digest);
-    let Some(object_id) = &target.object_id else {
-        // The same ticket again, or its holder could renew it for ever.
-        let layout = Layout::of(&target.repository, blob.digest, &blob.segments, ticket.to_owned());
-        return Ok(layout.as_ref().and_then(layout_response).ok_or_else(unknown)?);
+    let block = match &target.part {
+        Part::OfLayout(part) => return layouts::answer(front, head, &grant, target, part, ticket).await,
+        Part::Offer => None,
+        Part::Block(block) => Some(block),
     };
+    let Some((source, sharing)) = find_blob(front, &grant, target.digest).await? else { return Ok(gone()) };
 
-    let found = protocol::find_segment(&blob.segments, |segment| protocol::object_id(&segment.key) == *object_id);
-    let (segment, in_blob) = found.ok_or_else(unknown)?;
-    let wanted = ObjectRange::of(&head.headers, in_blob)?;
-
-    // The stateless node reads the URL itself, so its address counts even if it is a trusted proxy.
-    let client = head.extensions.get::<Client>().map(|client| client.0);
-    if Wants::of(&head.headers) == Some(Wants::Redirect)
-        && let Some(url) = registry.object_url(segment, client).await?
-    {
-        let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
-        response.headers_mut().insert(header::LOCATION, headers::value(url));
-        return Ok(response);
+    // The same ticket again, or its holder could renew it for ever.
+    let offer = describe(&grant, target.digest, &source, sharing, ticket.to_owned());
+    match block {
+        Some(block) => send_block(front, head, &offer, source, block).await,
+        None => Ok(in_place_of_blob(OFFER, offer.to_json())),
     }
-    Ok(wanted.respond(registry.read_blob(blob, wanted.in_blob()).await?))
 }
 
-/// The bytes of one object that a request with a ticket asks for.
-pub(in crate::http) struct ObjectRange {
-    /// The offsets of the object in its blob.
-    object: Range<u64>,
-    /// The wanted offsets in the object.
-    part: Range<u64>,
+/// The blob of a ticket; `None` if the repository no longer has it.
+async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result<Option<(Source, Sharing)>, Error> {
+    let stored = |blob: Blob| Source::Store(front.registry().clone(), blob);
+
+    if let Some(proxy) = front.proxy()
+        && let Some(image) = proxy.image_cached_as(grant.repository())
+    {
+        let found = proxy.blob_for_ticket(grant, &image, digest).await;
+        let source = found.map_err(|error| Error::Upstream(error, ErrorCode::BlobUnknown))?.map(|blob| match blob {
+            proxy::Blob::Stored(blob) => stored(blob.value),
+            proxy::Blob::Arriving(arriving) => Source::Upstream(arriving),
+        });
+        return Ok(source.map(|source| (source, Sharing::OneRepository)));
+    }
+
+    match front.registry().blob(grant, digest).await {
+        Ok(blob) => Ok(Some((stored(blob.value), Sharing::AllRepositories))),
+        Err(registry::Error::BlobUnknown(_)) => Ok(None),
+        Err(error) => Err(error.into()),
+    }
 }
 
-impl ObjectRange {
-    pub(in crate::http) fn of(fields: &HeaderMap, object: Range<u64>) -> Result<Self, Error> {
-        let size = object.end - object.start;
-        match range::wanted(fields.get(header::RANGE).and_then(|range| range.to_str().ok()), size) {
-            Wanted::Part(part) => Ok(Self { object, part }),
-            Wanted::Whole | Wanted::Parts(_) | Wanted::Nothing => Err(Error::RangeNotSatisfiable { size }),
+async fn send_block(
+    front: &Front,
+    head: &Parts,
+    offer: &Offer,
+    source: Source,
+    block: &BlockName,
+) -> Result<Response<Body>, Error> {
+    let Some(range) = offer.range_of(block) else { return Ok(gone()) };
+
+    if let Source::Store(registry, blob) = &source {
+        if let Some(stored) = StoredBlock::find(blob, &range) {
+            if let Some(mut redirect) = redirect(front, head, stored.object).await? {
+                redirect.headers_mut().insert(OBJECT_OFFSET, HeaderValue::from(stored.offset));
+                redirect.headers_mut().insert(CHECKSUM, HeaderValue::from(stored.crc));
+                return Ok(redirect);
+            }
+        } else if Wants::of(&head.headers) == Some(Wants::Redirect) {
+            registry.merge_for(blob, address_of_node(head));
         }
     }
 
-    pub(in crate::http) fn in_blob(&self) -> Range<u64> {
-        self.object.start + self.part.start..self.object.start + self.part.end
+    let stream = match source {
+        // Not `Source::read`: a block that is only read ahead must not cause a second request to the upstream.
+        Source::Upstream(arriving) => arriving.read(range.clone()),
+        Source::Store(..) | Source::Remote(_) => source.read(range.clone()).await?,
+    };
+    Ok(block_response(stream, &range))
+}
+
+/// A block of a blob that is also a block of one of its objects, so that its checksum is known.
+struct StoredBlock<'a> {
+    object: &'a wire::Segment,
+    /// Its offset in the object.
+    offset: u64,
+    crc: u32,
+}
+
+impl<'a> StoredBlock<'a> {
+    /// `None` for most blocks of a blob that was pushed in chunks, until these are merged.
+    fn find(blob: &'a Blob, range: &Range<u64>) -> Option<Self> {
+        let (start, object) = objects(blob).find(|(start, object)| range.start < start + object.length)?;
+        let in_object = range.start - start..range.end - start;
+        Some(Self { object, offset: in_object.start, crc: checksums::crc_of(object, &in_object)? })
+    }
+}
+
+/// The objects of a blob, each with its offset in the blob.
+pub(super) fn objects(blob: &Blob) -> impl Iterator<Item = (u64, &wire::Segment)> {
+    blob.segments.iter().scan(0, |end, object| {
+        let start = *end;
+        *end += object.length;
+        Some((start, object))
+    })
+}
+
+/// The redirect to an object, if the stateless node asks for one and the settings allow it.
+pub(super) async fn redirect(
+    front: &Front,
+    head: &Parts,
+    object: &wire::Segment,
+) -> Result<Option<Response<Body>>, Error> {
+    if Wants::of(&head.headers) != Some(Wants::Redirect) {
+        return Ok(None);
     }
 
-    pub(in crate::http) fn respond(&self, stream: ByteStream) -> Response<Body> {
-        let mut response = blobs::partial_content(&self.part, self.object.end - self.object.start);
-        response.headers_mut().insert(header::CACHE_CONTROL, headers::NO_STORE);
-        *response.body_mut() = Body::Stream { stream, left: self.part.end - self.part.start };
+    Ok(front.registry().object_url(object, address_of_node(head)).await?.map(|url| {
+        let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
+        response.headers_mut().insert(header::LOCATION, headers::value(url));
         response
-    }
+    }))
+}
+
+/// A stateless node reads a signed URL itself, so its address counts even if it is a trusted proxy.
+fn address_of_node(head: &Parts) -> Option<IpAddr> {
+    head.extensions.get::<Client>().map(|client| client.0)
+}
+
+/// The response of a member or a peer with the bytes `range` of a blob, and their checksum.
+pub(in crate::http) fn block_response(stream: ByteStream, range: &Range<u64>) -> Response<Body> {
+    let length = range.end - range.start + checksum::BYTES;
+    let mut response = Response::new(Body::Stream { stream: checksum::append(stream), left: length });
+    response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+    response.headers_mut().insert(header::CONTENT_TYPE, headers::OCTET_STREAM);
+    response.headers_mut().insert(header::CACHE_CONTROL, headers::NO_STORE);
+    response
+}
+
+/// The response of a member or a peer if a ticket is valid, but its blob or this block of it does not exist.
+pub(in crate::http) fn gone() -> Response<Body> {
+    let mut response = empty(StatusCode::GONE);
+    response.headers_mut().insert(header::CACHE_CONTROL, headers::NO_STORE);
+    response
 }

@@ -4,6 +4,7 @@ mod base;
 pub(super) mod blobs;
 pub(super) mod blocks;
 pub mod endpoint;
+mod layouts;
 mod manifests;
 mod referrers;
 mod tags;

@@ -3,6 +3,7 @@
 
 mod failures;
 mod networks;
+mod simulation;
 mod upstreams;
 
 use crate::{

@@ -13,96 +13,17 @@ shift
 read -r -a counts <<<"${*:-1 4 8 16 24}"
 read -r -a setups <<<"${SETUPS:-registry:2 member stateless}"
 readonly LAYER_BYTES=32000000 MACHINE_RATE=40mbit REGISTRY_RATE=120mbit
-# Host 0 is the registry.
-readonly REGISTRY=10.99.0.100:5000
 
-work=$(mktemp -d)
-prefix=rollout$$
-servers=()
-
-stop_servers() {
-    if ((${#servers[@]} > 0)); then
-        kill -9 "${servers[@]}" 2>/dev/null || true
-        wait "${servers[@]}" 2>/dev/null || true
-    fi
-    servers=()
-}
-
-clean_up() {
-    stop_servers
-    for namespace in /run/netns/"$prefix"-*; do ip netns delete "${namespace##*/}"; done
-    rm -rf "$work"
-}
-trap clean_up EXIT
-
-address_of() { echo "10.99.0.$((100 + $1))"; }
-
-# on HOST COMMAND...
-on() { ip netns exec "$prefix-$1" "${@:2}"; }
-
-# ask HOST CURL_ARGUMENT...
-ask() { on "$1" curl --fail --silent --noproxy '*' --max-time 300 "${@:2}"; }
-
-# add_host HOST RATE
-add_host() {
-    local namespace=$prefix-$1 limit=(root tbf rate "$2" burst 64kb latency 50ms)
-    ip netns add "$namespace"
-    ip -n "$prefix-hub" link add "host$1" type veth peer name eth0 netns "$namespace"
-    ip -n "$prefix-hub" link set "host$1" master switch up
-    ip -n "$namespace" addr add "$(address_of "$1")/24" dev eth0
-    ip -n "$namespace" link set eth0 up
-    ip -n "$namespace" link set lo up
-    tc -n "$namespace" qdisc add dev eth0 "${limit[@]}"
-    tc -n "$prefix-hub" qdisc add dev "host$1" "${limit[@]}"
-}
-
-# start HOST PROGRAM: runs it with the configuration on the standard input.
-start() {
-    cat >"$work/$1.yml"
-    ip netns exec "$prefix-$1" "$2" serve "$work/$1.yml" >"$work/$1.log" 2>&1 &
-    servers+=($!)
-}
-
-# wait_for HOST URL
-wait_for() {
-    ask "$1" --retry 60 --retry-delay 1 --retry-all-errors --output /dev/null "$2"
-}
-
-start_registry() {
-    start 0 "$1" <<YAML
-version: 0.1
-log: {level: warn, accesslog: {disabled: true}}
-http: {addr: "$REGISTRY"}
-storage: {filesystem: {rootdirectory: $work/data/store}}
-YAML
-    wait_for 0 "http://$REGISTRY/v2/"
-
-    local upload
-    upload=$(ask 0 --request POST --output /dev/null --write-out '%header{location}' "http://$REGISTRY/v2/app/blobs/uploads/")
-    [[ $upload == *\?* ]] || upload+='?'
-    ask 0 --upload-file "$work/layer" --output /dev/null "$upload&digest=$digest"
-}
-
-start_stateless_nodes() {
-    local peers host
-    peers=$(for host in $(seq "$1"); do printf '%s:5000 ' "$(address_of "$host")"; done)
-    for host in $(seq "$1"); do
-        start "$host" "$flotilla" <<YAML
-log: {level: warn, accesslog: {disabled: true}}
-stateless: {members: "http://$REGISTRY", peers: "$peers", advertise: "$(address_of "$host"):5000", directory: $work/data/$host}
-YAML
-    done
-    for host in $(seq "$1"); do wait_for "$host" http://127.0.0.1:5000/readyz; done
-}
-
-bytes_from_registry() { on 0 cat /sys/class/net/eth0/statistics/tx_bytes; }
+# shellcheck source=benches/rollout/network.sh
+source "$(dirname "${BASH_SOURCE[0]}")/rollout/network.sh"
 
 # measure SETUP MACHINES: prints a row of the table.
 measure() {
     local server=$REGISTRY host pulls=() began ended sent
-    if [[ $1 == registry:2 ]]; then start_registry docker-registry; else start_registry "$flotilla"; fi
+    if [[ $1 == registry:2 ]]; then start_registry 0 docker-registry; else start_registry 0 "$flotilla"; fi
+    push_blob 0 "$work/layer"
     if [[ $1 == stateless ]]; then
-        start_stateless_nodes "$2"
+        start_stateless_nodes "$flotilla" "$2"
         server=127.0.0.1:5000
     fi
 
@@ -143,11 +64,8 @@ if [[ -n ${PLOT:-} ]] && ! command -v gnuplot >/dev/null; then
 fi
 
 head --bytes "$LAYER_BYTES" /dev/urandom >"$work/layer"
-digest=sha256:$(sha256sum "$work/layer" | cut -d ' ' -f 1)
+digest=$(digest_of "$work/layer")
 
-ip netns add "$prefix-hub"
-ip -n "$prefix-hub" link add switch type bridge
-ip -n "$prefix-hub" link set switch up
 add_host 0 "$REGISTRY_RATE"
 for host in $(seq "$(printf '%s\n' "${counts[@]}" | sort -n | tail -n 1)"); do add_host "$host" "$MACHINE_RATE"; done
 

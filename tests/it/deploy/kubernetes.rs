@@ -198,12 +198,34 @@ async fn a_pod_runs_from_a_pushed_image_and_an_eviction_fails_no_request() {
         "kubectl label node --all topology.kubernetes.io/zone=a
         mkdir -p $WORK/kube/hosts/own.example.com && echo '# mine' >$WORK/kube/hosts/own.example.com/hosts.toml
         {UPGRADE} --set stateless.kind=DaemonSet --set 'stateless.zones={{a,b}}' --set stateless.containerd.configPath=$WORK/kube/hosts \
-            --set 'stateless.containerd.registries={{registry.example.com,own.example.com}}'"
+            --set 'stateless.containerd.registries={{registry.example.com,own.example.com}}' \
+            --set stateless.priorityClassName=system-node-critical"
     );
     release.kube.sh(&script).await;
     release.kube.until("curl -sf -m 5 http://127.0.0.1:5050/readyz").await;
     release.runs_a_pod_as_configured("registry.example.com").await;
     assert_eq!(release.kube.sh("cat $WORK/kube/hosts/own.example.com/hosts.toml").await.trim(), "# mine");
+
+    // A private image needs the pull secret, also from a node that has its layers.
+    let script = r#"echo 'rules: []' | kubectl exec -i flotilla-0 -- sh -c 'cat >/tmp/p; flotillactl policy apply /tmp/p'
+        secret=$(kubectl exec flotilla-0 -- flotillactl robot create kubelet --allow 'team/**:pull' --json | jq -r .secret)
+        kubectl create secret docker-registry pull --docker-server registry.example.com --docker-username kubelet --docker-password $secret"#;
+    release.kube.sh(script).await;
+    release.kube.sh("kubectl run stranger --image registry.example.com/team/app:v1 --image-pull-policy Always").await;
+    release.kube.until("kubectl get events --field-selector involvedObject.name=stranger | grep -i 'authoriz'").await;
+    release.kube.sh("kubectl delete pod stranger --now").await;
+    release.kube.sh(r#"kubectl patch serviceaccount default -p '{"imagePullSecrets": [{"name": "pull"}]}'"#).await;
+    release.runs_a_pod_as_configured("registry.example.com").await;
+
+    // Without the node, containerd asks the registry itself. Here that has no DNS name, so the file has to say where it is.
+    let script = format!(
+        r#"sed -i '1a server = "http://{}"' $WORK/kube/hosts/registry.example.com/hosts.toml
+        kubectl delete daemonset --all --cascade=foreground
+        ! curl -s -m 5 http://127.0.0.1:5050/readyz"#,
+        release.address
+    );
+    release.kube.sh(&script).await;
+    release.runs_a_pod_as_configured("registry.example.com").await;
 }
 
 #[tokio::test]

@@ -99,8 +99,8 @@ impl RemoteBlob {
         &self.offer
     }
 
-    /// Reads the bytes `range`, which must not be empty. This waits a moment for the first ones, so that a failure can usually
-    /// still become the status of the response.
+    /// Reads the bytes `range`, which must not be empty. This waits for the first ones, so that a failure can still become the
+    /// status of the response; for a client, only for a moment.
     pub(crate) async fn read(&self, range: Range<u64>) -> Result<ByteStream, blobstore::Error> {
         let is_whole_pull = self.client_request.is_some() && range == (0..self.offer.size);
         let hasher = (is_whole_pull && !self.has_verified_copy()).then(|| Hasher::new(self.offer.digest.algorithm()));
@@ -113,7 +113,9 @@ impl RemoteBlob {
             false => reader.next_piece().await.map(|piece| Some((piece, reader))),
         };
         let mut pieces = stream::try_unfold(reader, next).boxed().peekable();
-        match timeout(HEAD_DELAY_MAX, Pin::new(&mut pieces).next_if(Result::is_err)).await {
+        // The head tells a peer that its block is on the way.
+        let patience = if self.client_request.is_some() { HEAD_DELAY_MAX } else { Duration::MAX };
+        match timeout(patience, Pin::new(&mut pieces).next_if(Result::is_err)).await {
             Ok(Some(Err(error))) => Err(error),
             _ => Ok(pieces.boxed()),
         }
@@ -122,15 +124,6 @@ impl RemoteBlob {
     fn has_verified_copy(&self) -> bool {
         let Offer { id, size, .. } = &*self.offer;
         self.node.verifier.is_verified(id) && self.node.hot.has_remote(id, *size)
-    }
-
-    /// The same blob for the same client, with a new ticket.
-    async fn with_new_offer(&self) -> Option<Self> {
-        let request = self.client_request.as_ref()?;
-        match self.node.relay(MemberRequest::clone(request)).await.ok()?.body {
-            RelayedBody::Blob(renewed) => Some(renewed).filter(|renewed| renewed.offer.id == self.offer.id),
-            RelayedBody::Whole(_) | RelayedBody::Stream { .. } => None,
-        }
     }
 
     fn cache_reader(&self, range: Range<u64>) -> blobcache::Reader {
@@ -218,11 +211,20 @@ impl BlobReader {
     /// all the rest from the members.
     async fn source_after_failed_fetch(&mut self) -> Option<Source> {
         let is_second_failure = self.renewed_at.replace(self.rest.start) == Some(self.rest.start);
-        if !is_second_failure && let Some(renewed) = self.blob.with_new_offer().await {
-            self.blob = renewed;
-            return Some(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))));
+        if is_second_failure {
+            return self.rest_from_member();
         }
-        self.rest_from_member()
+
+        let request = MemberRequest::clone(self.blob.client_request.as_ref()?);
+        // The request for the rest would fail in the same way.
+        let answer = self.blob.node.relay(request).await.ok().filter(|answer| answer.status.is_success())?;
+        match answer.body {
+            RelayedBody::Blob(renewed) if renewed.offer.id == self.blob.offer.id => {
+                self.blob = renewed;
+                Some(Source::Cache(Box::new(self.blob.cache_reader(self.rest.clone()))))
+            }
+            RelayedBody::Blob(_) | RelayedBody::Whole(_) | RelayedBody::Stream { .. } => self.rest_from_member(),
+        }
     }
 
     fn rest_from_member(&self) -> Option<Source> {

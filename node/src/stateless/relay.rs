@@ -1,12 +1,15 @@
 //! Passes a request on to a member, and its response back. If the member fails in the middle of a manifest or a blob,
 //! another one sends the rest. The same happens if the cache cannot supply a block. In both cases, the client's request
 //! is repeated for the missing bytes, and the answer must have the same `ETag`.
+//!
+//! A member breaks a response off if its upstream has sent wrong bytes. Continuing that response would complete it, so the digest of a
+//! whole blob is checked here, too.
 
 use super::{
     Error, RemoteBlob, StatelessNode,
     members::{AnswerBody, MemberAnswer, MemberRequest, SILENCE_MAX},
     metrics::ByteSource,
-    protocol::{OFFER, Offer, STATELESS, Wants, range_header},
+    protocol::{OFFER, Offer, STATELESS, Wants, range_header, value_in},
     server::Server,
 };
 use crate::{
@@ -15,13 +18,15 @@ use crate::{
 };
 use bytes::Bytes;
 use flotilla_client::http::Reply;
+use flotilla_proto::oci::{Digest, Hasher};
 use futures_util::{StreamExt as _, stream};
-use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use std::{ops::Range, sync::Arc, time::Duration};
 use tracing::{debug, warn};
 
 /// Number of requests for the rest of a body that may fail in a row.
 const FAILURES_MAX: u32 = 3;
+const CONTENT_DIGEST: HeaderName = HeaderName::from_static("docker-content-digest");
 
 /// The response of a member.
 pub(crate) struct Relayed {
@@ -64,8 +69,11 @@ impl StatelessNode {
             AnswerBody::Received(pieces) => RelayedBody::Whole(pieces.concat().into()),
             AnswerBody::Arriving { reply, length, member } => {
                 let start = resumable_start(&request, status, &headers);
+                let is_whole_blob = status == StatusCode::OK && start.is_some() && request.target.contains("/blobs/");
+                let digest = value_in::<Digest>(&headers, &CONTENT_DIGEST).filter(|_| is_whole_blob);
                 let download = Download {
                     node: self.clone(),
+                    check: digest.map(|digest| (Hasher::new(digest.algorithm()), digest)),
                     repeat: headers.get(header::ETAG).filter(|_| start.is_some()).map(|etag| repeat(request, etag)),
                     rest: start.map_or(0..length, |start| start..start + length),
                     connection: Some(Connection { reply, member, unwanted: 0 }),
@@ -83,7 +91,7 @@ impl StatelessNode {
         etag: &HeaderValue,
         range: Range<u64>,
     ) -> ByteStream {
-        Download { node: self.clone(), repeat: Some(repeat(request, etag)), rest: range, connection: None }
+        Download { node: self.clone(), repeat: Some(repeat(request, etag)), rest: range, connection: None, check: None }
             .into_stream()
     }
 }
@@ -126,6 +134,8 @@ struct Download {
     /// The offsets in the content that are still to be passed on.
     rest: Range<u64>,
     connection: Option<Connection>,
+    /// For a whole blob: the hash of the bytes so far, and the digest that they must have in the end.
+    check: Option<(Hasher, Digest)>,
 }
 
 struct Connection {
@@ -160,19 +170,27 @@ impl Download {
                 Ok(piece) => {
                     self.rest.start += piece.len() as u64;
                     self.node.metrics.count_fetched(ByteSource::Relay, piece.len() as u64);
-                    return Ok(piece);
+                    return self.verify(&piece).map(|()| piece);
                 }
                 Err(error) => {
                     self.node.metrics.count_failure(ByteSource::Relay);
                     failures += 1;
-                    let is_refusal = matches!(error, Error::Status(status) if status.is_client_error());
-                    if self.repeat.is_none() || is_refusal || failures > FAILURES_MAX {
+                    // For a 503, a second member has been asked already, and each may have waited long for an upstream.
+                    let is_answered = matches!(error, Error::Status(_));
+                    if self.repeat.is_none() || is_answered || failures > FAILURES_MAX {
                         return Err(error);
                     }
                     debug!("asking again for the rest of a response: {error}");
                 }
             }
         }
+    }
+
+    /// Fails in place of the last piece if the blob has another digest.
+    fn verify(&mut self, piece: &[u8]) -> Result<(), Error> {
+        self.check.iter_mut().for_each(|(hasher, _)| hasher.update(piece));
+        let Some((hasher, digest)) = self.check.take_if(|_| self.rest.is_empty()) else { return Ok(()) };
+        if hasher.finish() == digest { Ok(()) } else { Err(Error::WrongAnswer("the blob does not match its digest")) }
     }
 
     /// After a failure, the connection is gone.

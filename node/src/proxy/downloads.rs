@@ -50,15 +50,17 @@ pub(super) enum Phase {
 type Key = (RepositoryName, Digest);
 type Running = HashMap<Key, watch::Receiver<Phase>>;
 
-/// The running downloads, and the times at which the last ones have ended.
+/// The running downloads, and what is remembered of the last ones.
 pub(super) struct Downloads {
     running: Mutex<Running>,
     ended: Cache<Key, Instant>,
+    /// The blobs for which an upstream has sent wrong bytes.
+    spoiled: Cache<Key, ()>,
 }
 
 impl Default for Downloads {
     fn default() -> Self {
-        Self { running: Mutex::default(), ended: Cache::new(ENDED_MAX) }
+        Self { running: Mutex::default(), ended: Cache::new(ENDED_MAX), spoiled: Cache::new(ENDED_MAX) }
     }
 }
 
@@ -74,6 +76,11 @@ impl Downloads {
 }
 
 impl Proxy {
+    /// True if this node has seen wrong bytes for a blob. Stateless nodes may still have some of them.
+    pub(crate) fn has_passed_on_wrong_bytes(&self, repository: &RepositoryName, digest: Digest) -> bool {
+        self.0.downloads.spoiled.get(&(repository.clone(), digest)).is_some()
+    }
+
     /// Joins the running download of a blob, or starts one.
     pub(super) fn download(&self, image: &Image, digest: Digest) -> watch::Receiver<Phase> {
         let key = (image.repository().clone(), digest);
@@ -95,6 +102,9 @@ impl Proxy {
                 Ok(()) => Phase::Stored,
                 Err(error) => {
                     debug!("the download of blob {digest} of {} failed: {error}", image.repository());
+                    if let Error::Wrong(_) = error {
+                        proxy.0.downloads.spoiled.insert(entry.key.clone(), ());
+                    }
                     match sender.borrow().clone() {
                         Phase::Arriving(size, spool) if download.is_complete => Phase::NotStored(size, spool, error),
                         _ => Phase::Failed(error),

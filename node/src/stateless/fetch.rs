@@ -28,7 +28,16 @@ use bytes::Bytes;
 use flotilla_client::http::{Body, Reply};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
-use std::{future::pending, net::SocketAddr, ops::Range, sync::Arc, time::Duration};
+use std::{
+    future::pending,
+    net::SocketAddr,
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{Instrument as _, debug};
 
@@ -69,6 +78,7 @@ impl RemoteBlocks for BlockFetcher {
             path: offer.target(Part::Block(name.clone())).path(),
             name,
             length: block.end - block.start,
+            may_wait_for_upstream: AtomicBool::new(offer.is_arriving),
             headers: HeaderMap::from_iter(ticket_header(&offer.ticket).map(|value| (header::AUTHORIZATION, value))),
         };
 
@@ -85,6 +95,8 @@ struct BlockRequest<'a> {
     node: &'a StatelessNode,
     name: BlockName,
     length: u64,
+    /// True until a peer has begun to send a block of an arriving blob. Before that, no other source would be faster.
+    may_wait_for_upstream: AtomicBool,
     path: String,
     headers: HeaderMap,
 }
@@ -148,9 +160,13 @@ impl BlockRequest<'_> {
     /// Returns when the request to `source` should get a second one beside it. Only one to a peer ever does.
     async fn needs_hedge(&self, peers: &Peers, source: Option<Source>) {
         let Some(Source::Peer(peer)) = source else { return pending().await };
-        let began = Instant::now();
+        let mut began = Instant::now();
         loop {
             sleep(HEDGE_POLL).await;
+            if self.may_wait_for_upstream.load(Ordering::Relaxed) {
+                began = Instant::now();
+            }
+
             // It costs nothing of the budget if a new request would not go to this peer either.
             if !peers.is_usable(peer) || self.node.congestion.lock().try_hedge(began.elapsed()) {
                 self.node.metrics.hedges.inc();
@@ -215,6 +231,7 @@ impl BlockRequest<'_> {
             }
             check_head(&reply, self.length + checksum::BYTES)?;
 
+            self.may_wait_for_upstream.store(false, Ordering::Relaxed);
             let began = Instant::now();
             self.verify_body(peer.read_pieces(&mut reply, (BLOCK + checksum::BYTES) as usize).await?, began)
         };

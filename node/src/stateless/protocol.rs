@@ -117,6 +117,8 @@ pub(crate) struct Offer {
     /// The name under which nodes keep and share the blocks. Only members compute it, with [`Sharing::id`].
     pub(crate) id: String,
     pub(crate) ticket: String,
+    /// True if the pull-through cache is still fetching the blob. Then all sources may have to wait for a block.
+    pub(crate) is_arriving: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -126,6 +128,7 @@ struct OfferJson {
     size: u64,
     id: String,
     ticket: String,
+    is_arriving: bool,
 }
 
 impl Offer {
@@ -136,13 +139,14 @@ impl Offer {
             size: self.size,
             id: self.id.clone(),
             ticket: self.ticket.clone(),
+            is_arriving: self.is_arriving,
         };
         serde_json::to_vec(&offer).unwrap_or_default()
     }
 
     pub(crate) fn from_json(json: &[u8]) -> Option<Self> {
-        let OfferJson { repository, digest, size, id, ticket } = serde_json::from_slice(json).ok()?;
-        Some(Self { repository: repository.parse().ok()?, digest: digest.parse().ok()?, size, id, ticket })
+        let OfferJson { repository, digest, size, id, ticket, is_arriving } = serde_json::from_slice(json).ok()?;
+        Some(Self { repository: repository.parse().ok()?, digest: digest.parse().ok()?, size, id, ticket, is_arriving })
     }
 
     pub(super) fn target(&self, part: Part) -> BlocksTarget {

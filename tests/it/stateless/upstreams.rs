@@ -2,9 +2,11 @@
 
 use super::*;
 use flotilla_tests::{
+    cluster::Storage,
     mock::{Asked, Mock, forward, reply},
     relay::{Line, Relay},
 };
+use http_body_util::BodyExt as _;
 
 /// The section that makes the registry at this address the upstream `hub.test`.
 fn caching(upstream: &str) -> String {
@@ -36,12 +38,37 @@ async fn wrong_bytes_of_an_upstream_do_not_reach_another_repository() {
     let pushed = push(&cluster.client(), 1, 3 * MIB).await;
     join_all(stateless.nodes.iter().map(|node| pull(node, &pushed))).await;
 
-    // The cache gets the right blob from the other repository. The nodes then replace their wrong copies.
+    // After the wrong download, the cache links the blob of the other repository. The spoiled copies are not used again.
     line.set(Line::FAST);
     wait_for("the right blob in the cache", PATIENCE, || async { cluster.client().get(&claimed).await.ok() }).await;
-    for node in &stateless.nodes {
-        assert!(node.client().get(&claimed).await.is_err(), "a wrong response was completed");
-        pull(node, &claimed).await;
+    join_all(stateless.nodes.iter().map(|node| pull(node, &claimed))).await;
+}
+
+#[tokio::test]
+async fn a_node_never_completes_a_wrong_layer_that_the_member_has_broken_off() {
+    // The rest of a broken response is a range far ahead of the next download, which the member passes on unverified.
+    let upstream = Cluster::builder().nodes(1).start().await.unwrap();
+    let blob = push(&upstream.client(), 1, 8 * MIB).await;
+    let address = upstream.nodes[0].http.clone();
+    let flip_first_byte = move |asked: Asked| {
+        let answer = forward(address.clone(), asked);
+        async move {
+            let (head, body) = answer.await.into_parts();
+            let mut bytes = body.collect().await.unwrap().to_bytes().to_vec();
+            bytes.iter_mut().take(usize::from(head.status == 200)).for_each(|byte| *byte ^= 1);
+            let mut answer = reply(head.status.as_u16(), &[], bytes);
+            *answer.headers_mut() = head.headers;
+            answer
+        }
+    };
+    let faulty = Mock::start(flip_first_byte).await.unwrap();
+    let line = Relay::start(&faulty.address).await.unwrap();
+    line.limit(8 * MIB);
+    let cluster = Cluster::builder().nodes(1).sections(&caching(&line.listen)).start().await.unwrap();
+    let stateless = Stateless::start(&cluster.addresses(), 1).await.unwrap();
+
+    for attempt in ["in blocks", "relayed"] {
+        assert!(stateless.client().get(&cached(&blob)).await.is_err(), "a wrong response was completed {attempt}");
     }
 }
 
@@ -52,9 +79,12 @@ async fn a_blob_that_the_cache_cannot_store_is_not_fetched_again_for_each_block(
     let address = upstream.nodes[0].http.clone();
     let recorder = Mock::start(move |asked: Asked| forward(address.clone(), asked)).await.unwrap();
 
-    let mut cluster = Cluster::builder().nodes(1).sections(&caching(&recorder.address)).prepare().unwrap();
-    cluster.nodes[0].environment.push(("REGISTRY_STORAGE_MAINTENANCE_READONLY_ENABLED".to_owned(), "true".to_owned()));
-    cluster.restart(0).await.unwrap();
+    let cluster = Cluster::builder().nodes(1).sections(&caching(&recorder.address)).start().await.unwrap();
+
+    // A file takes the place of the folder for blobs.
+    let status: Value = serde_json::from_str(&cluster.nodes[0].ask(&["status", "--json"]).await).unwrap();
+    let Storage::Directory(store) = &cluster.storage else { panic!("the store is no directory") };
+    std::fs::write(store.join(status["cluster_id"].as_str().unwrap()), "").unwrap();
 
     // The download ends long before the node has asked for the last blocks.
     let link = Relay::start(&cluster.nodes[0].http).await.unwrap();
@@ -70,6 +100,23 @@ async fn a_blob_that_the_cache_cannot_store_is_not_fetched_again_for_each_block(
 
 mod deadlines {
     use super::*;
+
+    #[tokio::test]
+    async fn a_slow_upstream_gets_no_peer_passed_over() {
+        let upstream = Cluster::builder().nodes(1).start().await.unwrap();
+        let line = Relay::start(&upstream.nodes[0].http).await.unwrap();
+        let cluster = Cluster::builder().nodes(1).sections(&caching(&line.listen)).start().await.unwrap();
+        let stateless = Stateless::start(&cluster.addresses(), 4).await.unwrap();
+
+        // The first layer teaches the nodes that blocks are fast.
+        let fast = push(&cluster.client(), 1, 16 * MIB).await;
+        let slow = cached(&push(&upstream.client(), 2, 8 * MIB).await);
+        line.limit(2 * MIB);
+        for layer in [fast, slow] {
+            join_all(stateless.nodes.iter().map(|node| pull(node, &layer))).await;
+        }
+        assert_eq!(stateless.fetched("member").await, 24 * MIB);
+    }
 
     #[tokio::test]
     async fn a_layer_is_shared_while_it_arrives_and_its_copies_stay_valid() {

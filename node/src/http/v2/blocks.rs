@@ -11,7 +11,7 @@ use crate::{
     blobstore::ByteStream,
     checksums,
     http::{Client, Front, admission, body::Body, error::Error, headers, range::Wanted, v2::endpoint::PathError},
-    proxy,
+    proxy::{self, Proxy},
     registry::{self, Blob},
     stateless::{
         BlockName, checksum,
@@ -41,7 +41,7 @@ pub(super) async fn offer(
 
     match (Wants::of(&request.head.headers)?, source) {
         (Wants::Offer, _) if is_worth_sharing(source, wanted) => {
-            let sharing = if request.cached().is_some() { Sharing::OneRepository } else { Sharing::AllRepositories };
+            let sharing = sharing_of(request.cached().map(|(proxy, _)| proxy), grant, digest, source)?;
             let offer = describe(grant, digest, source, sharing, new_ticket().await?);
             Some(in_place_of_blob(OFFER, offer.to_json()))
         }
@@ -62,10 +62,21 @@ fn is_worth_sharing(source: &Source, wanted: &Wanted) -> bool {
     follows_download && arriving.is_likely_to_stay()
 }
 
+/// `cache` is set if the repository belongs to an upstream. `None` if the blob must not be shared now.
+fn sharing_of(cache: Option<&Proxy>, grant: &Grant<Pull>, digest: Digest, source: &Source) -> Option<Sharing> {
+    match cache.map(|cache| cache.has_passed_on_wrong_bytes(grant.repository(), digest)) {
+        None => Some(Sharing::AllRepositories),
+        Some(false) => Some(Sharing::OneRepository),
+        // The repository's own copies are spoiled. Once the blob is verified, it can use those of all others.
+        Some(true) => matches!(source, Source::Store(..)).then_some(Sharing::AllRepositories),
+    }
+}
+
 fn describe(grant: &Grant<Pull>, digest: Digest, source: &Source, sharing: Sharing, ticket: String) -> Offer {
     let repository = grant.repository().clone();
     let size = source.size();
-    Offer { id: sharing.id(&repository, digest, size), repository, digest, size, ticket }
+    let is_arriving = matches!(source, Source::Upstream(_));
+    Offer { id: sharing.id(&repository, digest, size), repository, digest, size, ticket, is_arriving }
 }
 
 /// A response with an offer or a layout, which has the header `marker`.
@@ -112,6 +123,11 @@ pub(in crate::http) async fn answer(
     };
     let Some((source, sharing)) = find_blob(front, &grant, target.digest).await? else { return Ok(gone()) };
 
+    // Another member may have made this offer, after it has seen wrong bytes. A stored blob is verified, so that is safe here, too.
+    let shared_id = Sharing::AllRepositories.id(&target.repository, target.digest, source.size());
+    let asks_for_shared_copy = matches!(source, Source::Store(..)) && block.is_some_and(|it| it.blob_id == shared_id);
+    let sharing = if asks_for_shared_copy { Sharing::AllRepositories } else { sharing };
+
     // The same ticket again, or its holder could renew it for ever.
     let offer = describe(&grant, target.digest, &source, sharing, ticket.to_owned());
     match block {
@@ -132,7 +148,7 @@ async fn find_blob(front: &Front, grant: &Grant<Pull>, digest: Digest) -> Result
             proxy::Blob::Stored(blob) => stored(blob.value),
             proxy::Blob::Arriving(arriving) => Source::Upstream(arriving),
         });
-        return Ok(source.map(|source| (source, Sharing::OneRepository)));
+        return Ok(source.and_then(|source| sharing_of(Some(proxy), grant, digest, &source).map(|it| (source, it))));
     }
 
     match front.registry().blob(grant, digest).await {

@@ -9,6 +9,7 @@ use crate::{config, lifecycle::Lifecycle};
 use std::{path::PathBuf, sync::Arc};
 
 /// Opens the configured store. Upload buffers that do not fit into memory are written to `spill_dir`, a local directory.
+/// A store on the volume of that directory leaves room for the metadata.
 pub async fn open(
     config: &config::Storage,
     lifecycle: Lifecycle,
@@ -17,7 +18,8 @@ pub async fn open(
 ) -> Result<Arc<dyn BlobStore>, Error> {
     match &config.driver {
         config::Driver::Filesystem(driver) => {
-            Ok(Arc::new(fs::Filesystem::open(driver.root_directory.clone(), lifecycle, metrics).await?))
+            let store = fs::Filesystem::open(driver.root_directory.clone(), lifecycle, metrics).await?;
+            Ok(Arc::new(store.leaving_room_for(spill_dir).await?))
         }
         driver => connect(driver, lifecycle, metrics, spill_dir),
     }

@@ -6,6 +6,7 @@
 mod delete;
 mod direct;
 mod durable;
+mod headroom;
 mod list;
 mod old;
 mod reader;
@@ -50,6 +51,8 @@ struct Shared {
     held: AtomicUsize,
     /// True if this process has seen the marker. If it is missing later, the directory is not mounted.
     marked: AtomicBool,
+    /// True if the volume also holds the metadata of this node.
+    keeps_headroom: AtomicBool,
 }
 
 impl Filesystem {
@@ -61,6 +64,15 @@ impl Filesystem {
             folders.create(root).and_then(|()| folders.sync(root)).map_err(|source| failed(root, source))?;
             marked.store(root.join(MARKER).exists(), Ordering::Relaxed);
             Ok(store)
+        })
+        .await
+    }
+
+    /// Lets blobs leave some space free if the store is on the volume of `local`, a directory of the node.
+    pub(super) async fn leaving_room_for(self, local: PathBuf) -> Result<Self, Error> {
+        blocking(move || {
+            self.0.keeps_headroom.store(headroom::share_volume(&self.0.root, &local), Ordering::Relaxed);
+            Ok(self)
         })
         .await
     }
@@ -77,6 +89,7 @@ impl Filesystem {
             pieces: super::pieces::Pieces::default(),
             held: AtomicUsize::new(0),
             marked: AtomicBool::new(false),
+            keeps_headroom: AtomicBool::new(false),
         })))
     }
 }

@@ -1,7 +1,7 @@
 //! Files for blobs that are still arriving. Many readers can follow the writer of a file, each at its own pace. If a blob is larger
 //! than its file, new bytes replace the oldest ones, and slow readers have to continue elsewhere.
 
-use super::{blocking, failed};
+use super::{blocking, failed, headroom};
 use crate::blobstore::{
     Error,
     budget::unlinked,
@@ -75,8 +75,12 @@ impl Spools {
 
     /// Creates a file for a blob of `size` bytes. It is smaller than the blob if there is not enough space.
     pub async fn open(&self, size: u64) -> Result<Writer, Error> {
+        // The disk may have filled up since the start.
+        let folder = self.folder.clone();
+        let spare_pages = blocking(move || Ok(headroom::spare_bytes(&folder) / PAGE)).await?;
+
         // A few large blobs must leave space for others.
-        let share = (self.space.available_permits() as u64 / 4).clamp(FILE_MIN.into(), FILE_MAX);
+        let share = (spare_pages.min(self.space.available_permits() as u64) / 4).clamp(FILE_MIN.into(), FILE_MAX);
         let pages = size.div_ceil(PAGE).clamp(1, share) as u32;
         let space = self.space.clone().acquire_many_owned(pages).await.expect("the semaphore is never closed");
         let folder = self.folder.clone();

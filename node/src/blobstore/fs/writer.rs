@@ -63,6 +63,8 @@ struct Target {
     path: PathBuf,
     file: Option<Arc<File>>,
     length: u64,
+    /// False for the archive of the metadata, which must go on recording deletes.
+    keeps_headroom: bool,
 }
 
 impl Writer {
@@ -70,7 +72,9 @@ impl Writer {
         let path = shared.path(key);
         let mut temporary = path.clone().into_os_string();
         temporary.push(".tmp");
-        let target = Target { shared: shared.clone(), temporary: temporary.into(), path, file: None, length: 0 };
+        let keeps_headroom = shared.keeps_headroom.load(Ordering::Relaxed) && !key.as_str().starts_with(Key::ARCHIVE);
+        let target =
+            Target { shared: shared.clone(), temporary: temporary.into(), path, file: None, length: 0, keeps_headroom };
         let (pending, target) = (Vec::new(), State::Idle(target));
         Self { shared, direct: None, pending, pending_bytes: 0, target, sync: None, unsynced: 0 }
     }
@@ -316,11 +320,16 @@ impl Target {
         Ok(self.file.insert(Arc::new(created?)).clone())
     }
 
+    fn check_room(&self, bytes: usize) -> io::Result<()> {
+        if self.keeps_headroom { super::headroom::check(&self.shared.root, bytes) } else { Ok(()) }
+    }
+
     /// Writes a batch without copying it.
     fn append(&mut self, mut batch: Batch) -> io::Result<()> {
         if batch.bytes == 0 && self.file.is_some() {
             return Ok(());
         }
+        self.check_room(batch.bytes)?;
         let file = self.file(|path| File::create_new(path))?;
         let mut file: &File = &file;
         self.length += batch.bytes as u64;
@@ -346,6 +355,7 @@ impl Target {
 
     /// Writes an aligned buffer with direct I/O.
     fn append_direct(&mut self, buffer: &Buffer) -> io::Result<()> {
+        self.check_room(direct::BUFFER)?;
         let file = self.file(direct::create)?;
         self.length += direct::write(buffer, &file, self.length)?;
         Ok(())

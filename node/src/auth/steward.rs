@@ -191,6 +191,9 @@ impl Steward<'_> {
         let (removals, warnings) = self.records.scan(move |view| rules.plan(view)).await?;
         plan.removals = removals.map(|removals| weigh(removals, next));
         plan.warnings.extend(warnings);
+
+        let next = next.clone();
+        plan.warnings.extend(self.records.scan(move |view| warnings::about_patterns(view, &next, "")).await?);
         plan.warnings.truncate(WARNINGS_MAX);
         Ok(())
     }

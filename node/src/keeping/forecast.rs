@@ -3,6 +3,7 @@
 use super::{
     Fate, Rules, matches_any, names,
     overridden::Overridden,
+    patterns,
     reasons::{explain, time_at},
     takeover,
 };
@@ -61,6 +62,7 @@ impl Rules {
                 warnings.push(format!("immutable {rule} matches no existing repository").into());
             }
         }
+        warnings.extend(self.pattern_warnings(view, own, &folder)?);
         if self.retention.is_empty() && (own.is_some() || !self.has_any_retention(&cluster)) {
             return Ok((None, warnings));
         }
@@ -111,6 +113,22 @@ impl Rules {
                 .map(|number| format!("retention {} matches no existing tag", self.retention_origin(*number)).into()),
         );
         Ok((Some(removals), warnings))
+    }
+
+    /// Warnings about single patterns in the rules of the namespace `own`, or else of the policy.
+    fn pattern_warnings(&self, view: &View, own: Option<&str>, folder: &str) -> Result<Vec<Warning>, Error> {
+        let immutable =
+            (1..).zip(&self.immutable).map(|(number, set)| ("immutable", self.immutable_origin(number), set));
+        let retention = (1..)
+            .zip(&self.retention)
+            .filter_map(|(number, rule)| Some(("retention", self.retention_origin(number), rule.set.as_ref()?)));
+
+        let mut warnings = Vec::new();
+        for (kind, rule, set) in immutable.chain(retention).filter(|(_, rule, _)| rule.namespace == own) {
+            let of_rule = patterns::of_rule(view, folder, set)?;
+            warnings.extend(of_rule.into_iter().map(|warning| format!("{kind} {rule}: {warning}").into()));
+        }
+        Ok(warnings)
     }
 
     /// Warnings about the namespaces that the default quota leaves no room.

@@ -4,6 +4,7 @@
 mod fate;
 pub(crate) mod forecast;
 mod overridden;
+pub(crate) mod patterns;
 mod rank;
 mod reasons;
 mod selection;

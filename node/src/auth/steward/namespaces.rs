@@ -1,6 +1,9 @@
 //! Reads, plans and applies the document of a namespace.
 
-use super::{Obstacle, Steward, StewardError, WARNINGS_MAX, compare, warnings::loss};
+use super::{
+    Obstacle, Steward, StewardError, WARNINGS_MAX, compare,
+    warnings::{about_patterns, loss},
+};
 use crate::{
     auth::{
         Caller,
@@ -297,6 +300,7 @@ fn forecast(
         removals
     });
     plan.warnings.extend(warnings);
+    plan.warnings.extend(about_patterns(view, next, &format!("{name}/"))?);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Warnings of a plan: names that mean nobody, and robots that the rules do not cover.
+//! Warnings of a plan: names that mean nobody, patterns that match nothing, and robots that the rules do not cover.
 
 use super::{Steward, WARNINGS_MAX, source_of};
 use crate::{
@@ -11,6 +11,7 @@ use crate::{
         robots::{self, Allowed, first_missing},
         rules::{Identity, Rules},
     },
+    keeping::patterns,
     metadata::{self, View},
     warning::Warning,
 };
@@ -232,4 +233,16 @@ fn excess(view: &View, rules: &Rules, name: &str, robot: &wire::Robot) -> Result
     Ok(first_missing(rules, identity, &Allowed::of(robot)).map(|(_, entry)| {
         format!("robot:{name} has no team, and keeps {entry}; that is more than the rules give to its creator {creator}{doubt}")
     }))
+}
+
+/// Warnings about the repositories that the access and trust rules of a document name. Only those in `folder` count.
+pub(super) fn about_patterns(
+    view: &View,
+    document: &wire::Policy,
+    folder: &str,
+) -> Result<Vec<Warning>, metadata::Error> {
+    let of_access = document.rules.iter().flat_map(|rule| &rule.repositories);
+    let of_trust = document.trust.iter().flat_map(|trust| &trust.rules).flat_map(|rule| &rule.repositories);
+    let warnings = patterns::of_permissions(view, of_access.chain(of_trust), &|name| name.starts_with(folder))?;
+    Ok(warnings.into_iter().map(Warning::Other).collect())
 }

@@ -49,7 +49,8 @@ impl Page<'_> {
         let namespace = name.to_owned();
         Ok(match tab {
             Tab::Members => Content::Members(self.ask(ListMembers { namespace }).await?),
-            Tab::Visibility | Tab::Immutable | Tab::Trust => Content::Nothing,
+            Tab::Visibility => Content::OpenedByPolicy(self.ask(ListMembers { namespace }).await?),
+            Tab::Immutable | Tab::Trust => Content::Nothing,
             Tab::Robots => {
                 let mut robots = self.ask(ListRobots {}).await?.robots;
                 robots.retain(|robot| robot.allow.iter().any(|entry| namespace_of(entry) == Some(name)));

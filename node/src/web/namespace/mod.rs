@@ -66,6 +66,8 @@ pub(crate) enum Content {
     Removed(Retention, Vec<DeletedRepository>),
     Webhooks(Vec<Webhook>),
     Members(AccessList),
+    /// The same list, of which only the entries for everybody are shown.
+    OpenedByPolicy(AccessList),
     Activity(SearchActivity, Activity),
 }
 
@@ -112,6 +114,7 @@ impl Page<'_> {
                     Content::Robots(robots) => (self.robots(robots)),
                     Content::Removed(retention, deleted) => (self.removed(retention, deleted)),
                     Content::Webhooks(webhooks) => (self.webhooks(webhooks)),
+                    Content::OpenedByPolicy(members) => (records::opened_by_policy(members)),
                     Content::Members(members) => (self.members(members)),
                     Content::Activity(filter, activity) => (self.activity(filter, activity)),
                 }

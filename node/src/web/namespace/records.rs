@@ -173,6 +173,18 @@ fn stored_change(line: &str) -> Markup {
 }
 
 /// The source of somebody's rights.
+/// The rules of the policy that open repositories of the namespace to everybody, or to every account. Owners cannot change them.
+pub(super) fn opened_by_policy(members: &AccessList) -> Markup {
+    let is_open_by_policy =
+        |entry: &&AccessEntry| entry.who.starts_with('$') && entry.number.is_some() && entry.namespace.is_none();
+    let entries: Vec<&AccessEntry> = members.entries.iter().filter(is_open_by_policy).collect();
+    html! { @if !entries.is_empty() {
+        section.card { h2 { "Opened by the policy of the registry" } ul.plain {
+            @for entry in entries { li { div { (origin(entry)) } } }
+        } }
+    } }
+}
+
 fn origin(entry: &AccessEntry) -> Markup {
     html! {
         @match (entry.number, &entry.namespace) {

@@ -77,6 +77,7 @@ mod runbooks;
 mod running;
 mod scrub;
 mod stateless;
+mod storage;
 mod stores;
 mod tls;
 mod tokens;

@@ -12,6 +12,7 @@ mod replication;
 mod running;
 mod scans;
 mod space;
+mod storage;
 mod trash;
 mod undo;
 mod untagged;
@@ -34,6 +35,8 @@ pub use events::{Endpoint, Gap};
 pub use flotilla_proto::browse::Order;
 #[doc(hidden)]
 pub use space::LiveObject;
+#[doc(hidden)]
+pub use storage::{Breakdown, Footprint, Purpose};
 #[doc(hidden)]
 pub use trash::Removed;
 

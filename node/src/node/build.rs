@@ -9,6 +9,7 @@ use crate::{
     health::Health,
     http,
     lifecycle::{Lifecycle, Readiness},
+    operator::storage::StorageSurvey,
     proxy::CurrentNames,
     raft::{
         self, RaftStore,
@@ -64,6 +65,7 @@ impl Node {
 
         Ok(Self {
             secondary,
+            storage_survey: StorageSurvey::new(registry.clone(), opened.blobs.clone(), lifecycle.clone()),
             stores: opened.stores.clone(),
             admission,
             health: Health::new(metrics),

@@ -43,6 +43,7 @@ impl Node {
         };
 
         metrics.register_collector(Box::new(operator::StateMetrics::new(self.raft.clone())));
+        metrics.register_collector(Box::new(operator::storage::StorageMetrics(self.storage_survey.clone())));
         metrics.register_collector(Box::new(readiness));
         metrics.register_collector(Box::new(member));
         metrics.register_collector(Box::new(replication::Metrics(self.raft.clone())));

@@ -69,6 +69,7 @@ impl Node {
         self.publish(self.remotes(), &operators);
         operators.set_addresses(self.addresses());
         operators.set_secondary(self.secondary.clone());
+        operators.set_storage(self.storage_survey.clone());
         self.raft.serve_operators(operator::at_port(&operators));
         let at_socket = operators.clone();
         let answer = move |from, json| at_socket.clone().answer(from, json);

@@ -4,7 +4,7 @@ use super::Node;
 use crate::{
     config::Gc,
     gc::{self, Share, ShareOf, settings::Delays},
-    operator::Rehearsal,
+    operator::{Rehearsal, storage::StorageRefresh},
     raft::{RaftStore, Shrink},
     replication::PairingReview,
     sites::Sites,
@@ -61,6 +61,7 @@ impl Node {
     }
 
     fn start_store_workers(&self) {
+        self.supervisor.run(StorageRefresh::new(self.storage_survey.clone()), StorageRefresh::INTERVAL);
         self.supervisor.run(FindLosses::new(self.secondary.clone()), FindLosses::INTERVAL);
         if self.config.second_store.is_some() {
             self.supervisor.run(RepairObjects(self.secondary.clone()), RepairObjects::INTERVAL);

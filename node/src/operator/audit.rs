@@ -361,6 +361,8 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         | Ask::GetBackup(_)
         | Ask::GetWorkers(_)
         | Ask::GetLoad(_)
+        | Ask::GetStorage(_)
+        | Ask::CheckPatterns(_)
         | Ask::GetProxy(_)
         | Ask::GetAddresses(_)
         | Ask::GetEvents(_)

@@ -4,7 +4,7 @@ use super::{Desk, desk::refusal, names};
 use crate::{
     auth::Right,
     clock,
-    keeping::runs_in,
+    keeping::{patterns, runs_in},
     metadata::{View, state::paths},
     registry::Registry,
 };
@@ -129,6 +129,14 @@ impl Desk {
         let growth =
             tokio::task::spawn_blocking(move || view.growth_by_undo(run)).await.context("the query failed")??;
         self.quota_needs(folder, &growth)
+    }
+
+    /// Warnings about patterns of repositories, for the rights of a robot.
+    pub(super) async fn check_patterns(&self, repositories: Vec<String>) -> Result<Vec<String>> {
+        let scope = self.listing()?.scope();
+        let view = self.view().await?;
+        let check = move || patterns::of_permissions(&view, &repositories, &|name| scope.contains(name));
+        Ok(tokio::task::spawn_blocking(check).await.context("the query failed")??)
     }
 
     /// Usage of a namespace, or of all if `path` is empty.

@@ -32,6 +32,7 @@ mod running;
 mod settings;
 pub mod socket;
 pub(crate) mod status;
+pub(crate) mod storage;
 #[cfg(test)]
 mod tests;
 mod trust;
@@ -75,8 +76,8 @@ use flotilla_proto::{
     admin::{
         Collect, Decided, Status, Verify,
         access::{
-            ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ImportRobot,
-            ListLogins, ListRobots, PlanPolicy, TestAccess,
+            ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy,
+            ImportRobot, ListLogins, ListRobots, PlanPolicy, TestAccess,
         },
         accounts::{BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount},
         addresses::{Addresses, GetAddresses},
@@ -102,6 +103,7 @@ use flotilla_proto::{
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
+        storage::GetStorage,
         stores::{GetStores, ListBrokenImages, ReplaceStore, SwitchStore},
     },
     wire::metadata::{Actor, ActorKind},
@@ -114,6 +116,7 @@ use std::{
     sync::{Arc, OnceLock},
     time::Duration,
 };
+use storage::StorageSurvey;
 use tokio::{runtime::Handle, sync::Semaphore};
 
 /// Maximum number of concurrent requests of operators, and of users.
@@ -180,6 +183,7 @@ pub struct Operators {
     places_of_users: Arc<Pool>,
     addresses: OnceLock<Addresses>,
     secondary: OnceLock<Arc<SecondaryStore>>,
+    storage: OnceLock<Arc<StorageSurvey>>,
     slow_parts: overview::SlowParts,
     fleet: FleetReports,
 }
@@ -213,6 +217,7 @@ impl Operators {
             places_of_users: Pool::new(REQUESTS_MAX as u64),
             addresses: OnceLock::new(),
             secondary: OnceLock::new(),
+            storage: OnceLock::new(),
             slow_parts: Default::default(),
             fleet: FleetReports::default(),
         })
@@ -226,6 +231,11 @@ impl Operators {
     /// Sets the part of the node that answers requests about its stores, once.
     pub(crate) fn set_secondary(&self, secondary: Arc<SecondaryStore>) {
         self.secondary.get_or_init(|| secondary);
+    }
+
+    /// Sets the part of the node that computes the storage breakdown, once.
+    pub(crate) fn set_storage(&self, storage: Arc<StorageSurvey>) {
+        self.storage.get_or_init(|| storage);
     }
 
     pub(crate) fn fleet(&self) -> &FleetReports {
@@ -335,6 +345,10 @@ impl Operators {
             }
             Ask::GetStatus(GetStatus { hash }) => reply::<GetStatus>(self.status(hash).await?),
             Ask::GetWorkers(_) => reply::<GetWorkers>(self.raft.problems().workers()),
+            Ask::GetStorage(asked) => {
+                reply::<GetStorage>(self.storage.get().context("the node is starting")?.answer(&asked).await?)
+            }
+            Ask::CheckPatterns(asked) => reply::<CheckPatterns>(desk.check_patterns(asked.repositories).await?),
             Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),
             Ask::GetCollection(_) => reply::<GetCollection>(desk.collection()?),

@@ -3,6 +3,7 @@
 use super::{
     Answer, Frame,
     frame::command,
+    sentences,
     words::{ago, count, duration, number, size},
 };
 use flotilla_proto::{
@@ -130,6 +131,14 @@ impl Cluster {
             if ["trash_manifests", "trash_tags", "repositories"].contains(&queue.name.as_str()) {
                 queue.goes = format!("after {}", duration(ms));
             }
+        }
+        self
+    }
+
+    /// The policy may remove untagged images in place of `gc.deleteuntagged`.
+    pub(crate) fn with_untagged_removal(mut self, when: String) -> Self {
+        if let Some(queue) = self.queues.iter_mut().find(|queue| queue.name == "untagged") {
+            queue.goes = when;
         }
         self
     }
@@ -289,7 +298,7 @@ fn queues(queues: &[Queue]) -> Markup {
             } }
             tbody { @for queue in queues { tr {
                 td { (queue.description) } td.num { (number(queue.waiting)) @if queue.more { "+" } }
-                td.num { (number(queue.due)) } td.soft { (queue.goes) }
+                td.num { (number(queue.due)) } td.soft { (sentences::message(&queue.goes)) }
             } } }
         }
     }

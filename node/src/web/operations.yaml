@@ -385,6 +385,32 @@ components:
       - image
       - finding
       type: object
+    OpCategory:
+      description: One kind of content. A layer that fits several kinds counts for the first.
+      properties:
+        bytes:
+          default: 0
+          description: Its size.
+          format: uint64
+          minimum: 0
+          type: integer
+        freed:
+          default: ''
+          description: When its space is freed under the settings in force.
+          type: string
+        name:
+          default: ''
+          description: '`tagged`, `untagged`, `cache`, `trash`, `uploads`, `pending_deletion` or `backups`.'
+          type: string
+        sooner:
+          default: ''
+          description: How to free it sooner.
+          type: string
+        title:
+          default: ''
+          description: The name for people.
+          type: string
+      type: object
     OpChange:
       description: Who made a change, and when.
       properties:
@@ -473,6 +499,34 @@ components:
       - suspects
       - delays
       - queues
+      type: object
+    OpComparison:
+      description: A listing of the store, compared with the breakdown.
+      properties:
+        listed_bytes:
+          default: 0
+          description: Size of all listed objects.
+          format: uint64
+          minimum: 0
+          type: integer
+        missing_bytes:
+          default: 0
+          description: Bytes of blobs that the breakdown has, but the listing lacks.
+          format: uint64
+          minimum: 0
+          type: integer
+        notes:
+          default: []
+          description: Space that no listing shows, such as old object versions.
+          items:
+            type: string
+          type: array
+        remainders:
+          default: []
+          description: The listed objects that are in no category, the largest group first.
+          items:
+            $ref: '#/components/schemas/OpRemainder'
+          type: array
       type: object
     OpCondemned:
       description: Objects of a deleted or replaced blob. They will be deleted from the store; a new push of the digest creates new ones.
@@ -1273,6 +1327,26 @@ components:
       required:
       - repository
       - deleted
+      type: object
+    OpHolder2:
+      description: The layers of a namespace or a repository, including those of its trash.
+      properties:
+        exclusive_bytes:
+          default: 0
+          description: Bytes that nobody else has. Deleting it frees these.
+          format: uint64
+          minimum: 0
+          type: integer
+        name:
+          default: ''
+          description: Its name.
+          type: string
+        shared_bytes:
+          default: 0
+          description: Bytes that another namespace or repository has, too.
+          format: uint64
+          minimum: 0
+          type: integer
       type: object
     OpImage:
       properties:
@@ -2412,6 +2486,26 @@ components:
       - is_former
       - expired
       type: object
+    OpRemainder:
+      description: Objects in the store that have the same explanation.
+      properties:
+        bytes:
+          default: 0
+          description: Their size.
+          format: uint64
+          minimum: 0
+          type: integer
+        objects:
+          default: 0
+          description: Their number.
+          format: uint64
+          minimum: 0
+          type: integer
+        text:
+          default: ''
+          description: The explanation.
+          type: string
+      type: object
     OpRemedy:
       description: An action that solves a problem. Commands run on a node in `nodes`, or else on the node that has shown the problem.
       oneOf:
@@ -3455,6 +3549,52 @@ components:
       - ok
       - detail
       type: object
+    OpStorage:
+      description: The storage breakdown of the first store.
+      properties:
+        bytes:
+          default: 0
+          description: The sum of the categories.
+          format: uint64
+          minimum: 0
+          type: integer
+        categories:
+          default: []
+          description: Each byte is in exactly one of them.
+          items:
+            $ref: '#/components/schemas/OpCategory'
+          type: array
+        comparison:
+          anyOf:
+          - $ref: '#/components/schemas/OpComparison'
+          - type: 'null'
+          default: null
+          description: Set if the store was listed.
+        holders:
+          default: []
+          description: |-
+            The largest namespaces, or the largest repositories of the requested namespace. A repository without a slash in its name
+            counts as a namespace.
+          items:
+            $ref: '#/components/schemas/OpHolder2'
+          type: array
+        measured:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          default: null
+          description: The moment that the figures describe.
+        more_holders:
+          default: 0
+          description: Number of smaller holders that are not listed.
+          format: uint64
+          minimum: 0
+          type: integer
+        pending:
+          default: false
+          description: True if a new breakdown is still being computed. The other fields are then from the previous one, or empty.
+          type: boolean
+      type: object
     OpStoredBlob:
       description: A stored blob, which several repositories can share.
       properties:
@@ -4211,6 +4351,38 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks if a caller has a right.
+  /operations/CheckPatterns:
+    post:
+      description: Needs a login, and access to a repository.
+      operationId: opCheckPatterns
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                repositories:
+                  default: []
+                  description: Patterns like `pay/**`. The first 100 are checked.
+                  items:
+                    type: string
+                  type: array
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                items:
+                  type: string
+                type: array
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: |-
+        Asks for warnings about patterns of repositories that match nothing, although a similar one would. Only the repositories that
+        the caller may list count.
   /operations/ConfirmSite:
     post:
       description: Needs a place in `admins` of the policy.
@@ -5010,6 +5182,38 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for the state of a node and its cluster.
+  /operations/GetStorage:
+    post:
+      description: Needs a place in `admins` or `auditors` of the policy.
+      operationId: opGetStorage
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                compare:
+                  default: false
+                  description: Also list the whole store, and name what the breakdown does not explain. That takes one request for every 1,000 objects.
+                  type: boolean
+                namespace:
+                  default: ''
+                  description: List the repositories of this namespace, in place of the namespaces.
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpStorage'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: |-
+        Asks for the storage breakdown. A node reuses a recent one. In a large registry, computing a new one can take a minute: ask
+        again while the answer is [`Storage::pending`].
   /operations/GetTrash:
     post:
       description: Needs a login, and the right `pull` for `repository`.

@@ -376,3 +376,14 @@ pub struct Step {
     /// Its result, or the reason of its failure.
     pub detail: String,
 }
+
+/// Asks for warnings about patterns of repositories that match nothing, although a similar one would. Only the repositories that
+/// the caller may list count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CheckPatterns {
+    /// Patterns like `pay/**`. The first 100 are checked.
+    pub repositories: Vec<String>,
+}

@@ -2,8 +2,8 @@
 //! port accept all of them. The public port has them as operations of `/api/v1`, for callers with the rights in their rows.
 
 use super::access::{
-    self, ApplyPolicy, CheckAccess, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy, ImportRobot, ListLogins,
-    ListRobots, PlanPolicy, RotateRobot, TestAccess,
+    self, ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy,
+    ImportRobot, ListLogins, ListRobots, PlanPolicy, RotateRobot, TestAccess,
 };
 use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount};
 use super::addresses::{Addresses, GetAddresses};
@@ -29,6 +29,7 @@ use super::replication::{
 };
 use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescription, TagImage};
 use super::running::{ForgetSource, ListSources, Source};
+use super::storage::{GetStorage, Storage};
 use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
@@ -211,6 +212,8 @@ asks! {
     SearchActivity => namespaces::Activity, reads, [OwnNamespace(namespace)];
     GetPolicyHistory => Vec<overview::PolicyVersion>, reads, [Audit];
     ImportRobot => bool, changes, [Admin];
+    GetStorage => Storage, reads, [Audit];
+    CheckPatterns => Vec<String>, reads, [Login, List];
 }
 
 impl Ask {

@@ -27,6 +27,7 @@ pub mod replication;
 pub mod repositories;
 pub mod running;
 mod status;
+pub mod storage;
 pub mod stores;
 mod upgrade;
 mod verification;

@@ -205,6 +205,7 @@ async fn the_pages_of_an_admin_are_accessible() {
         ("policy", "admin/policy"),
         ("cache", "admin/cache"),
         ("replication", "admin/replication"),
+        ("storage", "admin/storage?compare=yes"),
         ("collection", "admin/collection"),
         ("events", "admin/events?repository=pay/api"),
         ("cves", "findings?by=cve"),

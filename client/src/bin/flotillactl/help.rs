@@ -22,7 +22,7 @@ const GROUPS: [Group; 6] = [
     Group { heading: "Commands for owners of namespaces", commands: "namespace access robot webhook usage retention" },
     Group {
         heading: "Commands for operators, which work with a login",
-        commands: "status policy account events audit replication proxy running scan broken migrate",
+        commands: "status storage policy account events audit replication proxy running scan broken migrate",
     },
     Group {
         heading: "Commands for operators, which need a node's socket or cluster port",

@@ -45,6 +45,7 @@ mod robot_api;
 mod running;
 mod scan;
 mod status;
+mod storage;
 mod store;
 mod tag;
 mod top;
@@ -139,6 +140,7 @@ enum Command {
     Login(login::Arguments),
     Logout(login::Logout),
     CredentialProvider(kubelet::Arguments),
+    Storage(storage::Arguments),
     /// Manage garbage collection
     #[command(subcommand)]
     Gc(gc::Gc),
@@ -251,6 +253,7 @@ async fn run() -> anyhow::Result<ExitCode> {
         Command::Cluster(command) => cluster::run(node, command).await?,
         Command::Pki(command) => pki::run(command).await?,
         Command::Backup(command) => backup::run(node, command).await?,
+        Command::Storage(command) => storage::run(node, command).await?,
         Command::Store(command) => store::run(node, command).await?,
         Command::Adopt(command) => adopt::run(node, command).await?,
         Command::Migrate(command) => return migrate::run(node, command).await,

@@ -5,7 +5,9 @@ use crate::{
     output::{self, Table, left},
 };
 use clap::Subcommand;
-use flotilla_proto::admin::access::{self, CreateRobot, Credentials, DeleteRobot, ListRobots, OVERLAP, RotateRobot};
+use flotilla_proto::admin::access::{
+    self, CheckPatterns, CreateRobot, Credentials, DeleteRobot, ListRobots, OVERLAP, RotateRobot,
+};
 use serde_json::json;
 
 #[derive(Subcommand)]
@@ -51,7 +53,14 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
     let (asked, plain) = (node.open()?, |name: &str| name.strip_prefix("robot:").unwrap_or(name).to_owned());
     match command {
         Robot::Create { name, allow, life } => {
-            node.show(&asked.ask(CreateRobot { name, allow, life }).await?, credentials)
+            let mut check = CheckPatterns::default();
+            check.repositories = allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect();
+            node.show(&asked.ask(CreateRobot { name, allow, life }).await?, credentials)?;
+
+            // The robot exists by now, and an older node does not know this request.
+            let warnings = asked.ask(check).await.unwrap_or_default();
+            warnings.iter().for_each(|warning| output::complain(&format!("warning: {warning}")));
+            Ok(())
         }
         Robot::Rotate { name, overlap, life } => {
             node.show(&asked.ask(RotateRobot { name: plain(&name), overlap: Some(overlap), life }).await?, credentials)

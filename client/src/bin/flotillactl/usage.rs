@@ -3,10 +3,14 @@
 use crate::{
     Node,
     output::{self, Table, ago, size},
+    storage,
 };
 use clap::Args;
 use flotilla_proto::{
-    admin::keeping::{GetUsage, Usage, Used},
+    admin::{
+        keeping::{GetUsage, Usage, Used},
+        storage::GetStorage,
+    },
     browse::Time,
 };
 
@@ -22,7 +26,17 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) async fn run(node: &Node, Arguments { path }: Arguments) -> anyhow::Result<()> {
-    node.show(&node.open()?.ask(GetUsage { path: path.unwrap_or_default() }).await?, print)
+    let asked = node.open()?;
+    let usage = asked.ask(GetUsage { path: path.clone().unwrap_or_default() }).await?;
+
+    // Usage leaves out much of what the store holds. An older node, or a caller without a role, gets no breakdown.
+    let wants_breakdown = path.is_none() && !node.json;
+    let storage = if wants_breakdown { asked.ask(GetStorage::default()).await.ok() } else { None };
+    node.show(&usage, print)?;
+    if let Some(storage) = storage.filter(|storage| storage.bytes > 0) {
+        output::complain(&format!("{}; see `flotillactl storage`", storage::summary(&storage)));
+    }
+    Ok(())
 }
 
 fn print(usage: &Usage) -> anyhow::Result<()> {

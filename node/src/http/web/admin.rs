@@ -23,6 +23,7 @@ use flotilla_proto::admin::{
     overview::{DescribeNamespaces, GetPolicyHistory, NamespaceTable},
     ownership::{CreateNamespace, DeleteNamespace, SetNamespaceQuota, TransferNamespace},
     replication::{GetReplication, Order, SteerReplication},
+    storage::GetStorage,
 };
 use http::Response;
 
@@ -46,6 +47,7 @@ impl Page<'_> {
             Section::Policy => self.policy().await,
             Section::Cache => self.cache().await,
             Section::Replication => self.replication().await,
+            Section::Storage => self.storage().await,
             Section::Collection => self.collection().await,
             Section::Events => self.events().await,
             Section::Ownership => self.ownership().await,
@@ -300,6 +302,14 @@ impl Page<'_> {
         }
         let replication = self.ask(GetReplication {}).await?;
         self.show_section(Section::Replication, error, move |page| page.replication(&replication)).await
+    }
+
+    async fn storage(&self) -> Answer {
+        let mut request = GetStorage::default();
+        request.namespace = self.field("namespace");
+        request.compare = self.is_ticked("compare");
+        let storage = self.ask(request.clone()).await?;
+        self.show_section(Section::Storage, None, move |page| page.storage(&request, &storage)).await
     }
 
     async fn collection(&self) -> Answer {

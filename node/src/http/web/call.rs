@@ -19,6 +19,7 @@ use crate::{
         v2::endpoint::PathError,
     },
     operator::IfPresent,
+    operator::storage::untagged_removal,
     registry::{self, Selected},
     web::{
         Answer, Frame, Markup,
@@ -176,6 +177,7 @@ impl<'a> Call<'a> {
                     self.web.desk.known_rules().map_err(failed)?,
                 )
                 .with_trash_period(trash_period)
+                .with_untagged_removal(untagged_removal(&self.front.registry().metadata().view()?)?)
                 .with_sites(self.web.desk.known_sites().map_err(failed)?);
                 show(caller, frame, state, cluster::page)
             }

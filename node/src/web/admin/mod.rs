@@ -4,6 +4,7 @@ mod accounts;
 mod ownership;
 mod policy;
 mod services;
+mod storage;
 
 pub(crate) use policy::Draft;
 pub(crate) use services::EventSearch;
@@ -28,6 +29,7 @@ pub(crate) enum Section {
     Policy,
     Cache,
     Replication,
+    Storage,
     Collection,
     Events,
     /// The owners and the quota of one namespace. The table of namespaces leads there, and no tab.
@@ -35,11 +37,12 @@ pub(crate) enum Section {
 }
 
 /// Each section with the end of its path, and its title.
-const SECTIONS: [(Section, &str, &str); 7] = [
+const SECTIONS: [(Section, &str, &str); 8] = [
     (Section::Accounts, "accounts", "Accounts"),
     (Section::Policy, "policy", "Policy"),
     (Section::Cache, "cache", "Cache"),
     (Section::Replication, "replication", "Replication"),
+    (Section::Storage, "storage", "Storage"),
     (Section::Collection, "collection", "Garbage collection"),
     (Section::Events, "events", "Events"),
     (Section::Ownership, "ownership", "Ownership"),

@@ -1,6 +1,6 @@
 //! The cache, replication, garbage collection and the search of events.
 
-use super::AdminPage;
+use super::{AdminPage, Section};
 use crate::web::{
     cluster, sentences,
     words::{ago, count, duration, number, sentence, short, size},
@@ -107,12 +107,10 @@ impl AdminPage<'_> {
         let content = html! {
             @if !is_on { p.note.warn { "Stopped " (ago(Time(collection.since_wall))) ": " (sentences::message(&collection.reason)) } }
             div.two[self.edits] {
-                section.card { h2 { "Waiting " span.tag.good[is_on].warn[!is_on] { (collection.mode) } } ul.plain {
-                    @for queue in &collection.queues { @if let Some(description) = queue.description() { li {
-                        span { (description) }
-                        span.num { (number(queue.waiting)) @if queue.more { "+" } span.soft { " · " (number(queue.due)) " due" } }
-                    } } }
-                } }
+                section.card { h2 { "State " span.tag.good[is_on].warn[!is_on] { (collection.mode) } } p.text { span {
+                    a href=(self.frame.path(&Section::Storage.path())) { "Storage" }
+                    " shows what waits for its deletion, and when that space is freed."
+                } } }
                 (self.form("card text", &[], &change))
             }
         };

@@ -1,0 +1,148 @@
+//! The categories of the breakdown, each with the time at which its space is freed. That follows from the settings in force.
+
+use crate::{
+    metadata::{
+        self, View,
+        query::{Breakdown, Purpose},
+    },
+    registry::Registry,
+};
+use flotilla_client::words::duration;
+use flotilla_proto::{admin::storage::Category, wire::metadata as wire};
+
+pub(super) struct Settings {
+    delays: wire::GcDelays,
+    is_paused: bool,
+    trash_ms: u64,
+    has_retention: bool,
+    untagged_removal: String,
+}
+
+impl Settings {
+    pub(super) fn of(registry: &Registry, view: &View) -> Result<Self, metadata::Error> {
+        let (delays, gc) = view.gc()?;
+        let cluster = view.cluster()?;
+        Ok(Self {
+            is_paused: gc.mode() != wire::GcMode::On,
+            trash_ms: cluster.keeping.as_ref().map_or(0, |keeping| keeping.undo_ms).max(delays.grace_ms),
+            has_retention: registry.policy_rules(view)?.has_any_retention(&cluster),
+            untagged_removal: untagged_removal(view)?,
+            delays,
+        })
+    }
+}
+
+/// When untagged images go to the trash, and which setting says so. For example: `after 14 days, by the policy`.
+pub(crate) fn untagged_removal(view: &View) -> Result<String, metadata::Error> {
+    let delays = view.gc()?.0;
+    let rules = view.policy()?.and_then(|policy| policy.keep).unwrap_or_default().retention;
+    let rules: Vec<&wire::RetentionRule> = rules.iter().filter(|rule| rule.untagged_ms > 0).collect();
+    let after = |ms: u64| format!("after {}", duration(ms.max(delays.grace_ms)));
+
+    let by_default = match delays.untagged_ms {
+        0 if view.cluster()?.namespaces.is_some_and(|all| all.retention_rules > 0) => {
+            "only if their namespace has a rule with `untagged`".to_owned()
+        }
+        0 => "never".to_owned(),
+        ms => format!("{}, by gc.deleteuntagged", after(ms)),
+    };
+
+    let times = || rules.iter().map(|rule| rule.untagged_ms);
+    let Some((shortest, longest)) = times().min().zip(times().max()) else { return Ok(by_default) };
+    let time =
+        if shortest == longest { after(longest) } else { format!("{} to {}", after(shortest), duration(longest)) };
+    let mut patterns = rules.iter().flat_map(|rule| &rule.set).flat_map(|set| &set.repositories);
+    Ok(match patterns.any(|pattern| pattern == "**") {
+        true => format!("{time}, by the policy"),
+        false => format!("{time} where the policy has a rule with `untagged`; elsewhere {by_default}"),
+    })
+}
+
+pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_bytes: u64) -> Vec<Category> {
+    let bytes = |purpose: Purpose| breakdown.bytes.get(&purpose).copied().unwrap_or_default();
+    let grace = duration(settings.delays.grace_ms);
+    let delete_delay = duration(settings.delays.delete_ms);
+    let unless_paused = |freed: String, sooner: &str| match settings.is_paused {
+        true => ["Not while garbage collection is paused.".to_owned(), "Run `flotillactl gc resume`.".to_owned()],
+        false => [freed, sooner.to_owned()],
+    };
+
+    let tagged = match settings.has_retention {
+        true => "Moved to the trash when you delete them, or a retention rule does.",
+        false => "Moved to the trash when you delete them. There is no retention rule.",
+    };
+    vec![
+        category(
+            "tagged",
+            "Tagged images",
+            bytes(Purpose::Tagged),
+            [tagged.to_owned(), "Run `flotillactl delete`, or add a retention rule to the policy.".to_owned()],
+        ),
+        category(
+            "untagged",
+            "Untagged images",
+            bytes(Purpose::Untagged),
+            unless_paused(
+                format!("Moved to the trash: {}.", settings.untagged_removal),
+                "Set `untagged` in a retention rule, or delete them by digest.",
+            ),
+        ),
+        category(
+            "cache",
+            "Pull-through cache",
+            bytes(Purpose::Cache),
+            unless_paused(
+                "Deleted when they were not pulled for proxy.ttl, or the cache exceeds proxy.size.".to_owned(),
+                "Run `flotillactl proxy purge`.",
+            ),
+        ),
+        category(
+            "trash",
+            "Trash",
+            bytes(Purpose::Trash),
+            unless_paused(
+                format!("Deleted {} after they were moved there.", duration(settings.trash_ms)),
+                "For a deleted repository, run `flotillactl repository delete --purge`. A shorter `undo` in the policy applies to \
+                 later deletes.",
+            ),
+        ),
+        category(
+            "uploads",
+            "Unfinished uploads",
+            bytes(Purpose::Uploads),
+            [
+                format!(
+                    "Open uploads expire after 6 hours without a request, and layers without a manifest after {grace}."
+                ),
+                "Nothing: a push may still need them.".to_owned(),
+            ],
+        ),
+        category(
+            "pending_deletion",
+            "Pending deletions",
+            bytes(Purpose::PendingDeletion),
+            unless_paused(
+                format!(
+                    "Freed {delete_delay} after their last use has ended, so that running pulls and restores still work."
+                ),
+                "Lower gc.deletedelay and backup.window, if you have raised them.",
+            ),
+        ),
+        category(
+            "backups",
+            "Metadata backups",
+            backup_bytes,
+            ["Freed when they are older than backup.window.".to_owned(), "Lower backup.window.".to_owned()],
+        ),
+    ]
+}
+
+fn category(name: &str, title: &str, bytes: u64, [freed, sooner]: [String; 2]) -> Category {
+    let mut category = Category::default();
+    name.clone_into(&mut category.name);
+    title.clone_into(&mut category.title);
+    category.bytes = bytes;
+    category.freed = freed;
+    category.sooner = sooner;
+    category
+}

@@ -1,0 +1,178 @@
+//! The parts of the breakdown that come from a listing of the store: the backups, and all that the metadata does not record.
+
+use crate::{
+    blobstore::{BlobStore, Key, Listed},
+    metadata::{MetadataStore, View},
+};
+use anyhow::{Context as _, Result};
+use flotilla_client::{text::visible, words::count};
+use flotilla_proto::{
+    admin::storage::{Comparison, Remainder},
+    metadata::OLD_TREE,
+    wire::metadata::object::State,
+};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+use tokio::task::spawn_blocking;
+
+/// Number of foreign folders that are named one by one.
+const FOLDERS_MAX: usize = 20;
+
+/// A cluster id and an incarnation, under which this cluster has written objects.
+type Place = (String, String);
+
+/// The folders of this cluster's backups. They include those from before a recovery or a restore.
+fn backup_folders(places: &[Place]) -> BTreeSet<String> {
+    places.iter().map(|(cluster_id, _)| format!("{}{cluster_id}/", Key::ARCHIVE)).collect()
+}
+
+/// Lists one folder, a page at a time.
+struct Pages<'a> {
+    store: &'a dyn BlobStore,
+    folder: &'a str,
+    after: Option<String>,
+    has_more: bool,
+}
+
+impl<'a> Pages<'a> {
+    fn new(store: &'a dyn BlobStore, folder: &'a str) -> Self {
+        Self { store, folder, after: None, has_more: true }
+    }
+
+    async fn next(&mut self) -> Result<Option<Vec<Listed>>> {
+        if !self.has_more {
+            return Ok(None);
+        }
+        let page = self.store.list(self.folder, self.after.as_deref()).await.context("cannot list the store")?;
+        self.after = page.objects.last().map(|object| object.key.clone());
+        self.has_more = page.more && self.after.is_some();
+        Ok(Some(page.objects))
+    }
+}
+
+pub(super) async fn backup_bytes(store: &dyn BlobStore, places: &[Place]) -> Result<u64> {
+    let mut bytes = 0;
+    for folder in backup_folders(places) {
+        let mut pages = Pages::new(store, &folder);
+        while let Some(objects) = pages.next().await? {
+            bytes += objects.iter().map(|object| object.length).sum::<u64>();
+        }
+    }
+    Ok(bytes)
+}
+
+/// The reason why an object is in the store.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Explanation {
+    Recorded,
+    Backup,
+    BeingDeleted,
+    Unrecorded,
+    OldTree,
+    /// A file beside the folders, like the marker.
+    TopLevel,
+    ForeignFolder(String),
+    FurtherForeignFolders,
+}
+
+impl Explanation {
+    fn of(view: &View, places: &[Place], key: &str) -> Result<Self> {
+        let is_ours = |id: &str| places.iter().any(|(cluster_id, _)| cluster_id == id);
+        let in_archive = key.strip_prefix(Key::ARCHIVE);
+
+        Ok(match (view.object(key)?.and_then(|object| object.state), in_archive.unwrap_or(key).split_once('/')) {
+            (Some(State::Live(_)), _) => Self::Recorded,
+            (Some(State::Deleting(_)), _) => Self::BeingDeleted,
+            _ if key.starts_with(OLD_TREE) => Self::OldTree,
+            (None, Some((id, _))) if is_ours(id) && in_archive.is_some() => Self::Backup,
+            (None, Some((id, _))) if is_ours(id) => Self::Unrecorded,
+            (None, Some((id, _))) if in_archive.is_some() => Self::ForeignFolder(format!("{}{id}/", Key::ARCHIVE)),
+            (None, Some((folder, _))) => Self::ForeignFolder(format!("{folder}/")),
+            (None, None) => Self::TopLevel,
+        })
+    }
+
+    /// `None` if the categories of the breakdown have these objects.
+    fn text(&self) -> Option<String> {
+        Some(match self {
+            Self::Recorded | Self::Backup => return None,
+            Self::BeingDeleted => "being deleted now; if this stays, the store refuses deletes".to_owned(),
+            Self::Unrecorded => "from running uploads, or left by a crash and removed after gc.sweepdelay".to_owned(),
+            Self::OldTree => "files of registry:2, which `flotillactl adopt commit` removes".to_owned(),
+            Self::TopLevel => "files outside of any folder, such as the marker of this cluster".to_owned(),
+            Self::ForeignFolder(folder) => format!("{}, a folder of another cluster or program", visible(folder)),
+            Self::FurtherForeignFolders => "further folders of other clusters or programs".to_owned(),
+        })
+    }
+}
+
+/// The objects that were listed so far.
+#[derive(Default)]
+struct Tally(BTreeMap<Explanation, Remainder>);
+
+impl Tally {
+    fn add(&mut self, view: &View, objects: &[Listed]) -> Result<()> {
+        let places = view.places()?;
+        for object in objects {
+            let mut explanation = Explanation::of(view, &places, &object.key)?;
+            let is_new_folder =
+                matches!(explanation, Explanation::ForeignFolder(_)) && !self.0.contains_key(&explanation);
+            if is_new_folder && self.0.len() >= FOLDERS_MAX {
+                explanation = Explanation::FurtherForeignFolders;
+            }
+
+            let group = self.0.entry(explanation).or_default();
+            group.objects += 1;
+            group.bytes += object.length;
+        }
+        Ok(())
+    }
+}
+
+/// Lists the whole store. `recorded_bytes` is the sum of the breakdown without the backups.
+pub(super) async fn compare(
+    store: &dyn BlobStore,
+    metadata: &dyn MetadataStore,
+    recorded_bytes: u64,
+) -> Result<Comparison> {
+    let mut tally = Tally::default();
+    let mut pages = Pages::new(store, "");
+    while let Some(objects) = pages.next().await? {
+        // A new view for each page, because a listing can take many minutes.
+        let view = metadata.view()?;
+        let add = move || tally.add(&view, &objects).map(|()| tally);
+        tally = spawn_blocking(add).await.context("the query failed")??;
+    }
+
+    let mut comparison = Comparison::default();
+    let found_bytes = tally.0.get(&Explanation::Recorded).map_or(0, |group| group.bytes);
+    comparison.missing_bytes = recorded_bytes.saturating_sub(found_bytes);
+    for (explanation, mut group) in tally.0 {
+        comparison.listed_bytes += group.bytes;
+        if let Some(text) = explanation.text() {
+            group.text = text;
+            comparison.remainders.push(group);
+        }
+    }
+    comparison.remainders.sort_by_key(|remainder| Reverse(remainder.bytes));
+
+    let places = metadata.view()?.places()?;
+    comparison.notes = unlisted_space(store, &places).await;
+    Ok(comparison)
+}
+
+/// Hints at space that the store counts, although no listing shows it. A store may refuse these questions.
+async fn unlisted_space(store: &dyn BlobStore, places: &[Place]) -> Vec<String> {
+    let mut notes = store.hazards().await.unwrap_or_default();
+
+    let mut unfinished = 0;
+    for (cluster_id, incarnation) in places {
+        unfinished += store.uploads(&Key::prefix(cluster_id, incarnation)).await.map_or(0, |uploads| uploads.len());
+    }
+    if unfinished > 0 {
+        notes.push(format!("the store also holds the data of {}", count(unfinished as u64, "unfinished write")));
+    }
+    notes
+}

@@ -223,7 +223,7 @@ async fn patterns_that_match_nothing_get_a_warning_with_the_likely_glob() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let rules = "
 rules: [{repositories: ['**', team, 'team/*', 'future/**'], users: $all, rights: [push]}]
-immutable: [{repositories: [team], tags: ['release-.*']}, {repositories: ['team/**'], tags: ['v1.*']}]
+immutable: [{repositories: [team], tags: ['release-.*']}, {repositories: ['team/**'], tags: ['relase-*']}]
 retention: [{repositories: ['team/**', typo], tags: ['*'], except: ['v.*', latest, stable], pushed: 30d}]";
     fs::write(&file, rules).unwrap();
     let plan: Value =
@@ -234,6 +234,7 @@ retention: [{repositories: ['team/**', typo], tags: ['*'], except: ['v.*', lates
         [
             "immutable rule 1: `team` matches no existing repository; did you mean `team/**`?",
             "immutable rule 1: `release-.*` matches no existing tag; did you mean `release-*`?",
+            "immutable rule 2: `relase-*` matches no existing tag",
             "retention rule 1: `typo` matches no existing repository",
             "retention rule 1: `v.*` matches no existing tag; did you mean `v*`?",
             "retention rule 1: `stable` matches no existing tag",

@@ -3,7 +3,7 @@
 use super::{
     Fate, Rules, matches_any, names,
     overridden::Overridden,
-    patterns,
+    patterns::{self, RuleKind},
     reasons::{explain, time_at},
     takeover,
 };
@@ -118,15 +118,16 @@ impl Rules {
     /// Warnings about single patterns in the rules of the namespace `own`, or else of the policy.
     fn pattern_warnings(&self, view: &View, own: Option<&str>, folder: &str) -> Result<Vec<Warning>, Error> {
         let immutable =
-            (1..).zip(&self.immutable).map(|(number, set)| ("immutable", self.immutable_origin(number), set));
-        let retention = (1..)
-            .zip(&self.retention)
-            .filter_map(|(number, rule)| Some(("retention", self.retention_origin(number), rule.set.as_ref()?)));
+            (1..).zip(&self.immutable).map(|(number, set)| (RuleKind::Immutable, self.immutable_origin(number), set));
+        let retention = (1..).zip(&self.retention).filter_map(|(number, rule)| {
+            Some((RuleKind::Retention, self.retention_origin(number), rule.set.as_ref()?))
+        });
 
         let mut warnings = Vec::new();
         for (kind, rule, set) in immutable.chain(retention).filter(|(_, rule, _)| rule.namespace == own) {
-            let of_rule = patterns::of_rule(view, folder, set)?;
-            warnings.extend(of_rule.into_iter().map(|warning| format!("{kind} {rule}: {warning}").into()));
+            let of_rule = patterns::of_rule(view, folder, kind, set)?;
+            let key = if kind == RuleKind::Immutable { "immutable" } else { "retention" };
+            warnings.extend(of_rule.into_iter().map(|warning| format!("{key} {rule}: {warning}").into()));
         }
         Ok(warnings)
     }

@@ -11,8 +11,14 @@ const CHECKED_MAX: usize = 100;
 /// Number of repositories that are read at a time.
 const PAGE: usize = 1_000;
 
-/// Warnings about the patterns of an `immutable` or `retention` rule. Only repositories whose names begin with `folder` count.
-pub(super) fn of_rule(view: &View, folder: &str, set: &wire::TagSet) -> Result<Vec<String>, Error> {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RuleKind {
+    Immutable,
+    Retention,
+}
+
+/// Warnings about the patterns of a rule. Only repositories whose names begin with `folder` count.
+pub(super) fn of_rule(view: &View, folder: &str, kind: RuleKind, set: &wire::TagSet) -> Result<Vec<String>, Error> {
     let is_visible = |name: &str| name.starts_with(folder);
     let mut unmatched_repositories = Vec::new();
     for pattern in set.repositories.iter().take(CHECKED_MAX) {
@@ -22,7 +28,7 @@ pub(super) fn of_rule(view: &View, folder: &str, set: &wire::TagSet) -> Result<V
     }
 
     let mut warnings = Vec::new();
-    // The plan already says so if a whole rule matches nothing.
+    // The plan already says so if a whole rule matches no repository, or a whole retention rule no tag.
     let has_any_repository = unmatched_repositories.len() < set.repositories.len();
     for (pattern, suggestion) in unmatched_repositories {
         if has_any_repository || suggestion.is_some() {
@@ -34,9 +40,10 @@ pub(super) fn of_rule(view: &View, folder: &str, set: &wire::TagSet) -> Result<V
     let candidates = patterns.iter().flat_map(|pattern| [Some((*pattern).clone()), as_glob(pattern)]).flatten();
     let unmatched = unmatched_tag_patterns(view, folder, &set.repositories, candidates.collect())?;
     let has_any_tag = set.tags.iter().any(|pattern| !unmatched.contains(pattern));
+    let is_news = has_any_tag || has_any_repository && kind == RuleKind::Immutable;
     for pattern in patterns.into_iter().filter(|pattern| unmatched.contains(*pattern)) {
-        let suggestion = as_glob(pattern).filter(|glob| !unmatched.contains(glob) || is_surely_regex(pattern));
-        if has_any_tag || suggestion.is_some() {
+        let suggestion = as_glob(pattern).filter(|glob| !unmatched.contains(glob) || looks_like_regex(pattern));
+        if is_news || suggestion.is_some() {
             warnings.push(warning(pattern, "tag", suggestion));
         }
     }
@@ -66,13 +73,13 @@ fn warning(pattern: &str, kind: &str, suggestion: Option<String>) -> String {
     format!("`{pattern}` matches no existing {kind}{advice}")
 }
 
-/// The glob for a pattern that looks like a regular expression.
+/// The glob that a pattern would mean as a regular expression.
 fn as_glob(pattern: &str) -> Option<String> {
     pattern.contains(".*").then(|| pattern.replace(".*", "*"))
 }
 
 /// `v1.*` can be meant as a glob, for versions that do not exist yet. `v.*` and `release-.*` hardly can.
-fn is_surely_regex(pattern: &str) -> bool {
+fn looks_like_regex(pattern: &str) -> bool {
     let follows_no_number = |(at, _)| !pattern[..at].ends_with(|last: char| last.is_ascii_digit() || last == '*');
     pattern.match_indices(".*").any(follows_no_number)
 }

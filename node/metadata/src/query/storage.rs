@@ -16,7 +16,7 @@ const PAGE: usize = 1_000;
 pub enum Purpose {
     /// A tag leads to it, directly or through indexes and subjects.
     Tagged,
-    /// Another manifest references it.
+    /// Only manifests that no tag leads to reference it.
     Untagged,
     /// The pull-through cache has it.
     Cache,
@@ -167,8 +167,8 @@ impl Reader<'_> {
 
         self.each(&key(Table::Link, &[id]), |digest, link: wire::Link| {
             // The removal of a manifest leaves its time in the links.
-            let has_lost_its_manifests = link.held_mono > 0 || repository.cached;
-            if link.references == 0 && !has_lost_its_manifests {
+            let was_never_referenced = link.references == 0 && link.held_mono == 0;
+            if was_never_referenced && !repository.cached {
                 blobs.note_purpose(digest, Purpose::Uploads);
             }
             Ok(())

@@ -1,7 +1,8 @@
 //! The free space that blobs leave on a volume which also holds the node's metadata.
 //!
 //! A node whose volume is nearly full refuses every change, including deletes, and stops garbage collection. If blobs could fill
-//! the volume that far, nothing but a larger volume would help. So they stop much earlier, and the store counts as full.
+//! the volume that far, nothing but a larger volume would help. So they stop much earlier, and the store counts as full. The
+//! archive of the metadata may use the headroom.
 
 use rustix::io::Errno;
 use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};

@@ -40,21 +40,20 @@ pub(crate) fn untagged_removal(view: &View) -> Result<String, metadata::Error> {
     let after = |ms: u64| format!("after {}", duration(ms.max(delays.grace_ms)));
 
     let by_default = match delays.untagged_ms {
-        0 if view.cluster()?.namespaces.is_some_and(|all| all.retention_rules > 0) => {
-            "only if their namespace has a rule with `untagged`".to_owned()
-        }
         0 => "never".to_owned(),
         ms => format!("{}, by gc.deleteuntagged", after(ms)),
     };
 
+    let has_namespace_rules = view.cluster()?.namespaces.is_some_and(|all| all.retention_rules > 0);
+    let exception = if has_namespace_rules { ", unless their namespace sets `untagged`" } else { "" };
     let times = || rules.iter().map(|rule| rule.untagged_ms);
-    let Some((shortest, longest)) = times().min().zip(times().max()) else { return Ok(by_default) };
+    let Some((shortest, longest)) = times().min().zip(times().max()) else { return Ok(by_default + exception) };
     let time =
         if shortest == longest { after(longest) } else { format!("{} to {}", after(shortest), duration(longest)) };
     let mut patterns = rules.iter().flat_map(|rule| &rule.set).flat_map(|set| &set.repositories);
     Ok(match patterns.any(|pattern| pattern == "**") {
-        true => format!("{time}, by the policy"),
-        false => format!("{time} where the policy has a rule with `untagged`; elsewhere {by_default}"),
+        true => format!("{time}, by the policy{exception}"),
+        false => format!("{time} where the policy has a rule with `untagged`; elsewhere {by_default}{exception}"),
     })
 }
 
@@ -63,20 +62,23 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
     let grace = duration(settings.delays.grace_ms);
     let delete_delay = duration(settings.delays.delete_ms);
     let unless_paused = |freed: String, sooner: &str| match settings.is_paused {
-        true => ["Not while garbage collection is paused.".to_owned(), "Run `flotillactl gc resume`.".to_owned()],
+        true => [
+            "Not while garbage collection is paused.".to_owned(),
+            "See `flotillactl gc status` for the reason.".to_owned(),
+        ],
         false => [freed, sooner.to_owned()],
     };
 
     let tagged = match settings.has_retention {
-        true => "Moved to the trash when you delete them, or a retention rule does.",
-        false => "Moved to the trash when you delete them. There is no retention rule.",
+        true => "Moved to the trash when you delete the images, or a retention rule does.",
+        false => "Moved to the trash when you delete the images. There is no retention rule.",
     };
     vec![
         category(
             "tagged",
             "Tagged images",
             bytes(Purpose::Tagged),
-            [tagged.to_owned(), "Run `flotillactl delete`, or add a retention rule to the policy.".to_owned()],
+            [tagged.to_owned(), "Run `flotillactl delete --image`, or add a retention rule to the policy.".to_owned()],
         ),
         category(
             "untagged",
@@ -102,20 +104,19 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
             bytes(Purpose::Trash),
             unless_paused(
                 format!("Deleted {} after they were moved there.", duration(settings.trash_ms)),
-                "For a deleted repository, run `flotillactl repository delete --purge`. A shorter `undo` in the policy applies to \
-                 later deletes.",
+                "Lower `undo` in the policy before you delete more. What is in the trash keeps its time.",
             ),
         ),
         category(
             "uploads",
             "Unfinished uploads",
             bytes(Purpose::Uploads),
-            [
+            unless_paused(
                 format!(
                     "Open uploads expire after 6 hours without a request, and layers without a manifest after {grace}."
                 ),
-                "Nothing: a push may still need them.".to_owned(),
-            ],
+                "You cannot: a push may still need them.",
+            ),
         ),
         category(
             "pending_deletion",

@@ -2,7 +2,7 @@
 
 use crate::{
     blobstore::{BlobStore, Key, Listed},
-    metadata::{MetadataStore, View},
+    metadata::View,
 };
 use anyhow::{Context as _, Result};
 use flotilla_client::{text::visible, words::count};
@@ -17,8 +17,8 @@ use std::{
 };
 use tokio::task::spawn_blocking;
 
-/// Number of foreign folders that are named one by one.
-const FOLDERS_MAX: usize = 20;
+/// Number of groups of objects from which further foreign folders are no longer named.
+const GROUPS_MAX: usize = 20;
 
 /// A cluster id and an incarnation, under which this cluster has written objects.
 type Place = (String, String);
@@ -99,7 +99,7 @@ impl Explanation {
         Some(match self {
             Self::Recorded | Self::Backup => return None,
             Self::BeingDeleted => "being deleted now; if this stays, the store refuses deletes".to_owned(),
-            Self::Unrecorded => "from running uploads, or left by a crash and removed after gc.sweepdelay".to_owned(),
+            Self::Unrecorded => "uploaded just now, or left by a crash and removed after gc.sweepdelay".to_owned(),
             Self::OldTree => "files of registry:2, which `flotillactl adopt commit` removes".to_owned(),
             Self::TopLevel => "files outside of any folder, such as the marker of this cluster".to_owned(),
             Self::ForeignFolder(folder) => format!("{}, a folder of another cluster or program", visible(folder)),
@@ -119,7 +119,7 @@ impl Tally {
             let mut explanation = Explanation::of(view, &places, &object.key)?;
             let is_new_folder =
                 matches!(explanation, Explanation::ForeignFolder(_)) && !self.0.contains_key(&explanation);
-            if is_new_folder && self.0.len() >= FOLDERS_MAX {
+            if is_new_folder && self.0.len() >= GROUPS_MAX {
                 explanation = Explanation::FurtherForeignFolders;
             }
 
@@ -131,17 +131,13 @@ impl Tally {
     }
 }
 
-/// Lists the whole store. `recorded_bytes` is the sum of the breakdown without the backups.
-pub(super) async fn compare(
-    store: &dyn BlobStore,
-    metadata: &dyn MetadataStore,
-    recorded_bytes: u64,
-) -> Result<Comparison> {
+/// Lists the whole store. `recorded_bytes` is the sum of the breakdown of `view`, without the backups. With a newer view, later
+/// pushes would hide lost objects.
+pub(super) async fn compare(store: &dyn BlobStore, view: View, recorded_bytes: u64) -> Result<Comparison> {
     let mut tally = Tally::default();
     let mut pages = Pages::new(store, "");
     while let Some(objects) = pages.next().await? {
-        // A new view for each page, because a listing can take many minutes.
-        let view = metadata.view()?;
+        let view = view.clone();
         let add = move || tally.add(&view, &objects).map(|()| tally);
         tally = spawn_blocking(add).await.context("the query failed")??;
     }
@@ -158,7 +154,8 @@ pub(super) async fn compare(
     }
     comparison.remainders.sort_by_key(|remainder| Reverse(remainder.bytes));
 
-    let places = metadata.view()?.places()?;
+    let places = view.places()?;
+    drop(view);
     comparison.notes = unlisted_space(store, &places).await;
     Ok(comparison)
 }

@@ -58,6 +58,8 @@ struct State {
     report: Option<Arc<Report>>,
     /// Set if the last attempt has failed.
     failure: Option<String>,
+    /// True if the last attempt included a comparison.
+    has_compared: bool,
     reusable_until: Option<Instant>,
 }
 
@@ -70,10 +72,11 @@ struct Report {
 }
 
 impl State {
+    /// A failure is reused, too, for the same kind of request. A client that has to ask again might otherwise never see it.
     fn is_reusable(&self, wants_comparison: bool) -> bool {
-        let has_comparison = self.report.as_ref().is_some_and(|report| report.comparison.is_some());
         let is_recent = self.reusable_until.is_some_and(|until| Instant::now() < until);
-        is_recent && (self.failure.is_some() || has_comparison || !wants_comparison)
+        let answers_request = self.has_compared == wants_comparison || self.has_compared && self.failure.is_none();
+        is_recent && answers_request
     }
 }
 
@@ -121,9 +124,11 @@ impl StorageSurvey {
         let result = result.unwrap_or_else(|| Err(metadata::Error::Stopping.into()));
 
         let took = began.elapsed();
+        let reuse = if result.is_ok() { REUSE_MAX.min(took * REUSE_FACTOR) } else { WAIT_MAX };
         self.state.send_modify(|state| {
             state.is_running = false;
-            state.reusable_until = (took >= CHEAP).then(|| Instant::now() + REUSE_MAX.min(took * REUSE_FACTOR));
+            state.has_compared = compare;
+            state.reusable_until = (took >= CHEAP).then(|| Instant::now() + reuse);
             state.failure = result.as_ref().err().map(|error| format!("{error:#}"));
             state.report = result.ok().map(Arc::new).or(state.report.take());
         });
@@ -139,13 +144,14 @@ impl StorageSurvey {
         let places = view.places()?;
         let settings = advice::Settings::of(&self.registry, &view)?;
         let draining = self.lifecycle.draining().clone();
+        let view_for_listing = compare.then(|| view.clone());
         let read = spawn_blocking(move || view.storage_breakdown(&|| draining.is_cancelled()));
         let breakdown = read.await.context("the query failed")??.ok_or(metadata::Error::Stopping)?;
 
         let backup_bytes = listing::backup_bytes(&*self.store, &places).await?;
-        let comparison = match compare {
-            true => Some(listing::compare(&*self.store, &**metadata, breakdown.bytes.values().sum()).await?),
-            false => None,
+        let comparison = match view_for_listing {
+            Some(view) => Some(listing::compare(&*self.store, view, breakdown.bytes.values().sum()).await?),
+            None => None,
         };
         let categories = advice::categories(&settings, &breakdown, backup_bytes);
         Ok(Report { measured, began, categories, breakdown, comparison })

@@ -53,9 +53,15 @@ async fn recover(cluster: &Cluster, node: usize, blobs: &Memory, instead_of: Opt
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recovery_continues_after_a_crash_between_any_two_steps() {
     let (mut cluster, _) = owners().await;
+
+    // The others may have committed the last session before node 0 has flushed it. Without one of them, a write needs node 0.
+    let follower = if cluster.store(1).is_leader() { 2 } else { 1 };
+    cluster.kill(follower).await;
+    write(cluster.store(0), 11).await;
+
     let image = tempfile::tempdir().unwrap();
     copy(&cluster.data_dir(0), image.path());
-    for node in 0..3 {
+    for node in (0..3).filter(|node| *node != follower) {
         cluster.kill(node).await;
     }
     for steps in 0..4 {

@@ -171,8 +171,12 @@ proptest! {
             let values = |of: &Inspected| of.settings.iter().map(|s| (s.key.clone(), s.value.clone())).collect::<Vec<_>>();
             prop_assert_eq!(values(&again), values(&inspected), "{}", &page);
             // These lists are also printed if they are empty, which gets a warning.
-            let is_expected = |key: &str| ["access.rules", "http.tls.clientcas"].contains(&key);
-            prop_assert!(again.loaded.notices.iter().all(|notice| is_expected(&notice.key)), "{:?} for {page}", again.loaded.notices);
+            let is_empty_list = |key: &str| ["access.rules", "http.tls.clientcas"].contains(&key);
+            // A lifetime that is too short is printed as it is, so its warning returns.
+            let is_expected = |notice: &crate::config::Notice| {
+                is_empty_list(&notice.key) || notice.text.starts_with("is too short") && inspected.loaded.notices.contains(notice)
+            };
+            prop_assert!(again.loaded.notices.iter().all(is_expected), "{:?} for {page}", again.loaded.notices);
             if !page.contains("***") {
                 prop_assert_eq!(format!("{:?}", again.loaded.config), format!("{:?}", inspected.loaded.config), "{}", &page);
             }

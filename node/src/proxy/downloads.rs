@@ -4,6 +4,7 @@
 use super::{Error, Image, Kind, Proxy};
 use crate::{
     blobstore::fs::spool::{Spool, Writer},
+    metadata::state::keys::Table,
     registry::{self, Body, BodyError, Committed},
 };
 use bytes::Bytes;
@@ -27,6 +28,8 @@ use tracing::{debug, warn};
 const RUNNING_MAX: usize = 256;
 /// Time for which clients can read the file of a download that has ended. Slower ones continue in the store.
 const LINGER: Duration = Duration::from_secs(60);
+/// Number of the repositories with a blob that are searched for one of the same upstream.
+const HOLDERS_MAX: usize = 100;
 /// Number of ended downloads that are remembered, and for how long.
 const ENDED_MAX: usize = 4_096;
 const ENDED_MEMORY: Duration = Duration::from_secs(60);
@@ -222,18 +225,27 @@ impl Download<'_> {
         })
     }
 
-    /// True if the registry has the blob, or if another repository has it and the upstream confirms that it has it, too.
+    /// True if the registry has the blob, or if the same upstream has supplied it for another repository, and confirms that
+    /// it has it in this one, too.
     async fn is_here(&self) -> Result<bool, Error> {
         let (grant, registry) = (&self.image.grant, &self.proxy.0.parts.registry);
         // Another request may have stored it since this one looked.
         if registry.blob(&grant.to(), self.digest).await.is_ok() {
             return Ok(true);
         }
-        if !registry.has_anywhere(grant, self.digest).await? {
+        if !registry.has_anywhere(grant, self.digest).await? || !self.came_from_same_upstream()? {
             return Ok(false);
         }
         self.proxy.upstream(self.image).head_blob(self.image, &self.digest).await?;
         Ok(registry.cache_link(grant, self.digest).await?)
+    }
+
+    /// For any other blob, the upstream has to send the bytes. Otherwise its mere claim would open a private layer to each client of
+    /// the cache who knows the digest.
+    fn came_from_same_upstream(&self) -> Result<bool, Error> {
+        let holders = self.proxy.0.parts.metadata.view()?.located(Table::Link, &self.digest, HOLDERS_MAX)?;
+        let mut images = holders.iter().filter_map(|(name, _)| self.proxy.image_cached_as(&name.parse().ok()?));
+        Ok(images.any(|image| image.upstream == self.image.upstream))
     }
 
     /// Number of bytes that have arrived.

@@ -1,6 +1,6 @@
 //! Names and permissions: which upstream is asked, and that no content or password goes where it does not belong.
 
-use super::{pull, registry, section};
+use super::{LIMIT, download, pull, registry, section, transfers};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use flotilla_proto::oci::{Digest, RepositoryName};
 use flotilla_tests::{
@@ -145,7 +145,7 @@ async fn a_blob_that_the_cluster_has_is_shared_only_if_the_upstream_has_it_too()
     let (shared, size) = &layout.blobs[0];
     let noise = hub.registry.open_blob(&"library/app".parse().unwrap(), &shared.parse().unwrap()).await.unwrap();
     let bytes = noise.read(usize::try_from(*size).unwrap()).await.unwrap().body;
-    client.push_blob("team/app", shared, full(bytes)).await.unwrap();
+    client.push_blob("team/app", shared, full(bytes.clone())).await.unwrap();
 
     // The manifest of the upstream names a blob that only the cluster has.
     let evil: RepositoryName = "library/evil".parse().unwrap();
@@ -159,11 +159,20 @@ async fn a_blob_that_the_cluster_has_is_shared_only_if_the_upstream_has_it_too()
     let error = clients.open_blob(&evil, &digest).await.expect_err("the upstream does not have it");
     assert_eq!(error.status().map(|status| status.as_u16()), Some(404), "{error}");
 
-    // A blob that both have is not transferred.
+    // The upstream proves by the bytes that it has a pushed blob. For its further repositories, its word is enough.
+    let twin: RepositoryName = "library/twin".parse().unwrap();
+    let shared: Digest = shared.parse().unwrap();
+    hub.registry.push_blob(&twin, &shared, bytes.into()).await.unwrap();
     hub.seen();
     pull(&clients, "library/app", "v1").await.unwrap();
-    let path = format!("/v2/library/app/blobs/{shared}");
-    assert!(hub.seen().iter().all(|request| request.path != path || request.method == Method::HEAD));
+    flotilla_tests::wait_for("the cached blob", LIMIT, || async {
+        cluster.nodes[0].ask(&["why", &shared.to_string()]).await.contains("in 2 repositories").then_some(())
+    })
+    .await;
+    download(&clients, &twin, &shared).await.unwrap();
+    let seen = hub.seen();
+    let fetches = |repository: &str| transfers(&seen).get(format!("/v2/{repository}/blobs/{shared}").as_str()).copied();
+    assert_eq!([fetches("library/app"), fetches("library/twin")], [Some(1), None]);
 }
 
 #[tokio::test]

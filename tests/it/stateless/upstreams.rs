@@ -21,8 +21,8 @@ fn cached(path: &str) -> String {
 #[tokio::test]
 async fn wrong_bytes_of_an_upstream_do_not_reach_another_repository() {
     let forged = Bytes::from(vec![7; 3 * MIB as usize]);
-    let sent = forged.clone();
-    let upstream = Mock::start(move |_| std::future::ready(reply(200, &[], sent.clone()))).await.unwrap();
+    let (content, sent) = tokio::sync::watch::channel(forged.clone());
+    let upstream = Mock::start(move |_| std::future::ready(reply(200, &[], sent.borrow().clone()))).await.unwrap();
     let line = Relay::start(&upstream.address).await.unwrap();
     let cluster = Cluster::builder().nodes(1).sections(&caching(&line.listen)).start().await.unwrap();
     let stateless = Stateless::start(&cluster.addresses(), 2).await.unwrap();
@@ -38,8 +38,14 @@ async fn wrong_bytes_of_an_upstream_do_not_reach_another_repository() {
     let pushed = push(&cluster.client(), 1, 3 * MIB).await;
     join_all(stateless.nodes.iter().map(|node| pull(node, &pushed))).await;
 
-    // After the wrong download, the cache links the blob of the other repository. The spoiled copies are not used again.
+    // The upstream's claim to have that blob does not open it either.
     line.set(Line::FAST);
+    for _ in 0..3 {
+        assert!(cluster.client().get(&claimed).await.is_err(), "the cache has sent the blob of another repository");
+    }
+
+    // Once the upstream has recovered, the spoiled copies are not used again.
+    content.send_replace(cluster.client().get(&pushed).await.unwrap().body);
     wait_for("the right blob in the cache", PATIENCE, || async { cluster.client().get(&claimed).await.ok() }).await;
     join_all(stateless.nodes.iter().map(|node| pull(node, &claimed))).await;
 }

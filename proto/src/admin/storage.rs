@@ -1,4 +1,4 @@
-//! What takes up the space in the blob store, and when it is freed.
+//! The storage breakdown: the bytes of the blob store by category and by namespace.
 
 use crate::browse::Time;
 use serde::{Deserialize, Serialize};

@@ -32,7 +32,7 @@ impl Settings {
     }
 }
 
-/// When untagged images go to the trash, and which setting says so. For example: `after 14 days, by the policy`.
+/// The time after which untagged images go to the trash, with its source. For example: `after 14 days, by the policy`.
 pub(crate) fn untagged_removal(view: &View) -> Result<String, metadata::Error> {
     let delays = view.gc()?.0;
     let rules = view.policy()?.and_then(|policy| policy.keep).unwrap_or_default().retention;

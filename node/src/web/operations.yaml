@@ -396,7 +396,7 @@ components:
           type: integer
         freed:
           default: ''
-          description: When its space is freed under the settings in force.
+          description: The time at which its space is freed under the settings in force.
           type: string
         name:
           default: ''
@@ -404,7 +404,7 @@ components:
           type: string
         sooner:
           default: ''
-          description: How to free it sooner.
+          description: Advice on freeing it sooner.
           type: string
         title:
           default: ''

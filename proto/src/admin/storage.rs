@@ -51,9 +51,9 @@ pub struct Category {
     pub title: String,
     /// Its size.
     pub bytes: u64,
-    /// When its space is freed under the settings in force.
+    /// The time at which its space is freed under the settings in force.
     pub freed: String,
-    /// How to free it sooner.
+    /// Advice on freeing it sooner.
     pub sooner: String,
 }
 

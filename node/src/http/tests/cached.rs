@@ -330,8 +330,9 @@ async fn a_blob_of_the_cluster_is_shared_only_if_the_upstream_has_it_too() {
     let answer = world.cache.get(&format!("/v2/team/app/blobs/{secret}")).await.expect(404);
     assert_eq!(answer.code(), "BLOB_UNKNOWN");
     assert_eq!(world.cache.get(&format!("/v2/team/app/blobs/{common}")).await.expect(200).body, "common");
-    // `GET` checks the 404 for `HEAD`.
-    assert_eq!(world.transfers(), [format!("GET /v2/team/app/blobs/{secret} bytes=0-0")]);
+
+    // The upstream's word is not enough for a blob that was pushed: it has to send the bytes.
+    assert_eq!(world.transfers(), [secret, common].map(|digest| format!("GET /v2/team/app/blobs/{digest}")));
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -226,6 +226,14 @@ pub mod command {
         RecordPastPulls(super::RecordPastPulls),
         #[prost(message, tag = "126")]
         RestoreWithinQuotas(super::RestoreWithinQuotas),
+        #[prost(message, tag = "127")]
+        PurgeImage(super::PurgeImage),
+        #[prost(message, tag = "128")]
+        EmptyTrash(super::EmptyTrash),
+        #[prost(message, tag = "129")]
+        FreePurged(super::FreePurged),
+        #[prost(message, tag = "130")]
+        PurgeCached(super::PurgeCached),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -926,6 +934,86 @@ pub struct QuotaNeed {
     pub limit: u64,
     #[prost(uint64, tag = "3")]
     pub needed: u64,
+}
+/// Removes a manifest permanently, also from the trash, with the platforms and attachments that nothing else holds. Links that
+/// nothing needs any more are hidden until `FreePurged`. The count is 0 if the image runs, or collection is paused. This and the next
+/// three commands need feature level 7.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PurgeImage {
+    #[prost(string, tag = "1")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub guard: ::core::option::Option<Guard>,
+}
+/// Ends the wait of at most 1,000 items of one repository, or of the repository itself if it is in the trash. Items stay if they run,
+/// if something still needs them, or if they were deleted after `until_wall`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EmptyTrash {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub repository_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub until_wall: u64,
+    /// in the trash
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub manifests: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// in the trash
+    #[prost(string, repeated, tag = "4")]
+    pub tags: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// platforms and attachments of deleted images
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub parts: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// layers of deleted images; they are hidden until `FreePurged`
+    #[prost(bytes = "bytes", repeated, tag = "6")]
+    pub links: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+/// Skips `GcDelays.delete_ms` for at most 1,000 items. The outcome counts the bytes of all objects that this releases.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FreePurged {
+    #[prost(message, repeated, tag = "1")]
+    pub links: ::prost::alloc::vec::Vec<HiddenLink>,
+    /// a list stays if its blob exists
+    #[prost(message, repeated, tag = "2")]
+    pub lists: ::prost::alloc::vec::Vec<CondemnedId>,
+    /// removes up to 1,000 older `Purged` records
+    #[prost(uint64, tag = "3")]
+    pub forget_before_mono: u64,
+}
+/// `lease` is the link's `eligible_mono`. If that has changed, the link stays.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HiddenLink {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub repository_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub lease: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CondemnedId {
+    #[prost(uint64, tag = "1")]
+    pub at_mono: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub segment_list: ::prost::bytes::Bytes,
+}
+/// Like `EvictManifests` for one manifest, but skips `GcDelays.delete_ms`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeCached {
+    #[prost(uint64, tag = "1")]
+    pub until_mono: u64,
+}
+/// The record of an object that was deleted before its time, or else of an image that `PurgeImage` has named.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Purged {
+    #[prost(string, tag = "1")]
+    pub object: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub length: u64,
+    #[prost(string, tag = "3")]
+    pub repository: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub digest: ::prost::bytes::Bytes,
 }
 /// Changes the report of a source by at most 1,000 references. The count is 0 if `version` is not that of its record, or 0 for a
 /// new one. Without `by`, an operator forgets the source: its record goes with its last reference.

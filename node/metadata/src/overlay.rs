@@ -20,11 +20,12 @@ pub struct Overlay {
     records: Layered<View>,
     /// Tables whose changes are dropped.
     frozen: Vec<u8>,
+    writes: u64,
 }
 
 impl Overlay {
     pub fn new(base: View) -> Self {
-        Self { records: Layered::new(base), frozen: Vec::new() }
+        Self { records: Layered::new(base), frozen: Vec::new(), writes: 0 }
     }
 
     /// Applies the entry with this index, but leaves the tables `frozen` as they are. After an error, the overlay is unusable.
@@ -36,6 +37,11 @@ impl Overlay {
     /// Memory of the changes in bytes.
     pub fn bytes(&self) -> usize {
         self.records.changes().bytes()
+    }
+
+    /// Number of puts and deletes so far.
+    pub(crate) fn writes(&self) -> u64 {
+        self.writes
     }
 
     fn is_frozen(&self, key: &[u8]) -> bool {
@@ -77,6 +83,7 @@ impl Tables for Overlay {
 
 impl TablesMut for Overlay {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), TablesError> {
+        self.writes += 1;
         if !self.is_frozen(key) {
             self.records.put(key, value.to_vec());
         }
@@ -84,6 +91,7 @@ impl TablesMut for Overlay {
     }
 
     fn delete(&mut self, key: &[u8]) -> Result<(), TablesError> {
+        self.writes += 1;
         if self.is_frozen(key) { Ok(()) } else { self.records.delete(key) }
     }
 }

@@ -8,6 +8,7 @@ mod cached;
 mod events;
 mod keeping;
 mod namespaces;
+mod purge;
 mod replication;
 mod running;
 mod scans;
@@ -444,8 +445,7 @@ impl View {
 
     /// A blob that is linked to the repository; `None` if it is not, even if another repository has the blob.
     pub fn blob(&self, repository: RepositoryId, digest: &Digest) -> Result<Option<Blob>, Error> {
-        let stored = digest.to_bytes();
-        if self.tables.get(&key(Table::Link, &[&repository.0, &stored]))?.is_none() {
+        if self.link(repository, digest)?.is_none_or(|link| state::purge::is_hidden(&link)) {
             return Ok(None);
         }
         self.blob_anywhere(digest)

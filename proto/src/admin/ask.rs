@@ -24,6 +24,7 @@ use super::operations::{Need, Operation, Subject as _};
 use super::overview::{self, DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity};
 use super::own_access::{GetOwnAccess, OwnAccess};
 use super::ownership::{CreateNamespace, DeleteNamespace, NamespaceChange, SetNamespaceQuota, TransferNamespace};
+use super::purge::{EmptyTrash, Purge, PurgeImage, PurgeSecondStore};
 use super::replication::{
     self, ConfirmSite, GetReplication, ListDifferences, PlanTakeover, Replication, SteerReplication, SteerSite,
 };
@@ -214,6 +215,9 @@ asks! {
     ImportRobot => bool, changes, [Admin];
     GetStorage => Storage, reads, [Audit];
     CheckPatterns => Vec<String>, reads, [Login, List];
+    PurgeImage => Purge, changes, [Admin];
+    EmptyTrash => Purge, changes, [Admin];
+    PurgeSecondStore => Purge, changes, [Cluster];
 }
 
 impl Ask {
@@ -224,6 +228,9 @@ impl Ask {
             Self::UpgradeCluster(upgrade) => !upgrade.dry_run,
             Self::TransferNamespace(transfer) => !transfer.dry_run,
             Self::DeleteNamespace(delete) => !delete.dry_run,
+            Self::PurgeImage(purge) => !purge.dry_run,
+            Self::EmptyTrash(purge) => !purge.dry_run,
+            Self::PurgeSecondStore(purge) => !purge.dry_run,
             other => other.operation().changes,
         }
     }

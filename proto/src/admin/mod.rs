@@ -23,6 +23,7 @@ pub mod own_access;
 pub mod ownership;
 mod problems;
 mod proxy;
+pub mod purge;
 pub mod replication;
 pub mod repositories;
 pub mod running;

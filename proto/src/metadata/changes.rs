@@ -2,7 +2,7 @@
 
 use super::{
     ACCESS_LEVEL, ACCOUNTS_LEVEL, ACME_LEVEL, ADOPTION_LEVEL, CACHE_LEVEL, COPIED_TIMES_LEVEL, CRC_LEVEL, EVENTS_LEVEL,
-    KEEPING_LEVEL, LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL,
+    KEEPING_LEVEL, LARGE_BLOBS_LEVEL, NAMESPACES_LEVEL, PURGE_LEVEL, REMOVAL_LEVEL, REPLICATION_LEVEL, REPORTS_LEVEL,
     RESTORE_QUOTAS_LEVEL, SITES_LEVEL, STORES_LEVEL, TRUST_LEVEL, VOTERS_LEVEL, WEB_LEVEL,
 };
 use crate::wire::metadata::{self as wire, command, outcome};
@@ -203,6 +203,10 @@ changes! {
     TrashRepository(REMOVAL_LEVEL, Awaited, AnyNode) => TrashRepositoryOutcome { Done, RepositoryUnknown };
     UndeleteRepository(REMOVAL_LEVEL, Awaited, AnyNode) => UndeleteRepositoryOutcome { Done, RepositoryUnknown };
     RestoreWithinQuotas(RESTORE_QUOTAS_LEVEL, Awaited, AnyNode) => RestoreOutcome { RunUndone, Done, RepositoryUnknown, Forbidden };
+    PurgeImage(PURGE_LEVEL, Awaited, AnyNode) => PurgeOutcome { Done, ManifestShrunk, ManifestReferenced, ManifestUnknown, RepositoryUnknown };
+    EmptyTrash(PURGE_LEVEL, Later, AnyNode) => Done;
+    FreePurged(PURGE_LEVEL, Later, AnyNode) => Collected;
+    PurgeCached(PURGE_LEVEL, Later, AnyNode) => Collected;
     ReportRunning(REMOVAL_LEVEL, Awaited, AnyNode) => Done;
     Adopt(ADOPTION_LEVEL, Later, AnyNode) => AdoptOutcome { Adopted, Unsupported };
     SteerAdoption(ADOPTION_LEVEL, Later, AnyNode) => Done;

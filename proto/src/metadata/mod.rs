@@ -87,7 +87,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      namespaces, a namespace that loses its owners is suspended, and the policy can have a default quota; retention can count \
      images; clients get their tokens at /v2/token; keyless signers can name their source; the registry and its namespaces \
      can have a contact; the usage of each day and the last versions of the policy are recorded",
-    "an owner's undo or undelete cannot exceed a quota together with a concurrent push",
+    "an owner's undo or undelete cannot exceed a quota together with a concurrent push; `flotillactl delete --purge` and \
+     `gc purge` free space at once, and the pull-through cache evicts images before it fills its volume",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -179,6 +180,8 @@ pub const POLICY_VERSIONS: u64 = 20;
 pub const V2_TOKEN_LEVEL: u32 = 6;
 /// Feature level from which `RestoreWithinQuotas` may be proposed.
 pub const RESTORE_QUOTAS_LEVEL: u32 = 7;
+/// Feature level from which images can be purged.
+pub const PURGE_LEVEL: u32 = 7;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

@@ -307,6 +307,21 @@ fn commands() -> Vec<(&'static str, Command)> {
             needs: vec![wire::QuotaNeed { namespace: "team".to_owned(), limit: 9, needed: 4 }],
             restore: Some(wire::restore_within_quotas::Restore::UndoRun(wire::UndoRun { run: 2, after: bytes(1, 3) })),
         }),
+        Command::PurgeImage(wire::PurgeImage { repository: name(), digest: digest(4), guard: None }),
+        Command::EmptyTrash(wire::EmptyTrash {
+            repository_id: id(1),
+            until_wall: 2,
+            manifests: vec![digest(3)],
+            tags: vec!["v4".to_owned()],
+            parts: vec![digest(5)],
+            links: vec![digest(6)],
+        }),
+        Command::FreePurged(wire::FreePurged {
+            links: vec![wire::HiddenLink { repository_id: id(1), digest: digest(2), lease: 3 }],
+            lists: vec![wire::CondemnedId { at_mono: 4, segment_list: id(5) }],
+            forget_before_mono: 6,
+        }),
+        Command::PurgeCached(wire::PurgeCached { until_mono: 1 }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -319,6 +334,10 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::CommitBlob(_) => "commit_blob",
             Command::MergeBlob(_) => "merge_blob",
             Command::RestoreWithinQuotas(_) => "restore_within_quotas",
+            Command::PurgeImage(_) => "purge_image",
+            Command::EmptyTrash(_) => "empty_trash",
+            Command::FreePurged(_) => "free_purged",
+            Command::PurgeCached(_) => "purge_cached",
             Command::CancelSession(_) => "cancel_session",
             Command::ExpireSessions(_) => "expire_sessions",
             Command::DiscardObject(_) => "discard_object",

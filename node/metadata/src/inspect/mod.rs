@@ -2,8 +2,11 @@
 //! marks of audit logs. All of them are bounded, and no client request uses them.
 
 mod audit;
+mod purge;
 mod queues;
 mod trial;
 mod why;
 
+#[doc(hidden)]
+pub use purge::{ImageRefusal, PurgePlan};
 pub use trial::Trial;

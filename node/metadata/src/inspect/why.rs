@@ -103,7 +103,8 @@ impl View {
 
     fn link_holders(&self, id: &[u8], digest: &[u8], link: &wire::Link, more: &mut bool) -> Result<Link, Error> {
         if link.references == 0 {
-            let lease_ms = Some(link.eligible_mono.saturating_sub(self.mono()?));
+            let lease_end = if crate::state::purge::is_hidden(link) { 0 } else { link.eligible_mono };
+            let lease_ms = Some(lease_end.saturating_sub(self.mono()?));
             return Ok(Link { lease_ms, ..Link::default() });
         }
         let prefix = key(Table::Manifest, &[id]);

@@ -3,13 +3,11 @@
 //! Unlike other queries, this reads all blobs, links, manifests and segments. It needs about 40 bytes of memory for each blob, and as
 //! much for each tagged manifest of the largest repository.
 
-use super::{Error, Table, View, decode, get, key, keys, prefix_end};
+use super::{Error, Table, View, get, key};
+use crate::state::purge::{each, is_pending};
 use flotilla_proto::{admin::namespaces::namespace_of, wire::metadata as wire};
 use std::collections::{BTreeMap, BTreeSet};
 use wire::manifest::Waits;
-
-/// Number of records that are read at a time.
-const PAGE: usize = 1_000;
 
 /// The reason why bytes are stored. If a blob has several, the first one counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,9 +164,7 @@ impl Reader<'_> {
         })?;
 
         self.each(&key(Table::Link, &[id]), |digest, link: wire::Link| {
-            // The removal of a manifest leaves its time in the links.
-            let was_never_referenced = link.references == 0 && link.held_mono == 0;
-            if was_never_referenced && !repository.cached {
+            if link.references == 0 && !is_pending(repository, &link) {
                 blobs.note_purpose(digest, Purpose::Uploads);
             }
             Ok(())
@@ -261,15 +257,11 @@ impl Reader<'_> {
         prefix: &[u8],
         mut visit: impl FnMut(&[u8], M) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let end = prefix_end(prefix);
-        let mut start = Some(prefix.to_vec());
-        while let Some(first) = start.take().filter(|_| !(self.should_stop)()) {
-            let page = self.view.tables().scan(&first, &end, PAGE)?;
-            start = page.get(PAGE - 1).map(|(last, _)| keys::after(last.clone()));
-            for (entry, value) in page {
-                visit(&entry[prefix.len()..], decode(&entry, value)?)?;
-            }
-        }
-        Ok(())
+        let mut result = Ok(());
+        each(self.view.tables(), prefix, |rest, record| {
+            result = visit(rest, record);
+            Ok(result.is_ok() && !(self.should_stop)())
+        })?;
+        result
     }
 }

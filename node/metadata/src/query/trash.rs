@@ -23,6 +23,12 @@ impl Removed {
 }
 
 impl View {
+    /// The time for which a deleted item stays in the trash, in milliseconds.
+    #[doc(hidden)]
+    pub fn trash_period_ms(&self) -> Result<u64, Error> {
+        Ok(self.cluster()?.keeping.map_or(0, |keeping| keeping.undo_ms).max(self.gc()?.0.grace_ms))
+    }
+
     /// True if a tag or manifest exists outside of the trash.
     #[doc(hidden)]
     pub fn has_image(&self, name: &RepositoryName, reference: &Reference) -> Result<bool, Error> {

@@ -89,6 +89,28 @@ fn run(
     Ok(outcomes)
 }
 
+/// Runs `steps` outside of the log, on tables that no cluster replicates: for a dry run, or during a restore.
+pub(super) fn offline<T>(
+    tables: &mut dyn TablesMut,
+    steps: impl FnOnce(&mut Machine<'_>) -> Result<T, TablesError>,
+) -> Result<T, TablesError> {
+    let record = key(Table::Cluster, &[]);
+    let cluster = records::get(tables, &record)?.unwrap_or_default();
+    let mut machine = Machine {
+        tables,
+        index: 0,
+        cluster,
+        cause: Cause::default(),
+        removal: None,
+        #[cfg(test)]
+        mutant: None,
+    };
+
+    let result = steps(&mut machine)?;
+    records::put(machine.tables, &record, &machine.cluster)?;
+    Ok(result)
+}
+
 /// The state machine while it applies one entry.
 pub(super) struct Machine<'a> {
     pub(super) tables: &'a mut dyn TablesMut,
@@ -194,6 +216,10 @@ impl Machine<'_> {
             Command::TrashRepository(command) => self.trash_repository(command),
             Command::UndeleteRepository(command) => self.undelete_repository(command),
             Command::RestoreWithinQuotas(command) => self.restore_within_quotas(command),
+            Command::PurgeImage(command) => self.purge_image(command, &mut Vec::new()),
+            Command::EmptyTrash(command) => self.empty_trash(command),
+            Command::FreePurged(command) => self.free_purged(command),
+            Command::PurgeCached(command) => self.purge_cached(command),
             Command::ReportRunning(command) => self.report_running(command),
             Command::Adopt(command) => self.adopt(command),
             Command::SteerAdoption(command) => self.steer_adoption(command),

@@ -3,6 +3,7 @@
 use super::apply::{Applied, Machine, UNSUPPORTED, is_digest, is_id};
 use super::keys::{Table, key};
 use super::mutant::Mutant;
+use super::purge::is_hidden;
 use super::repositories::is_name;
 use super::tables::TablesError;
 use crate::Outcome;
@@ -164,11 +165,14 @@ impl Machine<'_> {
         }
         if let Some(from) = &command.from {
             let Some(from) = self.repository(from)? else { return Ok(BLOB_UNKNOWN) };
-            if self.blob_link(&from.id, digest)?.is_none() {
+            if self.blob_link(&from.id, digest)?.is_none_or(|link| is_hidden(&link)) {
                 return Ok(BLOB_UNKNOWN);
             }
         }
         let Some(mut blob) = self.usable_blob(digest)? else { return Ok(BLOB_UNKNOWN) };
+        if command.from.is_none() && self.is_hidden_everywhere(digest, &blob)? {
+            return Ok(BLOB_UNKNOWN);
+        }
         let links = blob.links;
         let repository = self.link(&command.to, &command.new_repository_id, digest, &mut blob)?;
         if blob.links != links {

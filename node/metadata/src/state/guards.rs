@@ -25,6 +25,7 @@ pub(super) fn protect(guard: Option<&wire::Guard>, tag: &[u8]) -> Option<Outcome
 pub(super) fn guard_of(command: &Command) -> Option<(Option<&wire::Guard>, &str)> {
     let (Command::PutManifest(wire::PutManifest { guard, repository, .. })
     | Command::DeleteManifest(wire::DeleteManifest { guard, repository, .. })
+    | Command::PurgeImage(wire::PurgeImage { guard, repository, .. })
     | Command::UndeleteManifest(wire::UndeleteManifest { guard, repository, .. })
     | Command::DeleteTag(wire::DeleteTag { guard, repository, .. })
     | Command::TrashRepository(wire::TrashRepository { guard, repository, .. })

@@ -82,6 +82,8 @@ pub enum Table {
     Condemned = 0x43,
     /// () → `Breaker`
     Breaker = 0x44,
+    /// mono, log index, object key or digest → `Purged`
+    Purged = 0x45,
     /// request id → `Remembered`
     Remembered = 0x50,
     /// mono, request id → nothing

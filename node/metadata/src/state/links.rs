@@ -5,6 +5,7 @@ use super::apply::{Applied, Machine, UNSUPPORTED};
 use super::blobs::BLOB_UNKNOWN;
 use super::keys::{Table, key, queued, split_queued};
 use super::mutant::Mutant;
+use super::purge::is_hidden;
 use super::records::damaged;
 use super::tables::TablesError;
 use super::usage::is_counted;
@@ -46,9 +47,10 @@ impl Machine<'_> {
         Ok(repository)
     }
 
-    /// Renews the lease of a link without references if it ends within the promised time. Returns true if it was renewed.
+    /// Renews the lease of a link without references if it ends within the promised time, or if a purge has hidden the link.
+    /// Returns true if it was renewed.
     fn renew(&mut self, repository: &[u8], digest: &[u8], link: wire::Link) -> Result<bool, TablesError> {
-        if link.references > 0 || !self.must_renew(link.eligible_mono) {
+        if link.references > 0 || !self.must_renew(link.eligible_mono) && !is_hidden(&link) {
             return Ok(false);
         }
         self.delete(&queued(Table::LinkDue, link.eligible_mono, repository, digest))?;
@@ -101,7 +103,7 @@ impl Machine<'_> {
         let mut touched = wire::LinksTouched::default();
         for digest in &command.digests {
             match self.blob_link(&repository.id, digest)? {
-                Some(link) if self.usable_blob(digest)?.is_some() => {
+                Some(link) if !is_hidden(&link) && self.usable_blob(digest)?.is_some() => {
                     touched.renewed += u64::from(self.renew(&repository.id, digest, link)?);
                 }
                 Some(_) | None => touched.missing.push(digest.clone()),

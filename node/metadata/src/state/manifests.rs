@@ -176,6 +176,11 @@ impl Machine<'_> {
     }
 
     pub(super) fn delete_manifest(&mut self, command: &wire::DeleteManifest) -> Applied {
+        self.deleting(|this| this.move_to_trash(command))
+    }
+
+    /// Deletes a manifest on the terms of the current removal.
+    pub(super) fn move_to_trash(&mut self, command: &wire::DeleteManifest) -> Applied {
         let Some(mut repository) = self.repository(&command.repository)? else {
             return Ok(Outcome::RepositoryUnknown(wire::RepositoryUnknown {}));
         };
@@ -197,17 +202,15 @@ impl Machine<'_> {
             let parents = parents.iter().map(|(entry, _)| Bytes::copy_from_slice(&entry[prefix.len()..])).collect();
             return Ok(Outcome::ManifestReferenced(wire::ManifestReferenced { parents }));
         }
-        self.deleting(|this| {
-            let tags = this.remove_tags(&mut repository, digest, &mut manifest, tags_max)?;
-            if manifest.tags > 0 {
-                this.put(&key(Table::Manifest, &[&repository.id, digest]), &manifest)?;
-                this.put_repository(&repository)?;
-                this.add_untag_events(&repository, digest, tags)?;
-                return Ok(Outcome::ManifestShrunk(wire::ManifestShrunk {}));
-            }
-            this.remove_image(&mut repository, digest, manifest, tags)?;
-            Ok(Outcome::Done(wire::Done { count: 1 }))
-        })
+        let tags = self.remove_tags(&mut repository, digest, &mut manifest, tags_max)?;
+        if manifest.tags > 0 {
+            self.put(&key(Table::Manifest, &[&repository.id, digest]), &manifest)?;
+            self.put_repository(&repository)?;
+            self.add_untag_events(&repository, digest, tags)?;
+            return Ok(Outcome::ManifestShrunk(wire::ManifestShrunk {}));
+        }
+        self.remove_image(&mut repository, digest, manifest, tags)?;
+        Ok(Outcome::Done(wire::Done { count: 1 }))
     }
 
     /// Reverts [`Machine::create`] and removes the record. The caller writes the repository.

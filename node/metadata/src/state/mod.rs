@@ -35,6 +35,7 @@ mod memory;
 mod mutant;
 pub(crate) mod namespaces;
 mod objects;
+pub(crate) mod purge;
 pub(crate) mod pushes;
 #[doc(hidden)]
 pub mod records;
@@ -68,6 +69,8 @@ pub use access::{keep_closed, replace_robot};
 pub(crate) use accounts::person_key;
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};
+#[doc(hidden)]
+pub use purge::restore::{LaterPurges, repeat_purges};
 #[doc(hidden)]
 pub use recovery::{change_cluster, hand_over};
 pub(crate) use repository_trash::trashed_id;

@@ -48,6 +48,10 @@ pub(crate) enum Mutant {
     UseSuspect,
     /// `MergeBlob` does not check that the blob still exists.
     MergeRemoved,
+    /// `FreePurged` does not check that a link is still hidden by the same purge.
+    FreeAnyLink,
+    /// A purge hides links that an image in the trash needs.
+    PurgeIgnoresTrash,
 }
 
 impl Machine<'_> {

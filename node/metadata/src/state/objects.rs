@@ -140,7 +140,13 @@ impl Machine<'_> {
 
     /// Removes at most `left` segments from a list, starting with `next`, and marks their objects for deletion. Returns the
     /// number of the next segment.
-    fn take_off(&mut self, list: &[u8], mut next: u32, segments: u32, left: &mut u32) -> Result<u32, TablesError> {
+    pub(super) fn take_off(
+        &mut self,
+        list: &[u8],
+        mut next: u32,
+        segments: u32,
+        left: &mut u32,
+    ) -> Result<u32, TablesError> {
         while *left > 0 && next < segments {
             let record = segment(list, next);
             let item: wire::Segment = self.get(&record)?.ok_or_else(|| damaged("segment of a dead list", &record))?;

@@ -12,7 +12,7 @@ use flotilla_proto::oci::{Digest, Tag, content, cosign};
 use flotilla_proto::wire::metadata as wire;
 
 impl Machine<'_> {
-    fn signature_tags(&self, repository: &wire::Repository, image: &[u8]) -> Vec<Tag> {
+    pub(super) fn signature_tags(&self, repository: &wire::Repository, image: &[u8]) -> Vec<Tag> {
         if self.cluster.feature_level < SIGNATURES_LEVEL || repository.draining {
             return Vec::new();
         }

@@ -3,6 +3,7 @@
 mod collect;
 mod events;
 mod model;
+mod purges;
 mod pushes;
 mod rules;
 mod space;

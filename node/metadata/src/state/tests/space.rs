@@ -10,6 +10,7 @@ mod deletes;
 mod links;
 mod manifests;
 mod merges;
+mod purges;
 mod repositories;
 mod rot;
 mod sessions;
@@ -35,6 +36,8 @@ pub(super) enum Careless {
     SweepsUnseen,
     /// Uses the same object key for several writes.
     ReusesKeys,
+    /// Frees hidden links without asking about pushes in progress.
+    IgnoresPushes,
 }
 
 /// The disabled rule or the faulty worker, if any.
@@ -93,7 +96,9 @@ impl World {
         let most = if let Command::Tick(tick) = &command { tick.elapsed_ms } else { 0 };
         let operation = operation(request_id, 1_000, command);
         let mut tables = self.tables.clone();
-        let Ok(mut outcomes) = apply_broken(&mut tables, 1, &batch_of(operation), broken.rule) else {
+        // Only purges depend on the index. Counting all entries would make each scene infinite.
+        let index = 1 + u64::from(self.at("purges"));
+        let Ok(mut outcomes) = apply_broken(&mut tables, index, &batch_of(operation), broken.rule) else {
             // A record is missing, as a late effect of a disabled rule.
             self.broken.insert("total");
             return Outcome::Unsupported(wire::Unsupported {});
@@ -449,6 +454,12 @@ fn a_merge_loses_and_leaks_nothing() {
 
 #[test]
 #[cfg_attr(debug_assertions, ignore = "slow: use --release")]
+fn a_purge_leaves_what_a_push_a_mount_or_an_undelete_needs() {
+    holds(purges::Purges);
+}
+
+#[test]
+#[cfg_attr(debug_assertions, ignore = "slow: use --release")]
 fn every_mutant_dies_by_a_named_invariant() {
     dies(links::Links, Mutant::CollectReferenced, "S2");
     dies(links::Links, Mutant::RenewLate, "S7");
@@ -477,6 +488,9 @@ fn every_mutant_dies_by_a_named_invariant() {
     dies(rot::Rot, Mutant::MarkAnyList, "heal");
     dies(rot::Rot, Mutant::UseSuspect, "heal");
     dies(merges::Merges, Mutant::MergeRemoved, "S3");
+    dies(purges::Purges, Mutant::FreeAnyLink, "S7");
+    dies(purges::Purges, Careless::IgnoresPushes, "S7");
+    dies(purges::Purges, Mutant::PurgeIgnoresTrash, "undelete");
 }
 
 // ---------------------------------------------------------------- commands of the scenes

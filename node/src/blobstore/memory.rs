@@ -28,6 +28,7 @@ struct Objects {
     are_all_unreadable: bool,
     marker: Option<Bytes>,
     allows_overwrites: bool,
+    shortage: u64,
 }
 
 impl Memory {
@@ -44,6 +45,12 @@ impl Memory {
     /// Lets [`BlobStore::length`] and [`BlobStore::read`] fail for exactly these keys from now on.
     pub fn refuse(&self, keys: impl IntoIterator<Item = Key>) {
         self.lock().refused = keys.into_iter().collect();
+    }
+
+    /// Lets the store ask for this many bytes to be freed.
+    #[cfg(test)]
+    pub(crate) fn set_shortage(&self, bytes: u64) {
+        self.lock().shortage = bytes;
     }
 
     /// Lets reads of these objects fail as on a bad disk, although they are still listed.
@@ -81,6 +88,10 @@ fn clamp(range: &Range<u64>, length: usize) -> Range<usize> {
 
 #[async_trait]
 impl BlobStore for Memory {
+    async fn shortage(&self) -> Result<u64, Error> {
+        Ok(self.lock().shortage)
+    }
+
     async fn writer(&self, key: Key) -> Result<Box<dyn ObjectWriter>, Error> {
         let mut held = self.lock();
         held.uploads_begun += 1;

@@ -271,6 +271,11 @@ pub trait BlobStore: Send + Sync + 'static {
         false
     }
 
+    /// Number of bytes that should be freed because the store is nearly full. It is 0 if the store does not tell its free space.
+    async fn shortage(&self) -> Result<u64, Error> {
+        Ok(0)
+    }
+
     /// Gives the first object of each pair the second key, too, durably and without a copy.
     async fn link(&self, _pairs: Vec<(Key, Key)>) -> Result<(), Error> {
         Err(Error::refused("this store has no links"))

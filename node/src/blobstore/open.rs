@@ -19,7 +19,7 @@ pub async fn open(
     match &config.driver {
         config::Driver::Filesystem(driver) => {
             let store = fs::Filesystem::open(driver.root_directory.clone(), lifecycle, metrics).await?;
-            Ok(Arc::new(store.leaving_room_for(spill_dir).await?))
+            Ok(Arc::new(store.leaving_room_for(spill_dir)))
         }
         driver => connect(driver, lifecycle, metrics, spill_dir),
     }
@@ -32,9 +32,11 @@ pub(crate) fn connect(
     metrics: Metrics,
     spill_dir: PathBuf,
 ) -> Result<Arc<dyn BlobStore>, Error> {
-    let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir, metrics.clone());
+    let budget = Budget::new(budget::MEMORY_DEFAULT, budget::SPILL_DEFAULT, spill_dir.clone(), metrics.clone());
     Ok(match driver {
-        config::Driver::Filesystem(driver) => Arc::new(fs::Filesystem::at(&driver.root_directory, lifecycle, metrics)?),
+        config::Driver::Filesystem(driver) => {
+            Arc::new(fs::Filesystem::at(&driver.root_directory, lifecycle, metrics)?.leaving_room_for(spill_dir))
+        }
         config::Driver::S3(driver) => Arc::new(s3::S3::open(config::S3::clone(driver), budget, lifecycle, metrics)?),
         config::Driver::Azure(driver) => {
             let root = driver.root_directory.as_deref().unwrap_or_default();

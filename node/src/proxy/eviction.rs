@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 /// `proxy.ttl` of a node without the section `proxy`, which may have cached images from before.
 const TTL: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// Manifests that were pulled within this time are not removed to make room: a minute, and the time until a pull is recorded.
-const RECENT_MS: u64 = 80_000;
+pub(super) const RECENT_MS: u64 = 80_000;
 
 /// Worker that removes cached images: those that were not pulled for `proxy.ttl`, and above `proxy.size` those that were not pulled
 /// for the longest time.

@@ -12,6 +12,8 @@ use std::{fs, io, os::unix::fs::MetadataExt as _, path::Path};
 const SHARE: u64 = 20;
 const BYTES_MIN: u64 = 192 << 20;
 const BYTES_MAX: u64 = 1 << 30;
+/// The pull-through cache keeps the same share free above the headroom, up to this size.
+const MARGIN_MAX: u64 = 10 << 30;
 
 /// True if both directories exist, and are on the same volume.
 pub(super) fn share_volume(one: &Path, other: &Path) -> bool {
@@ -19,13 +21,35 @@ pub(super) fn share_volume(one: &Path, other: &Path) -> bool {
     device(one).is_some_and(|one| Some(one) == device(other))
 }
 
+struct Volume {
+    size: u64,
+    free: u64,
+}
+
+impl Volume {
+    /// `None` if the volume does not tell its size.
+    fn of(directory: &Path) -> Option<Self> {
+        let found = rustix::fs::statvfs(directory).ok().filter(|found| found.f_blocks > 0)?;
+        let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
+        Some(Self { size: bytes(found.f_blocks), free: bytes(found.f_bavail) })
+    }
+
+    fn headroom(&self) -> u64 {
+        (self.size / SHARE).clamp(BYTES_MIN, BYTES_MAX)
+    }
+}
+
 /// Bytes that blobs may still take on the volume of `directory`. Unlimited if the volume does not tell its size.
 pub(super) fn spare_bytes(directory: &Path) -> u64 {
-    let Some(volume) = rustix::fs::statvfs(directory).ok().filter(|volume| volume.f_blocks > 0) else {
-        return u64::MAX;
-    };
-    let headroom = (volume.f_blocks.saturating_mul(volume.f_frsize) / SHARE).clamp(BYTES_MIN, BYTES_MAX);
-    volume.f_bavail.saturating_mul(volume.f_frsize).saturating_sub(headroom)
+    Volume::of(directory).map_or(u64::MAX, |volume| volume.free.saturating_sub(volume.headroom()))
+}
+
+/// Bytes that the pull-through cache should give up, so that new layers fit above the headroom.
+pub(super) fn shortage(directory: &Path) -> u64 {
+    Volume::of(directory).map_or(0, |volume| {
+        let margin = (volume.size / SHARE).clamp(BYTES_MIN, MARGIN_MAX);
+        (volume.headroom() + margin).saturating_sub(volume.free)
+    })
 }
 
 /// Fails like a full disk if writing this many bytes would use up some of the headroom.

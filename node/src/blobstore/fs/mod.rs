@@ -27,7 +27,7 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
 };
@@ -51,8 +51,8 @@ struct Shared {
     held: AtomicUsize,
     /// True if this process has seen the marker. If it is missing later, the directory is not mounted.
     marked: AtomicBool,
-    /// True if the volume also holds the metadata of this node.
-    keeps_headroom: AtomicBool,
+    /// A directory on the volume of this node's metadata.
+    metadata_directory: OnceLock<PathBuf>,
 }
 
 impl Filesystem {
@@ -69,12 +69,9 @@ impl Filesystem {
     }
 
     /// Lets blobs leave some space free if the store is on the volume of `local`, a directory of the node.
-    pub(super) async fn leaving_room_for(self, local: PathBuf) -> Result<Self, Error> {
-        blocking(move || {
-            self.0.keeps_headroom.store(headroom::share_volume(&self.0.root, &local), Ordering::Relaxed);
-            Ok(self)
-        })
-        .await
+    pub(super) fn leaving_room_for(self, local: PathBuf) -> Self {
+        self.0.metadata_directory.get_or_init(|| local);
+        self
     }
 
     /// The store in `root`, without any access to it yet.
@@ -89,7 +86,7 @@ impl Filesystem {
             pieces: super::pieces::Pieces::default(),
             held: AtomicUsize::new(0),
             marked: AtomicBool::new(false),
-            keeps_headroom: AtomicBool::new(false),
+            metadata_directory: OnceLock::new(),
         })))
     }
 }
@@ -252,6 +249,11 @@ impl BlobStore for Filesystem {
 
     fn links(&self) -> bool {
         true
+    }
+
+    async fn shortage(&self) -> Result<u64, Error> {
+        let shared = self.0.clone();
+        blocking(move || Ok(headroom::shortage(&shared.root))).await
     }
 
     async fn link(&self, pairs: Vec<(Key, Key)>) -> Result<(), Error> {

@@ -63,8 +63,8 @@ struct Target {
     path: PathBuf,
     file: Option<Arc<File>>,
     length: u64,
-    /// False for the archive of the metadata, which must go on recording deletes.
-    keeps_headroom: bool,
+    /// `None` until the first write has looked at the volumes.
+    keeps_headroom: Option<bool>,
 }
 
 impl Writer {
@@ -72,7 +72,8 @@ impl Writer {
         let path = shared.path(key);
         let mut temporary = path.clone().into_os_string();
         temporary.push(".tmp");
-        let keeps_headroom = shared.keeps_headroom.load(Ordering::Relaxed) && !key.as_str().starts_with(Key::ARCHIVE);
+        // The archive of the metadata must go on recording deletes.
+        let keeps_headroom = key.as_str().starts_with(Key::ARCHIVE).then_some(false);
         let target =
             Target { shared: shared.clone(), temporary: temporary.into(), path, file: None, length: 0, keeps_headroom };
         let (pending, target) = (Vec::new(), State::Idle(target));
@@ -320,8 +321,14 @@ impl Target {
         Ok(self.file.insert(Arc::new(created?)).clone())
     }
 
-    fn check_room(&self, bytes: usize) -> io::Result<()> {
-        if self.keeps_headroom { super::headroom::check(&self.shared.root, bytes) } else { Ok(()) }
+    fn check_room(&mut self, bytes: usize) -> io::Result<()> {
+        let Shared { root, metadata_directory, .. } = &*self.shared;
+        let shares_volume = || metadata_directory.get().is_some_and(|local| super::headroom::share_volume(root, local));
+        if *self.keeps_headroom.get_or_insert_with(shares_volume) {
+            super::headroom::check(root, bytes)
+        } else {
+            Ok(())
+        }
     }
 
     /// Writes a batch without copying it.

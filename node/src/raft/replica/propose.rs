@@ -107,6 +107,35 @@ fn is_large(operation: &Bytes) -> bool {
     operation.len() > LARGE_BYTES
 }
 
+/// True for an encoded `Operation` that an operator needs to delete blobs. That includes the upgrade to the feature level of purges.
+fn helps_to_free_space(operation: &Bytes) -> bool {
+    let command = meta::Operation::decode(operation.clone()).ok().and_then(|operation| operation.command?.kind);
+    matches!(
+        command,
+        Some(
+            Command::DeleteManifest(_)
+                | Command::DeleteTag(_)
+                | Command::TrashRepository(_)
+                | Command::DeleteRepository(_)
+                | Command::DrainRepository(_)
+                | Command::PurgeImage(_)
+                | Command::EmptyTrash(_)
+                | Command::FreePurged(_)
+                | Command::PurgeCached(_)
+                | Command::StartDelete(_)
+                | Command::DeletesDone(_)
+                | Command::SetGcMode(_)
+                | Command::RaiseFeatureLevel(_)
+        )
+    )
+}
+
+/// A large change gets its own batch, so that no other change waits for its turn. On a full disk, so does one that frees space,
+/// because a batch with any other is rejected.
+fn needs_own_batch(replica: &Replica, operation: &Bytes) -> bool {
+    is_large(operation) || replica.disk.is_full() && helps_to_free_space(operation)
+}
+
 impl Proposer {
     /// Starts the task that forms batches on `runtime`.
     pub fn start(replica: Arc<Replica>, tasks: &TaskTracker, runtime: &tokio::runtime::Handle) -> Self {
@@ -201,10 +230,10 @@ async fn drive(
         let Ok(turn) = under_way.clone().acquire_owned().await else { return };
         let mut bytes = first.operation.len();
         let mut batch = vec![first];
-        // A large change gets its own batch, so that no other change waits for its turn.
-        while batch.len() < BATCH_OPERATIONS_MAX && !is_large(&batch[0].operation) {
+        let is_alone = needs_own_batch(&replica, &batch[0].operation);
+        while batch.len() < BATCH_OPERATIONS_MAX && !is_alone {
             let Ok(change) = changes.try_recv() else { break };
-            if is_large(&change.operation) || bytes + change.operation.len() > BATCH_BYTES_MAX {
+            if needs_own_batch(&replica, &change.operation) || bytes + change.operation.len() > BATCH_BYTES_MAX {
                 next = Some(change);
                 break;
             }
@@ -323,7 +352,13 @@ fn spans_of_write(traceparents: &[String], operations: usize) -> Vec<Span> {
 async fn write(replica: &Replica, operations: &[Bytes]) -> Result<Option<(Vec<Bytes>, u64)>, Error> {
     if replica.disk.is_full() {
         // If another node has disk space, it becomes the leader soon.
-        return if replica.agreement.any_could_lead() { Ok(None) } else { Err(Error::Full) };
+        if replica.agreement.any_could_lead() {
+            return Ok(None);
+        }
+        // Blobs may have filled the volume. The reserved space then lets the operator delete them.
+        if replica.is_disk_spent() || !operations.iter().all(helps_to_free_space) {
+            return Err(Error::Full);
+        }
     }
     if replica.followers_lack_room() && replica.is_leader() {
         return Err(Error::Full);

@@ -130,6 +130,10 @@ impl BlobStore for Primary {
         self.stores.current().links()
     }
 
+    async fn shortage(&self) -> Result<u64, Error> {
+        self.stores.current().shortage().await
+    }
+
     async fn link(&self, pairs: Vec<(Key, Key)>) -> Result<(), Error> {
         self.stores.current().link(pairs).await
     }

@@ -205,7 +205,7 @@ pub fn page(frame: &Frame, cluster: &Cluster) -> Markup {
                 section.card {
                     h2 { "Garbage collection " span.tag.good[is_on].warn[!is_on] { (cluster.collection) } }
                     @if !is_on { p.text { (cluster.pause_reason) } }
-                    (queues(&cluster.queues))
+                    (periods(&cluster.queues))
                 }
                 div.stack {
                     section.card { h2 { "Removed in a day" } p.text {
@@ -289,17 +289,19 @@ fn node(node: &Node) -> Markup {
     }
 }
 
-fn queues(queues: &[Queue]) -> Markup {
-    html! {
-        table {
-            thead { tr {
-                th scope="col" { "What waits" } th.num scope="col" { "Entries" }
-                th.num scope="col" { "Due" } th scope="col" { "Goes" }
-            } }
-            tbody { @for queue in queues { tr {
-                td { (queue.description) } td.num { (number(queue.waiting)) @if queue.more { "+" } }
-                td.num { (number(queue.due)) } td.soft { (sentences::message(&queue.goes)) }
-            } } }
+/// The settings in force for deleted content. The API also has the lengths of the queues.
+fn periods(queues: &[Queue]) -> Markup {
+    let rows = [
+        ("untagged", "Untagged images move to the trash"),
+        ("trash_manifests", "Images leave the trash"),
+        ("condemned", "Their layers are then deleted from the store"),
+    ];
+    html! { ul.plain {
+        @for (name, label) in rows {
+            @if let Some(queue) = queues.iter().find(|queue| queue.name == name) {
+                li { div { b { (label) } small { (sentences::message(&queue.goes)) } } }
+            }
         }
-    }
+        li.soft { span { "Admins and auditors see the bytes of each on the Storage page." } }
+    } }
 }

@@ -144,7 +144,13 @@ fn question(frame: &Frame, title: &str, (action, button): (&str, &str), name: &s
 }
 
 /// Shows a new secret, for the only time.
-pub fn secret(frame: &Frame, Credentials { robot, secret }: &Credentials) -> Markup {
+pub fn secret(frame: &Frame, credentials: &Credentials) -> Markup {
+    secret_with_warnings(frame, credentials, &[])
+}
+
+/// The same with warnings about the robot's patterns.
+pub(crate) fn secret_with_warnings(frame: &Frame, credentials: &Credentials, warnings: &[String]) -> Markup {
+    let Credentials { robot, secret } = credentials;
     let title = format!("The secret of {}", robot.name);
     let content = html! {
         div.card.question {
@@ -154,6 +160,7 @@ pub fn secret(frame: &Frame, Credentials { robot, secret }: &Credentials) -> Mar
             p { "It is the password for" }
             (command(&format!("docker login -u {} {}", robot.name, frame.host)))
             @if let Some(end) = robot.expires { p.soft { "It expires in " (until(end)) "." } }
+            @for warning in warnings { p.note.warn { (super::sentences::message(warning)) } }
             p { a href=(frame.path(PATH)) { "Back to the robots" } }
         }
     };

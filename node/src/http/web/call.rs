@@ -169,8 +169,7 @@ impl<'a> Call<'a> {
             Read::Cluster => {
                 let (desk, failed) = (self.web.desk.clone(), |error| registry::Error::Internal(format!("{error:#}")));
                 let collection = browser.in_turn(move || desk.collection()).await?.map_err(failed)?;
-                let keeping = self.front.registry().metadata().view()?.cluster()?.keeping.unwrap_or_default();
-                let trash_period = keeping.undo_ms.max(collection.delays.grace_ms);
+                let trash_period = self.front.registry().metadata().view()?.trash_period_ms()?;
                 let state = Cluster::new(
                     (self.web.status)().await.map_err(failed)?,
                     collection,

@@ -84,7 +84,7 @@ impl Call<'_> {
         })
     }
 
-    async fn operate(
+    pub(super) async fn operate(
         &self,
         caller: &Caller,
         ask: Ask,

@@ -20,10 +20,10 @@ use crate::{
         route::is_read,
     },
     operator::{ChangedRobot, RobotAuthority},
-    web::{Frame, robots},
+    web::{Frame, robots, sentences},
 };
 use flotilla_proto::admin::{
-    access::{CreateRobot, Credentials, DeleteRobot, RotateRobot},
+    access::{CheckPatterns, CreateRobot, Credentials, DeleteRobot, RotateRobot},
     ask::Ask,
 };
 use http::{Response, StatusCode};
@@ -89,7 +89,10 @@ impl Call<'_> {
         let mut failure = None;
         if let Some(change) = change {
             match self.change_robot(caller, change, AUTH).await {
-                Ok(Some(given)) => return Ok(html(StatusCode::OK, robots::secret(frame, &given))),
+                Ok(Some(given)) => {
+                    let warnings = self.check_patterns(caller, &typed.allow).await;
+                    return Ok(html(StatusCode::OK, robots::secret_with_warnings(frame, &given, &warnings)));
+                }
                 Ok(None) => return Ok(see_other(&frame.path(robots::PATH))),
                 Err(Error::NotVerified(NotVerified::Ended(reason))) => return Ok(self.sign_in_again(frame, reason)),
                 Err(error) => failure = Some(Failure::of(&error)),
@@ -99,6 +102,15 @@ impl Call<'_> {
         let (list, message) = (all.list(&manager).await?, failure.as_ref().map(|failure| failure.message.as_str()));
         let page = robots::page(frame, &list, &manager.patterns(), &typed, message);
         Ok(html(failure.map_or(StatusCode::OK, |failure| failure.status), page))
+    }
+
+    /// Warnings about patterns that match no repository. The robot exists by now, so an error must not hide its secret.
+    async fn check_patterns(&self, caller: &Caller, allow: &[String]) -> Vec<String> {
+        let mut check = CheckPatterns::default();
+        check.repositories = allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect();
+
+        let reply = self.operate(caller, check.into(), AUTH, sentences::obstacle).await.ok();
+        reply.and_then(|reply| serde_json::from_slice(&reply.into_json().ok()?).ok()).unwrap_or_default()
     }
 
     fn manager(&self, caller: &Caller) -> Result<(&Robots, Manager), Error> {

@@ -3,6 +3,7 @@
 mod access;
 mod choice;
 mod copy;
+mod purges;
 mod record;
 mod whole;
 
@@ -14,7 +15,7 @@ use crate::{
     blobstore::BlobStore,
     clock,
     config::{Config, ServerCertificate},
-    raft::offline::Vacant,
+    raft::offline::{Restored, Vacant},
     stores::{
         archive::{
             drill::{self, Drill, drill},
@@ -37,6 +38,7 @@ use anyhow::{Context, ensure};
 use choice::{History, choose_history};
 use flotilla_client::{progress::Done, words};
 use flotilla_proto::{admin::Verification, time};
+use purges::Origin;
 use std::{fmt::Write as _, sync::Arc};
 use whole::Damage;
 
@@ -137,6 +139,9 @@ pub async fn restore_with(
         History::InSecondStore | History::Chosen => Stores::single(archived_in.clone()),
     };
     let (source, loaded) = load_from_either(source, &stores, vacant.dir()).await?;
+    let origin =
+        Origin { store: &archived_in, owner: archive_owner.as_ref(), source: &source, is_second_store: options.second };
+    let purged = if wanted.is_latest() { String::new() } else { origin.repeat_purges(&loaded.state).await? };
     let view = loaded.state.view()?;
     let ensure_whole = async |damage: &Damage, changes: &str| {
         ensure!(
@@ -226,7 +231,7 @@ pub async fn restore_with(
     let second = if options.second { " --second" } else { "" };
     let (old, new) = (&source.archive.place.cluster_id, &ours.cluster_id);
     Ok(format!(
-        "{}{}{aside}{access}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
+        "{}{}{purged}{aside}{access}Restored cluster {old} up to {reached}. It is now cluster {new}, which owns the blob store. Next:\n\
          1. Start this node and wait until it is ready.\n\
          2. Start the other nodes. Run `flotillactl store yield` on each that still has its old metadata. They join by themselves.\n\
          3. Run `flotillactl verify`, and check your images. To restore another moment instead, stop the nodes, and run \
@@ -342,7 +347,15 @@ async fn run_drill(
     options: Options,
 ) -> anyhow::Result<(Drilled, Option<Verdict>)> {
     let (store, owner, source) = open(config, wanted, options).await?;
-    let drilled = drill(&source, store.clone(), hash).await?;
+    let origin = Origin { store: &store, owner: owner.as_ref(), source: &source, is_second_store: options.second };
+    let mut purged = String::new();
+    let repeat_purges = async |state: &Restored| {
+        if !wanted.is_latest() {
+            purged = origin.repeat_purges(state).await?;
+        }
+        Ok(())
+    };
+    let drilled = drill(&source, store.clone(), hash, repeat_purges).await?;
     if let Some(error) = &drilled.found.error {
         anyhow::bail!("the blob store could not be checked: {error}");
     }
@@ -363,7 +376,7 @@ async fn run_drill(
         notes.extend(copy::other_owner(&*pair_for_restore(config).await?.primary, &owner).await);
     }
     let page = format!(
-        "{}{}{broken}restored cluster {} up to {reached} in {} ms; the last entry is {age} s old\nstate: sha256:{}\n{differences_all} \
+        "{}{}{broken}{purged}restored cluster {} up to {reached} in {} ms; the last entry is {age} s old\nstate: sha256:{}\n{differences_all} \
          differences; {blobs} blobs ({suspects} suspect), {} read\n",
         lines("warning: ", &notes),
         lines("", &differences),

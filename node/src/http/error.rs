@@ -272,10 +272,10 @@ pub fn operators_task(error: &Error) -> Option<&'static str> {
     let Error::Registry(error) = error else { return None };
     match error {
         registry::Error::Metadata(metadata::Error::Full) => {
-            Some("the disks of the registry are full; its operator has to make room")
+            Some("the disks of the registry are full; its operator has to make room (see `flotillactl status`)")
         }
         registry::Error::NotStored(blobstore::Error::Full { .. }) => {
-            Some("the storage of the registry is full; its operator has to make room")
+            Some("the storage of the registry is full; its operator has to make room (see `flotillactl storage`)")
         }
         registry::Error::NotStored(blobstore::Error::Refused { .. }) => {
             Some("the registry cannot write to its storage; its operator has to fix this")

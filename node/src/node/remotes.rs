@@ -7,7 +7,7 @@ use crate::{
     events::{self, Pulls, Webhooks, settings::EventSettings},
     files::{Contents, Fingerprint},
     lifecycle::Lifecycle,
-    operator::Operators,
+    operator::{Operators, purge::with_push_reports},
     proxy::{self, Proxy},
     raft::RaftStore,
     registry::Registry,
@@ -132,7 +132,7 @@ impl Node {
     /// Gives the parts to the requests that begin from now on.
     pub(super) fn publish(&self, remotes: Arc<Remotes>, operators: &Operators) {
         self.upstreams.set(remotes.config.proxy.as_ref());
-        self.raft.set_transfers(remotes.proxy().map(Proxy::handler));
+        self.raft.serve_transfers(with_push_reports(self.registry.clone(), remotes.proxy().map(Proxy::handler)));
         self.raft.set_fingerprints(remotes.config.fingerprints.clone());
         operators.set_proxy(remotes.proxy().cloned());
         *self.remotes.write() = remotes;
@@ -149,6 +149,7 @@ impl Node {
 
     fn run_proxy(&self, part: &Part<Option<Proxy>>) {
         proxy::run(part.value.as_ref(), self.raft.clone(), &part.workers);
+        part.workers.run(proxy::PressureEviction(self.registry.clone()), proxy::Eviction::INTERVAL);
         if let Some(proxy) = &part.value {
             part.workers.run(CacheUse::new(proxy.clone()), CacheUse::INTERVAL);
         }

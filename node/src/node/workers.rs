@@ -4,7 +4,11 @@ use super::Node;
 use crate::{
     config::Gc,
     gc::{self, Share, ShareOf, settings::Delays},
-    operator::{Rehearsal, storage::StorageRefresh},
+    operator::{
+        Rehearsal,
+        purge::{LayerRelease, ReleaseWorker},
+        storage::StorageRefresh,
+    },
     raft::{RaftStore, Shrink},
     replication::PairingReview,
     sites::Sites,
@@ -81,6 +85,10 @@ impl Node {
             metrics,
         };
         gc::run(&self.supervisor, &setup);
+
+        let release = LayerRelease::new(self.raft.clone(), self.registry.clone());
+        let second_store_delay = self.config.second_store.as_ref().map_or(Some(Duration::ZERO), |it| it.delete_delay);
+        self.supervisor.run(ReleaseWorker { release, second_store_delay }, ReleaseWorker::INTERVAL);
     }
 
     /// Worker for the audit log of this node, if there is one.

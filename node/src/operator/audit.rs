@@ -104,6 +104,9 @@ pub(super) fn line(from: &Sender, ask: &Ask, status: u16) -> Option<Vec<u8>> {
         ask,
         Ask::DeleteRepository(_)
             | Ask::PurgeRepository(_)
+            | Ask::PurgeImage(_)
+            | Ask::EmptyTrash(_)
+            | Ask::PurgeSecondStore(_)
             | Ask::DeleteImage(_)
             | Ask::DeleteRobot(_)
             | Ask::DeleteNamespace(_)
@@ -161,6 +164,19 @@ fn describe(ask: &Ask) -> (&'static str, Change) {
         Ask::PurgeRepository(asked) => {
             ("purge", Change { object: Some("repository"), repository: repository(&asked.name), ..Change::default() })
         }
+        Ask::PurgeImage(asked) => {
+            let mut change = Change { object: Some("manifest"), ..Change::default() };
+            if let Ok(image) = asked.image.parse::<ImageName>() {
+                change.repository = Some(image.repository.to_string());
+                match image.selector {
+                    Selector::Tag(tag) => change.reference = Some(tag.to_string()),
+                    Selector::Digest(prefix) => change.digest = Some(prefix.to_string()),
+                }
+            }
+            ("purge", change)
+        }
+        Ask::EmptyTrash(_) => ("purge", Change { object: Some("trash"), ..Change::default() }),
+        Ask::PurgeSecondStore(_) => ("purge", Change { object: Some("store"), ..Change::default() }),
         Ask::UndeleteRepository(asked) => {
             let reference = asked.new_name.as_deref().and_then(repository);
             (

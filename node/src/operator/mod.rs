@@ -22,6 +22,7 @@ mod nodes;
 mod overview;
 mod ownership;
 mod policy;
+pub(crate) mod purge;
 mod quotas;
 mod rehearsal;
 mod replication;
@@ -100,6 +101,7 @@ use flotilla_proto::{
         },
         overview::{DescribeNamespaces, GetOverview, GetPolicyHistory, ListMembers, SearchActivity},
         own_access::GetOwnAccess,
+        purge::{EmptyTrash, PurgeImage, PurgeSecondStore},
         replication::{ConfirmSite, GetReplication, ListDifferences, PlanTakeover, SteerReplication, SteerSite},
         repositories::{GetChart, GetDescription, PlanTag, SetDescription, TagImage},
         running::{ForgetSource, ListSources},
@@ -110,6 +112,7 @@ use flotilla_proto::{
 };
 use http::StatusCode;
 use parking_lot::RwLock;
+use purge::LayerRelease;
 use reply::{is_refusal, reply};
 use std::{
     net::IpAddr,
@@ -184,6 +187,7 @@ pub struct Operators {
     addresses: OnceLock<Addresses>,
     secondary: OnceLock<Arc<SecondaryStore>>,
     storage: OnceLock<Arc<StorageSurvey>>,
+    layer_release: LayerRelease,
     slow_parts: overview::SlowParts,
     fleet: FleetReports,
 }
@@ -202,6 +206,7 @@ impl Operators {
         let places = Arc::new(Semaphore::new(REQUESTS_MAX));
         Arc::new(Self {
             raft: reporter.raft.clone(),
+            layer_release: LayerRelease::new(reporter.raft.clone(), desk.registry().clone()),
             ownership,
             reporter,
             access,
@@ -349,6 +354,9 @@ impl Operators {
                 reply::<GetStorage>(self.storage.get().context("the node is starting")?.answer(&asked).await?)
             }
             Ask::CheckPatterns(asked) => reply::<CheckPatterns>(desk.check_patterns(asked.repositories).await?),
+            Ask::PurgeImage(asked) => reply::<PurgeImage>(self.purge_image(&desk, asked).await?),
+            Ask::EmptyTrash(asked) => reply::<EmptyTrash>(self.empty_trash(&desk, asked).await?),
+            Ask::PurgeSecondStore(asked) => reply::<PurgeSecondStore>(self.secondary()?.purge(asked).await?),
             Ask::GetLoad(_) => reply::<GetLoad>(self.raft.load().await),
             Ask::Collect(collect) => reply::<Collect>(desk.collect(collect).await?),
             Ask::GetCollection(_) => reply::<GetCollection>(desk.collection()?),

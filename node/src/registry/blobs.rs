@@ -1,6 +1,6 @@
 //! Reading and unlinking blobs.
 
-use super::{Error, Inner, Registry, Served, read::Read};
+use super::{Error, Inner, Registry, Served, pushes::Use, read::Read};
 use crate::{
     auth::{Delete, Grant, Pull},
     blobcache,
@@ -47,6 +47,7 @@ impl Registry {
     /// the link is renewed first, at most once per half of its length.
     pub async fn stat_blob(&self, grant: &Grant<Pull>, digest: Digest) -> Result<Served<Blob>, Error> {
         let name = grant.repository();
+        let request = self.claim_layer(name.as_str(), &digest, Use::Check);
         let find = |view: &View, age| {
             let Some(repository) = view.repository(name)? else { return Ok(None) };
             let Some(blob) = view.blob(repository.id, &digest)?.filter(|blob| !blob.suspect) else { return Ok(None) };
@@ -57,6 +58,7 @@ impl Registry {
         if must_renew && !self.is_degraded() {
             self.touch_link(name, digest).await?;
         }
+        request.confirm();
         let blob = Blob { digest, size: blob.size, segments: Vec::new() };
         Ok(Served { value: blob, degraded: found.degraded })
     }

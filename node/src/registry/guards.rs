@@ -76,7 +76,11 @@ impl Registry {
     }
 
     /// `None` if no rule limits the command. No barrier is needed, except before a refusal: apply notices an old state.
-    async fn guard<K: Kind>(&self, grant: &Grant<K>, effect: Effect<'_>) -> Result<Option<wire::Guard>, Error> {
+    pub(super) async fn guard<K: Kind>(
+        &self,
+        grant: &Grant<K>,
+        effect: Effect<'_>,
+    ) -> Result<Option<wire::Guard>, Error> {
         let view = self.0.metadata.view()?;
         let name = grant.repository().as_str();
         if self.rules(&view, name)?.guard() == wire::Guard::default()

@@ -223,7 +223,8 @@ impl Registry {
             let put =
                 |guard| wire::PutManifest { expect: expect.clone(), blobs: blobs.clone(), guard, ..command.clone() };
             match self.write_guarded(grant, Effect::Push(&command.tags), put).await? {
-                PutOutcome::ManifestPut(_) => {
+                PutOutcome::ManifestPut(put) => {
+                    self.pushes().settle(name.as_str(), &blobs, put.created);
                     // The manifest is stored, so an error here must not fail the request.
                     let wrong_size = self.states_wrong_size(name, &manifest.blobs).unwrap_or_default();
                     return Ok(ManifestPut { digest, subject, elsewhere, wrong_size });

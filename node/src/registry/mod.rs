@@ -28,6 +28,7 @@ mod merge;
 pub(crate) mod missed;
 pub(crate) mod past_pulls;
 mod pulls;
+pub(crate) mod pushes;
 mod quotas;
 mod read;
 mod receive;
@@ -74,6 +75,7 @@ use commits::Commits;
 use merge::Merges;
 use missed::Misses;
 use pulls::PullTracker;
+use pushes::PushTracker;
 use std::sync::{Arc, atomic::AtomicU64};
 use store_check::StoreCheck;
 use threads::Threads;
@@ -102,6 +104,7 @@ struct Inner {
     rules: keeping::Latest,
     threads: Threads,
     pulls: PullTracker,
+    pushes: PushTracker,
     misses: Misses,
     store_check: StoreCheck,
     trust: Arc<trust::State>,
@@ -140,6 +143,7 @@ impl Registry {
             rules: keeping::Latest::default(),
             threads: Threads::new(),
             pulls: PullTracker::default(),
+            pushes: PushTracker::default(),
             misses,
             store_check: StoreCheck::default(),
             trust: Arc::default(),
@@ -170,6 +174,10 @@ impl Registry {
 
     pub(crate) fn pulls(&self) -> &PullTracker {
         &self.0.pulls
+    }
+
+    pub(crate) fn pushes(&self) -> &PushTracker {
+        &self.0.pushes
     }
 
     pub(crate) fn misses(&self) -> &Misses {

@@ -8,7 +8,9 @@ use crate::{
 use flotilla_proto::{
     metadata::{
         REMOVAL_LEVEL, TAGS_DELETED_MAX,
-        changes::{DeleteRepositoryOutcome, TrashRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome},
+        changes::{
+            DeleteRepositoryOutcome, PurgeOutcome, TrashRepositoryOutcome, UndeleteManifestOutcome, UndeleteTagOutcome,
+        },
     },
     oci::{Digest, Reference, ReferenceError, RepositoryName},
     wire::metadata as wire,
@@ -54,6 +56,27 @@ impl Registry {
         let tags = view.repository(name)?.map(|repository| view.tags_of(repository.id, &index, None, 1));
         let tag = tags.transpose()?.and_then(|mut tags| tags.pop()).map(|tag| format!(":{tag}")).unwrap_or_default();
         Err(Error::Conflict(format!("the index {name}{tag}@{index} holds this image: delete the index first")))
+    }
+
+    /// Fails if the manifest has an immutable tag.
+    pub(crate) async fn check_deletable(&self, grant: &Grant<Delete>, digest: Digest) -> Result<(), Error> {
+        self.guard(grant, Effect::DeleteManifest(digest)).await.map(drop)
+    }
+
+    /// The first step of a purge (`metadata::state::purge`). Returns false if something protects the image.
+    pub(crate) async fn purge_image(&self, grant: &Grant<Delete>, digest: Digest) -> Result<bool, Error> {
+        let name = grant.repository();
+        let command =
+            |guard| wire::PurgeImage { repository: name.to_string(), digest: digest.to_bytes().into(), guard };
+        loop {
+            match self.write_guarded(grant, Effect::DeleteManifest(digest), command).await? {
+                PurgeOutcome::Done(done) => return Ok(done.count > 0),
+                PurgeOutcome::ManifestShrunk(_) => {}
+                PurgeOutcome::ManifestReferenced(_) => return Ok(false),
+                PurgeOutcome::ManifestUnknown(_) => return Err(Error::ManifestUnknown(Reference::Digest(digest))),
+                PurgeOutcome::RepositoryUnknown(_) => return Err(Error::NameUnknown(name.clone())),
+            }
+        }
     }
 
     /// Puts a deleted tag or manifest back. A tag brings its manifest with it, and a manifest the tags that were deleted with it.

@@ -6,6 +6,7 @@ use super::{
     Body, Error, Registry,
     blobs::linked,
     hashing::UploadHasher,
+    pushes::Use,
     session::{Received, Session},
 };
 use crate::{
@@ -85,6 +86,7 @@ impl Registry {
     /// Opens an upload whose bytes are hashed with `algorithm`.
     pub async fn open_upload(&self, grant: &Grant<Push>, algorithm: Algorithm) -> Result<Upload, Error> {
         self.check_write(grant)?;
+        let _request = self.begin_push_request(grant.repository().as_str());
         self.check_room(grant).await?;
         self.begin_session(grant, algorithm).await
     }
@@ -164,6 +166,7 @@ impl Registry {
 
     /// Mounts a blob from another repository into `to`. Returns its size, or `None` if the source does not have it.
     pub async fn mount(&self, from: &Source, to: &Grant<Push>, digest: Digest) -> Result<Option<u64>, Error> {
+        let request = self.claim_layer(to.repository().as_str(), &digest, Use::Mount);
         let view = self.view().await?;
         let there = match from {
             // Only this repository is searched: the response time must not reveal what other repositories hold.
@@ -184,7 +187,10 @@ impl Registry {
             new_repository_id: new_id(),
         };
         match self.write(to, command).await? {
-            MountOutcome::BlobMounted(mounted) => Ok(Some(mounted.size)),
+            MountOutcome::BlobMounted(mounted) => {
+                request.confirm();
+                Ok(Some(mounted.size))
+            }
             MountOutcome::BlobUnknown(_) | MountOutcome::RepositoryUnknown(_) => Ok(None),
         }
     }
@@ -198,6 +204,7 @@ impl Registry {
     /// Appends a chunk. Nothing is recorded if the body ends early.
     pub async fn write_chunk(&self, grant: &Grant<Push>, id: Uuid, mut chunk: Chunk) -> Result<Upload, Error> {
         self.check_write(grant)?;
+        let _request = self.begin_push_request(grant.repository().as_str());
         let session = self.open_session(grant, id).await?;
         chunk.check(&session)?;
         let from = session.record.offset;
@@ -316,6 +323,7 @@ impl Registry {
         body: Body,
         hasher: UploadHasher,
     ) -> Result<Committed, Error> {
+        let _request = self.begin_push_request(grant.repository().as_str());
         let Received { object, length, hasher, sums } = self.receive(&session, body, hasher).await?;
         let actual = hasher.finish();
         let verdict = match actual == digest {
@@ -349,7 +357,11 @@ impl Registry {
                 size: at.saturating_add(length),
                 new_repository_id: new_id(),
             };
+            let claim = registry.claim_layer(&session.record.repository, &digest, Use::Upload);
             let result = registry.commit(request.as_deref(), id, digest, commit).await;
+            if result.is_ok() {
+                claim.confirm();
+            }
             drop(running); // waiting requests now read the recorded result
             if let Ok(committed) = &result
                 && has_several_objects

@@ -1519,6 +1519,30 @@ components:
       - immutable
       - reason
       type: object
+    OpKeptLayer:
+      description: A layer of a purged image that something else still holds. It can still be pulled there.
+      properties:
+        bytes:
+          default: 0
+          description: Its size.
+          format: uint64
+          minimum: 0
+          type: integer
+        digest:
+          default: ''
+          description: Its digest.
+          type: string
+        holders:
+          $ref: '#/components/schemas/OpNames'
+          default:
+            count: 0
+            first: []
+          description: The images that hold it.
+        more_holders:
+          default: false
+          description: True if there may be holders that were not found or counted.
+          type: boolean
+      type: object
     OpLastDrill:
       description: The result of the last `flotilla restore --drill` of one store.
       properties:
@@ -1923,6 +1947,22 @@ components:
           - 'null'
       required:
       - digest
+      type: object
+    OpNames:
+      description: The beginning of a list.
+      properties:
+        count:
+          default: 0
+          description: Length of the whole list.
+          format: uint64
+          minimum: 0
+          type: integer
+        first:
+          default: []
+          description: The first 100 names.
+          items:
+            type: string
+          type: array
       type: object
     OpNamespace:
       properties:
@@ -2355,6 +2395,64 @@ components:
       - severity
       - text
       - next_step
+      type: object
+    OpPurge:
+      description: The effects of a purge, or those that it would have.
+      properties:
+        bytes:
+          default: 0
+          description: Bytes that are freed in the store.
+          format: uint64
+          minimum: 0
+          type: integer
+        deleted_until:
+          anyOf:
+          - $ref: '#/components/schemas/OpTime'
+          - type: 'null'
+          default: null
+          description: For [`EmptyTrash`], the time of the last deletion that it covers.
+        image:
+          default: null
+          description: For [`PurgeImage`], the image as `REPOSITORY@DIGEST`.
+          type:
+          - string
+          - 'null'
+        kept_layers:
+          default: []
+          description: Layers of the image that stay.
+          items:
+            $ref: '#/components/schemas/OpKeptLayer'
+          type: array
+        lost:
+          $ref: '#/components/schemas/OpNames'
+          default:
+            count: 0
+            first: []
+          description: Images, tags and repositories that can no longer be undeleted.
+        more:
+          default: false
+          description: True if the trash has more than one request handles. Send it again for the rest.
+          type: boolean
+        notes:
+          default: []
+          description: The effect on point-in-time restores, and the places where copies remain.
+          items:
+            type: string
+          type: array
+        running:
+          $ref: '#/components/schemas/OpNames'
+          default:
+            count: 0
+            first: []
+          description: Items that stay in the trash, because they are running.
+        waiting_bytes:
+          default: 0
+          description: |-
+            The part of `bytes` that a push in progress may need. It cannot be pulled, and is freed a minute after the last push to its
+            repository, unless that push uses it. Always 0 in a dry run.
+          format: uint64
+          minimum: 0
+          type: integer
       type: object
     OpPurged:
       description: Response to `PurgeProxy`.
@@ -4667,6 +4765,38 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks for 100 of the namespaces whose settings the caller may see, by name.
+  /operations/EmptyTrash:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opEmptyTrash
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                deleted_until:
+                  anyOf:
+                  - $ref: '#/components/schemas/OpTime'
+                  - type: 'null'
+                  default: null
+                  description: Anything that was deleted later stays in the trash. After a dry run, send its [`Purge::deleted_until`].
+                dry_run:
+                  default: false
+                  description: Change nothing.
+                  type: boolean
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPurge'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: Empties the trash, and frees the layers that only wait for their deletion. Running images stay.
   /operations/EndLogins:
     post:
       description: Needs a place in `admins` of the policy.
@@ -5817,6 +5947,38 @@ paths:
         default:
           $ref: '#/components/responses/Errors'
       summary: Asks what this site's retention would remove if it became the home of a rule's repositories.
+  /operations/PurgeImage:
+    post:
+      description: Needs a place in `admins` of the policy.
+      operationId: opPurgeImage
+      requestBody:
+        content:
+          application/json:
+            schema:
+              additionalProperties: false
+              properties:
+                dry_run:
+                  default: false
+                  description: Change nothing.
+                  type: boolean
+                image:
+                  default: ''
+                  description: '`REPOSITORY:TAG` or `REPOSITORY@DIGEST`. After a dry run, send its [`Purge::image`]: the tag may have moved.'
+                  type: string
+              type: object
+        required: true
+      responses:
+        '200':
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/OpPurge'
+          description: Success
+        default:
+          $ref: '#/components/responses/Errors'
+      summary: |-
+        Deletes an image permanently, also if it is in the trash, and frees its layers. Layers that another image or a push in progress
+        needs stay.
   /operations/PurgeProxy:
     post:
       description: Needs a place in `admins` of the policy.

@@ -3,6 +3,8 @@
 use crate::{
     Node,
     output::{Table, count, duration, line, lines, size},
+    ownership::Confirmation,
+    purge,
 };
 use clap::{Args, Subcommand};
 use flotilla_proto::admin::{
@@ -22,6 +24,11 @@ pub(crate) enum Gc {
     /// Show what would be collected now
     #[command(after_help = "flotillactl gc dry-run --untagged")]
     DryRun(Run),
+    /// Empty the trash, and free the layers of all deleted images now; this cannot be undone
+    ///
+    /// Running images stay. So do untagged images, which are not deleted yet: `flotillactl storage` shows their size.
+    #[command(after_help = "flotillactl gc purge --dry-run\nflotillactl gc purge")]
+    Purge(Confirmation),
     /// Pause garbage collection: delete nothing that clients were able to read
     #[command(after_help = "flotillactl gc pause TICKET-42")]
     Pause {
@@ -48,6 +55,7 @@ pub(crate) async fn run(node: &Node, gc: Gc) -> anyhow::Result<ExitCode> {
         Gc::Status => node.show(&node.open()?.ask(GetCollection {}).await?, collection)?,
         Gc::Run(run) => return collect(node, run, false).await,
         Gc::DryRun(run) => return collect(node, run, true).await,
+        Gc::Purge(confirmation) => purge::trash(node, &confirmation).await?,
         Gc::Pause { reason, verify } => {
             let pause = SetCollection { mode: if verify { "verify" } else { "paused" }.to_owned(), reason };
             node.show(&node.open()?.ask(pause).await?, mode)?;

@@ -3,7 +3,8 @@
 use crate::{
     Node,
     output::{self, duration, line},
-    repository,
+    ownership::Confirmation,
+    purge, repository,
 };
 use anyhow::{Context, bail, ensure};
 use clap::Args;
@@ -19,11 +20,12 @@ use flotilla_proto::{
 /// Delete a tag, or an image with all its tags; `undelete` restores it
 ///
 /// With a tag, only this tag is deleted, and the image can still be pulled by its digest. With a digest or --image, the image is
-/// deleted with all its tags and signatures.
+/// deleted with all its tags and signatures. --purge deletes it permanently, also from the trash.
 #[derive(Args)]
 #[command(after_help = "flotillactl delete team/app:v1\n\
     flotillactl delete --image team/app:v1\n\
-    flotillactl delete team/app@sha256:75de3463cef1")]
+    flotillactl delete team/app@sha256:75de3463cef1\n\
+    flotillactl delete --purge team/app:leaked")]
 pub(crate) struct Delete {
     /// REPOSITORY:TAG or REPOSITORY@DIGEST
     #[arg(value_name = "IMAGE")]
@@ -31,6 +33,15 @@ pub(crate) struct Delete {
     /// Delete the image that the tag points to, with all its tags
     #[arg(long)]
     image: bool,
+    /// Delete the image permanently, and free its layers now; only for admins and operators
+    #[arg(long)]
+    purge: bool,
+    /// With --purge: only show what would be freed and lost
+    #[arg(long, requires = "purge")]
+    dry_run: bool,
+    /// With --purge: do not ask. A script needs this
+    #[arg(long, short, requires = "purge")]
+    yes: bool,
 }
 
 /// List the deleted images and tags of a repository that can be restored
@@ -65,7 +76,11 @@ pub(crate) fn exact(text: &str) -> anyhow::Result<ImageName> {
     Ok(image)
 }
 
-pub(crate) async fn delete(node: &Node, Delete { what, image }: Delete) -> anyhow::Result<()> {
+pub(crate) async fn delete(node: &Node, Delete { what, image, purge, dry_run, yes }: Delete) -> anyhow::Result<()> {
+    if purge {
+        return purge::image(node, exact(&what)?.to_string(), &Confirmation { dry_run, yes }).await;
+    }
+
     let (name, asked) = (exact(&what)?, node.open()?);
     let found = asked.ask(Inspect { image: name.to_string(), platform: None }).await?;
     let (repository, tag) = (found.repository, found.tag.filter(|_| !image));

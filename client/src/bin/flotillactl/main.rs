@@ -37,6 +37,7 @@ mod pod;
 mod policy;
 mod prepare;
 mod proxy;
+mod purge;
 mod replication;
 mod repository;
 mod retention;

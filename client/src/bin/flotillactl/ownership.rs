@@ -70,10 +70,10 @@ pub(crate) enum Ownership {
 pub(crate) struct Confirmation {
     /// Only show the plan
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
     /// Do not ask. A script needs this
     #[arg(long, short)]
-    yes: bool,
+    pub(crate) yes: bool,
 }
 
 pub(crate) async fn run(node: &Node, command: Ownership) -> anyhow::Result<()> {

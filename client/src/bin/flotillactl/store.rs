@@ -1,6 +1,6 @@
 //! `flotillactl store`: the first and the second blob store, and decisions about their owner.
 
-use crate::{Node, output};
+use crate::{Node, output, ownership::Confirmation, purge};
 use anyhow::{bail, ensure};
 use clap::Subcommand;
 use flotilla_client::progress::{Done, Progress};
@@ -49,6 +49,9 @@ pub(crate) enum Store {
         #[arg(long, required = true)]
         accept_loss: bool,
     },
+    /// Delete purged layers from the second store, too, without waiting for backup.deletedelay
+    #[command(after_help = "flotillactl store purge --dry-run\nflotillactl store purge")]
+    Purge(Confirmation),
     /// Make this node's cluster the owner of the blob store; refused while another owner runs
     ///
     /// A node with metadata takes the store back. A node without metadata restores it from the archive.
@@ -78,6 +81,7 @@ pub(crate) async fn run(node: &Node, command: Store) -> anyhow::Result<()> {
             complete(node, asked.ask(request).await?, accept_loss).await
         }
         Store::Replace { accept_loss } => complete(node, asked.ask(ReplaceStore::default()).await?, accept_loss).await,
+        Store::Purge(confirmation) => purge::second_store(node, &confirmation).await,
         Store::Take => show_decided(asked.ask(TakeStore {}).await?),
         Store::Yield { force } => show_decided(asked.ask(YieldStore { force }).await?),
     }

@@ -33,7 +33,7 @@ use std::{
     sync::Arc,
 };
 
-/// Largest number of images that are named.
+/// Largest number of names in a list.
 const NAMED_MAX: usize = 1_000;
 /// Number of earlier moments that are restored in the search for a whole one.
 const TRIES: usize = 3;
@@ -181,15 +181,8 @@ impl Damage {
 }
 
 fn name_all(images: &[BrokenImage], state: &str) -> String {
-    if images.is_empty() {
-        return String::new();
-    }
-    let mut text = format!("{} {state}:\n", words::count(images.len() as u64, "image"));
-    text.extend(images.iter().take(NAMED_MAX).flat_map(BrokenImage::names).map(|name| format!("  {name}\n")));
-    if images.len() > NAMED_MAX {
-        text += &format!("  and {} more\n", images.len() - NAMED_MAX);
-    }
-    text
+    let names: Vec<String> = images.iter().flat_map(BrokenImage::names).collect();
+    name_list(&format!("{} {state}", words::count(images.len() as u64, "image")), &names)
 }
 
 /// Copies the objects of `view` that `to` lacks, except those that `from` has lost or damaged.
@@ -217,4 +210,17 @@ pub(super) async fn copy_blobs(
 fn bytes_of(view: &View, done: u64) -> anyhow::Result<Done> {
     let all = view.cluster()?.blob_bytes;
     Ok(Done::Bytes(done.min(all), all))
+}
+
+/// A heading, and a line for each name. Nothing if there are no names.
+pub(super) fn name_list(heading: &str, names: &[String]) -> String {
+    if names.is_empty() {
+        return String::new();
+    }
+    let mut text = format!("{heading}:\n");
+    text.extend(names.iter().take(NAMED_MAX).map(|name| format!("  {name}\n")));
+    if names.len() > NAMED_MAX {
+        text += &format!("  and {} more\n", names.len() - NAMED_MAX);
+    }
+    text
 }

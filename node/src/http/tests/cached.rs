@@ -361,6 +361,40 @@ async fn images_that_nobody_pulls_make_room_for_others() {
 }
 
 #[tokio::test]
+async fn a_nearly_full_volume_evicts_the_oldest_images_and_frees_their_space_at_once() {
+    let world = World::start(1, "").await;
+    let level = wire::RaiseFeatureLevel { level: flotilla_proto::metadata::PURGE_LEVEL };
+    world.cache.metadata.apply(Command::RaiseFeatureLevel(level)).unwrap();
+    let names = ["team/a", "team/b", "team/c", "team/d"];
+    for (fill, name) in (1_u8..).zip(names) {
+        let layer = vec![fill; 1 << 20];
+        world.upstream.push_image(name, "v1", &layer).await;
+        world.pull(name, &layer).await;
+        world.record().await;
+        world.cache.metadata.advance(Duration::from_secs(60)).unwrap();
+    }
+    let stop = CancellationToken::new();
+    let mut eviction = crate::proxy::PressureEviction(world.cache.registries[0].clone());
+    eviction.pass(&stop).await.unwrap();
+    assert_eq!(names.map(|name| world.manifests(name)), [1; 4]);
+
+    // The second pass must wait until the store has deleted what the first one has freed.
+    world.cache.blobs.set_shortage(3 << 19);
+    for _ in 0..2 {
+        eviction.pass(&stop).await.unwrap();
+        assert_eq!(names.map(|name| world.manifests(name)), [0, 0, 1, 1]);
+    }
+    world.cache.metadata.apply(Command::StartDelete(wire::StartDelete { limit: 100 })).unwrap();
+    let keys = world.cache.metadata.view().unwrap().deleting(None, 100).unwrap();
+    assert!(keys.len() >= 2, "{keys:?}");
+
+    // An image that was just pulled stays, however full the volume is.
+    world.cache.metadata.apply(Command::DeletesDone(wire::DeletesDone { keys })).unwrap();
+    eviction.pass(&stop).await.unwrap();
+    assert_eq!(names.map(|name| world.manifests(name)), [0, 0, 0, 1]);
+}
+
+#[tokio::test]
 async fn the_size_holds_while_ten_times_as_much_passes_through() {
     let (world, popular) = (World::start(1, ", size: 450KiB").await, vec![0; 100 << 10]);
     world.upstream.push_image("team/popular", "v1", &popular).await;

@@ -24,7 +24,7 @@ impl Settings {
         let cluster = view.cluster()?;
         Ok(Self {
             is_paused: gc.mode() != wire::GcMode::On,
-            trash_ms: cluster.keeping.as_ref().map_or(0, |keeping| keeping.undo_ms).max(delays.grace_ms),
+            trash_ms: view.trash_period_ms()?,
             has_retention: registry.policy_rules(view)?.has_any_retention(&cluster),
             untagged_removal: untagged_removal(view)?,
             delays,
@@ -78,7 +78,7 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
             "tagged",
             "Tagged images",
             bytes(Purpose::Tagged),
-            [tagged.to_owned(), "Run `flotillactl delete --image`, or add a retention rule to the policy.".to_owned()],
+            [tagged.to_owned(), "Run `flotillactl delete --purge IMAGE`, which cannot be undone, or add a retention rule to the policy.".to_owned()],
         ),
         category(
             "untagged",
@@ -86,7 +86,7 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
             bytes(Purpose::Untagged),
             unless_paused(
                 format!("Moved to the trash: {}.", settings.untagged_removal),
-                "Set `untagged` in a retention rule, or delete them by digest.",
+                "Set `untagged` in a retention rule, or run `flotillactl delete --purge REPOSITORY@DIGEST`.",
             ),
         ),
         category(
@@ -94,8 +94,8 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
             "Pull-through cache",
             bytes(Purpose::Cache),
             unless_paused(
-                "Deleted when they were not pulled for proxy.ttl, or the cache exceeds proxy.size.".to_owned(),
-                "Run `flotillactl proxy purge`.",
+                "Evicted when they were not pulled for proxy.ttl, the cache exceeds proxy.size, or its volume is nearly full.".to_owned(),
+                "Run `flotillactl proxy purge`, and then `flotillactl gc purge`.",
             ),
         ),
         category(
@@ -104,7 +104,7 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
             bytes(Purpose::Trash),
             unless_paused(
                 format!("Deleted {} after they were moved there.", duration(settings.trash_ms)),
-                "Lower `undo` in the policy before you delete more. What is in the trash keeps its time.",
+                "Run `flotillactl gc purge`. It first shows what you could no longer undelete.",
             ),
         ),
         category(
@@ -126,7 +126,7 @@ pub(super) fn categories(settings: &Settings, breakdown: &Breakdown, backup_byte
                 format!(
                     "Freed {delete_delay} after their last use has ended, so that running pulls and restores still work."
                 ),
-                "Lower gc.deletedelay and backup.window, if you have raised them.",
+                "Run `flotillactl gc purge`. It leaves only the older copies of layers that were uploaded again.",
             ),
         ),
         category(

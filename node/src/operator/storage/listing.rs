@@ -74,6 +74,8 @@ enum Explanation {
     /// A file beside the folders, like the marker.
     TopLevel,
     ForeignFolder(String),
+    /// A folder in which a node keeps its metadata. A single node does that inside its directory store.
+    DataDirectory(String),
     FurtherForeignFolders,
 }
 
@@ -103,6 +105,9 @@ impl Explanation {
             Self::OldTree => "files of registry:2, which `flotillactl adopt commit` removes".to_owned(),
             Self::TopLevel => "files outside of any folder, such as the marker of this cluster".to_owned(),
             Self::ForeignFolder(folder) => format!("{}, a folder of another cluster or program", visible(folder)),
+            Self::DataDirectory(folder) => {
+                format!("{}, the data directory of a node: do not remove it", visible(folder))
+            }
             Self::FurtherForeignFolders => "further folders of other clusters or programs".to_owned(),
         })
     }
@@ -110,20 +115,31 @@ impl Explanation {
 
 /// The objects that were listed so far.
 #[derive(Default)]
-struct Tally(BTreeMap<Explanation, Remainder>);
+struct Tally {
+    groups: BTreeMap<Explanation, Remainder>,
+    /// The foreign folders that contain the identity of a node.
+    data_directories: BTreeSet<String>,
+}
 
 impl Tally {
     fn add(&mut self, view: &View, objects: &[Listed]) -> Result<()> {
         let places = view.places()?;
         for object in objects {
             let mut explanation = Explanation::of(view, &places, &object.key)?;
+            if let Explanation::ForeignFolder(folder) = &explanation
+                && object.key.ends_with("/identity.json")
+                && self.data_directories.len() < GROUPS_MAX
+            {
+                self.data_directories.insert(folder.clone());
+            }
+
             let is_new_folder =
-                matches!(explanation, Explanation::ForeignFolder(_)) && !self.0.contains_key(&explanation);
-            if is_new_folder && self.0.len() >= GROUPS_MAX {
+                matches!(explanation, Explanation::ForeignFolder(_)) && !self.groups.contains_key(&explanation);
+            if is_new_folder && self.groups.len() >= GROUPS_MAX {
                 explanation = Explanation::FurtherForeignFolders;
             }
 
-            let group = self.0.entry(explanation).or_default();
+            let group = self.groups.entry(explanation).or_default();
             group.objects += 1;
             group.bytes += object.length;
         }
@@ -143,9 +159,15 @@ pub(super) async fn compare(store: &dyn BlobStore, view: View, recorded_bytes: u
     }
 
     let mut comparison = Comparison::default();
-    let found_bytes = tally.0.get(&Explanation::Recorded).map_or(0, |group| group.bytes);
+    let found_bytes = tally.groups.get(&Explanation::Recorded).map_or(0, |group| group.bytes);
     comparison.missing_bytes = recorded_bytes.saturating_sub(found_bytes);
-    for (explanation, mut group) in tally.0 {
+    for (explanation, mut group) in tally.groups {
+        let explanation = match explanation {
+            Explanation::ForeignFolder(folder) if tally.data_directories.contains(&folder) => {
+                Explanation::DataDirectory(folder)
+            }
+            other => other,
+        };
         comparison.listed_bytes += group.bytes;
         if let Some(text) = explanation.text() {
             group.text = text;

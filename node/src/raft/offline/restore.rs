@@ -6,7 +6,10 @@ use crate::{
     config::Config,
     metadata::{
         View,
-        state::{TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed, replace_robot},
+        state::{
+            LaterPurges, TablesError, TablesMut, accounts::replace_accounts, change_cluster, keep_closed,
+            repeat_purges, replace_robot,
+        },
     },
     raft::{
         error::{Error, is_damage},
@@ -225,6 +228,13 @@ impl Restored {
     /// Replaces the record of a robot by one whose secrets have the same hashes.
     pub(crate) fn replace_robot(&self, name: &str, robot: &meta::Robot) -> Result<(), Error> {
         self.change_tables(|tables| replace_robot(tables, name, robot))
+    }
+
+    /// Removes the images that were purged after this moment, and returns their names.
+    pub(crate) fn repeat_purges(&self, purges: &LaterPurges) -> Result<Vec<String>, Error> {
+        let mut names = Vec::new();
+        self.change_tables(|tables| repeat_purges(tables, purges).map(|removed| names = removed))?;
+        Ok(names)
     }
 
     fn change_tables(&self, write: impl FnOnce(&mut dyn TablesMut) -> Result<(), TablesError>) -> Result<(), Error> {

@@ -14,7 +14,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::client;
 use hyper_util::rt::TokioIo;
 use openraft::async_runtime::watch::WatchReceiver as _;
-use std::{io, sync::Arc};
+use std::{io, sync::Arc, time::Duration};
 use tokio::runtime::Handle;
 
 impl RaftStore {
@@ -38,6 +38,14 @@ impl RaftStore {
             None => replica.elapsed() < LATELY * 2,
         };
         Some((replica.me.node_id, compare::others(&replica.me, &membership).into_keys().filter(is_live).collect()))
+    }
+
+    /// The other members, each with the time since it last answered this node, or else since this node started.
+    pub(crate) fn silence_of_members(&self) -> Option<Vec<(u64, Duration)>> {
+        let replica = &self.host.parts()?.replica;
+        let membership = replica.raft.server_metrics().borrow_watched().membership_config.clone();
+        let silence = |node: u64| replica.agreement.last(node).map_or_else(|| replica.elapsed(), |(since, _)| since);
+        Some(compare::others(&replica.me, &membership).into_keys().map(|node| (node, silence(node))).collect())
     }
 
     /// Requests `path` from another member. Returns when the head of the response arrives.

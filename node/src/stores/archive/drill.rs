@@ -6,7 +6,7 @@ use crate::{
     blobstore::BlobStore,
     gc::verify::find_lost_blobs,
     metadata::{Command, Error, MetadataStore, Outcome, RequestInfo, View},
-    raft::make_dir,
+    raft::{make_dir, offline::Restored},
 };
 use anyhow::Context;
 use async_trait::async_trait;
@@ -41,12 +41,18 @@ pub struct Drill {
 }
 
 /// Restores `source` in a temporary directory, and checks that `blobs` has everything that the state needs. With `hash`, also
-/// compares all blobs with their digests.
-pub async fn drill(source: &Source, blobs: Arc<dyn BlobStore>, hash: bool) -> anyhow::Result<Drill> {
+/// compares all blobs with their digests. `adjust` may change the restored state before it is checked.
+pub(crate) async fn drill(
+    source: &Source,
+    blobs: Arc<dyn BlobStore>,
+    hash: bool,
+    adjust: impl AsyncFnOnce(&Restored) -> anyhow::Result<()>,
+) -> anyhow::Result<Drill> {
     let dir = Temporary::new()?;
     let begun = Instant::now();
     let loaded = source.load(&dir.0).await?;
     let took = begun.elapsed();
+    adjust(&loaded.state).await?;
     let (state, reached, notes) = (loaded.state, loaded.reached, loaded.notes);
     let (view, sha256) = (state.view()?, spawn_blocking(move || state.hash()).await??);
     let (found, lost) = find_lost_blobs(Arc::new(Still(view.clone())), blobs, hash, &source.progress).await;

@@ -19,6 +19,7 @@ mod drills;
 mod expiry;
 mod losses;
 mod metrics;
+mod purge;
 mod repair;
 mod session;
 mod status;

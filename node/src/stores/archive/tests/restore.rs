@@ -12,7 +12,7 @@ use crate::{
     },
     stores::{
         archive::{
-            drill::drill,
+            drill::{self, Drill},
             read::{Archive, Moment},
             restore::{Source, Successor},
         },
@@ -24,6 +24,11 @@ use flotilla_proto::wire::metadata as meta;
 use std::{collections::BTreeMap, sync::Arc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+
+/// A drill that leaves the restored state as it is.
+async fn drill(source: &Source, store: Arc<dyn BlobStore>, hash: bool) -> anyhow::Result<Drill> {
+    drill::drill(source, store, hash, async |_: &_| Ok(())).await
+}
 
 /// Hash of the state after each of some log entries.
 type Hashes = BTreeMap<u64, [u8; 32]>;

@@ -1,0 +1,184 @@
+//! The second step of a purge: frees the hidden layers that no push relies on. Apply checks each item again, so several nodes may do
+//! this at once, and any of them may stop at any point.
+
+use super::members::ClusterPushes;
+use crate::{
+    clock::millis,
+    gc::collects,
+    metadata::{MetadataStore, View},
+    raft::RaftStore,
+    registry::Registry,
+    workers::{Report, Worker, pace::backlog_cleared},
+};
+use anyhow::Result;
+use async_trait::async_trait;
+use bytes::Bytes;
+use flotilla_proto::{
+    metadata::{HOUR_MS, START_DELETE_MAX, WORK_MAX},
+    oci::Digest,
+    wire::metadata as wire,
+};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+
+/// Number of links in one command. The rest of its room is for the older copies of their blobs.
+const LINKS_PER_COMMAND: usize = WORK_MAX / 4;
+/// Number of condemned lists that one scan of their queue returns.
+const LISTS_PER_SCAN: usize = 100_000;
+/// The archive and the second store delete somewhat late, so `Purged` records stay this many times as long as their delays.
+const RECORDS_FACTOR: u64 = 2;
+/// The archive has a snapshot a day, and always reaches back to the one before its window.
+const KEPT_MIN_MS: u64 = 24 * HOUR_MS;
+
+#[derive(Clone)]
+pub(crate) struct LayerRelease {
+    raft: Arc<RaftStore>,
+    registry: Registry,
+}
+
+impl LayerRelease {
+    pub(crate) fn new(raft: Arc<RaftStore>, registry: Registry) -> Self {
+        Self { raft, registry }
+    }
+
+    fn metadata(&self) -> &dyn MetadataStore {
+        &**self.registry.metadata()
+    }
+
+    /// Returns the number of links that it has removed.
+    pub(super) async fn free_hidden_links(&self) -> Result<u64> {
+        let mut removed = 0;
+        let mut last = None;
+        loop {
+            // The links are read first, so that the members report every claim from before they were hidden.
+            let page = self.metadata().view()?.hidden_links(last.as_ref(), LINKS_PER_COMMAND)?;
+            let Some(end) = page.last().cloned() else { break };
+            let links = self.unclaimed(page).await?;
+            last = Some(end);
+
+            if !links.is_empty() {
+                removed += self.free(links).await?;
+            }
+        }
+
+        self.start_deletes().await?;
+        Ok(removed)
+    }
+
+    async fn unclaimed(&self, links: Vec<wire::HiddenLink>) -> Result<Vec<wire::HiddenLink>> {
+        let mut pushes = ClusterPushes::collect(&self.raft, &self.registry).await?;
+        let mut unclaimed = Vec::new();
+        for link in links {
+            let Some(repository) = self.metadata().view()?.repository_record(&link.repository_id)? else { continue };
+            if !pushes.may_need(&repository, &link.digest).await? {
+                unclaimed.push(link);
+            }
+        }
+        Ok(unclaimed)
+    }
+
+    /// Also frees the older copies of the blobs, which a later upload or a merge has replaced.
+    async fn free(&self, links: Vec<wire::HiddenLink>) -> Result<u64> {
+        let digests: BTreeSet<Bytes> = links.iter().map(|link| link.digest.clone()).collect();
+        let lists = self.condemned_lists(move |_, digest| digests.contains(digest)).await?;
+
+        // As far as they fit, they go with their links, so that a failure cannot come in between.
+        let first = lists.iter().take(WORK_MAX - links.len()).cloned().collect();
+        backlog_cleared(self.metadata()).await;
+        let command = wire::FreePurged { links, lists: first, forget_before_mono: 0 };
+        let freed = self.metadata().change(command).await?;
+
+        // The first command may have had no room for all, or stopped early.
+        if freed.links > 0 && !lists.is_empty() {
+            self.free_lists(&lists).await?;
+        }
+        Ok(freed.links)
+    }
+
+    /// Frees the blobs that collection has removed already, and whose objects wait for `gc.deletedelay`.
+    pub(super) async fn free_removed_blobs(&self) -> Result<()> {
+        let is_removed = |view: &View, digest: &[u8]| {
+            Digest::from_bytes(digest).is_some_and(|digest| matches!(view.blob_anywhere(&digest), Ok(None)))
+        };
+        while self.free_lists(&self.condemned_lists(is_removed).await?).await? > 0 {}
+        Ok(())
+    }
+
+    /// Returns the number of lists that it has freed.
+    async fn free_lists(&self, lists: &[wire::CondemnedId]) -> Result<u64> {
+        let mut total = 0;
+        for chunk in lists.chunks(WORK_MAX) {
+            let command = wire::FreePurged { lists: chunk.to_vec(), ..wire::FreePurged::default() };
+            loop {
+                backlog_cleared(self.metadata()).await;
+                match self.metadata().change(command.clone()).await?.blobs {
+                    0 => break,
+                    freed => total += freed,
+                }
+            }
+        }
+        Ok(total)
+    }
+
+    async fn condemned_lists(
+        &self,
+        is_wanted: impl Fn(&View, &[u8]) -> bool + Send + 'static,
+    ) -> Result<Vec<wire::CondemnedId>> {
+        let view = self.metadata().view()?;
+        let scan = move || view.condemned_lists(&|digest| is_wanted(&view, digest), LISTS_PER_SCAN);
+        Ok(spawn_blocking(scan).await??.into_iter().map(|(id, _)| id).collect())
+    }
+
+    /// Does one step of the worker that queues objects for deletion, which saves its interval.
+    async fn start_deletes(&self) -> Result<()> {
+        if self.metadata().view()?.garbage_waits()? {
+            self.metadata().change(wire::StartDelete { limit: START_DELETE_MAX }).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Completes purges on the leader, and removes their records once no store can restore an earlier time.
+pub(crate) struct ReleaseWorker {
+    pub(crate) release: LayerRelease,
+    /// The time for which the second store keeps deleted objects: zero without one, and `None` for ever.
+    pub(crate) second_store_delay: Option<Duration>,
+}
+
+impl ReleaseWorker {
+    pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
+
+    /// The replicated time before which `Purged` records can be removed, if there are any that old.
+    fn records_expired_before(&self, view: &View) -> Result<Option<u64>> {
+        let Some(second_store_delay) = self.second_store_delay else { return Ok(None) };
+        let kept_ms = view.gc()?.0.delete_ms.max(millis(second_store_delay)).max(KEPT_MIN_MS);
+        let cutoff = view.mono()?.saturating_sub(kept_ms.saturating_mul(RECORDS_FACTOR));
+        Ok(view.oldest_purge()?.filter(|oldest| *oldest < cutoff).map(|_| cutoff))
+    }
+}
+
+#[async_trait]
+impl Worker for ReleaseWorker {
+    const NAME: &'static str = "gc_purge";
+
+    async fn pass(&mut self, stop: &CancellationToken) -> Result<Report> {
+        let metadata = self.release.metadata();
+        let view = metadata.view()?;
+        if !collects(&view)? {
+            return Ok(Report::default());
+        }
+        let has_hidden_links = !view.hidden_links(None, 1)?.is_empty();
+        let expired_before = self.records_expired_before(&view)?;
+        drop(view);
+
+        let mut report = Report::default();
+        if has_hidden_links {
+            report.done = stop.run_until_cancelled(self.release.free_hidden_links()).await.unwrap_or(Ok(0))?;
+        }
+        if let Some(forget_before_mono) = expired_before {
+            metadata.change(wire::FreePurged { forget_before_mono, ..wire::FreePurged::default() }).await?;
+        }
+        Ok(report)
+    }
+}

@@ -65,6 +65,7 @@ mod operators;
 mod outage_table;
 mod plain_http;
 mod pull_through;
+mod purge;
 mod reach;
 mod receivers;
 mod recovery;

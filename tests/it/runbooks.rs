@@ -120,6 +120,15 @@ async fn a_full_bucket_gets_room_again() {
 }
 
 #[tokio::test]
+async fn an_image_with_a_leaked_secret_is_purged() {
+    let mut machines = Machines::new(Cluster::builder().nodes(1).start().await.unwrap()).await;
+    machines.cluster.client().push_image("team/app", "leak", "secret").await.unwrap();
+    machines.follow("leaked-secret").await;
+    machines.cluster.client().get("/v2/team/app/manifests/leak").await.expect_err("it is purged");
+    machines.check().await;
+}
+
+#[tokio::test]
 async fn a_lost_quorum_is_recovered_from_one_disk() {
     let mut machines = three().await;
     for lost in [1, 2] {

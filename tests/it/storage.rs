@@ -4,6 +4,7 @@ use crate::access::apply;
 use flotilla_tests::{
     cluster::{Cluster, Node, Storage},
     http::{Client, Noise, digest_of, full, path_of},
+    tmpfs::Tmpfs,
     wait::PATIENCE,
     wait_for,
 };
@@ -13,19 +14,40 @@ use serde_json::{Value, json};
 use std::{
     fs,
     path::{Path, PathBuf},
-    process::Command,
 };
 
-const OPEN: &str = "rules: [{repositories: '**', users: $all, rights: [push, delete]}]";
+pub const OPEN: &str = "rules: [{repositories: '**', users: $all, rights: [push, delete]}]";
 const CONFIG: &[u8] = b"{}";
 
-fn store_of(cluster: &Cluster) -> &Path {
+/// A single node with its blobs and its metadata on one small volume, as in the container image.
+pub struct OnOneVolume {
+    pub cluster: Cluster,
+    pub volume: Tmpfs,
+    _mount_point: tempfile::TempDir,
+}
+
+impl OnOneVolume {
+    /// The node is not started yet.
+    pub fn prepare(sections: &str) -> Self {
+        let mount_point = tempfile::tempdir().unwrap();
+        let volume = Tmpfs::mount(mount_point.path(), 380).unwrap();
+        let store = Storage::Directory(volume.path().join("store"));
+        let cluster = Cluster::builder().nodes(1).storage(store).sections(sections).prepare().unwrap();
+
+        fs::create_dir(volume.path().join("data")).unwrap();
+        fs::remove_dir(&cluster.nodes[0].data).unwrap();
+        std::os::unix::fs::symlink(volume.path().join("data"), &cluster.nodes[0].data).unwrap();
+        Self { cluster, volume, _mount_point: mount_point }
+    }
+}
+
+pub fn store_of(cluster: &Cluster) -> &Path {
     let Storage::Directory(store) = &cluster.storage else { panic!("the store is no directory") };
     store
 }
 
 /// Pushes an image with a layer of each size, and returns its digest. Layers of the same size are the same.
-async fn push(client: &Client, repository: &str, tag: &str, sizes: &[u64]) -> String {
+pub async fn push(client: &Client, repository: &str, tag: &str, sizes: &[u64]) -> String {
     let mut layers = Vec::new();
     for size in sizes {
         let layer = Noise::new(*size, *size);
@@ -58,7 +80,7 @@ fn bytes_of(storage: &Value, category: &str) -> u64 {
     categories.iter().find(|found| found["name"] == category).unwrap()["bytes"].as_u64().unwrap()
 }
 
-fn size_of_folder(folder: &Path) -> u64 {
+pub fn size_of_folder(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let size =
         |path: PathBuf| if path.is_dir() { size_of_folder(&path) } else { path.metadata().map_or(0, |it| it.len()) };
@@ -88,6 +110,8 @@ async fn the_breakdown_says_what_holds_each_byte() {
     client.get(&format!("/v2/hub.test/app/blobs/{}", Noise::new(7_000_000, 7_000_000).digest())).await.unwrap();
     fs::create_dir(store_of(&cluster).join("<b>former")).unwrap();
     fs::write(store_of(&cluster).join("<b>former/object"), [0; 9_000]).unwrap();
+    fs::create_dir(store_of(&cluster).join("flotilla")).unwrap();
+    fs::write(store_of(&cluster).join("flotilla/identity.json"), [0; 8_000]).unwrap();
 
     // A client has the last byte of a cached layer before it is stored.
     let storage = wait_for("the cached layer", PATIENCE, || async {
@@ -101,6 +125,8 @@ async fn the_breakdown_says_what_holds_each_byte() {
     assert_eq!(storage["categories"][1]["freed"], "Moved to the trash: after 14 days, by the policy.");
     let foreign = json!({"text": "<b>former/, a folder of another cluster or program", "objects": 1, "bytes": 9_000});
     assert_eq!(storage["comparison"]["remainders"][0], foreign);
+    let data_directory = &storage["comparison"]["remainders"][1]["text"];
+    assert_eq!(data_directory, "flotilla/, the data directory of a node: do not remove it");
 
     let holder = |name: &str, exclusive: u64, shared: u64| json!({"name": name, "exclusive_bytes": exclusive, "shared_bytes": shared});
     assert_eq!(
@@ -166,27 +192,24 @@ async fn after_a_random_history_the_breakdown_adds_up_to_the_store_and_predicts_
     }
     let after = wait_for("the sum after the deletion", PATIENCE, adds_up).await;
     assert_eq!(bytes_of(&after, "pending_deletion") - bytes_of(&before, "pending_deletion"), team["exclusive_bytes"]);
+
+    let preview: Value = serde_json::from_str(&node.ask(&["gc", "purge", "--dry-run", "--json"]).await).unwrap();
+    node.ask(&["gc", "purge", "--yes"]).await;
+    let blob_bytes = |storage: &Value| storage["bytes"].as_u64().unwrap() - bytes_of(storage, "backups");
+    let expected = blob_bytes(&after) - preview["bytes"].as_u64().unwrap();
+    let purged = wait_for("the predicted bytes", PATIENCE, || async {
+        adds_up().await.filter(|storage| blob_bytes(storage) == expected)
+    })
+    .await;
+    assert_eq!(bytes_of(&purged, "trash"), 0);
 }
 
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_volume_that_pushes_have_filled_still_takes_deletes_and_frees_their_space() {
-    struct Mounted(tempfile::TempDir);
-    impl Drop for Mounted {
-        fn drop(&mut self) {
-            _ = Command::new("umount").arg("-l").arg(self.0.path()).output();
-        }
-    }
-    let volume = Mounted(tempfile::tempdir().unwrap());
-    let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=380m", "tmpfs"]).arg(volume.0.path()).status();
-    assert!(mount.unwrap().success());
-
     let gc = "gc: {grace: 4s, promise: 1s, deletedelay: 1s, unsafedelays: true}\n";
-    let store = Storage::Directory(volume.0.path().join("store"));
-    let mut cluster = Cluster::builder().nodes(1).storage(store).sections(gc).prepare().unwrap();
-    fs::create_dir(volume.0.path().join("data")).unwrap();
-    fs::remove_dir(&cluster.nodes[0].data).unwrap();
-    std::os::unix::fs::symlink(volume.0.path().join("data"), &cluster.nodes[0].data).unwrap();
+    let mut single = OnOneVolume::prepare(gc);
+    let cluster = &mut single.cluster;
     cluster.restart(0).await.unwrap();
     let node = &cluster.nodes[0];
     let client = cluster.client();

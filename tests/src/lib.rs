@@ -48,6 +48,7 @@ pub mod slow_store;
 #[cfg(test)]
 mod spec_coverage;
 pub mod stateless;
+pub mod tmpfs;
 pub mod token_server;
 pub mod trivy;
 pub mod upstream;

@@ -18,6 +18,7 @@ mod leaver;
 mod oracle;
 mod owner;
 mod policy;
+mod purge;
 mod registry;
 mod rest;
 mod site;
@@ -128,6 +129,7 @@ impl Story {
             self.check_documents().await;
             self.check_leaver().await;
             self.check_findings().await;
+            self.purge_leaked_image().await;
         }
     }
 

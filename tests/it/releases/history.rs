@@ -239,3 +239,12 @@ async fn rules_replicate_to_and_from_each_release() {
         }
     }
 }
+
+#[tokio::test]
+#[ignore = "needs root, releases"]
+async fn a_volume_that_the_last_release_has_filled_recovers_without_growing() {
+    let mut single = crate::storage::OnOneVolume::prepare("");
+    single.cluster.nodes[0].program = built(RELEASES[4]).join("bin/flotilla");
+    crate::purge::recover_full_volume(&mut single, |_| {}).await;
+    single.cluster.client().push_image("team/app", "new", "new").await.unwrap();
+}

@@ -10,7 +10,6 @@ use serde_json::json;
 use std::{
     fs,
     os::unix::fs::FileExt as _,
-    process::Command,
     sync::atomic::{AtomicU32, Ordering},
 };
 
@@ -195,25 +194,14 @@ async fn a_proxy_before_the_members_is_not_asked_to_compress() {
 #[tokio::test]
 #[ignore = "needs root"]
 async fn a_full_disk_fails_no_pull() {
-    struct Mounted(std::path::PathBuf);
-    impl Drop for Mounted {
-        fn drop(&mut self) {
-            _ = Command::new("umount").arg("-l").arg(&self.0).output();
-        }
-    }
-
     let cluster = Cluster::builder().nodes(1).start().await.unwrap();
     cluster.client().push_image("team/app", "v1", "v1").await.unwrap();
     let mut stateless = Stateless::prepare(&cluster.addresses(), 2, |_| {}).unwrap();
-    let disk = Mounted(stateless.nodes[0].data.clone());
-    fs::create_dir(&disk.0).unwrap();
-    assert!(
-        Command::new("mount").args(["-t", "tmpfs", "-o", "size=32m", "tmpfs"]).arg(&disk.0).status().unwrap().success()
-    );
+    let disk = flotilla_tests::tmpfs::Tmpfs::mount(&stateless.nodes[0].data, 32).unwrap();
     stateless.start_all().await.unwrap();
 
     // The node has looked at the disk before it was full, and looks again during the pulls.
-    crate::faults::fill(&disk.0.join("other"));
+    crate::faults::fill(&disk.path().join("other"));
     for seed in 0..3 {
         roll_out(&stateless.nodes, &push(&cluster.client(), seed, 8 * MIB).await).await;
     }

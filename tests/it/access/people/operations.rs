@@ -35,7 +35,8 @@ const USERS: [(&str, &str); 9] = [
 
 const OF_THE_CLUSTER: &str = "Collect Verify GetVerification RemoveNode ReplaceNode PromoteNode \
     TransferLeader SetVoters UpgradeCluster GetBackup TakeStore YieldStore GetAdoption RunAdoption CommitAdoption ReviewAdoption \
-    ResolveAdoption AcceptAdoption GetWorkers GetLoad GetAddresses GetStores SwitchStore ReplaceStore RetryCertificate";
+    ResolveAdoption AcceptAdoption GetWorkers GetLoad GetAddresses GetStores SwitchStore ReplaceStore RetryCertificate \
+    PurgeSecondStore";
 
 /// Each other operation: what a caller needs, with `|` between alternatives, and a request that changes nothing. Admins need nothing.
 const PUBLIC: &str = r#"
@@ -75,6 +76,8 @@ GetUsage: [folder | audit, {path: pay}]
 GetStorage: [audit, {}]
 CheckPatterns: [login list | audit, {}]
 PurgeRepository: [admin, {name: pay/none}]
+PurgeImage: [admin, {image: "pay/api:none"}]
+EmptyTrash: [admin, {dry_run: true}]
 UndeleteRepository: [delete, {name: pay/none}]
 ListDeletedRepositories: [login list | audit, {}]
 ListSources: [audit, {}]

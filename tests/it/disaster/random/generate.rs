@@ -35,7 +35,27 @@ pub(super) fn history(seed: u64) -> History {
     // Only deletes need them, and they keep an idle cluster busy.
     topology.has_short_delays =
         generator.steps.iter().any(|step| matches!(step, Step::Delete(_) | Step::DeleteAndCollect(_)));
-    History { topology, steps: generator.steps }
+    with_purges(History { topology, steps: generator.steps }, &mut generator.rng)
+}
+
+/// Adds an image before some pushes, often with the same layer, and purges it after them. This comes last, so that it changes no seed's accidents.
+fn with_purges(mut history: History, rng: &mut StdRng) -> History {
+    for position in (0..history.steps.len()).rev() {
+        let Step::Push(pushed) = history.steps[position] else { continue };
+        let layer = if rng.random_bool(0.5) { pushed.layer } else { rng.random_range(0..LAYERS) };
+        let image = Image { tag: u8::MAX - position as u8, repository: rng.random_range(0..REPOSITORIES), layer };
+        let purge = if rng.random_bool(0.5) { Step::Purge(image) } else { Step::DeleteAndEmptyTrash(image) };
+
+        // The image comes first, so that a snapshot and the backups may have it.
+        let mut extended = history.clone();
+        let after_snapshot = history.steps.get(position + 1) == Some(&Step::Snapshot);
+        extended.steps.insert(position + 1 + usize::from(after_snapshot), purge);
+        extended.steps.insert(position, Step::Push(image));
+        if rng.random_bool(0.4) && extended.is_valid() {
+            history = extended;
+        }
+    }
+    history
 }
 
 struct Generator {

@@ -30,6 +30,10 @@ pub(super) enum Step {
     Delete(Image),
     /// Deletes an image, and waits until garbage collection has reached the first store.
     DeleteAndCollect(Image),
+    /// `delete --purge`. The next step does not wait for it to finish.
+    Purge(Image),
+    /// Deletes an image, and runs `gc purge`.
+    DeleteAndEmptyTrash(Image),
     /// Takes a snapshot of all disks and stores, for a rollback before the next [`Step::Recover`].
     Snapshot,
     /// A planned `store switch`.

@@ -103,6 +103,11 @@ async fn take_step(site: &mut Site, step: Step) -> Result<(), Violation> {
         }
         Step::Delete(image) => _ = site.delete(image).await,
         Step::DeleteAndCollect(image) => site.delete_and_collect(image).await,
+        Step::Purge(image) => site.purge(image).await,
+        Step::DeleteAndEmptyTrash(image) => {
+            site.delete(image).await;
+            site.node().ask(&["gc", "purge", "--yes"]).await;
+        }
         Step::Snapshot => site.take_snapshot().await,
         Step::Switch => site.switch().await,
         Step::Accident(accident) => {
@@ -168,6 +173,12 @@ async fn the_promises_hold_in_each_history() {
         "these seeds failed: {seeds:?}\nseed {seed}, after up to {budget} attempts to shrink it:\n{shrunk}\
          to replay and shrink it: FLOTILLA_RANDOM_SEED={seed} FLOTILLA_RANDOM_SHRINK=60 tests/run.sh it disaster::random"
     );
+}
+
+#[test]
+fn the_fixed_seeds_have_both_kinds_of_purges() {
+    let histories: String = FIXED_SEEDS.iter().map(|(seed, _)| generate::history(*seed).to_string()).collect();
+    assert!(histories.contains("Purge(") && histories.contains("DeleteAndEmptyTrash("), "{histories}");
 }
 
 /// A change of the generator or of `rand` gives each seed another history.

@@ -43,6 +43,7 @@ impl Model {
             Step::Delete(image) | Step::DeleteAndCollect(image) => {
                 is_calm && self.topology.has_short_delays && self.images.contains(&image)
             }
+            Step::Purge(image) | Step::DeleteAndEmptyTrash(image) => is_calm && self.images.contains(&image),
             Step::Snapshot => is_calm && !self.has_snapshot,
             Step::Switch => is_calm && !self.has_snapshot && self.topology.has_second_store,
             Step::Accident(accident) => self.is_possible(accident) && self.can_recover_from(accident),
@@ -116,7 +117,10 @@ impl Model {
     fn apply(&mut self, step: Step) {
         match step {
             Step::Push(image) | Step::PushWithinLag(image) => self.images.push(image),
-            Step::Delete(image) | Step::DeleteAndCollect(image) => self.images.retain(|other| *other != image),
+            Step::Delete(image)
+            | Step::DeleteAndCollect(image)
+            | Step::Purge(image)
+            | Step::DeleteAndEmptyTrash(image) => self.images.retain(|other| *other != image),
             Step::Snapshot => self.has_snapshot = true,
             Step::Switch => {}
             Step::Accident(accident) => {

@@ -206,6 +206,12 @@ impl Site {
         true
     }
 
+    pub(super) async fn purge(&mut self, image: Image) {
+        self.images.insert(image, Expectation::Optional);
+        let name = format!("{}@{}", image.repository_name(), image.digest());
+        self.node().ask(&["delete", "--purge", "--yes", &name]).await;
+    }
+
     pub(super) async fn delete_and_collect(&mut self, image: Image) {
         let config = image.config();
         let before = self.objects_with(Store::First, &config);

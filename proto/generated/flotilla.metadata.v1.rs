@@ -58,7 +58,7 @@ pub struct Actor {
 pub struct Command {
     #[prost(
         oneof = "command::Kind",
-        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130"
+        tags = "1, 2, 3, 4, 5, 10, 11, 12, 13, 14, 15, 16, 20, 21, 23, 24, 25, 26, 27, 30, 31, 32, 33, 34, 35, 36, 37, 38, 39, 40, 41, 43, 44, 45, 50, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60, 61, 62, 63, 70, 71, 72, 73, 74, 80, 81, 82, 83, 84, 85, 90, 91, 100, 101, 110, 111, 112, 113, 114, 115, 116, 117, 118, 119, 120, 121, 122, 123, 124, 125, 126, 127, 128, 129, 130, 131, 132, 133"
     )]
     pub kind: ::core::option::Option<command::Kind>,
 }
@@ -234,6 +234,12 @@ pub mod command {
         FreePurged(super::FreePurged),
         #[prost(message, tag = "130")]
         PurgeCached(super::PurgeCached),
+        #[prost(message, tag = "131")]
+        SetUsers(super::SetUsers),
+        #[prost(message, tag = "132")]
+        UpdateRobot(super::UpdateRobot),
+        #[prost(message, tag = "133")]
+        WarnOfExpiry(super::WarnOfExpiry),
     }
 }
 /// Time since the leader's last tick, measured by its monotonic clock; 0 for the first tick of a term.
@@ -702,6 +708,46 @@ pub struct SetRobot {
     pub expected: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "3")]
     pub robot: ::core::option::Option<Robot>,
+}
+/// Like `SetRobot` for a robot that exists, but the count is also 0 unless its list is `expected_allow`. So a rotation cannot undo
+/// an edit. Needs feature level 7.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateRobot {
+    #[prost(message, optional, tag = "1")]
+    pub change: ::core::option::Option<SetRobot>,
+    #[prost(string, repeated, tag = "2")]
+    pub expected_allow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Adds `detail` to the activity of the robot's namespace. The count is 0 if the robot has another secret by now, or if there was a
+/// warning about this one. Needs feature level 7.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WarnOfExpiry {
+    #[prost(string, tag = "1")]
+    pub robot: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub secret_hash: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub detail: ::prost::alloc::string::String,
+}
+/// Creates, replaces or removes local users (max. 1,000). `Done` counts the changes that were made. Needs feature level 7.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetUsers {
+    #[prost(message, repeated, tag = "1")]
+    pub changes: ::prost::alloc::vec::Vec<UserChange>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserChange {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// the change is skipped unless this is the present hash; empty for a new user
+    #[prost(string, tag = "2")]
+    pub expected_hash: ::prost::alloc::string::String,
+    /// without it, the user is removed
+    #[prost(message, optional, tag = "3")]
+    pub user: ::core::option::Option<LocalUser>,
+    /// also blocks the account
+    #[prost(message, optional, tag = "4")]
+    pub block: ::core::option::Option<AccountBlock>,
 }
 /// Raises `used_day` of these robots (max. 1,000). `Done` contains the number of changed ones.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1922,6 +1968,21 @@ pub struct Robot {
     /// from feature level 5 on, for a robot that a user has created
     #[prost(message, optional, tag = "8")]
     pub team: ::core::option::Option<Team>,
+}
+/// A user whose password the cluster stores, key (name).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocalUser {
+    /// bcrypt
+    #[prost(string, tag = "1")]
+    pub password_hash: ::prost::alloc::string::String,
+    /// the password only allows its user to choose another one
+    #[prost(bool, tag = "2")]
+    pub is_initial: bool,
+    #[prost(uint64, tag = "3")]
+    pub created_wall: u64,
+    /// time at which the password was set; 0 while it is the imported one
+    #[prost(uint64, tag = "4")]
+    pub changed_wall: u64,
 }
 /// The owner of a robot. The robot has no right that the policy does not give to these groups and users.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

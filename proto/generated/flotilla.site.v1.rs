@@ -242,6 +242,9 @@ pub struct AccessCopy {
     /// Only the blocks and the names are added. The rest is the receiver's own state, because earlier releases replace all of it.
     #[prost(bool, tag = "9")]
     pub only_adds: bool,
+    /// from feature level 7 on
+    #[prost(message, repeated, tag = "10")]
+    pub users: ::prost::alloc::vec::Vec<NamedUser>,
 }
 /// The names of an account, the present one last. Empty if an operator has released them.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -257,6 +260,13 @@ pub struct NamedDocument {
     pub name: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub document: ::core::option::Option<super::metadata::Policy>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NamedUser {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub user: ::core::option::Option<super::metadata::LocalUser>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NamedRobot {

@@ -340,6 +340,25 @@ pub struct TestAccess {
     pub password: Option<Password>,
 }
 
+/// Replaces the permissions of a robot. Its secret keeps working.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct EditRobot {
+    /// Its name, like `ci-pay` or `pay/ci`.
+    pub name: String,
+    /// All its permissions from now on, like `pay/**:pull,push`.
+    pub allow: Vec<String>,
+}
+
+/// Asks for a warning about each of the caller's robots that is in use, and whose secret expires soon or has expired.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ListExpiringRobots {}
+
 /// A password, which is never printed.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]

@@ -2,8 +2,8 @@
 //! port accept all of them. The public port has them as operations of `/api/v1`, for callers with the rights in their rows.
 
 use super::access::{
-    self, ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EndLogins, GetCaller, GetPolicy,
-    ImportRobot, ListLogins, ListRobots, PlanPolicy, RotateRobot, TestAccess,
+    self, ApplyPolicy, CheckAccess, CheckPatterns, CreateRobot, DeleteRobot, EditRobot, EndLogins, GetCaller,
+    GetPolicy, ImportRobot, ListExpiringRobots, ListLogins, ListRobots, PlanPolicy, RotateRobot, TestAccess,
 };
 use super::accounts::{self, BlockAccount, ListAccess, ListAccounts, ReleaseName, ShowAccount, UnblockAccount};
 use super::addresses::{Addresses, GetAddresses};
@@ -32,6 +32,7 @@ use super::repositories::{self, GetChart, GetDescription, PlanTag, SetDescriptio
 use super::running::{ForgetSource, ListSources, Source};
 use super::storage::{GetStorage, Storage};
 use super::stores::{self, GetStores, ListBrokenImages, ReplaceStore, SwitchStore};
+use super::users::{AddUser, ImportUsers, ImportedUsers, ListUsers, RemoveUser, ResetPassword, User, UserCredentials};
 use super::{
     AuditMark, Backup, CacheStatus, Collect, Collected, Collection, Decided, Deleted, Events, Purged, Seats, Status,
     Undeleted, Upgrade, Verification, Verify, Why, Workers,
@@ -218,6 +219,13 @@ asks! {
     PurgeImage => Purge, changes, [Admin];
     EmptyTrash => Purge, changes, [Admin];
     PurgeSecondStore => Purge, changes, [Cluster];
+    ListUsers => Vec<User>, reads, [Audit];
+    AddUser => UserCredentials, changes, [Admin];
+    ResetPassword => UserCredentials, changes, [Admin];
+    RemoveUser => accounts::Details, changes, [Admin];
+    ImportUsers => ImportedUsers, changes, [Admin];
+    EditRobot => access::Robot, changes, [Manage];
+    ListExpiringRobots => Vec<String>, reads, [Manage];
 }
 
 impl Ask {

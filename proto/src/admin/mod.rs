@@ -31,6 +31,7 @@ mod status;
 pub mod storage;
 pub mod stores;
 mod upgrade;
+pub mod users;
 mod verification;
 mod why;
 

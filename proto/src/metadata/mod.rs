@@ -88,7 +88,8 @@ pub const IMPROVEMENTS: &[&str] = &[
      images; clients get their tokens at /v2/token; keyless signers can name their source; the registry and its namespaces \
      can have a contact; the usage of each day and the last versions of the policy are recorded",
     "an owner's undo or undelete cannot exceed a quota together with a concurrent push; `flotillactl delete --purge` and \
-     `gc purge` free space at once, and the pull-through cache evicts images before it fills its volume",
+     `gc purge` free space at once, and the pull-through cache evicts images before it fills its volume; the cluster can \
+     store local users; the permissions of a robot can be edited, and its team is warned before its secret expires",
 ];
 
 /// Feature level from which `SetVoters` may be proposed. Older versions do not know the command.
@@ -182,6 +183,10 @@ pub const V2_TOKEN_LEVEL: u32 = 6;
 pub const RESTORE_QUOTAS_LEVEL: u32 = 7;
 /// Feature level from which images can be purged.
 pub const PURGE_LEVEL: u32 = 7;
+/// Feature level from which the cluster stores local users.
+pub const LOCAL_USERS_LEVEL: u32 = 7;
+/// Feature level from which the permissions of a robot can be edited, and its team is warned before its secret expires.
+pub const ROBOT_EDITS_LEVEL: u32 = 7;
 /// Time in which the leader must carry out a switch of the blob stores, in milliseconds of replicated time.
 pub const SWITCH_MS: u64 = 60_000;
 /// Maximum number of namespaces with a document.

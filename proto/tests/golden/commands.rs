@@ -322,6 +322,28 @@ fn commands() -> Vec<(&'static str, Command)> {
             forget_before_mono: 6,
         }),
         Command::PurgeCached(wire::PurgeCached { until_mono: 1 }),
+        Command::SetUsers(wire::SetUsers {
+            changes: vec![wire::UserChange {
+                name: "ann".to_owned(),
+                expected_hash: "old".to_owned(),
+                user: Some(wire::LocalUser {
+                    password_hash: "new".to_owned(),
+                    is_initial: true,
+                    created_wall: 1,
+                    changed_wall: 2,
+                }),
+                block: Some(wire::AccountBlock { at_wall: 3, reason: "removed".to_owned() }),
+            }],
+        }),
+        Command::UpdateRobot(wire::UpdateRobot {
+            change: Some(wire::SetRobot { name: "ci".to_owned(), expected: id(1), robot: None }),
+            expected_allow: vec!["pay/**:pull".to_owned()],
+        }),
+        Command::WarnOfExpiry(wire::WarnOfExpiry {
+            robot: "pay/ci".to_owned(),
+            secret_hash: id(1),
+            detail: "soon".to_owned(),
+        }),
     ];
     let named = |command: Command| {
         let name = match &command {
@@ -338,6 +360,9 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::EmptyTrash(_) => "empty_trash",
             Command::FreePurged(_) => "free_purged",
             Command::PurgeCached(_) => "purge_cached",
+            Command::SetUsers(_) => "set_users",
+            Command::UpdateRobot(_) => "update_robot",
+            Command::WarnOfExpiry(_) => "warn_of_expiry",
             Command::CancelSession(_) => "cancel_session",
             Command::ExpireSessions(_) => "expire_sessions",
             Command::DiscardObject(_) => "discard_object",

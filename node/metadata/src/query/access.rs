@@ -53,6 +53,24 @@ impl View {
             .collect()
     }
 
+    /// True if the robot's team was warned that the secret with this hash expires.
+    pub fn has_expiry_warning(&self, robot: &str, secret_hash: &[u8]) -> Result<bool, Error> {
+        let warned = self.tables().get(&key(Table::RobotWarning, &[robot.as_bytes()]))?;
+        Ok(warned.is_some_and(|warned| warned[..] == *secret_hash))
+    }
+
+    /// A local user.
+    pub fn local_user(&self, name: &str) -> Result<Option<wire::LocalUser>, Error> {
+        Ok(get(self.tables(), &state::local_users::user_key(name))?)
+    }
+
+    /// All local users, by name.
+    pub fn local_users(&self) -> Result<Vec<(String, wire::LocalUser)>, Error> {
+        let all = scan(self.tables(), Table::LocalUser, &[], usize::MAX)?.into_iter();
+        all.map(|(entry, value)| Ok((String::from_utf8_lossy(&entry[1..]).into_owned(), decode(&entry, value)?)))
+            .collect()
+    }
+
     /// A login. It may have ended.
     pub fn login(&self, id: &wire::LoginId) -> Result<Option<wire::Login>, Error> {
         Ok(get(self.tables(), &state::login_key(id))?)

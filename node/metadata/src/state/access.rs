@@ -11,7 +11,7 @@ use bytes::Bytes;
 use flotilla_proto::metadata::{HISTORY_LEVEL, POLICY_VERSIONS};
 use flotilla_proto::{
     admin::namespaces::namespace_of,
-    metadata::{ACCESS_LEVEL, NAMESPACES_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
+    metadata::{ACCESS_LEVEL, NAMESPACES_LEVEL, ROBOT_EDITS_LEVEL, ROBOTS_MAX, WORK_MAX, batch_of, operation},
     wire::metadata as wire,
 };
 
@@ -54,6 +54,10 @@ pub(super) fn secret_keys(robot: &wire::Robot) -> Vec<Vec<u8>> {
 
 pub(super) fn done(count: u64) -> Applied {
     Ok(Outcome::Done(wire::Done { count }))
+}
+
+fn is_edit(before: &wire::Robot, after: &wire::Robot) -> bool {
+    before.secret == after.secret && before.allow != after.allow
 }
 
 impl Machine<'_> {
@@ -103,11 +107,19 @@ impl Machine<'_> {
         let verb = match (&command.robot, &before) {
             (None, _) => "deleted",
             (Some(_), None) => "created",
+            (Some(robot), Some(before))
+                if is_edit(before, robot) && self.cluster.feature_level >= ROBOT_EDITS_LEVEL =>
+            {
+                "changed the permissions of"
+            }
             (Some(_), Some(_)) => "changed the secret of",
         };
         match (&command.robot, before) {
             (None, None) => return done(0),
-            (None, Some(_)) => self.delete(&record)?,
+            (None, Some(_)) => {
+                self.delete(&record)?;
+                self.delete(&key(Table::RobotWarning, &[command.name.as_bytes()]))?;
+            }
             (Some(robot), before) => {
                 let used_day = before.map_or(0, |before| before.used_day);
                 self.put(&record, &wire::Robot { used_day, ..robot.clone() })?;
@@ -118,6 +130,36 @@ impl Machine<'_> {
         if let Some(namespace) = namespace_of(&command.name) {
             self.note_settings(namespace, format!("{verb} the robot {}", command.name))?;
         }
+        done(1)
+    }
+
+    pub(super) fn update_robot(&mut self, command: &wire::UpdateRobot) -> Applied {
+        let Some(mut change) = command.change.clone() else { return done(0) };
+        let before: Option<wire::Robot> = self.get(&key(Table::Robot, &[change.name.as_bytes()]))?;
+        let Some(before) = before.filter(|before| before.allow == command.expected_allow) else { return done(0) };
+
+        // An edit must not revive a secret that was revoked after the editor read the record.
+        if let Some(edited) = change.robot.as_mut().filter(|robot| robot.allow != before.allow) {
+            edited.secret = before.secret;
+            edited.former = before.former;
+        }
+        self.set_robot(&change)
+    }
+
+    pub(super) fn warn_of_expiry(&mut self, command: &wire::WarnOfExpiry) -> Applied {
+        let wire::WarnOfExpiry { robot: name, secret_hash, detail } = command;
+        let Some(namespace) = namespace_of(name) else { return done(0) };
+        let robot: Option<wire::Robot> = self.get(&key(Table::Robot, &[name.as_bytes()]))?;
+        let is_current = robot.and_then(|robot| robot.secret).is_some_and(|secret| secret.hash == secret_hash);
+
+        let warning = key(Table::RobotWarning, &[name.as_bytes()]);
+        let is_repeated = self.tables.get(&warning)?.is_some_and(|warned| warned[..] == secret_hash[..]);
+        if !is_current || is_repeated {
+            return done(0);
+        }
+
+        self.tables.put(&warning, secret_hash)?;
+        self.note_settings(namespace, detail.clone())?;
         done(1)
     }
 

@@ -110,6 +110,10 @@ pub enum Table {
     WorkloadLogin = 0x69,
     /// hash of a secret of a team's robot → the robot's name
     RobotSecret = 0x6a,
+    /// name → `LocalUser`
+    LocalUser = 0x6b,
+    /// name of a robot → hash of the last secret whose expiry its team was warned of
+    RobotWarning = 0x6c,
     /// mono, repository, digest → nothing: cached manifests by their last use
     Used = 0x70,
     /// repository, digest → `Link`: blobs that cached manifests reference, but the repository does not have

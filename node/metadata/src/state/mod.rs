@@ -28,6 +28,7 @@ pub mod invariants;
 #[doc(hidden)]
 pub mod keys;
 mod links;
+pub(crate) mod local_users;
 mod locations;
 mod logins;
 mod manifests;
@@ -64,11 +65,12 @@ mod usage;
 #[doc(hidden)]
 pub mod usage_days;
 
-#[doc(hidden)]
 pub use access::{keep_closed, replace_robot};
 pub(crate) use accounts::person_key;
 pub use apply::{UnknownCommand, UnknownFeatureLevel, apply};
 pub(crate) use events::{RECOVERY_GAP, has_events};
+#[doc(hidden)]
+pub use local_users::replace_local_users;
 #[doc(hidden)]
 pub use purge::restore::{LaterPurges, repeat_purges};
 #[doc(hidden)]

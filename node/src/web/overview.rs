@@ -26,7 +26,7 @@ const SERIES: [Series; 3] = [
     Series { title: "Pushes", value: |day| day.pushes, format: number },
 ];
 
-pub(crate) fn page(frame: &Frame, overview: &Overview) -> Markup {
+pub(crate) fn page(frame: &Frame, overview: &Overview, expiring_robots: &[String]) -> Markup {
     let content = html! {
         div.head { div {
             h1 { "Overview" }
@@ -37,7 +37,11 @@ pub(crate) fn page(frame: &Frame, overview: &Overview) -> Markup {
             } }
         } }
         div.stack {
-            @if let Some(state) = &overview.health { (health(frame, state)) }
+            // Admins find their own robots among the problems, and need not see those of every team.
+            @match &overview.health {
+                Some(state) => (health(frame, state)),
+                None => (super::robots::expiry_warnings(frame, expiring_robots)),
+            }
             (security(frame, &overview.security))
             (history(&overview.days))
             div.three {

@@ -3,7 +3,7 @@
 use super::{
     Frame,
     frame::command,
-    words::{ago, until},
+    words::{ago, sentence, until},
 };
 use flotilla_proto::admin::access::{CreateRobot, Credentials, LIFE, OVERLAP, Robot, Robots};
 use maud::{Markup, html};
@@ -15,12 +15,27 @@ const PATTERNS_MAX: usize = 10;
 /// The rights in the form. Only admins are offered more than the first few.
 const RIGHTS: [&str; 5] = ["pull", "push", "delete", "scan", "report"];
 const RIGHTS_OF_TEAMS: usize = 3;
+/// Number of warnings about expiring secrets that a page shows.
+const WARNINGS_MAX: usize = 10;
 
 /// The reader's robots, and the form for a new one. `typed` and `failure` are from the last attempt.
 pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobot, failure: Option<&str>) -> Markup {
+    page_with_warnings(frame, list, managed, typed, failure, &[])
+}
+
+/// The same with warnings about secrets that expire.
+pub(crate) fn page_with_warnings(
+    frame: &Frame,
+    list: &Robots,
+    managed: &[String],
+    typed: &CreateRobot,
+    failure: Option<&str>,
+    expiring: &[String],
+) -> Markup {
     let content = html! {
         div.head { div { h1 { "Robots" } p.facts { "Robot accounts are for CI jobs and other machines." @if !managed.is_empty() { " A robot that you create never has more rights than your team." } } } }
         @if let Some(failure) = failure { p.note.bad role="alert" { "Nothing was changed: " (failure) "." } }
+        (expiry_warnings(frame, expiring))
         div.two {
             ul.card.plain {
                 @for robot in &list.robots { (row(frame, robot)) }
@@ -30,6 +45,46 @@ pub fn page(frame: &Frame, list: &Robots, managed: &[String], typed: &CreateRobo
         }
     };
     frame.page("Robots", &content)
+}
+
+pub(super) fn expiry_warnings(frame: &Frame, warnings: &[String]) -> Markup {
+    html! {
+        @for warning in warnings.iter().take(WARNINGS_MAX) {
+            p.note.warn { (sentence(warning)) " " a href=(frame.path(PATH)) { "Give it a new secret" } "." }
+        }
+        @if warnings.len() > WARNINGS_MAX { p.note.warn { (warnings.len() - WARNINGS_MAX) " more robots need a new secret." } }
+    }
+}
+
+pub(crate) fn edit_form(frame: &Frame, name: &str, allow: &[String], failure: Option<&str>) -> Markup {
+    let title = format!("Permissions of {name}");
+    let content = html! {
+        form.card.question method="post" action=(frame.path(&format!("{PATH}/edit"))) {
+            h1 { (title) }
+            @if let Some(failure) = failure { p.note.bad role="alert" { "Nothing was changed: " (failure) "." } }
+            input type="hidden" name="name" value=(name);
+            label {
+                "One entry per line"
+                textarea name="allow" rows="6" spellcheck="false" required { (allow.join("\n")) }
+                small { "Like " code { "pay/**:pull,push" } " or " code { "base/**:pull" } ". The robot keeps its secret." }
+            }
+            div.buttons { a.btn href=(frame.path(PATH)) { "Cancel" } button.btn.main { "Save" } }
+        }
+    };
+    frame.page(&title, &content)
+}
+
+/// Confirms an edit whose patterns may be mistakes.
+pub(crate) fn edited(frame: &Frame, name: &str, warnings: &[String]) -> Markup {
+    let title = format!("The permissions of {name} are saved");
+    let content = html! {
+        div.card.question {
+            h1 { (title) }
+            @for warning in warnings { p.note.warn { (super::sentences::message(warning)) } }
+            p { a href=(frame.path(PATH)) { "Back to the robots" } }
+        }
+    };
+    frame.page(&title, &content)
 }
 
 /// The form for a new robot. `managed` is empty for an admin.
@@ -96,6 +151,9 @@ pub(super) fn row(frame: &Frame, robot: &Robot) -> Markup {
                 @if let Some(end) = robot.expires.filter(|_| !robot.expired) { "; expires in " (until(end)) }
                 @if let Some(end) = robot.former_expires { "; its previous secret works for " (until(end)) }
             }
+        }
+        @if frame.manages {
+            a.btn href=(frame.query(&format!("{PATH}/edit"), &[("name", &robot.full_name())])) aria-label={ "Edit: " (robot.name) } { "Edit" }
         }
         @for (action, text) in [("rotate", "New secret"), ("delete", "Delete")].into_iter().filter(|_| frame.manages) {
             form method="post" action=(frame.path(&format!("{PATH}/{action}"))) {

@@ -55,12 +55,13 @@ impl Worker for Credentials {
         if self.passes >= self.next_search {
             let leavers = self.access.leaver_problems().await?;
             // `status` cuts off a long list, so the leavers come first.
-            let robots = [leavers.secrets, robots.problems(&self.access).await?].concat();
-            *self.problems.lock() = Problems { robots, namespaces: leavers.namespaces };
+            let of_robots = [leavers.secrets, robots.problems(&self.access).await?].concat();
+            *self.problems.lock() = Problems { robots: of_robots, namespaces: leavers.namespaces };
             self.next_search = self.passes + self.passes_between_searches()?;
+            report.done += stop.run_until_cancelled(robots.warn_teams()).await.transpose()?.unwrap_or(0);
         }
         if self.passes.is_multiple_of(PASSES_PER_SEARCH) {
-            report.done = stop.run_until_cancelled(logins.make_room()).await.transpose()?.unwrap_or(0);
+            report.done += stop.run_until_cancelled(logins.make_room()).await.transpose()?.unwrap_or(0);
         }
         self.passes += 1;
         Ok(report)

@@ -5,8 +5,10 @@ use crate::{
     output::{self, Table, left},
 };
 use clap::Subcommand;
+use flotilla_client::admin;
 use flotilla_proto::admin::access::{
-    self, CheckPatterns, CreateRobot, Credentials, DeleteRobot, ListRobots, OVERLAP, RotateRobot,
+    self, CheckPatterns, CreateRobot, Credentials, DeleteRobot, EditRobot, ListExpiringRobots, ListRobots, OVERLAP,
+    RotateRobot,
 };
 use serde_json::json;
 
@@ -25,6 +27,15 @@ pub(crate) enum Robot {
         /// Time after which its secret expires, or `never`; by default 90d, or less if the policy limits it
         #[arg(long, value_name = "TIME")]
         life: Option<String>,
+    },
+    /// Replace the permissions of a robot; its secret keeps working
+    #[command(after_help = "flotillactl robot edit ci-pay --allow 'pay/**:pull,push' --allow 'base/**:pull'")]
+    Edit {
+        /// Its name, like ci-pay or pay/ci
+        name: String,
+        /// As for `create`. Give all entries, also those that stay
+        #[arg(long, required = true, value_name = "PATTERN:RIGHTS")]
+        allow: Vec<String>,
     },
     /// Give a robot a new secret; the current one works for a while
     #[command(after_help = "flotillactl robot rotate ci-pay\nflotillactl robot rotate ci-pay --overlap 0")]
@@ -53,28 +64,48 @@ pub(crate) async fn run(node: &Node, command: Robot) -> anyhow::Result<()> {
     let (asked, plain) = (node.open()?, |name: &str| name.strip_prefix("robot:").unwrap_or(name).to_owned());
     match command {
         Robot::Create { name, allow, life } => {
-            let mut check = CheckPatterns::default();
-            check.repositories = allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect();
-            node.show(&asked.ask(CreateRobot { name, allow, life }).await?, credentials)?;
-
-            // The robot exists by now, and an older node does not know this request.
-            let warnings = asked.ask(check).await.unwrap_or_default();
-            warnings.iter().for_each(|warning| output::complain(&format!("warning: {warning}")));
+            node.show(&asked.ask(CreateRobot { name, allow: allow.clone(), life }).await?, credentials)?;
+            warn_of_patterns(&asked, &allow).await;
+            Ok(())
+        }
+        Robot::Edit { name, allow } => {
+            let mut request = EditRobot::default();
+            request.name = plain(&name);
+            request.allow.clone_from(&allow);
+            node.show(&asked.ask(request).await?, |robot| {
+                output::line(&format!("the robot {} now has: {}", robot.full_name(), robot.allow.join(" ")))
+            })?;
+            warn_of_patterns(&asked, &allow).await;
             Ok(())
         }
         Robot::Rotate { name, overlap, life } => {
             node.show(&asked.ask(RotateRobot { name: plain(&name), overlap: Some(overlap), life }).await?, credentials)
         }
-        Robot::List => node.show(&asked.ask(ListRobots {}).await?, |list| match list.robots.is_empty() {
-            true => output::line("there are no robots"),
-            false => Table::new(["NAME", "LAST USED", "EXPIRES", "CREATED BY", "GIVEN TO", "RIGHTS"])
-                .print(list.robots.iter().map(row)),
-        }),
+        Robot::List => {
+            node.show(&asked.ask(ListRobots {}).await?, |list| match list.robots.is_empty() {
+                true => output::line("there are no robots"),
+                false => Table::new(["NAME", "LAST USED", "EXPIRES", "CREATED BY", "GIVEN TO", "RIGHTS"])
+                    .print(list.robots.iter().map(row)),
+            })?;
+            print_warnings(asked.ask(ListExpiringRobots::default()).await);
+            Ok(())
+        }
         Robot::Delete { name } => {
             asked.ask(DeleteRobot { name: plain(&name) }).await?;
             node.show(&json!({ "deleted": name }), |_| output::line(&format!("the robot {name} is deleted")))
         }
     }
+}
+
+async fn warn_of_patterns(node: &admin::Node, allow: &[String]) {
+    let mut check = CheckPatterns::default();
+    check.repositories = allow.iter().filter_map(|entry| Some(entry.split_once(':')?.0.to_owned())).collect();
+    print_warnings(node.ask(check).await);
+}
+
+/// An error is ignored: the command has done its work by now, and an older node does not know these requests.
+fn print_warnings(warnings: Result<Vec<String>, admin::Error>) {
+    warnings.unwrap_or_default().iter().for_each(|warning| output::complain(&format!("warning: {warning}")));
 }
 
 fn expires(robot: &access::Robot) -> String {

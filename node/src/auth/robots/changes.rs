@@ -1,4 +1,4 @@
-//! Lists, creates, rotates and deletes robots.
+//! Lists, creates, edits, rotates and deletes robots.
 
 use super::{
     Allowed, DAY_MS, LIFE_MS_MAX, Manager, NAME_BYTES_MAX, PREFIX, Robot, Robots, SECRET_PREFIX, end_of, has_ended,
@@ -16,11 +16,11 @@ use bytes::Bytes;
 use flotilla_client::words::duration;
 use flotilla_proto::{
     admin::{
-        access::{self, CreateRobot, Credentials, LIFE, OVERLAP, RotateRobot},
+        access::{self, CreateRobot, Credentials, EditRobot, LIFE, OVERLAP, RotateRobot},
         namespaces::namespace_of,
     },
     browse::Time,
-    metadata::ROBOTS_MAX,
+    metadata::{ROBOT_EDITS_LEVEL, ROBOTS_MAX, changes::Change},
     time,
     wire::metadata as wire,
 };
@@ -126,6 +126,31 @@ impl Robots {
             ..wire::Robot::default()
         };
         self.give_secret(view, &full_name, seen.has_namesake(&full_name), record, receiver).await
+    }
+
+    /// Replaces the permissions of a robot. The manager needs all that the creation of such a robot would need.
+    pub(crate) async fn edit(&self, manager: &Manager, asked: EditRobot) -> Result<access::Robot, Error> {
+        let allowed = Allowed::parse_list(&asked.allow)?;
+        let view = self.view_for_change(manager).await?;
+        self.records.ensure_level(ROBOT_EDITS_LEVEL)?;
+        let seen = Seen::read(&view, manager)?;
+        let name = seen.resolve_for_change(manager, &asked.name)?;
+        let before = &seen.0[&name];
+        let mono = view.mono()?;
+        drop(view);
+
+        let stored = self.records.stored();
+        let rules = if let Stored::Policy(policy) = &stored { Some(policy.rules()) } else { None };
+        let team = manager.team_after_edit(rules, &name, before, &allowed)?;
+        let robot = wire::Robot { allow: allowed.iter().map(ToString::to_string).collect(), team, ..before.clone() };
+
+        let expected = before.secret.clone().unwrap_or_default().hash;
+        let change = Some(wire::SetRobot { name: name.clone(), expected, robot: Some(robot.clone()) });
+        if robot.allow != before.allow {
+            let update = wire::UpdateRobot { change, expected_allow: before.allow.clone() };
+            self.propose(&name, update, &manager.receiver().name).await?;
+        }
+        Ok(describe(&name, seen.has_namesake(&name), robot, mono))
     }
 
     /// Gives a robot a new secret. The present one works for a while; one from before that ends at once.
@@ -243,7 +268,8 @@ impl Robots {
         Ok(Credentials { robot: describe(name, shows_namespace, record, mono), secret })
     }
 
-    /// Replaces or deletes a robot whose present secret is `before`. `by` is the user, or empty for an operator.
+    /// Replaces or deletes a robot whose present secret is `before`, without changing its list.
+    /// `by` is the user, or empty for an operator.
     pub(in crate::auth) async fn set(
         &self,
         name: &str,
@@ -251,7 +277,25 @@ impl Robots {
         robot: Option<wire::Robot>,
         by: &str,
     ) -> Result<(), Error> {
+        // `robot` has the list that the caller has read. If the stored one differs by now, this change would undo an edit.
+        let has_edits = self.records.ensure_level(ROBOT_EDITS_LEVEL).is_ok();
+        let kept_list = robot.as_ref().filter(|_| before.is_some() && has_edits).map(|robot| robot.allow.clone());
+
         let change = wire::SetRobot { name: name.to_owned(), expected: before.unwrap_or_default().hash, robot };
+        match kept_list {
+            Some(expected_allow) => {
+                self.propose(name, wire::UpdateRobot { change: Some(change), expected_allow }, by).await
+            }
+            None => self.propose(name, change, by).await,
+        }
+    }
+
+    pub(super) async fn propose(
+        &self,
+        name: &str,
+        change: impl Change<Outcome = wire::Done>,
+        by: &str,
+    ) -> Result<(), Error> {
         let kind = if by.is_empty() { wire::ActorKind::Operator } else { wire::ActorKind::User };
         match self.records.change_by(Some(wire::Actor { kind: kind.into(), name: by.to_owned() }), change).await? {
             0 => Err(Error::Conflict(format!("somebody else has just changed the robot {name}: try again"))),

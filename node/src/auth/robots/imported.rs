@@ -71,7 +71,9 @@ impl Robots {
             created_wall: present.as_ref().map_or(now, |robot| robot.created_wall),
             ..wire::Robot::default()
         };
-        self.set(&name, present.and_then(|robot| robot.secret), Some(record), &manager.receiver().name).await?;
+        let expected = present.and_then(|robot| robot.secret).unwrap_or_default().hash;
+        let change = wire::SetRobot { name: name.clone(), expected, robot: Some(record) };
+        self.propose(&name, change, &manager.receiver().name).await?;
         Ok(true)
     }
 

@@ -4,7 +4,7 @@
 //! robot stays when its creator leaves, and loses what the policy takes from the team. Each request must be allowed
 //! both by the robot's list and by a rule for its team.
 
-use super::{Allowed, PREFIX};
+use super::{Allowed, PREFIX, is_of_operator};
 use crate::{
     auth::{
         Caller, Policy, Right, Role,
@@ -66,6 +66,27 @@ fn refuse_ownership(allowed: &[Allowed]) -> Result<(), Error> {
     Ok(())
 }
 
+/// The team of a robot that an operator edits. Rights that the team lacks are refused, because they would have no effect.
+fn same_team_for(rules: &Rules, team: &wire::Team, allowed: &[Allowed]) -> Result<wire::Team, Error> {
+    let identity = Identity::of_team(team);
+    for entry in allowed {
+        if let Some(right) = entry.rights.iter().find(|right| !has(rules, identity, **right, &entry.pattern)) {
+            return Err(Error::Beyond(format!(
+                "the robot's team lacks the right `{}` for {}",
+                right.as_str(),
+                entry.pattern
+            )));
+        }
+    }
+
+    let managed = allowed.iter().filter(|entry| has(rules, identity, Right::Manage, &entry.pattern));
+    let repositories: Vec<String> = managed.map(|entry| entry.pattern.clone()).collect();
+    if repositories.is_empty() {
+        return Err(Error::Beyond("the robot's team manages none of these repositories".to_owned()));
+    }
+    Ok(wire::Team { repositories, ..team.clone() })
+}
+
 /// The name with which all repositories of a pattern begin; it may be empty.
 fn stem(pattern: &str) -> &str {
     pattern.split('*').next().unwrap_or_default().trim_end_matches(['/', '-', '_', '.'])
@@ -105,6 +126,38 @@ impl Manager {
         let name = caller.and_then(Caller::name).unwrap_or_default().to_owned();
         let account_key = if let Some(Caller::Person(person)) = caller { person.key.clone() } else { name.clone() };
         wire::Receiver { name, account_key, at_wall: clock::wall_ms() }
+    }
+
+    /// Fails unless the manager may give this list to the robot. Returns its team from then on. `rules` are those of the policy.
+    pub(super) fn team_after_edit(
+        &self,
+        rules: Option<&Rules>,
+        name: &str,
+        robot: &wire::Robot,
+        allowed: &[Allowed],
+    ) -> Result<Option<wire::Team>, Error> {
+        // Its team could get a new secret for it at any time.
+        if !is_of_operator(robot) {
+            refuse_ownership(allowed)?;
+        }
+
+        match (&self.user, &robot.team) {
+            (None, None) => Ok(None),
+            (Some(user), None) => user.may_give(allowed).map(|()| None),
+            (Some(user), Some(_)) => {
+                let team = user.team_for(allowed)?;
+                if user.namespace(&team) != name.rsplit_once('/').map(|(namespace, _)| namespace) {
+                    return Err(Error::Beyond(format!(
+                        "{name} would move to another namespace: begin its list with a repository of its own, or create a new robot"
+                    )));
+                }
+                Ok(Some(team))
+            }
+            (None, Some(team)) => {
+                let no_policy = || Error::Conflict("without a policy, only its team can edit this robot".to_owned());
+                same_team_for(rules.ok_or_else(no_policy)?, team, allowed).map(Some)
+            }
+        }
     }
 
     pub(super) fn sees(&self, record: &wire::Robot) -> bool {
@@ -194,7 +247,7 @@ impl User {
         let rules = self.policy.rules();
         if has(rules, Identity::of_team(team), right, pattern) {
             // The team may have it through a colleague.
-            return has(rules, self.caller.identity(), right, pattern);
+            return has(rules, self.caller.identity(), right, pattern) && self.has_all_tags_of(team, right, pattern);
         }
         let given = rules
             .given(self.caller.identity(), right, pattern)
@@ -214,6 +267,24 @@ impl User {
             team.users = [name].into_iter().chain(colleagues).take(USERS_MAX).map(str::to_owned).collect();
         }
         true
+    }
+
+    /// False if a colleague's rule could give the team a right for tags that the user does not have.
+    fn has_all_tags_of(&self, team: &wire::Team, right: Right, pattern: &str) -> bool {
+        let rules = self.policy.rules();
+        let mut own = rules.given(self.caller.identity(), right, pattern);
+        own.retain(|(given, _)| covers(given, pattern) || covers(pattern, given));
+        if own.iter().any(|(given, reason)| covers(given, pattern) && reason.holds_for_all_tags(right)) {
+            return true;
+        }
+
+        let is_own =
+            |rule: &Reason<'_>| own.iter().any(|(_, it)| it.number == rule.number && it.namespace == rule.namespace);
+        let of_team = rules.given(Identity::of_team(team), right, pattern);
+        of_team
+            .iter()
+            .filter(|(given, _)| covers(given, pattern) || covers(pattern, given))
+            .all(|(_, rule)| is_own(rule))
     }
 
     /// The team of a robot that gets a new secret. It changes if it no longer manages the robot, or has more than this user.

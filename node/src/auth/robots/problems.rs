@@ -1,18 +1,23 @@
 //! Secrets that need an operator: those in use that end soon, or that have lost their rights. `left_behind` has those of leavers.
 
-use super::{Allowed, DAY_MS, Robots, has_ended, receiver};
+use super::{Allowed, DAY_MS, Manager, Robots, has_ended, receiver};
 use crate::{
     auth::{
         Access,
         lookup::leaver_name,
         pattern::covers,
+        records::Error,
         rules::{Identity, Rules},
     },
     clock,
     metadata::{self, View},
 };
 use flotilla_client::words::duration;
-use flotilla_proto::{admin::namespaces::namespace_of, metadata::HOUR_MS, wire::metadata as wire};
+use flotilla_proto::{
+    admin::namespaces::namespace_of,
+    metadata::{HOUR_MS, ROBOT_EDITS_LEVEL},
+    wire::metadata as wire,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -53,6 +58,11 @@ fn has_lost_all_rights(rules: &Rules, record: &wire::Robot) -> bool {
         given.any(|(own, _)| covers(&own, &entry.pattern) || covers(&entry.pattern, &own))
     };
     !Allowed::of(record).iter().filter(|entry| team.repositories.contains(&entry.pattern)).any(is_kept)
+}
+
+/// True if the secret was ended because its receiver has left. An operator has done that, and has to see its effect.
+fn is_revoked(record: &wire::Robot) -> bool {
+    record.secret.as_ref().is_some_and(|secret| secret.until_mono == Some(0))
 }
 
 fn ending(name: &str, record: &wire::Robot, mono: u64) -> Option<String> {
@@ -97,10 +107,12 @@ impl Robots {
         let policy = access.policy();
         let find = move |view: &View| {
             let mono = view.mono()?;
+            let warns_teams = view.cluster()?.feature_level >= ROBOT_EDITS_LEVEL;
             let mut findings = Findings::default();
             for (name, record) in view.robots()? {
                 let namespace = namespace_of(&name).unwrap_or_default();
-                if let Some(text) = ending(&name, &record, mono) {
+                let is_for_team = warns_teams && !namespace.is_empty() && !is_revoked(&record);
+                if let Some(text) = ending(&name, &record, mono).filter(|_| !is_for_team) {
                     findings.add(namespace, text);
                 }
                 if is_in_use(&record) && has_lost_all_rights(policy.rules(), &record) {
@@ -113,6 +125,39 @@ impl Robots {
             Ok(findings.interleaved().collect())
         };
         self.records.scan(find).await
+    }
+
+    /// A warning for each robot of the manager that is in use, and whose secret ends soon or has ended.
+    pub(crate) async fn expiring(&self, manager: &Manager) -> Result<Vec<String>, Error> {
+        let view = self.records.view().await?;
+        let mono = view.mono()?;
+        let robots = view.robots()?.into_iter().filter(|(_, record)| manager.sees(record));
+        Ok(robots.filter_map(|(name, record)| ending(&name, &record, mono)).collect())
+    }
+
+    /// Adds an event to the namespace of each such robot, once for each secret. Returns the number of events.
+    pub(crate) async fn warn_teams(&self) -> Result<u64, Error> {
+        if self.records.ensure_level(ROBOT_EDITS_LEVEL).is_err() {
+            return Ok(0);
+        }
+        let find = |view: &View| {
+            let mono = view.mono()?;
+            let mut warnings = Vec::new();
+            for (robot, record) in view.robots()?.into_iter().filter(|(name, _)| namespace_of(name).is_some()) {
+                let Some((text, secret)) = ending(&robot, &record, mono).zip(record.secret) else { continue };
+                if !view.has_expiry_warning(&robot, &secret.hash)? {
+                    let detail = format!("warns that {text}: rotate it");
+                    warnings.push(wire::WarnOfExpiry { robot, secret_hash: secret.hash, detail });
+                }
+            }
+            Ok(warnings)
+        };
+
+        let mut count = 0;
+        for warning in self.records.scan(find).await? {
+            count += self.records.change(warning).await?;
+        }
+        Ok(count)
     }
 
     /// Remembers the use of a secret that a rotation has replaced, if it ends soon.

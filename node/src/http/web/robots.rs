@@ -3,6 +3,7 @@
 use super::{
     Call,
     call::{Failure, html, json},
+    operations::Page,
     see_other,
     target::RobotAction,
     ui::AUTH,
@@ -23,7 +24,9 @@ use crate::{
     web::{Frame, robots, sentences},
 };
 use flotilla_proto::admin::{
-    access::{CheckPatterns, CreateRobot, Credentials, DeleteRobot, RotateRobot},
+    access::{
+        CheckPatterns, CreateRobot, Credentials, DeleteRobot, EditRobot, ListExpiringRobots, ListRobots, RotateRobot,
+    },
     ask::Ask,
 };
 use http::{Response, StatusCode};
@@ -100,7 +103,8 @@ impl Call<'_> {
         }
         let typed = if action == RobotAction::All { typed } else { CreateRobot::default() };
         let (list, message) = (all.list(&manager).await?, failure.as_ref().map(|failure| failure.message.as_str()));
-        let page = robots::page(frame, &list, &manager.patterns(), &typed, message);
+        let expiring = all.expiring(&manager).await?;
+        let page = robots::page_with_warnings(frame, &list, &manager.patterns(), &typed, message, &expiring);
         Ok(html(failure.map_or(StatusCode::OK, |failure| failure.status), page))
     }
 
@@ -149,6 +153,39 @@ impl Call<'_> {
             RobotAuthority::of(&user.policy, &user.caller, &ask).ok_or(Error::NoManager)?
         };
         Ok(authority.change(self.front.access(), ask).await?)
+    }
+}
+
+impl Page<'_> {
+    /// The warnings about the reader's robots. A reader who manages none has none.
+    pub(super) async fn expiring_robots(&self) -> Result<Vec<String>, Error> {
+        if self.frame.manages { self.ask(ListExpiringRobots::default()).await } else { Ok(Vec::new()) }
+    }
+
+    pub(super) async fn edit_robot(&self) -> Result<Response<Body>, Error> {
+        let mut request = EditRobot::default();
+        request.name = self.field("name");
+
+        if !self.is_post {
+            let listed =
+                self.ask(ListRobots {}).await?.robots.into_iter().find(|robot| robot.full_name() == request.name);
+            let robot = listed.ok_or(Error::Parameter("this robot no longer exists: load the list again"))?;
+            return self.show(None, move |frame, _| robots::edit_form(frame, &request.name, &robot.allow, None)).await;
+        }
+
+        request.allow = allowed_by_form(self.form);
+        if let Err(error) = self.ask(request.clone()).await {
+            return self
+                .show(Some(error), move |frame, failure| {
+                    robots::edit_form(frame, &request.name, &request.allow, failure)
+                })
+                .await;
+        }
+        let warnings = self.call.check_patterns(self.caller, &request.allow).await;
+        if warnings.is_empty() {
+            return Ok(self.go_to(robots::PATH));
+        }
+        self.show(None, move |frame, _| robots::edited(frame, &request.name, &warnings)).await
     }
 }
 

@@ -1,8 +1,8 @@
 //! The robots of teams, and the people who receive their secrets.
 
 use super::*;
-use crate::auth::{Audience, Caller, Push};
-use flotilla_proto::admin::accounts::BlockAccount;
+use crate::auth::{self, Audience, Caller, Push, robots::Manager};
+use flotilla_proto::admin::{access::EditRobot, accounts::BlockAccount};
 
 const TEAMS: &str = r#"
 groups: {team-pay: [ann, cy], team-web: [bob], admins: [root]}
@@ -67,6 +67,24 @@ impl Stage {
         let warnings = self.cluster.access.steward().unwrap().plan(text).await.unwrap().warnings;
         self.apply(text).await;
         warnings.join("\n")
+    }
+
+    async fn manager(&self, name: &str) -> Manager {
+        Manager::of(&self.cluster.access.policy(), &self.caller(&user(name)).await).unwrap()
+    }
+
+    async fn edit(&self, manager: &Manager, name: &str, allow: &[&str]) -> Result<(), auth::Error> {
+        let mut request = EditRobot::default();
+        request.name = name.to_owned();
+        request.allow = allow.iter().map(ToString::to_string).collect();
+        self.cluster.access.robots().unwrap().edit(manager, request).await.map(drop)
+    }
+
+    /// The warnings about expiring secrets that a user gets.
+    async fn warnings(&self, name: &str) -> String {
+        let robots = self.cluster.access.robots().unwrap();
+        robots.note_uses().await.unwrap();
+        robots.expiring(&self.manager(name).await).await.unwrap().join("\n")
     }
 
     async fn problems(&self) -> String {
@@ -136,6 +154,55 @@ async fn a_robot_has_no_more_than_its_team_has_now() {
 }
 
 #[tokio::test]
+async fn an_edit_keeps_the_secret_and_gives_no_more_than_the_editor_and_the_team_have() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    stage.robot("mirror", &["pay/**:pull"]).await;
+    let robot = credentials(stage.create("ann", "ci", &["pay/**:pull"]).await);
+    let (ann, bob, operator) = (stage.manager("ann").await, stage.manager("bob").await, Manager::of_operator());
+    for (manager, name, allow, reason) in [
+        (&ann, "ci", &["pay/**:delete"][..], "you lack the right `delete`"),
+        (&ann, "ci", &["pay/**:pull", "web/**:pull"], "your team may not pull"),
+        (&ann, "mirror", &["pay/**:push"], "only an operator"),
+        (&bob, "pay/ci", &["web/**:pull"], "no robot"),
+        (&stage.manager("root").await, "pay/ci", &["web/**:pull"], "another namespace"),
+        (&operator, "pay/ci", &["pay/**:own"], "the right `own`"),
+        (&operator, "pay/ci", &["pay/**:pull", "web/**:pull"], "team lacks the right `pull`"),
+    ] {
+        let error = stage.edit(manager, name, allow).await.unwrap_err().to_string();
+        assert!(error.contains(reason), "{allow:?}: {error}");
+    }
+    assert_eq!(stage.reach(&robot).await, "pay");
+
+    let before = stage.cluster.metadata.view().unwrap().robot("pay/ci").unwrap().unwrap();
+    stage.edit(&ann, "ci", &["pay/**:pull", "shared/**:pull"]).await.unwrap();
+    assert_eq!(stage.reach(&robot).await, "pay shared");
+
+    // A rotation that has read the record before the edit.
+    let expected = before.secret.clone().unwrap().hash;
+    let change = wire::SetRobot { name: "pay/ci".to_owned(), expected, robot: Some(before.clone()) };
+    let stale = wire::UpdateRobot { change: Some(change), expected_allow: before.allow };
+    stage.cluster.metadata.apply(Command::UpdateRobot(stale)).unwrap();
+    assert_eq!(stage.reach(&robot).await, "pay shared");
+    stage.is_consistent();
+}
+
+#[tokio::test]
+async fn a_robot_does_not_give_its_creator_or_editor_the_tags_of_a_colleague() {
+    let stage = Stage::with_teams(FEATURE_LEVEL).await;
+    let policy = r#"
+rules:
+  - {repositories: ["pay/**"], users: [ann, bob], rights: [manage]}
+  - {repositories: ["pay/**"], users: [ann], rights: [push], tags: ["dev-*"]}
+  - {repositories: ["pay/**"], users: [bob], rights: [push]}
+"#;
+    stage.apply(policy).await;
+    stage.create("ann", "ci", &["pay/**:push"]).await.expect(403);
+    stage.create("ann", "ci", &["pay/**:pull"]).await.expect(200);
+    stage.edit(&stage.manager("ann").await, "ci", &["pay/**:push"]).await.unwrap_err();
+    stage.create("bob", "release", &["pay/**:push"]).await.expect(200);
+}
+
+#[tokio::test]
 async fn a_robot_from_before_the_upgrade_keeps_its_name_and_its_rights() {
     let stage = Stage::with_teams(4).await;
     let robot = credentials(stage.create("ann", "ci", &["pay/**:push"]).await);
@@ -170,7 +237,10 @@ async fn secrets_have_a_limited_life_and_their_end_is_announced() {
     assert_eq!(stage.reach(&first).await, "pay");
     assert_eq!(stage.problems().await, "");
     stage.cluster.metadata.advance(HOUR * 73).unwrap();
-    assert_eq!(stage.problems().await, "the robot pay/ci is in use, and its secret expires in 23 hours");
+    assert_eq!(stage.warnings("cy").await, "the robot pay/ci is in use, and its secret expires in 23 hours");
+    assert_eq!([stage.warnings("bob").await, stage.problems().await], ["", ""]);
+    let robots = stage.cluster.access.robots().unwrap();
+    assert_eq!([robots.warn_teams().await.unwrap(), robots.warn_teams().await.unwrap()], [1, 0]);
 
     stage.rotate(&first, "unused").await.expect(403);
     stage.post(&first, "robots/rotate", json!({"name": "ci", "life": "2d"})).await.expect(403);
@@ -182,7 +252,8 @@ async fn secrets_have_a_limited_life_and_their_end_is_announced() {
     assert_eq!(stage.reach(&first).await, stage.reach(&second).await);
     assert!(stage.problems().await.contains("still uses the previous secret of the robot pay/ci"));
     stage.cluster.metadata.advance(HOUR * 76).unwrap();
-    assert!(stage.problems().await.contains("pay/ci was in use, and its secret has expired"));
+    assert!(stage.warnings("ann").await.contains("pay/ci was in use, and its secret has expired"));
+    assert_eq!(robots.warn_teams().await.unwrap(), 1);
     stage.is_consistent();
 }
 
